@@ -1,5 +1,6 @@
-//! The machine goes down. The agent says so, and stays until its manager has stopped what is here: then it starts nothing any
-//! more, so that the manager need not see the machine without power before it starts the same elsewhere.
+//! Orderly host shutdown. The agent announces the shutdown and keeps running until the manager has stopped
+//! the local resources. The agent starts nothing after that, so the manager can start the resources elsewhere
+//! without proof that the host is off.
 
 use std::time::Duration;
 
@@ -10,20 +11,20 @@ use coordinatool_ha_model::protocol::{FromAgent, SAYS_GOODBYE};
 use super::event::Effect;
 use super::machine::Agent;
 
-/// How long it waits for a manager: a shutdown is not held up by one that is away.
+/// How long the agent waits for a manager during a shutdown. An absent manager must not block the shutdown.
 const ALONE: Duration = Duration::from_secs(5);
 
-/// How far it is.
+/// The progress of a host shutdown.
 #[derive(Debug, Default)]
 pub(super) struct Departure {
-    /// Its manager knows that nothing is started here any more.
+    /// The agent has confirmed to the manager that it will not start any more resources.
     farewell: bool,
-    /// Without a manager it ends then.
+    /// When the agent exits if no manager is connected.
     until: Option<Mono>,
 }
 
 impl Agent {
-    /// The machine is being shut down.
+    /// Handles the start of a host shutdown.
     pub(super) fn leave(&mut self) {
         self.departure.get_or_insert_with(Departure::default);
         if let Some(link) = self.obeyed {
@@ -31,7 +32,7 @@ impl Agent {
         }
     }
 
-    /// Tells the manager that it shall stop what is here.
+    /// Requests that the manager stop the local resources, if the host is shutting down.
     pub(super) fn announce_departure(&mut self, link: LinkId) {
         if self.departure.is_none() {
             return;
@@ -39,12 +40,12 @@ impl Agent {
         if self.sessions.get(&link).is_some_and(|session| session.version() >= SAYS_GOODBYE) {
             self.send(link, FromAgent::Leaving);
         } else {
-            // It would not understand.
+            // This manager's protocol version has no shutdown messages.
             self.out.push(Effect::Exit);
         }
     }
 
-    /// The manager has stopped what is here.
+    /// Handles the manager's message that it has stopped the local resources.
     pub(super) fn released(&mut self, link: LinkId) {
         let idle = !self.is_changing_anything();
         let Some(departure) = self.departure.as_mut().filter(|_| self.obeyed == Some(link)) else { return };
@@ -57,7 +58,8 @@ impl Agent {
         }
     }
 
-    /// Ends when the manager has taken notice, or there is none.
+    /// Exits once the manager has disconnected after the confirmation, or after the timeout for a manager or
+    /// its disconnect.
     pub(super) fn depart(&mut self, now: Now) {
         let Some(departure) = &mut self.departure else { return };
         if self.obeyed.is_some() && !departure.farewell {
@@ -70,7 +72,7 @@ impl Agent {
         }
     }
 
-    /// When it ends without a manager.
+    /// Returns the deadline at which the agent exits during a shutdown, if one is set.
     pub(super) fn departs_at(&self) -> Option<Mono> {
         self.departure.as_ref()?.until
     }

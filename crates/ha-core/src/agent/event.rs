@@ -1,180 +1,143 @@
-//! What happens to an agent, and what it wants done.
+//! The inputs (events), outputs (effects) and stored records of the agent.
 
 use coordinatool_ha_model::ids::{AgentRun, BootId, Epoch, HostId, LinkId, ManagerId, ManagerRun, OrderId};
 use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{FromAgent, Isolation, Operation, ToAgent};
 use serde::{Deserialize, Serialize};
 
-/// What an agent knows of itself when it starts.
+/// Facts about the agent and its host, collected at startup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
-    /// The host.
     pub host: HostId,
-    /// The boot.
+    /// Identifies the current boot of the host.
     pub boot: BootId,
-    /// The run, drawn at random by the shell.
+    /// Identifies this agent process. The caller chooses it at random.
     pub run: AgentRun,
-    /// Its program's version.
+    /// The version of the agent program.
     pub program: String,
-    /// The machine's UUID.
+    /// The machine's system UUID.
     pub system_uuid: Option<String>,
-    /// How operations are kept apart.
+    /// How the agent tracks the processes of each operation.
     pub isolation: Isolation,
-    /// The hardware watchdog's timeout, once armed.
+    /// The timeout of the hardware watchdog once it is armed, in milliseconds.
     pub watchdog_ms: Option<u64>,
 }
 
-/// Something happened.
+/// An input to the agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// What an earlier run left: its records in order, and which operations still have processes.
+    /// The state that a previous agent process left behind.
     Recovered {
-        /// Records that were stored.
+        /// The stored records, oldest first.
         records: Vec<IntentRecord>,
-        /// Operations with live processes (cgroups that are not empty).
+        /// Operations that still have processes (their cgroups are not empty).
         alive: Vec<OrderId>,
     },
-    /// A manager connected (and was authenticated).
+    /// A manager has connected and is authenticated.
     Connected {
-        /// The connection, numbered by the shell.
+        /// The connection id, assigned by the caller.
         link: LinkId,
     },
-    /// A message arrived.
-    Received {
-        /// From where.
-        link: LinkId,
-        /// What.
-        message: ToAgent,
-    },
-    /// A connection is gone.
-    Disconnected {
-        /// Which.
-        link: LinkId,
-    },
-    /// The process of an operation ended.
+    /// A message from a manager has arrived.
+    Received { link: LinkId, message: ToAgent },
+    /// A connection was closed.
+    Disconnected { link: LinkId },
+    /// The main process of an operation has exited.
     Exited {
-        /// Which.
         order: OrderId,
-        /// How.
         outcome: Outcome,
         /// See [`coordinatool_ha_model::protocol::Finished::reason`].
         reason: String,
-        /// How long it took, in milliseconds.
+        /// The duration of the operation, in milliseconds.
         took_ms: u64,
-        /// Whether other processes of it are left.
+        /// Whether the operation still has other processes.
         left_behind: bool,
         /// See [`coordinatool_ha_model::protocol::Finished::advised_interval_ms`].
         advised_interval_ms: Option<u64>,
         /// See [`coordinatool_ha_model::protocol::Finished::unique`].
         unique: Vec<String>,
     },
-    /// The last process of an operation is gone.
-    Emptied {
-        /// Which.
-        order: OrderId,
-    },
-    /// Records up to and including this many (counted over the run) are stored; or storing failed.
+    /// The last process of an operation has exited.
+    Emptied { order: OrderId },
+    /// Reports the progress of [`Effect::Store`] effects.
     Stored {
-        /// How many of [`Effect::Store`] are done.
+        /// How many [`Effect::Store`] effects have completed since this agent process started.
         count: u64,
-        /// Why the last one failed, if it did. It is as if it had not been asked for.
+        /// The error, if storing the last of these records failed. That record then counts as never written.
         error: Option<String>,
     },
-    /// The machine is being shut down.
+    /// The host is shutting down.
     Leave,
-    /// Time has passed.
+    /// Time has passed, so timers may be due.
     Tick,
 }
 
-/// What shall be done. Order matters.
+/// An action for the caller. Effects must be executed in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// Append this record and sync; answer with [`Event::Stored`]. The machine waits for that where it matters.
+    /// Append this record, sync it, and report [`Event::Stored`]. Actions that depend on the record wait for
+    /// that event.
     Store(IntentRecord),
-    /// Send a message.
-    Send {
-        /// Where to.
-        link: LinkId,
-        /// What.
-        message: FromAgent,
-    },
-    /// Close a connection after what was sent before.
-    Close {
-        /// Which.
-        link: LinkId,
-    },
-    /// Run an operation in a cgroup named after the order; kill it when its timeout is over. Answer with
-    /// [`Event::Exited`].
-    Run {
-        /// Which.
-        order: OrderId,
-        /// What.
-        operation: Operation,
-    },
-    /// Kill every process of an operation (SIGKILL), and answer with [`Event::Emptied`] when none is left (at once if there
-    /// is none).
-    Kill {
-        /// Which.
-        order: OrderId,
-    },
-    /// Answer with [`Event::Emptied`] when no process of an operation is left, or, if others are still there when its own
-    /// process is known to have ended, with [`Event::Exited`] ([`Outcome::Lost`]). Nothing is killed.
-    Watch {
-        /// Which.
-        order: OrderId,
-    },
-    /// The hardware watchdog may be fed until then (monotonic): not fed any more, it resets the host.
+    /// Send a message to a manager.
+    Send { link: LinkId, message: FromAgent },
+    /// Close a connection after the messages queued for it have been sent.
+    Close { link: LinkId },
+    /// Run an operation in a cgroup named after `order`, and kill it if it exceeds its timeout. Report the
+    /// result with [`Event::Exited`].
+    Run { order: OrderId, operation: Operation },
+    /// Kill all processes of an operation with SIGKILL. Report [`Event::Emptied`] when none remain, or
+    /// immediately if there are none.
+    Kill { order: OrderId },
+    /// Watch the processes of an operation without killing them. Report [`Event::Emptied`] when none remain.
+    /// If the main process is known to have exited while others remain, report [`Event::Exited`] with
+    /// [`Outcome::Lost`].
+    Watch { order: OrderId },
+    /// Feed the hardware watchdog until this monotonic time. Once feeding stops, the watchdog resets the
+    /// host.
     FeedWatchdogUntil(coordinatool_base::time::Mono),
-    /// Close the watchdog in an orderly way: no lease is wanted any more.
+    /// Disarm and close the watchdog, because no lease is needed any longer.
     ReleaseWatchdog,
-    /// End: the machine goes down, and nobody needs this agent for that any more.
+    /// Exit the agent process. The host is shutting down and no longer needs the agent.
     Exit,
 }
 
-/// Effects in order.
+/// Effects in execution order.
 pub type Effects = Vec<Effect>;
 
-/// What an agent keeps on disk.
+/// A record in the agent's journal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "record", rename_all = "snake_case")]
 pub enum IntentRecord {
-    /// Sealed.
+    /// A manager has registered its epoch.
     Sealed {
-        /// With this epoch.
         epoch: Epoch,
-        /// By this manager.
         manager: ManagerId,
-        /// By this run of it.
+        /// The manager process that registered.
         run: ManagerRun,
-        /// Of this cluster.
+        /// The name of the manager's cluster.
         cluster: String,
         /// See [`coordinatool_ha_model::protocol::ToAgent::SealWithBatch`].
         #[serde(default, skip_serializing_if = "Option::is_none")]
         batch: Option<u64>,
     },
-    /// About to execute.
+    /// An operation is about to be executed.
     Intent(Intent),
-    /// The operation is over: its process ended and nothing of it is left, or what is left belongs to a started resource.
+    /// An operation is complete: its main process has exited, and any remaining processes belong to a started
+    /// resource.
     Over {
-        /// Which.
         order: OrderId,
-        /// Its result, `None` if it never began.
+        /// The result, or `None` if the operation never began.
         outcome: Option<Outcome>,
     },
-    /// The manager has the result.
-    Forgotten {
-        /// Which.
-        order: OrderId,
-    },
+    /// The manager has received the result, so the agent no longer needs the operation's records.
+    Forgotten { order: OrderId },
 }
 
-/// An operation that is about to begin, or has begun.
+/// An operation that is about to begin or has begun.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Intent {
-    /// Which.
     pub order: OrderId,
-    /// In which boot: what an earlier boot began is over.
+    /// The boot in which the operation was accepted. Operations from an earlier boot cannot still be running.
     pub boot: BootId,
-    /// What.
     pub operation: Operation,
 }

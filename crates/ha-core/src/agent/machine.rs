@@ -1,4 +1,4 @@
-//! What an agent keeps, and how events find their way.
+//! The agent's state and its event dispatch.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,34 +12,37 @@ use super::event::{Effect, Effects, Event, Identity, IntentRecord};
 use super::operations::Operation;
 use super::sessions::Session;
 
-/// Decides which orders are obeyed, and remembers what is unfinished.
+/// Accepts or rejects operations from managers, and tracks unfinished operations.
 #[derive(Debug)]
 pub struct Agent {
     pub(super) identity: Identity,
-    /// The highest seal: stored.
+    /// The stored registration with the highest epoch.
     pub(super) seal: Option<Seal>,
-    /// The connection that sealed last: the only one that is obeyed.
+    /// The connection that registered its epoch most recently. The agent accepts operations only from this
+    /// connection.
     pub(super) obeyed: Option<LinkId>,
     pub(super) sessions: BTreeMap<LinkId, Session>,
-    /// Everything that is not over, by order.
+    /// All unfinished operations.
     pub(super) operations: BTreeMap<OrderId, Operation>,
-    /// Starts that succeeded, or may have, and whose processes may still be there: the resource is what they left.
+    /// Starts that succeeded, or may have succeeded, and may still have processes. Those processes are the
+    /// running resource.
     pub(super) started: BTreeMap<ResourceId, Vec<OrderId>>,
-    /// The last start of everything that was started in this boot, or may have been, and was not stopped since.
+    /// The latest start of each resource that was, or may have been, started in this boot and has not been
+    /// stopped since.
     pub(super) unstopped: BTreeMap<ids::Identity, (OrderId, ResourceSpec)>,
-    /// Results of starts and stops that no manager has confirmed to have. One for each resource at most.
+    /// Results of starts and stops that no manager has acknowledged yet, at most one per resource.
     pub(super) results: BTreeMap<ResourceId, coordinatool_ha_model::protocol::Finished>,
-    /// What waits for the disk, in the order in which it was given to it.
+    /// The follow-up action for each record that is being stored, oldest first.
     pub(super) storing: VecDeque<Storing>,
     pub(super) stored: u64,
     pub(super) heartbeats: Heartbeats,
-    /// The machine goes down.
+    /// Set while the host is shutting down.
     pub(super) departure: Option<Departure>,
     pub(super) recovered: bool,
     pub(super) out: Effects,
 }
 
-/// A stored promise.
+/// A manager's epoch registration. Once it is stored, the agent rejects all older managers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Seal {
     pub(super) epoch: Epoch,
@@ -50,33 +53,34 @@ pub(super) struct Seal {
 }
 
 impl Seal {
-    /// Whether it keeps out who has a lower epoch, or has its epoch and is another process.
+    /// Returns true if this registration locks out a manager process: one with a lower epoch, or a different
+    /// process with the same epoch.
     pub(super) fn excludes(&self, epoch: Epoch, run: ManagerRun) -> bool {
         epoch < self.epoch || (epoch == self.epoch && run != self.run)
     }
 }
 
-/// What shall happen once a record is stored.
+/// The action to take once a record is stored.
 #[derive(Debug)]
 pub(super) enum Storing {
-    /// A seal that a connection asked for.
+    /// Complete the epoch registration that this connection requested.
     Seal(LinkId, Seal),
-    /// An intent: then it may be executed.
+    /// Execute the operation whose intent was stored.
     Intent(OrderId),
-    /// Nothing waits for it.
+    /// No action depends on the record.
     Other,
 }
 
-/// Heartbeats sent, to tell how old a quoted one is.
+/// The heartbeats sent so far. They give the age of the heartbeat that a manager quotes in a request.
 #[derive(Debug, Default)]
 pub(super) struct Heartbeats {
     pub(super) last: u64,
-    /// When the latest were sent, newest last.
+    /// The number and send time of recent heartbeats, newest last.
     pub(super) sent: VecDeque<(u64, Mono)>,
 }
 
 impl Heartbeats {
-    /// Remembered: more than any quoted one may be old.
+    /// How many heartbeats are kept. This covers more time than the maximum age of a quoted heartbeat.
     const KEPT: usize = 1024;
 
     pub(super) fn send(&mut self, now: Mono) -> u64 {
@@ -95,7 +99,7 @@ impl Heartbeats {
 }
 
 impl Agent {
-    /// A new run of the agent on a host. The first event must be [`Event::Recovered`].
+    /// Creates the state of a new agent process. The first event must be [`Event::Recovered`].
     pub fn new(identity: Identity) -> Self {
         Self {
             identity,
@@ -115,11 +119,11 @@ impl Agent {
         }
     }
 
-    /// Takes one event and adds what must be done to `effects`.
+    /// Processes one event and appends the resulting actions to `effects`.
     pub fn handle(&mut self, now: Now, event: Event, effects: &mut Effects) {
         assert!(
             self.recovered || matches!(event, Event::Recovered { .. }),
-            "an agent first learns what was before it"
+            "the agent's first event must be Event::Recovered"
         );
         match event {
             Event::Recovered { records, alive } => self.recover(records, alive),
@@ -139,13 +143,13 @@ impl Agent {
         effects.append(&mut self.out);
     }
 
-    /// When [`Event::Tick`] must come at the latest.
+    /// Returns the time by which the caller must deliver the next [`Event::Tick`].
     pub fn next_deadline(&self) -> Mono {
         let beats = self.sessions.values().filter_map(Session::next_heartbeat);
         beats.chain(self.departs_at()).min().unwrap_or(Mono::MAX)
     }
 
-    /// The epoch that it was sealed with last, for tests and simulators.
+    /// Returns the most recently registered epoch. Intended for tests and simulators.
     pub fn sealed(&self) -> Epoch {
         self.seal.as_ref().map(|seal| seal.epoch).unwrap_or_default()
     }
@@ -159,7 +163,7 @@ impl Agent {
         while self.stored < count {
             let Some(waiting) = self.storing.pop_front() else { return };
             self.stored += 1;
-            // Only the last one of a report can have failed.
+            // The error applies only to the last record that the event covers.
             let error = error.filter(|_| self.stored == count);
             match waiting {
                 Storing::Seal(link, seal) => self.seal_stored(now, link, seal, error),

@@ -1,8 +1,14 @@
-//! The agent on a server, as a pure machine: seals, orders, intents, heartbeats.
+//! The agent on a server, as a pure state machine: epoch registrations (seals), operations, intents and
+//! heartbeats.
 //!
-//! It decides nothing but whether it obeys. Three things are compared at the moment an order is *executed*, not when it
-//! arrives: the epoch with the seal, the connection with the one that sealed last, and for a start the age of the heartbeat
-//! that the order quotes. So an order that waited in the socket of a dead or paused manager does nothing.
+//! The agent only decides whether to accept an operation. It makes three checks at the moment when it
+//! *executes* the operation, not only on arrival:
+//!
+//! 1. The operation's epoch is the registered epoch.
+//! 2. The operation came from the connection that registered most recently.
+//! 3. For a start, the heartbeat that the request quotes is recent.
+//!
+//! A request that was delayed in the socket of a dead or paused manager therefore has no effect.
 
 mod departure;
 pub mod event;

@@ -1,4 +1,4 @@
-//! Operations from order to end: intents, results, and processes that stay behind.
+//! The life cycle of an operation on the agent: request, intent, execution, result and leftover processes.
 
 mod recovery;
 
@@ -14,17 +14,18 @@ use coordinatool_ha_model::protocol::{Action, Finished, FromAgent, Order, Refusa
 use super::event::{Effect, Intent, IntentRecord};
 use super::machine::{Agent, Storing};
 
-/// Operations that may be under way at the same time.
+/// The maximum number of concurrent operations.
 const MAX_OPERATIONS: usize = 256;
-/// So many of them may be tasks: these may hang, and must leave room for monitors.
+/// The maximum number of concurrent tasks (queries and job steps). Tasks can hang, and must leave capacity
+/// for monitors.
 const MAX_TASKS: usize = 64;
 
-/// An operation that is not over.
+/// An unfinished operation.
 #[derive(Debug)]
 pub(super) struct Operation {
     pub(super) what: protocol::Operation,
     stage: OperationStage,
-    /// None of its own processes is left.
+    /// The operation has no processes left.
     empty: bool,
 }
 
@@ -33,7 +34,7 @@ impl Operation {
         Self { what, stage, empty: false }
     }
 
-    /// A start that an earlier run of this agent began, and whose end was not seen.
+    /// Returns true for a start that a previous agent process began and whose completion was not observed.
     fn is_found_start(&self) -> bool {
         self.stage == OperationStage::Found && self.what.action == Action::Start
     }
@@ -41,18 +42,18 @@ impl Operation {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum OperationStage {
-    /// Its intent is being stored. Who gave the order, and what that promised, is checked again when it is executed.
+    /// The intent is being stored. The sender and the preconditions are checked again before execution.
     Intended(LinkId, Box<Order>),
-    /// Its process runs.
+    /// The main process is running.
     Running,
-    /// An earlier run of the agent began it, and its processes are still there.
+    /// A previous agent process began the operation, and it may still have processes.
     Found,
-    /// Its own process ended, others of it are left.
+    /// The main process has exited, but other processes remain.
     Lingering(Outcome),
 }
 
 impl Agent {
-    /// A manager wants something done.
+    /// Handles a manager's request to execute an operation.
     pub(super) fn ordered(&mut self, now: Now, link: LinkId, order: Order) {
         if let Err(reason) = self.may_execute(now, link, &order) {
             return self.refuse(link, order.id, reason);
@@ -67,12 +68,12 @@ impl Agent {
             return self.refuse(link, order.id, Refusal::Busy(busy));
         }
         if self.operations.len() >= MAX_OPERATIONS {
-            let reason = format!("more than {MAX_OPERATIONS} operations at once");
+            let reason = format!("the agent has reached its limit of {MAX_OPERATIONS} concurrent operations");
             return self.refuse(link, order.id, Refusal::Unacceptable(reason));
         }
         let is_task = |what: &protocol::Operation| what.resource.kind == task::KIND;
         if is_task(&order.operation) && self.orders_where(|other| is_task(&other.what)).len() >= MAX_TASKS {
-            let reason = format!("more than {MAX_TASKS} tasks at once");
+            let reason = format!("the agent has reached its limit of {MAX_TASKS} concurrent tasks");
             return self.refuse(link, order.id, Refusal::Unacceptable(reason));
         }
         let id = order.id;
@@ -87,7 +88,7 @@ impl Agent {
         }
     }
 
-    /// Whether an order may be executed at this moment.
+    /// Checks whether an operation may be executed now.
     fn may_execute(&self, now: Now, link: LinkId, order: &Order) -> Result<(), Refusal> {
         let Some(seal) = &self.seal else { return Err(Refusal::NotSealed) };
         if seal.excludes(order.id.epoch, order.id.run) {
@@ -118,7 +119,7 @@ impl Agent {
         self.send(link, FromAgent::Refused { order, reason });
     }
 
-    /// The intent is on disk: now, and only if everything still holds, it is executed.
+    /// Executes an operation whose intent was stored, provided that its preconditions still hold.
     pub(super) fn intent_stored(&mut self, now: Now, id: OrderId, error: Option<&str>) {
         let stage = self.operations.get(&id).map(|operation| operation.stage.clone());
         let Some(OperationStage::Intended(link, order)) = stage else { return };
@@ -135,7 +136,8 @@ impl Agent {
             if self.sessions.contains_key(&link) {
                 self.refuse(link, id, reason);
             }
-            // Who has sealed meanwhile was told of it as unfinished.
+            // A manager that registered in the meantime received this operation as unfinished, so report its
+            // completion.
             if self.obeyed != Some(link) {
                 self.tell_emptied(id, &order.operation.resource.id);
             }
@@ -148,7 +150,7 @@ impl Agent {
         self.out.push(Effect::Run { order: id, operation: order.operation });
     }
 
-    /// The process of an operation ended.
+    /// Handles the exit of an operation's main process.
     pub(super) fn exited(
         &mut self,
         id: OrderId,
@@ -162,12 +164,13 @@ impl Agent {
         let what = operation.what.clone();
         let action = what.action;
         let resource = what.resource.id.clone();
-        // Of a start whose end nobody saw, others are left: they may be the resource. Who looks at it will know, and if it is
-        // stopped they go.
+        // If the exit code of a start is unknown, its remaining processes may be the running resource. The
+        // next probe decides: if it finds the resource stopped, they are killed.
         let lost = operation.is_found_start() && outcome == Outcome::Lost;
         let started = lost || (outcome.succeeded() && action == Action::Start);
         let mut lingering = Vec::new();
-        // What a successful start leaves behind is the resource itself.
+        // Processes left by a successful start are the resource itself. All other leftover processes are
+        // killed.
         if left_behind && !started {
             lingering.push(id);
         }
@@ -179,8 +182,8 @@ impl Agent {
             }
         };
         if stopped {
-            // Nothing of the resource may be left: neither of this operation nor of the starts before it. A start that said
-            // yes may have a child that acts only later.
+            // A stopped resource must have no processes, either from this operation or from earlier starts. A
+            // start that reported success may have a child process that acts later.
             lingering.extend(self.started.remove(&resource).unwrap_or_default());
         }
         let looks = matches!(action, Action::Probe | Action::Monitor { .. });
@@ -231,7 +234,8 @@ impl Agent {
         self.tell(FromAgent::Finished(finished));
     }
 
-    /// Keeps in mind what was started and not stopped. Gives the start that need not be remembered for that any more.
+    /// Updates the set of resources that were started and not stopped. Returns the earlier start that this
+    /// removes from the set.
     fn note_change(
         &mut self,
         id: OrderId,
@@ -240,7 +244,7 @@ impl Agent {
     ) -> Option<OrderId> {
         let identity = || Resource::identify(&operation.resource);
         match (operation.action, outcome?) {
-            // By the standard it was not even tried (OCF RA API 1.1, exit codes).
+            // With these exit codes the start was not even attempted (OCF RA API 1.1, exit codes).
             (Action::Start, Outcome::Exited(2..=6) | Outcome::NotRun(_)) => None,
             (Action::Start, _) => {
                 let before = self.unstopped.insert(identity(), (id, operation.resource.clone()));
@@ -251,14 +255,14 @@ impl Agent {
         }
     }
 
-    /// What was started and not stopped, or is being started.
+    /// Returns the resources that are starting, or were started and not stopped.
     pub(super) fn started_resources(&self) -> Vec<protocol::ResourceSpec> {
         let starts = self.operations.values().map(|operation| &operation.what);
         let starts = starts.filter(|what| what.action == Action::Start).map(|what| &what.resource);
         self.unstopped.values().map(|(_, spec)| spec).chain(starts).cloned().collect()
     }
 
-    /// Whether the processes of this start belong to its resource.
+    /// Returns true if the processes of this start count as the running resource.
     fn has_left_resource(&self, order: OrderId) -> bool {
         self.started.values().flatten().any(|start| *start == order)
     }
@@ -267,7 +271,8 @@ impl Agent {
         self.operations.iter().filter(|(_, operation)| wanted(operation)).map(|(id, _)| *id).collect()
     }
 
-    /// A start is not remembered any more as the last one of what was not stopped.
+    /// Records that a start can be forgotten, unless its processes, its result or its execution are still
+    /// tracked.
     fn forget_start(&mut self, order: OrderId) {
         let needed = self.has_left_resource(order)
             || self.results.values().any(|result| result.order == order)
@@ -277,7 +282,8 @@ impl Agent {
         }
     }
 
-    /// It runs: what an earlier run of this agent had started is the resource, and what it left belongs to it.
+    /// Completes the starts that a previous agent process began, after a probe found the resource running.
+    /// Their remaining processes now count as the resource.
     fn adopt(&mut self, resource: &ResourceId, owner: &ResourceId) {
         for id in self.orders_where(|found| found.what.resource.id == *resource && found.is_found_start()) {
             self.operations.remove(&id);
@@ -287,7 +293,7 @@ impl Agent {
         }
     }
 
-    /// The last process of an operation is gone.
+    /// Handles the exit of an operation's last process.
     pub(super) fn emptied(&mut self, id: OrderId) {
         let Some(operation) = self.operations.get_mut(&id) else { return };
         let resource = operation.what.resource.id.clone();
@@ -303,7 +309,7 @@ impl Agent {
                     action,
                     outcome: Outcome::Lost,
                     unfinished: false,
-                    reason: "the agent was restarted while it ran".to_owned(),
+                    reason: "the agent restarted during the operation".to_owned(),
                     took_ms: 0,
                     advised_interval_ms: None,
                     unique: Vec::new(),
@@ -320,12 +326,12 @@ impl Agent {
                 }
                 self.release(&resource);
             }
-            // Its own process has not ended yet, so this is not the end.
+            // The exit of the main process has not been reported yet, so the operation is not complete.
             OperationStage::Intended(..) | OperationStage::Running => {}
         }
     }
 
-    /// To the manager that is obeyed, if there is one.
+    /// Sends a message to the registered manager, if it is connected.
     fn tell(&mut self, message: FromAgent) {
         if let Some(link) = self.obeyed {
             self.send(link, message);
@@ -339,7 +345,8 @@ impl Agent {
         self.tell(FromAgent::Emptied { order, resource: resource.clone() });
     }
 
-    /// Ends what has nothing left. What proves a stop also waits for what the starts before it had left.
+    /// Completes the lingering operations on a resource that have no processes left. A stop or probe that
+    /// serves as proof also waits until the processes of earlier starts are gone.
     fn release(&mut self, resource: &ResourceId) {
         let lingering = |operation: &Operation| {
             operation.what.resource.id == *resource && matches!(operation.stage, OperationStage::Lingering(_))
@@ -352,14 +359,14 @@ impl Agent {
         }
     }
 
-    /// Whether a start or stop is not over.
+    /// Returns true if any start or stop is unfinished.
     pub(super) fn is_changing_anything(&self) -> bool {
         self.operations
             .values()
             .any(|operation| matches!(operation.what.action, Action::Start | Action::Stop))
     }
 
-    /// Everything that is not over, for a manager that seals.
+    /// Lists all unfinished operations, for a manager that registers its epoch.
     pub(super) fn unfinished(&self) -> Vec<Unfinished> {
         self.operations
             .iter()
@@ -375,7 +382,7 @@ impl Agent {
             .collect()
     }
 
-    /// Results that no manager has confirmed.
+    /// Sends the results that no manager has acknowledged yet.
     pub(super) fn send_results(&mut self, link: LinkId) {
         for finished in self.results.values().cloned().collect::<Vec<_>>() {
             self.send(link, FromAgent::Finished(finished));
@@ -397,7 +404,8 @@ impl Agent {
         for order in orders {
             let had = self.results.values().any(|result| result.order == *order);
             self.results.retain(|_, result| result.order != *order);
-            // A start that succeeded stays recorded: its processes are the resource.
+            // Keep the record of a start while its processes are the resource or the resource has not been
+            // stopped.
             let started =
                 self.has_left_resource(*order) || self.unstopped.values().any(|(start, _)| start == order);
             if had && !started && !self.operations.contains_key(order) {

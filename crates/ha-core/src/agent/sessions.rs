@@ -1,4 +1,4 @@
-//! Connections of managers: who may give orders, and heartbeats.
+//! Manager connections: the handshake, epoch registration and heartbeats.
 
 use std::time::Duration;
 
@@ -12,15 +12,15 @@ use coordinatool_ha_model::protocol::{
 use super::event::{Effect, IntentRecord};
 use super::machine::{Agent, Seal, Storing};
 
-/// A connection.
+/// The state of one manager connection.
 #[derive(Debug, Default)]
 pub(super) struct Session {
     hello: Option<Hello>,
-    /// A seal is being stored.
+    /// The connection's epoch registration is being stored.
     sealing: bool,
     pub(super) sealed: bool,
     next_heartbeat: Option<Mono>,
-    /// When the newest heartbeat was sent that was acknowledged.
+    /// The send time of the newest acknowledged heartbeat.
     acknowledged: Option<Mono>,
 }
 
@@ -29,12 +29,12 @@ impl Session {
         self.next_heartbeat
     }
 
-    /// What its manager speaks.
+    /// Returns the manager's protocol version, or 0 before its `Hello`.
     pub(super) fn version(&self) -> u32 {
         self.hello.as_ref().map_or(0, |hello| hello.version)
     }
 
-    /// Another manager's version.
+    /// Overrides the manager's protocol version.
     #[cfg(test)]
     pub(super) fn speaks(&mut self, version: u32) {
         self.hello.iter_mut().for_each(|hello| hello.version = version);
@@ -57,14 +57,15 @@ impl Agent {
         }
     }
 
-    /// Ends a connection from this side.
+    /// Closes a connection from the agent's side.
     fn close(&mut self, link: LinkId) {
         self.disconnected(link);
         self.out.push(Effect::Close { link });
     }
 
     pub(super) fn send(&mut self, link: LinkId, mut message: FromAgent) {
-        // An older manager could not read what another has ordered.
+        // An older manager cannot parse messages about tasks that a newer manager requested, so leave them
+        // out.
         let hello = self.sessions.get(&link).and_then(|session| session.hello.as_ref());
         if hello.is_some_and(|hello| hello.version < RUNS_TASKS) {
             let is_task = |action| matches!(action, Action::Query | Action::Change);
@@ -88,7 +89,7 @@ impl Agent {
         let Some(session) = self.sessions.get_mut(&link) else { return };
         match message {
             ToAgent::Hello(hello) if session.hello.is_none() => self.greeted(link, hello),
-            // Nothing is accepted from who did not introduce itself, and nobody does so twice.
+            // `Hello` must be the first message and must be sent only once.
             ToAgent::Hello(_) => self.close(link),
             _ if session.hello.is_none() => self.close(link),
             ToAgent::Seal(seal) => self.seal_wanted(link, &seal, None),
@@ -159,10 +160,12 @@ impl Agent {
         self.store(IntentRecord::Sealed { epoch, manager, run, cluster, batch }, Storing::Seal(link, seal));
     }
 
-    /// Lower epochs never; this one only from the process that sealed with it; other managers only after a takeover was
-    /// confirmed.
+    /// Checks whether a manager may register its epoch. A lower epoch is always rejected. The current epoch
+    /// is accepted only from the process that registered it. A different manager is accepted only with a
+    /// confirmed takeover.
     fn may_seal(&self, wanted: &Seal, takeover: bool) -> Result<(), Rejected> {
-        // One that is being stored counts as well: the other order would be on the disk.
+        // A registration that is still being stored also counts. Otherwise conflicting registrations could
+        // reach the disk.
         let pending = self.storing.iter().rev().find_map(|waiting| match waiting {
             Storing::Seal(_, seal) => Some(seal),
             _ => None,
@@ -187,13 +190,13 @@ impl Agent {
         if let Some(error) = error {
             return self.reject(link, Rejected::NotStored(error.to_owned()));
         }
-        // Another connection may have sealed higher while this was being written.
+        // Another connection may have registered a higher epoch while this record was being written.
         if self.seal.as_ref().is_some_and(|present| present.excludes(seal.epoch, seal.run)) {
             return self.reject(link, Rejected::Epoch { sealed: self.sealed() });
         }
         let epoch = seal.epoch;
         self.seal = Some(seal);
-        // From this moment on nobody else is obeyed, even if this connection is gone already.
+        // From now on, reject all other connections, even if this one has already closed.
         self.obeyed = None;
         let others: Vec<LinkId> = self
             .sessions
@@ -229,7 +232,8 @@ impl Agent {
         let is_first = session.acknowledged.replace(sent).is_none();
         let lease = session.hello.as_ref().and_then(|hello| hello.lease_ms);
         if let (Some(lease), true) = (lease, watchdog) {
-            // Counted from when it was sent: the manager counts from when it acknowledged, which is later.
+            // The lease counts from when the heartbeat was sent. The manager counts from its acknowledgement,
+            // which is later, so the agent's lease always expires first.
             self.out.push(Effect::FeedWatchdogUntil(sent + Duration::from_millis(lease)));
             if is_first && self.seal.as_ref().is_some_and(|seal| seal.batch.is_some()) {
                 self.send(link, FromAgent::Armed);

@@ -1,75 +1,74 @@
-//! What is asked of etcd: the part of its API (`etcdserverpb/rpc.proto`, 3.4) that managers use.
+//! The subset of the etcd API (`etcdserverpb/rpc.proto`, 3.4) that managers use.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-/// A request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
-    /// Make a lease of this number, unless there is one.
+    /// Creates a lease with this id and duration, unless it exists.
     Grant(u64, Duration),
-    /// Begin the time of a lease anew.
+    /// Renews a lease.
     KeepAlive(u64),
-    /// End a lease now.
+    /// Revokes a lease immediately.
     Revoke(u64),
-    /// All or nothing, in one order with all other transactions.
+    /// An atomic transaction. etcd serializes all transactions.
     Transaction(Transaction),
 }
 
-/// A transaction. Keys are named without the cluster's prefix.
+/// An etcd transaction. Keys are given without the cluster's prefix.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Transaction {
-    /// What must hold for the changes.
+    /// The conditions that must all hold for `changes` to be applied.
     pub conditions: Vec<Condition>,
-    /// What is done then.
+    /// The changes to apply if the conditions hold.
     pub changes: Vec<Change>,
-    /// What is read at its end, whether they held or not.
+    /// The key ranges to read at the end, whether or not the conditions held.
     pub reads: Vec<Range<String>>,
 }
 
-/// What must hold of a key.
+/// A condition on a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Condition {
-    /// It is not there.
+    /// The key does not exist.
     Absent(String),
-    /// It is there.
+    /// The key exists.
     Present(String),
-    /// It has this value.
+    /// The key has this value.
     Equals(String, Vec<u8>),
 }
 
-/// A change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
-    /// Sets a key, which goes with the lease if there is one.
+    /// Sets a key. If a lease id is given, etcd deletes the key when that lease expires.
     Put(String, Vec<u8>, Option<u64>),
-    /// Takes keys away.
+    /// Deletes a range of keys.
     Delete(Range<String>),
 }
 
-/// An answer.
+/// A response from etcd.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Answer {
-    /// The conditions held, or the lease is there.
+    /// The transaction's conditions held, or the lease exists.
     pub succeeded: bool,
-    /// What was read.
+    /// The keys and values that were read.
     pub values: BTreeMap<String, Vec<u8>>,
 }
 
-/// Why there is no answer. The request may have taken effect in either case, or may do so later: even a full etcd applies the
-/// change that fills it (`quotaApplierV3` in `etcdserver/apply.go`).
+/// A failed etcd request. In both cases the request may have taken effect or may still do so: even a full
+/// etcd applies the change that fills it (`quotaApplierV3` in `etcdserver/apply.go`).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Its quota is used up. It still reads and keeps leases alive.
-    #[error("etcd is full")]
+    /// etcd has exceeded its storage quota. It still serves reads and renews leases.
+    #[error("etcd has exceeded its storage quota")]
     Full,
-    /// Anything else.
-    #[error("etcd does not answer ({0})")]
+    /// Any other failure.
+    #[error("etcd is unavailable ({0})")]
     Unavailable(String),
 }
 
-/// How long an answer is waited for, with a lease of this length: there is time to try other members.
+/// Returns the request timeout for a given lease duration. It is short enough to try other etcd members
+/// before the lease expires.
 pub fn patience(lease: Duration) -> Duration {
     (lease / 4).max(Duration::from_secs(1))
 }

@@ -1,5 +1,6 @@
-//! Requests and answers as etcd's JSON gateway has them (`Documentation/dev-guide/api_grpc_gateway.md`, 3.4): bytes in base64,
-//! 64-bit numbers as texts, and no member for what is zero or false.
+//! Encodes requests and decodes responses for etcd's JSON gateway
+//! (`Documentation/dev-guide/api_grpc_gateway.md`, 3.4). Bytes are base64, 64-bit numbers are strings, and
+//! fields that are zero or false are omitted.
 
 use std::ops::Range;
 
@@ -10,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::etcd::{Answer, Change, Condition, Error, Request, Transaction};
 
-/// Path and body of a request for the keys that begin with `prefix`.
+/// Returns the URL path and the body of a request. `prefix` is prepended to every key.
 pub fn encode(prefix: &str, request: &Request) -> (&'static str, String) {
     let (path, body) = match request {
         Request::Grant(id, length) => {
@@ -48,14 +49,14 @@ fn transaction(prefix: &str, Transaction { conditions, changes, reads }: &Transa
     json!({"compare": compare.collect::<Value>(), "success": success, "failure": reads.collect::<Value>()})
 }
 
-/// The members of all answers that matter.
+/// The relevant fields of all response types.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Body {
     header: Option<serde::de::IgnoredAny>,
-    /// Of an error.
+    /// The error message, if the request failed.
     message: Option<String>,
-    /// The first of a stream of answers.
+    /// The first response of a stream.
     result: Option<Box<Body>>,
     #[serde(rename = "TTL")]
     ttl: Option<String>,
@@ -72,14 +73,14 @@ struct Pair {
     value: String,
 }
 
-/// What the body of an answer says. Errors are told by their texts (`v3rpc/rpctypes/error.go`).
+/// Parses a response body. etcd errors are recognized by their messages (`v3rpc/rpctypes/error.go`).
 ///
 /// # Errors
-/// What etcd refuses with, or that this is no answer of etcd.
+/// Fails if etcd returned an error, or if the body is not an etcd response.
 pub fn decode(prefix: &str, bytes: &[u8]) -> Result<Answer, Error> {
     let strange = || {
         Error::Unavailable(format!(
-            "it says {:.120}",
+            "unexpected response: {:.120}",
             String::from_utf8_lossy(bytes).trim().escape_debug().to_string()
         ))
     };
@@ -107,7 +108,8 @@ pub fn decode(prefix: &str, bytes: &[u8]) -> Result<Answer, Error> {
     })
 }
 
-/// The share of its quota that a member uses, by its `/metrics` (`Documentation/op-guide/maintenance.md`).
+/// Returns the fraction of its storage quota that an etcd member uses, given its `/metrics` output
+/// (`Documentation/op-guide/maintenance.md`).
 pub fn quota_used(metrics: &str) -> Option<f64> {
     let value =
         |name: &str| metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<f64>().ok());
@@ -121,7 +123,7 @@ pub fn quota_used(metrics: &str) -> Option<f64> {
 mod tests {
     use super::*;
 
-    /// As etcd 3.4.23 answers, with shorter headers.
+    /// The bodies are responses of etcd 3.4.23, with shortened headers.
     #[test]
     fn answers_of_etcd() {
         for (body, expected) in [

@@ -1,4 +1,5 @@
-//! The keys of a cluster, and their values (JSON, but for lines of the state's file).
+//! A cluster's keys in etcd. Values are JSON, except for snapshots and batches, which hold lines of the state
+//! file.
 
 use std::ops::Range;
 
@@ -15,36 +16,37 @@ pub(super) const BASE: &str = "base";
 pub(super) const LOG: &str = "log";
 pub(super) const MANAGERS: &str = "managers";
 
-/// A manager's process, and how its API is reached.
+/// A manager process and the address of its API.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Which process.
     pub run: ManagerRun,
-    /// The name of its machine.
+    /// The name of the manager's host.
     pub host: String,
-    /// `HOST:PORT` of its API over TLS; the path of its socket in tests without certificates.
+    /// `HOST:PORT` of the manager's TLS API. In tests without certificates, the path of its socket.
     pub address: Option<String>,
 }
 
-/// The value of [`REIGN`].
+/// The value of [`REIGN`]: the current leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Reign {
     #[serde(flatten)]
     pub leader: Member,
-    /// It leads with this epoch, or a higher one if a copy or an agent has seen this.
+    /// The leader's minimum epoch. It uses a higher one if a local copy or an agent has already seen this
+    /// one.
     pub epoch: Epoch,
-    /// Its copy had what etcd had lost.
+    /// The leader's local copy contained records that etcd had lost.
     pub restores: bool,
 }
 
-/// The value of [`HEAD`]: the last batch.
+/// The value of [`HEAD`]: the latest stored batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct Head {
     pub position: Position,
     pub epoch: Epoch,
 }
 
-/// The value of [`BASE`]: the snapshot that the log goes on from. Each leader begins with one.
+/// The value of [`BASE`]: the snapshot from which the log continues. Every new leader writes a snapshot
+/// first.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct Base {
     pub position: Position,
@@ -56,7 +58,8 @@ pub(super) fn log(batch: u64) -> String {
     format!("{LOG}/{batch:020}")
 }
 
-/// With the run, since two leaders may each have begun a snapshot of the same number.
+/// Returns the key prefix of a snapshot. It includes the run id, because two leaders may each have begun a
+/// snapshot with the same batch number.
 pub(super) fn snapshot(at: Position) -> String {
     format!("{BASE}/{:020}-{:016x}", at.batch, at.run.0)
 }
@@ -73,12 +76,12 @@ pub(super) fn only(key: &str) -> Range<String> {
     key.to_owned()..format!("{key}\0")
 }
 
-/// `0` is the byte after `/`.
+/// Returns the range of all keys under `key/`. In ASCII, `0` follows `/`.
 pub(super) fn below(key: &str) -> Range<String> {
     format!("{key}/")..format!("{key}0")
 }
 
-/// That a key is as it was read.
+/// Returns the condition that a key still has the value that was read, or is still absent.
 pub(super) fn unchanged(key: &str, value: Option<&Vec<u8>>) -> Condition {
     value.map_or_else(
         || Condition::Absent(key.to_owned()),
@@ -87,11 +90,11 @@ pub(super) fn unchanged(key: &str, value: Option<&Vec<u8>>) -> Condition {
 }
 
 pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
-    // Numbers and texts always can be written.
+    // The values consist of numbers and strings, so serialization cannot fail.
     serde_json::to_vec(value).unwrap_or_default()
 }
 
 pub(super) fn decode<T: DeserializeOwned>(answer: &Answer, key: &str) -> Result<Option<T>, String> {
     let value = answer.values.get(key).map(|bytes| serde_json::from_slice(bytes));
-    value.transpose().map_err(|error| format!("the key `{key}` in etcd cannot be read: {error}"))
+    value.transpose().map_err(|error| format!("cannot parse the etcd key `{key}`: {error}"))
 }

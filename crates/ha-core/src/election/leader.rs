@@ -1,5 +1,6 @@
-//! The manager that leads: it stores the engine's records on condition that it still does, and holds back what a successor
-//! must be able to count on.
+//! The leader's side of the election. It stores the engine's records in transactions that succeed only while
+//! it still leads. It also delays heartbeat acknowledgements until etcd confirms the leadership, because a
+//! successor relies on their timing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,61 +18,66 @@ use super::lease::Lease;
 use crate::election::keys;
 use crate::engine::{Effect, Released};
 
-/// The most bytes of a batch, or of a part of a snapshot. etcd takes 1.5 MiB (`--max-request-bytes`).
+/// The maximum size of a batch or a snapshot part. etcd accepts requests of up to 1.5 MiB
+/// (`--max-request-bytes`).
 const VALUE: usize = 512 << 10;
-/// Room for the line that ends a batch, in bytes.
+/// Space reserved for the line that terminates a batch.
 const LAST_LINE: usize = 256;
-/// A log of more bytes is replaced by a snapshot.
+/// When the log would exceed this size, a snapshot replaces it.
 const LONGEST_LOG: usize = 1 << 20;
-/// Between two confirmations, however many heartbeats wait; and after a request that failed.
+/// The minimum time between two leadership confirmations, however many heartbeats are waiting. Also the delay
+/// after a failed write.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// A batch or snapshot on its way. It stays the same until it is stored, however often it is sent.
+/// A batch or snapshot that is being written. Its content stays the same across retries.
 #[derive(Debug)]
 struct Write {
-    /// The last commit in it.
+    /// The last commit that the write contains.
     commit: u64,
     head: Head,
     lines: Vec<u8>,
-    /// For a snapshot: what it will be, and how many of its parts are stored.
+    /// For a snapshot: its description, and the number of parts stored so far.
     snapshot: Option<(Base, usize)>,
 }
 
-/// The request that is open.
+/// The etcd request that is in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Asked {
     Lease,
     Write,
-    /// Whether it still leads, after this commit.
+    /// A check that this manager still leads, sent after the commit with this number.
     Confirmation(u64),
 }
 
-/// The manager that leads.
+/// The election state of the leading manager.
 #[derive(Debug)]
 pub struct Leader {
     lease: Lease,
-    /// The values of `reign` and `head` for as long as all is well.
+    /// The expected values of the etcd keys `reign` and `head`. Any other value means that the leadership is
+    /// lost.
     reign: Vec<u8>,
     head: Option<Vec<u8>>,
     last: Position,
-    /// Lines for the next batch. `None`: a snapshot is next.
+    /// The lines for the next batch, or `None` if the next write must be a snapshot.
     unwritten: Option<Vec<u8>>,
     log_length: usize,
     write: Option<Write>,
-    /// The last commit that was handed in, and the last that was reported as stored.
+    /// The last commit passed to [`Self::append`]. `stored` is the last commit reported as stored.
     commit: u64,
     stored: u64,
-    /// Connections over which an acknowledgement feeds a watchdog.
+    /// Connections on which a heartbeat acknowledgement feeds the host's watchdog.
     self_protected: BTreeSet<LinkId>,
-    /// The last heartbeat of each that arrived after the open request was made, and before it.
+    /// The latest heartbeat of each connection that arrived after the current request was sent. `confirming`
+    /// holds those that arrived before it.
     heard: BTreeMap<LinkId, u64>,
     confirming: BTreeMap<LinkId, u64>,
     asked: Option<Asked>,
     renewed_last: bool,
-    /// When the last transaction ended, and when a write may be tried again.
+    /// When the last transaction completed. `write_due` is the earliest time to retry a write.
     answered: Mono,
     write_due: Mono,
-    /// An agent was sealed with a batch that this manager does not know.
+    /// An agent was registered with a batch that this manager does not have, so another manager may be
+    /// leading.
     overtaken: bool,
     members: Vec<Member>,
 }
@@ -100,7 +106,7 @@ impl Leader {
         }
     }
 
-    /// Takes a commit. One without records is stored when the lead is confirmed.
+    /// Queues a commit. A commit without records counts as stored once etcd confirms the leadership.
     pub fn append(&mut self, commit: u64, records: &[Record]) {
         self.commit = commit;
         self.overtaken |= records.iter().any(|record| matches!(record, Record::WentBack { .. }));
@@ -111,7 +117,8 @@ impl Leader {
         });
     }
 
-    /// What becomes of an effect that is about to be carried out. `None`: it comes back as [`Output::Confirmed`].
+    /// Checks an effect just before it is executed. Returns `None` if the effect is held; it is then returned
+    /// later as [`Output::Confirmed`].
     pub fn admit(&mut self, now: Mono, effect: Effect) -> Option<Released> {
         match &effect {
             Effect::Send { link, message: ToAgent::Hello(hello) } if hello.lease_ms.is_some() => {
@@ -121,7 +128,8 @@ impl Leader {
                 let message = ToAgent::SealWithBatch { seal: seal.clone(), batch: Some(self.last.batch) };
                 return Some(Released::InTime(Effect::Send { link: *link, message }));
             }
-            // A successor counts the watchdog's time from its own beginning, so the heartbeat must be older than that.
+            // A successor counts the watchdog time from its own start. So acknowledge a heartbeat only after
+            // etcd confirms that there is no successor yet.
             Effect::Send { link, message: ToAgent::Acknowledge { number } }
                 if self.self_protected.contains(link) =>
             {
@@ -138,23 +146,23 @@ impl Leader {
         })
     }
 
-    /// The end of its lease, unless that is renewed.
+    /// Returns when the lease expires unless it is renewed.
     pub fn leads_until(&self) -> Mono {
         self.lease.until()
     }
 
-    /// A connection to an agent is gone.
+    /// Drops the state of a closed agent connection.
     pub fn disconnected(&mut self, link: LinkId) {
         self.self_protected.remove(&link);
         self.heard.remove(&link);
     }
 
-    /// Whether another manager could take over.
+    /// Returns true if another manager is registered and could take over.
     pub fn has_standby(&self) -> bool {
         self.members.iter().any(|member| member.run != self.last.run)
     }
 
-    /// All managers that have a lease, this one first.
+    /// Lists all managers that hold a lease, with this one first.
     pub fn managers(&self) -> Vec<ManagerStatus> {
         let shown =
             |Member { run, host, address }| ManagerStatus { host, address, leads: run == self.last.run };
@@ -163,7 +171,7 @@ impl Leader {
         all
     }
 
-    /// When [`Self::request`] has something at the latest.
+    /// Returns the time by which [`Self::request`] must be called again.
     pub fn next_deadline(&self) -> Mono {
         if self.asked.is_some() { Mono::MAX } else { self.lease.due().min(self.transaction_due()) }
     }
@@ -178,12 +186,12 @@ impl Leader {
         if self.has_records() { confirmation.min(self.write_due) } else { confirmation }
     }
 
-    /// What is to be asked now. `state` is the sum of all that was appended.
+    /// Returns the next etcd request, if one is due. `state` must include all appended records.
     pub fn request(&mut self, now: Mono, state: &State) -> Option<Request> {
         if now < self.next_deadline() {
             return None;
         }
-        // In turns, however slow etcd is.
+        // Alternate between lease renewals and transactions, so that a slow etcd starves neither.
         self.renewed_last = now >= self.lease.due() && !(self.renewed_last && now >= self.transaction_due());
         if self.renewed_last {
             self.asked = Some(Asked::Lease);
@@ -218,7 +226,7 @@ impl Leader {
         Some(Write { commit: self.commit, head: Head { position, epoch: state.epoch }, lines, snapshot })
     }
 
-    /// Takes what came of the request.
+    /// Processes the result of the request in flight.
     pub fn answered(&mut self, now: Mono, answer: Result<Answer, Error>) -> Vec<Output> {
         let Some(asked) = self.asked.take() else { return Vec::new() };
         if asked != Asked::Lease {
@@ -227,7 +235,7 @@ impl Leader {
         match (asked, answer) {
             (_, Err(error)) => self.failed(now, &error).into_iter().collect(),
             (Asked::Lease, Ok(Answer { succeeded: false, .. })) => {
-                vec![Output::Deposed("its lease in etcd has ended")]
+                vec![Output::Deposed("the leader's etcd lease has expired")]
             }
             (Asked::Lease, Ok(_)) => {
                 self.lease.answered(true);
@@ -245,27 +253,28 @@ impl Leader {
         self.write_due = now + if is_full { self.lease.interval() } else { PAUSE };
         if lapsed && self.overtaken {
             return Some(Output::Deposed(
-                "it does not reach etcd, and another manager has sealed the agents",
+                "etcd is unreachable, and another manager has registered with the agents",
             ));
         }
         (is_full || lapsed).then(|| Output::Failing(error.to_string()))
     }
 
-    /// Goes by what was read, not by whether the conditions held: an earlier try may have been stored without an answer.
+    /// Evaluates a transaction response. It relies on the values read, not on whether the conditions held,
+    /// because an earlier attempt may have been stored although its response was lost.
     fn read(&mut self, asked: Asked, answer: &Answer) -> Result<Vec<Output>, &'static str> {
         if answer.values.get(REIGN) != Some(&self.reign) {
-            return Err("etcd names another leader, or none");
+            return Err("etcd no longer lists this manager as the leader");
         }
         let head = answer.values.get(HEAD);
         let written = self.write.take_if(|write| head == Some(&keys::encode(&write.head)));
         if written.is_none() && head != self.head.as_ref() {
-            return Err("etcd has lost what it had stored");
+            return Err("etcd has lost records that it had stored");
         }
         self.overtaken = false;
         let members = answer.values.range(keys::below(MANAGERS));
         self.members = members.filter_map(|(_, value)| serde_json::from_slice(value).ok()).collect();
 
-        // Before any order: the first acknowledgement arms the watchdog.
+        // Send acknowledgements before any operation, because the first one arms the watchdog.
         let acknowledge = |(link, number)| {
             Output::Confirmed(Effect::Send { link, message: ToAgent::Acknowledge { number } })
         };
@@ -279,8 +288,9 @@ impl Leader {
             outputs.push(Output::Stored(commit));
         } else if asked == Asked::Write {
             let snapshot = self.write.as_mut().and_then(|write| write.snapshot.as_mut());
-            let (_, parts) =
-                snapshot.filter(|_| answer.succeeded).ok_or("somebody else has changed its keys in etcd")?;
+            let (_, parts) = snapshot
+                .filter(|_| answer.succeeded)
+                .ok_or("another client has modified this cluster's keys in etcd")?;
             *parts += 1;
         }
         Ok(outputs)
@@ -288,7 +298,8 @@ impl Leader {
 }
 
 impl Write {
-    /// Its next step: the batch, or a part of the snapshot, of which the last puts it in the place of all before it.
+    /// Adds the next step of this write to a transaction: the batch, or one part of the snapshot. The last
+    /// part also deletes all older snapshots and the log.
     fn add_to(&self, Transaction { conditions, changes, .. }: &mut Transaction) {
         let position = self.head.position;
         let put = |key: &str, value| Change::Put(key.to_owned(), value, None);

@@ -1,4 +1,4 @@
-//! A manager's lease in etcd, by its own clock.
+//! Tracks a manager's etcd lease by the manager's own clock.
 
 use std::time::Duration;
 
@@ -7,12 +7,13 @@ use coordinatool_ha_model::ids::ManagerRun;
 
 use super::etcd::Request;
 
-/// What a process that ends asks for, so that nobody waits for its lease.
+/// Returns the request that revokes the lease of an exiting manager, so that a standby need not wait for it
+/// to expire.
 pub fn resign(run: ManagerRun) -> Request {
     Request::Revoke(id(run))
 }
 
-/// A positive `int64`.
+/// Derives the lease id, which must be a positive `int64`.
 fn id(run: ManagerRun) -> u64 {
     (run.0 >> 1).max(1)
 }
@@ -22,7 +23,8 @@ pub(super) struct Lease {
     id: u64,
     length: Duration,
     granted: bool,
-    /// When it was asked for last. etcd counts from a later moment.
+    /// When the latest grant or renewal was sent. etcd starts counting later, so the local deadline is
+    /// conservative.
     asked: Option<Mono>,
     until: Mono,
 }
@@ -40,7 +42,7 @@ impl Lease {
         self.length
     }
 
-    /// How often it is renewed, and etcd is looked at.
+    /// Returns the interval for renewing the lease and polling etcd.
     pub fn interval(&self) -> Duration {
         self.length / 5
     }
@@ -65,7 +67,8 @@ impl Lease {
     pub fn answered(&mut self, is_there: bool) {
         match (is_there, self.granted, self.asked) {
             (true, true, Some(asked)) => self.until = asked + self.length,
-            // An earlier request may have made it, so only a renewal tells how long it lasts.
+            // A grant may have found a lease from an earlier request, so only a renewal establishes the
+            // expiry time.
             _ => (self.granted, self.asked, self.until) = (is_there, None, Mono(0)),
         }
     }

@@ -1,8 +1,10 @@
-//! Several managers over etcd: one leads by a lease, the others keep copies of its state and take over.
+//! Leader election through etcd. One manager leads and holds a lease. The others keep a copy of its state and
+//! can take over.
 //!
-//! A process begins as a [`Standby`], becomes the [`Leader`] at most once, and begins anew with another run id when that is
-//! over. Each has one request to etcd open at a time. Whether a resource may be started rests on seals and proofs, as with
-//! one manager: a lease that ends early or late costs time, never safety. `docs/ha-managers.md` lists the keys.
+//! A process starts as a [`Standby`] and becomes the [`Leader`] at most once. After losing leadership it
+//! starts again with a new run id. Each manager has at most one etcd request in flight. As with a single
+//! manager, only registered epochs and proofs decide whether a resource may start, so a lease that expires
+//! early or late costs time but never safety. `docs/ha/multiple-managers.md` lists the keys.
 
 pub mod etcd;
 pub mod gateway;
@@ -20,21 +22,22 @@ pub use standby::{LocalCopy, Standby};
 
 use super::engine::Effect;
 
-/// What follows from an answer of etcd. Each is dealt with before the next.
+/// An action that results from an etcd response. The caller must complete each one before the next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
-    /// The local copy is this from now on, durably.
+    /// Durably replace the local copy of the state with these bytes.
     ReplaceCopy(Vec<u8>),
-    /// This is appended to the local copy, durably.
+    /// Durably append these bytes to the local copy of the state.
     ExtendCopy(Vec<u8>),
-    /// This manager leads. What etcd holds, in the form of the state's file; empty if it holds nothing.
+    /// This manager is now the leader. Holds the state from etcd in the format of the state file, or nothing
+    /// if etcd has no state.
     Elected(Vec<u8>),
-    /// An effect that has waited for a confirmation of the lead.
+    /// An effect that was held until etcd confirmed the leadership, and can now be executed.
     Confirmed(Effect),
     /// All commits up to this one are durable.
     Stored(u64),
-    /// Nothing can be stored for now: why.
+    /// The state cannot be stored at present, for this reason.
     Failing(String),
-    /// This manager leads no more: why.
+    /// This manager is no longer the leader, for this reason.
     Deposed(&'static str),
 }

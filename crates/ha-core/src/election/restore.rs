@@ -1,41 +1,47 @@
-//! The state that a new leader begins with: etcd's, unless its own copy knows more.
+//! Builds the initial state of a new leader. This is the state from etcd, unless the local copy has records
+//! that etcd lacks.
 
 use coordinatool_ha_model::state::{Record, State, log};
 
 use super::LocalCopy;
 
-/// Joins what etcd holds ([`super::Output::Elected`]) and the local copy of the manager on `host`.
+/// Merges the state from etcd ([`super::Output::Elected`]) with the local copy of the manager on `host`.
 ///
 /// # Errors
-/// When a newer version wrote what is in etcd.
+/// Fails if the state in etcd was written by a newer version.
 pub fn restore(stored: &[u8], copy: State, host: &str) -> Result<State, String> {
     let mut state = State::default();
     if !stored.is_empty() {
         let found = log::recover(stored)?;
         state = found.state;
         if let Some(damage) = found.damage {
-            state.apply(&Record::WentBack { why: format!("it is damaged ({damage})"), missing: None });
+            state.apply(&Record::WentBack {
+                why: format!("the state in etcd is damaged ({damage})"),
+                missing: None,
+            });
         }
     }
     let local = LocalCopy::of(&copy);
     if !local.is_ahead_of(&state.lineage) {
-        // What was imported from HALO is in a copy that is empty otherwise.
+        // If etcd is empty, use the copy: it may hold state imported from HALO.
         return Ok(if stored.is_empty() { copy } else { state });
     }
-    // A manager that has led without etcd brings its state along: nothing was lost then.
+    // A manager that previously ran without etcd imports its own state. In that case etcd has lost nothing.
     let moves_in = copy.detached || (local == LocalCopy::Unshared && state.seen.is_empty());
     let ours = copy.lineage.highest();
     let theirs = state.lineage.highest();
     let mut state = if moves_in || ours > theirs { join(copy, state) } else { join(state, copy) };
     if !moves_in {
-        let why =
-            format!("the manager on {host} had records that it lacks (batch {ours} there, {theirs} in etcd)");
+        let why = format!(
+            "the manager on {host} has records that etcd lacks (batch {ours} on that host, batch \
+                 {theirs} in etcd)"
+        );
         state.apply(&Record::WentBack { why, missing: None });
     }
     Ok(state)
 }
 
-/// The decisions of the newer one, and the candidates of both.
+/// Merges two states. Decisions come from the newer state, and candidate hosts from both.
 fn join(mut newer: State, older: State) -> State {
     for (identity, hosts) in older.candidates {
         let known = newer.candidates.entry(identity).or_default();

@@ -1,5 +1,6 @@
-//! A manager that does not lead: it keeps its copy up to date, without reading what is in it, and claims the lead when nobody
-//! has it. One whose copy has what etcd has lost does not wait for that.
+//! The standby's side of the election. It keeps its local copy of the state up to date without parsing it,
+//! and claims the leadership when there is no leader. If its copy has records that etcd has lost, it claims
+//! the leadership even from a current leader.
 
 use std::time::Duration;
 
@@ -13,19 +14,19 @@ use super::lease::Lease;
 use super::{Leader, Output};
 use crate::election::keys;
 
-/// What a manager's own file holds.
+/// The content of a manager's local state file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum LocalCopy {
-    /// Nothing.
+    /// The file holds no state.
     Empty,
     /// The state of a manager that has never used etcd.
     Unshared,
-    /// All up to this batch.
+    /// All records up to this batch.
     At(Position),
 }
 
 impl LocalCopy {
-    /// Of the state in that file.
+    /// Classifies the state that was loaded from the local file.
     pub fn of(state: &State) -> Self {
         match state.lineage.last() {
             Some(position) => Self::At(position),
@@ -34,7 +35,7 @@ impl LocalCopy {
         }
     }
 
-    /// Whether it holds something that a state of this lineage does not.
+    /// Returns true if the copy has records that a state with this lineage lacks.
     pub(super) fn is_ahead_of(self, lineage: &Lineage) -> bool {
         match self {
             Self::Empty => false,
@@ -44,21 +45,21 @@ impl LocalCopy {
     }
 }
 
-/// What is asked of etcd next.
+/// The next etcd transaction of a standby.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
     Look,
     Register,
     Claim,
-    /// A part of the snapshot.
+    /// Fetch this part of the snapshot.
     Part(usize),
-    /// The batches after the snapshot, or else after the copy.
+    /// Fetch the batches after the snapshot if `whole` is set, otherwise those after the local copy.
     Log {
         whole: bool,
     },
 }
 
-/// What the last look found.
+/// The result of the latest poll of etcd.
 #[derive(Debug, Default)]
 struct View {
     read: Answer,
@@ -67,27 +68,27 @@ struct View {
     base: Base,
 }
 
-/// A manager that does not lead.
+/// The election state of a manager that is not the leader.
 #[derive(Debug)]
 pub struct Standby {
     me: Member,
     lease: Lease,
     copy: LocalCopy,
-    /// This process has written the copy, so that it does not end in half a batch.
+    /// This process wrote the local copy, so the copy cannot end in a partial batch.
     copied: bool,
     view: View,
-    /// Since when the same manager has been seen to lead.
+    /// When the current leader was first seen.
     led_since: Mono,
     step: Step,
     due: Mono,
-    /// The last request was for the lease.
+    /// The latest request was a lease grant or renewal.
     renews: bool,
     fetched: Vec<u8>,
     trouble: Option<String>,
 }
 
 impl Standby {
-    /// A process that has just begun.
+    /// Creates the state of a newly started manager process.
     pub fn new(me: Member, lease: Duration, copy: LocalCopy) -> Self {
         Self {
             lease: Lease::new(me.run, lease),
@@ -104,24 +105,24 @@ impl Standby {
         }
     }
 
-    /// The other manager that led at the last look.
+    /// Returns the leader as of the latest poll, unless it is this manager.
     pub fn leader(&self) -> Option<&Member> {
         self.view.reign.as_ref().map(|reign| &reign.leader).filter(|leader| leader.run != self.me.run)
     }
 
-    /// Why it could not take over now.
+    /// Returns the problem that currently prevents this standby from taking over, if any.
     pub fn trouble(&self) -> Option<&str> {
         self.trouble.as_deref()
     }
 
-    /// When [`Self::request`] has something at the latest.
+    /// Returns the time by which [`Self::request`] must be called again.
     pub fn next_deadline(&self) -> Mono {
         self.due.min(self.lease.due())
     }
 
-    /// What is to be asked now. [`Self::answered`] must come before the next call.
+    /// Returns the next etcd request, if one is due. Call [`Self::answered`] before calling this again.
     pub fn request(&mut self, now: Mono) -> Option<Request> {
-        // In turns, however slow etcd is.
+        // Alternate between lease renewals and transactions, so that a slow etcd starves neither.
         self.renews = now >= self.lease.due() && !(self.renews && now >= self.due);
         if self.renews {
             return Some(self.lease.renew(now));
@@ -161,7 +162,7 @@ impl Standby {
         after.batch.saturating_add(1)..self.view.head.position.batch.saturating_add(1)
     }
 
-    /// Takes what came of the request.
+    /// Processes the result of the request in flight.
     pub fn answered(&mut self, now: Mono, answer: Result<Answer, Error>) -> Option<Output> {
         let answer = answer.map_err(|error| error.to_string());
         if self.renews {
@@ -174,7 +175,7 @@ impl Standby {
         let step = std::mem::replace(&mut self.step, Step::Look);
         let output = answer.and_then(|answer| match step {
             Step::Look | Step::Register | Step::Claim => self.looked(now, answer).map(|()| None),
-            // There is a newer snapshot.
+            // The snapshot was replaced during the fetch, so poll again.
             _ if !answer.succeeded => Ok(None),
             Step::Part(part) => self.keep(answer, 1).map(|()| {
                 self.step = self.fetch_from(part + 1);
@@ -224,7 +225,7 @@ impl Standby {
             }
             _ => return self.fetch_from(0),
         }
-        // Who brings back a copy as well has time to store it.
+        // A leader that is also restoring its own copy gets one lease duration to store it.
         let yields = |reign: &Reign| !reign.restores || now.since(self.led_since) > self.lease.length();
         if !self.lease.holds(now) {
             Step::Look
@@ -251,7 +252,7 @@ impl Standby {
 
     fn keep(&mut self, answer: Answer, expected: usize) -> Result<(), String> {
         if answer.values.len() != expected {
-            return Err("keys of the state are missing in etcd".to_owned());
+            return Err("some keys of the stored state are missing in etcd".to_owned());
         }
         answer.values.values().for_each(|lines| self.fetched.extend_from_slice(lines));
         Ok(())
@@ -266,7 +267,8 @@ impl Standby {
         if whole { Output::ReplaceCopy(lines) } else { Output::ExtendCopy(lines) }
     }
 
-    /// After [`Output::Elected`], with the state that [`super::restore()`] has made.
+    /// Converts this standby into the leader after [`Output::Elected`]. `state` is the result of
+    /// [`super::restore()`].
     pub fn into_leader(mut self, state: &State) -> Leader {
         let values = &mut self.view.read.values;
         let last = Position { batch: state.lineage.highest(), run: self.me.run };

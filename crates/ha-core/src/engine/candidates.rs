@@ -1,4 +1,5 @@
-//! Where each resource may be active, over all configurations since it was last proven stopped there.
+//! Tracks the candidate hosts of each resource: the hosts on which it may be active. A host stays a candidate
+//! across configuration changes until the resource is proven stopped there.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +17,8 @@ use super::parts::resources::{Known, SubjectId};
 use super::timers::Timer;
 
 impl Engine {
-    /// Brings hosts, subjects and candidates in line with the configuration and the state. What is known stays known.
+    /// Updates hosts, resource definitions and candidates from the configuration and the stored state.
+    /// Observed resource states are kept.
     pub(super) fn take_configuration(&mut self, now: Now) {
         self.take_hosts(now);
         self.resources.begin_reconfiguration(self.config.reused_storage_names());
@@ -49,7 +51,8 @@ impl Engine {
         self.groups.touch_all();
     }
 
-    /// An earlier version may have stored candidates under another identity: it knew the devices of fewer kinds.
+    /// Migrates candidates that an older version stored under a different identity. Older versions could
+    /// extract the device from fewer resource kinds.
     pub(super) fn identify_candidates(&mut self) {
         for (old, host, CandidateHost { spec, address, port }) in self.stored_candidates() {
             let identity = Resource::identify(&spec);
@@ -76,7 +79,9 @@ impl Engine {
         for host in configured {
             match self.hosts.configure(&host, now) {
                 Configured::Added => self.schedule_dial(now, &host.id, true),
-                Configured::AddressChanged => self.lose_link(now, &host.id, "it has another address now"),
+                Configured::AddressChanged => {
+                    self.lose_link(now, &host.id, "reconnecting because the host's address has changed")
+                }
                 Configured::SameAddress => {}
             }
             self.schedule_devices(now, &host.id);
@@ -89,9 +94,11 @@ impl Engine {
         self.drop_unneeded_hosts();
     }
 
-    /// From now on it may be active there: recorded before anything is ordered.
+    /// Records that a resource may be active on a host. This must be stored before any operation is sent
+    /// there.
     pub(super) fn add_candidate(&mut self, spec: &Arc<ResourceSpec>, identity: &Identity, host: &HostId) {
-        // A host where an older definition of it may be active stays recorded with that one until it is proven stopped.
+        // If an older definition may be active on the host, that record stays until the older definition is
+        // proven stopped.
         if self.state.candidates.get(identity).is_some_and(|hosts| hosts.contains_key(host)) {
             return self.state.share_spec(identity, host, spec);
         }
@@ -105,7 +112,8 @@ impl Engine {
         });
     }
 
-    /// An agent tells what it has started. Another manager may have ordered that, by a configuration that we never had.
+    /// Adds a host as a candidate for the resources that its agent reports as started. Another manager may
+    /// have started them with a configuration that this manager never had.
     pub(super) fn add_started(&mut self, host: &HostId, started: &[ResourceSpec]) {
         let mut is_news = false;
         for spec in started {
@@ -123,7 +131,7 @@ impl Engine {
         }
     }
 
-    /// A definition that is in force no more was proven stopped on a host: it is no candidate any longer.
+    /// Drops a former candidate host once the definition is proven stopped there.
     pub(super) fn settle_former(&mut self, now: Now, subject: SubjectId, host: &HostId) {
         self.stop_what_died(now, subject, host);
         let Some(entry) = self.resources.get(&subject) else { return };
@@ -143,7 +151,7 @@ impl Engine {
         let stored = self.state.candidates.get(&identity).and_then(|hosts| hosts.get(host));
         if stored.is_some_and(|stored| stored.spec == spec) {
             self.state.record(Record::NoCandidate { identity: identity.clone(), host: host.clone() });
-            // The present definition of the same device takes its place.
+            // Record the current definition of the same device as the candidate instead.
             let present = self
                 .resources
                 .values()
@@ -158,7 +166,8 @@ impl Engine {
         self.groups.touch_all();
     }
 
-    /// What the configuration does not know any more was left running, and has died: nobody else would stop it to be sure.
+    /// Stops a resource that was removed from the configuration, was left running, and has since died. It
+    /// belongs to no group, so no other code would run the stop that its stopped-proof requires.
     fn stop_what_died(&mut self, now: Now, subject: SubjectId, host: &HostId) {
         let dead = |known: &Known| known.is_quiet() && known.does_not_run() && known.unstopped;
         let known = self.resources.known_on(subject, host);
@@ -171,7 +180,7 @@ impl Engine {
         }
     }
 
-    /// A host that is in no configuration is dialled only while something may be active on it.
+    /// Forgets hosts that are no longer configured, once no resource can be active on them.
     fn drop_unneeded_hosts(&mut self) {
         let needed: BTreeSet<HostId> = self
             .state

@@ -1,4 +1,5 @@
-//! What must hold after every event, whatever happened: for tests and simulators, cheap enough to be asked each time.
+//! Invariants that must hold after every event. The checks are cheap enough for tests and simulators to run
+//! each time.
 
 use std::collections::BTreeMap;
 
@@ -13,11 +14,12 @@ use super::parts::hosts::Stage;
 use super::parts::resources::SubjectId;
 
 impl Engine {
-    /// Checks the engine's own invariants. A failure is a bug of the engine, never of what it is told.
+    /// Checks the engine's internal invariants. A violation is always a bug in the engine; no input should be
+    /// able to cause one.
     ///
     /// # Panics
     ///
-    /// When one does not hold: that is its purpose.
+    /// Panics if an invariant is violated.
     pub fn check(&self) {
         self.check_starts();
         self.check_orders();
@@ -26,7 +28,8 @@ impl Engine {
         self.check_alerts();
     }
 
-    /// What is one thing is ordered to start on one host at most, and that one is a recorded candidate.
+    /// Checks that each resource has a pending start on at most one host, and that this host is a recorded
+    /// candidate.
     fn check_starts(&self) {
         let mut starting: BTreeMap<(&Identity, Option<SubjectId>), &HostId> = BTreeMap::new();
         for (id, subject) in self.resources.iter() {
@@ -37,7 +40,7 @@ impl Engine {
                 let other = starting.insert((&subject.identity, subject.scoped.then_some(*id)), host);
                 assert!(
                     other.is_none_or(|other| other == host),
-                    "{} is ordered to start on {host} and {other:?}",
+                    "{} has pending starts on both {host} and {other:?}",
                     subject.spec.id
                 );
                 let recorded = self
@@ -45,20 +48,29 @@ impl Engine {
                     .candidates
                     .get(&subject.identity)
                     .is_some_and(|hosts| hosts.contains_key(host));
-                assert!(recorded, "{} is started on {host}, which is no recorded candidate", subject.spec.id);
+                assert!(
+                    recorded,
+                    "{} is starting on {host}, which is not a recorded candidate",
+                    subject.spec.id
+                );
             }
         }
     }
 
-    /// Each order without a result is known in both places, and was given on a connection that stands.
+    /// Checks that `operations` and `resources` agree on the pending operations, and that each is on a
+    /// connected host.
     fn check_orders(&self) {
         for (id, given) in self.operations.orders() {
             let known = self.resources.known_on(given.subject, &given.host);
             if let Some(known) = known {
-                assert_eq!(known.pending.map(|(id, _)| id), Some(*id), "an order that nobody waits for");
+                assert_eq!(
+                    known.pending.map(|(id, _)| id),
+                    Some(*id),
+                    "a pending operation is not recorded on its resource"
+                );
             }
             let up = self.hosts.is_up(&given.host);
-            assert!(up, "an order waits for a result of {}, which is not connected", given.host);
+            assert!(up, "an operation is pending on {}, which is not connected", given.host);
         }
         for subject in self.resources.values() {
             for (host, known) in &subject.on {
@@ -66,25 +78,25 @@ impl Engine {
                     let name = &subject.spec.id;
                     assert!(
                         self.operations.orders().contains_key(&id),
-                        "{name} on {host} waits for an unknown order"
+                        "{name} on {host} refers to an unknown pending operation"
                     );
                 }
             }
         }
     }
 
-    /// Connections are known in both places; what counts as off is not connected, and is woken up for.
+    /// Checks that hosts and the connection index agree, and that no connected host has an off-proof.
     fn check_hosts(&self) {
         for (id, host) in self.hosts.iter() {
             if let Some((link, stage)) = host.link {
                 assert_eq!(
                     self.hosts.links().get(&link),
                     Some(id),
-                    "a connection of {id} that leads elsewhere"
+                    "the connection of {id} is indexed under a different host"
                 );
                 if stage == Stage::Up {
-                    assert!(host.agent.is_some(), "{id} is sealed, but never introduced itself");
-                    assert!(host.off.is_none(), "{id} counts as off and is connected");
+                    assert!(host.agent.is_some(), "{id} is registered, but its agent never sent Welcome");
+                    assert!(host.off.is_none(), "{id} has an off-proof but is connected");
                 }
             }
         }
@@ -93,17 +105,17 @@ impl Engine {
                 .links()
                 .iter()
                 .all(|(link, host)| { self.hosts.get(host).is_some_and(|host| host.link() == Some(*link)) }),
-            "a connection without a host"
+            "an indexed connection does not belong to its host"
         );
     }
 
-    /// Nothing changes a host's power without an intent that a successor would find.
+    /// Checks that every power change has a stored intent, which a successor would find.
     fn check_power(&self) {
         for (host, run) in self.fencing.runs() {
             let Some(id) = run.attempt().intent else {
                 assert!(
                     matches!(run.kind(), PowerKind::Look | PowerKind::WaitOut),
-                    "{:?} without an intent",
+                    "power run {:?} has no intent",
                     run.kind()
                 );
                 continue;
@@ -111,12 +123,12 @@ impl Engine {
             let open = self.state.fences.get(host).into_iter().flatten();
             assert!(
                 open.clone().any(|attempt| attempt.id == id && attempt.result.is_none()),
-                "the power of {host} is being changed without a recorded intent"
+                "the power state of {host} is being changed without a recorded intent"
             );
         }
     }
 
-    /// Whatever is down or in doubt tells the operator.
+    /// Checks that every frozen or failed group has an alert.
     fn check_alerts(&self) {
         let down = |phase| matches!(phase, Phase::Frozen | Phase::Failed);
         if !self.groups.values().any(|group| down(group.phase)) {
@@ -127,17 +139,18 @@ impl Engine {
             let alert = alerts.iter().find(|alert| alert.object == id.as_str());
             assert!(
                 alert.is_some_and(|alert| !alert.text.is_empty()),
-                "{id} is {:?} without an alert",
+                "{id} is in phase {:?} but has no alert",
                 group.phase
             );
         }
     }
 
-    /// Checks that what is stored is what was handed out: `stored` is the sum of all records so far.
+    /// Applies `records` to `stored` and checks that the result equals the engine's state. `stored` must
+    /// contain all earlier records.
     ///
     /// # Panics
     ///
-    /// When they differ.
+    /// Panics if the two states differ.
     pub fn check_records(&self, stored: &mut coordinatool_ha_model::state::State, records: &[Record]) {
         records.iter().for_each(|record| stored.apply(record));
         assert_eq!(*stored, *self.state, "the engine's state differs from its records");

@@ -1,5 +1,8 @@
-//! Stored times are those of a wall clock, which may be set, or be another machine's. So the state tells how far its clock had
-//! come, and all deadlines move by what a clock shows beyond the time that has really passed here.
+//! Protects stored deadlines against wall-clock changes.
+//!
+//! Stored times use the wall clock, which can be stepped and can differ between managers. The state therefore
+//! records the latest wall-clock reading. When the clock differs from the time that has actually elapsed, all
+//! stored deadlines shift by the difference.
 
 use std::time::Duration;
 
@@ -11,19 +14,20 @@ use coordinatool_ha_model::state::Record;
 use super::machine::Engine;
 use super::timers::Timer;
 
-/// How often the time is recorded while something waits for it: a successor waits at most so much too long.
+/// How often the clock is recorded while a stored deadline is pending. A successor overshoots a deadline by
+/// at most this time.
 const RECORDED_EVERY: Duration = Duration::from_secs(60);
-/// A clock that differs by less than this was not set.
+/// A smaller deviation of the wall clock does not count as a clock step.
 const TOLERANCE: Duration = Duration::from_millis(500);
 
 impl Engine {
-    /// Goes on from the last time that was recorded: nobody knows how much has passed since.
+    /// Resumes from the last recorded time, because the time elapsed since then is unknown.
     pub(super) fn resume_clock(&mut self, now: Now) {
         self.record_clock(now, self.state.clock.map_or(now.wall, Wall));
         self.timers.set(Timer::Clock, now.mono + RECORDED_EVERY);
     }
 
-    /// To be called before anything is done with an event.
+    /// Detects a step of the wall clock. Must be called before an event is processed.
     pub(super) fn notice_clock_step(&mut self, now: Now) {
         let expected = self.leadership.clock().wall_at(now.mono);
         if Duration::from_nanos(now.wall.0.abs_diff(expected.0)) > TOLERANCE {

@@ -1,6 +1,8 @@
-//! Clones, and groups that prefer hosts where a clone runs: that is how a check of LNet has targets leave a server.
+//! Clones, and groups that prefer hosts on which a clone is running. This is how an LNet health check moves
+//! targets off a server.
 //!
-//! It is a preference only. What fails on all hosts alike, as a switch or the peer that is pinged, stops and moves nothing.
+//! This is only a preference. A failure that affects all hosts, such as a dead switch or ping peer, neither
+//! stops nor moves a group.
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::config::Group;
@@ -12,7 +14,8 @@ use super::steps::Pass;
 use super::timers::Timer;
 
 impl Engine {
-    /// Whether a group that could be started on a host waits for a clone to come up there. Says for which.
+    /// Returns true if a group's start on a host must wait for a preferred clone there, and adds the reason
+    /// to the status.
     pub(super) fn awaits_clone(&mut self, pass: &mut Pass<'_>, host: &HostId) -> bool {
         let Pass { now, group, .. } = *pass;
         let view = self.view();
@@ -23,14 +26,15 @@ impl Engine {
         }
         let seconds = until.since(now.mono).as_secs_f64().ceil();
         pass.waits.push(format!(
-            "{} starts after {}, which does not run yet, or in {seconds:.0} s",
+            "{} is waiting for {} to start; it will start regardless in {seconds:.0} s",
             group.id, instance.id
         ));
         self.timers.by(Timer::Group(group.id.clone()), until);
         true
     }
 
-    /// While what a group prefers is down where it runs, any moment may be the one to leave.
+    /// Schedules frequent reconciliation while a preferred clone is down on the group's host, because the
+    /// group may have to move at any time.
     pub(super) fn watch_health(&mut self, now: Now, group: &Group, location: &HostId) {
         if self.view().down_on(now, group, location).is_some() {
             self.timers
@@ -38,7 +42,8 @@ impl Engine {
         }
     }
 
-    /// Notes whether an instance is up. If that has changed, the groups of its host are looked at.
+    /// Records whether a clone instance is up. If that has changed, marks the groups of its host for
+    /// reconciliation.
     pub(super) fn follow_instance(&mut self, now: Now, instance: &Group, phase: Phase) {
         let is_up = matches!(phase, Phase::Running | Phase::Partial);
         if instance.clone_of.is_none() {
@@ -50,12 +55,14 @@ impl Engine {
         }
         self.groups.touch_host(&instance.home);
         if is_up {
-            // The cause may have affected all hosts. No host should look worse only because its next try is later.
+            // The failure may have affected all hosts. Retry the other instances now, so that no host looks
+            // worse only because its retry is due later.
             self.groups.retry_siblings(instance, &self.config, now.mono);
         }
     }
 
-    /// On a host that is shut down, clones are stopped last: groups may need them to stop. True while an instance waits.
+    /// Returns true while a clone instance must keep running on a host that is being vacated. Clones stop
+    /// last, because other groups may need them in order to stop.
     pub(super) fn stops_last(&mut self, instance: &Group) -> bool {
         let waits = instance.clone_of.is_some()
             && self.view().groups_on(&instance.home).iter().any(|id| self.view().is_managed(id));

@@ -1,5 +1,7 @@
-//! Between the engine and the world: effects wait until all records before them are durable. When the disk was too slow,
-//! nobody is fenced and no order is given on what was known that long ago, and operators are refused until it answers.
+//! Holds the engine's effects until all preceding records are durable.
+//!
+//! If storing takes too long, the held fence calls and operations are dropped, because they rest on outdated
+//! information. Operator commands are refused until the disk responds.
 
 use std::time::Duration;
 
@@ -14,36 +16,37 @@ use super::event::{Effect, Effects, Event, LATE};
 /// Holds the engine's effects back while the journal is written.
 #[derive(Debug, Default)]
 pub struct CommitGate {
-    /// The effects of each step, and when they were decided.
+    /// The held effects of each engine step, with the time at which they were produced.
     gate: Gate<(Mono, Vec<Effect>)>,
-    /// The last commit with a record that seals depend on, and what makes or ends connections after it.
+    /// The last commit that must be durable before this manager registers its epoch with agents. Until then,
+    /// `connections` holds the effects that open or close connections.
     before_seals: u64,
     connections: Vec<Effect>,
-    /// Since when the disk has owed an answer.
+    /// Since when the gate has been waiting for the disk.
     asked: Option<Now>,
-    /// Why nothing can be stored, and since when.
+    /// The storage error, and the wall-clock time at which it first occurred.
     failing: Option<(String, i64)>,
 }
 
-/// What becomes of an effect that has waited.
+/// The decision on an effect that was held.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Released {
-    /// It is carried out.
+    /// The caller executes the effect.
     InTime(Effect),
-    /// It is not; the engine is given the event. For [`Event::Disconnected`] the link is closed first, and if it is gone
-    /// already, the engine is told nothing.
+    /// The caller drops the effect and passes the event to the engine instead. For [`Event::Disconnected`],
+    /// the caller first closes the connection, and skips the event if the connection was already closed.
     TooLate(Effect, Event),
 }
 
 impl CommitGate {
-    /// The number of a commit whose records go to the journal now.
+    /// Begins a commit whose records are now being written to the journal, and returns its number.
     pub fn begin(&mut self, now: Now) -> u64 {
         self.asked.get_or_insert(now);
         self.gate.begin()
     }
 
-    /// Begins the commit of a step, if it needs one. With etcd a change of a host does even without records: to store them
-    /// confirms that this manager still leads.
+    /// Begins a commit for an engine step, if the step needs one. With etcd, a step that changes a host needs
+    /// a commit even without records, because storing it confirms that this manager still leads.
     pub fn begin_step(&mut self, now: Now, step: &Effects, with_etcd: bool) -> Option<u64> {
         let confirms = with_etcd && step.effects.iter().any(Effect::changes_a_host);
         let commit = (confirms || !step.records.is_empty()).then(|| self.begin(now))?;
@@ -59,18 +62,22 @@ impl CommitGate {
         Some(commit)
     }
 
-    /// Whether no agent can be dialled or sealed for now. The engine gets no [`Event::Tick`] then, and takes that time for a pause,
-    /// in which nobody's silence counts.
+    /// Returns true while connections to agents and epoch registrations are held back. The caller must not
+    /// deliver [`Event::Tick`] during this time. The engine then treats it as a pause, which does not count
+    /// as missed heartbeats.
     pub fn holds_connections(&self) -> bool {
         self.gate.durable() < self.before_seals
     }
 
-    /// Takes the effects of a step, after its commit was begun. Returns those that need not wait.
+    /// Accepts the effects of a step after its commit has begun. Returns the effects that can be executed
+    /// immediately.
     pub fn submit(&mut self, now: Now, effects: Vec<Effect>) -> Vec<Effect> {
         if self.gate.all_stored() {
             return effects;
         }
-        // With a slow disk, agents must not believe that they are cut off, nor the engine that hosts or operations hang.
+        // Connection handling, heartbeat acknowledgements and read-only operations bypass a slow disk.
+        // Otherwise agents would consider themselves cut off, and the engine would consider hosts or
+        // operations hung.
         let mut at_once = Vec::new();
         let mut later = Vec::new();
         for effect in effects {
@@ -100,16 +107,16 @@ impl CommitGate {
         at_once
     }
 
-    /// All commits up to this one are durable.
+    /// Marks all commits up to and including `upto` as durable.
     pub fn stored(&mut self, now: Now, upto: u64) {
         if self.failing.take().is_some() {
-            tracing::warn!("the state can be stored again");
+            tracing::warn!("storing the manager state works again");
         }
         self.gate.stored(upto);
         self.asked = self.unstored().map(|_| now);
     }
 
-    /// The effects of the next step that waits no more.
+    /// Returns the effects of the next step whose records are durable.
     pub fn release(&mut self, now: Now) -> Option<Vec<Released>> {
         if !self.holds_connections() && !self.connections.is_empty() {
             return Some(self.connections.drain(..).map(Released::InTime).collect());
@@ -118,34 +125,37 @@ impl CommitGate {
         Some(effects.into_iter().map(|effect| after(now.mono.since(decided), effect)).collect())
     }
 
-    /// The journal cannot be written, and goes on trying.
+    /// Records that a journal write has failed and is being retried.
     pub fn failed(&mut self, now: Now, why: String) {
         if self.failing.is_none() {
-            tracing::error!("the state cannot be stored, so nothing is done until it can: {why}");
+            tracing::error!(
+                "cannot store the manager state: {why}; starts, stops and fencing are suspended until \
+                 storing succeeds"
+            );
             self.failing = Some((why, now.wall.0));
         }
     }
 
-    /// The last commit, unless it is durable.
+    /// Returns the latest commit, unless it is already durable.
     pub fn unstored(&self) -> Option<u64> {
         (!self.gate.all_stored()).then(|| self.gate.last())
     }
 
-    /// How many steps wait.
+    /// Returns the number of held steps and connection effects.
     pub fn held(&self) -> usize {
         self.gate.held() + self.connections.len()
     }
 
-    /// There while the disk fails or hangs. Commands of operators are refused with its text.
+    /// Returns an alert while storing fails or hangs. Operator commands are refused with its text.
     pub fn alert(&self, now: Now) -> Option<Alert> {
         let hangs = || {
             let asked = self.asked?;
             let waited = now.mono.since(asked.mono);
-            let why = || format!("the disk has not answered for {} s", waited.as_secs());
+            let why = || format!("the write has been pending for {} s", waited.as_secs());
             (waited > LATE).then(|| (why(), asked.wall.0))
         };
         let (why, since) = self.failing.clone().or_else(hangs)?;
-        let text = format!("the state cannot be stored, so nothing is done: {why}");
+        let text = format!("cannot store the manager state: {why}; starts, stops and fencing are suspended");
         Some(Alert::new(AlertKind::StateNotStored, "cluster", text, since))
     }
 }
@@ -155,7 +165,7 @@ fn after(waited: Duration, mut effect: Effect) -> Released {
         return Released::TooLate(effect, instead);
     }
     if let Effect::CallDevice { timeout, .. } = &mut effect {
-        // What is recorded says until when it may go on.
+        // The stored record has a fixed deadline for this call, so subtract the time spent waiting.
         *timeout = timeout.saturating_sub(waited);
     }
     Released::InTime(effect)
@@ -225,6 +235,9 @@ mod tests {
             matches!(next[0], Released::InTime(Effect::CallDevice { timeout, .. }) if timeout.as_secs() == 55)
         );
         assert_eq!(next[1], Released::InTime(order(2)));
-        assert!(matches!(next[2], Released::TooLate(..)), "more than half of its time is over");
+        assert!(
+            matches!(next[2], Released::TooLate(..)),
+            "a call must be dropped after more than half of its timeout has elapsed"
+        );
     }
 }

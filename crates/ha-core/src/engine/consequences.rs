@@ -15,7 +15,8 @@ impl View<'_> {
     pub(super) fn consequences_of_reload(&self, now: Now, new: &Config) -> Vec<String> {
         let mut consequences = Vec::new();
         if new.settings.etcd != self.config.settings.etcd {
-            consequences.push("what is said of etcd holds for each manager from its next start".to_owned());
+            consequences
+                .push("the changed etcd settings take effect on each manager when it restarts".to_owned());
         }
         let scratch = self.scratch_with(now, new);
         let after = scratch.view();
@@ -28,14 +29,16 @@ impl View<'_> {
         for (id, resource) in &new.resources {
             if self.config.resources.get(id).is_some_and(|old| old.spec != resource.spec) {
                 consequences.push(format!(
-                    "{id} is defined anew: it is not started as such before its old definition is proven stopped everywhere"
+                    "the definition of {id} changes; the new definition starts only after the old \
+                         one is proven stopped on all hosts"
                 ));
             }
         }
         consequences
     }
 
-    /// An engine with this engine's knowledge and operator decisions, right after a reload. Its effects are never carried out.
+    /// Builds a scratch engine with this engine's observations and operator decisions, and applies `config`
+    /// to it. Its effects are never executed.
     fn scratch_with(&self, now: Now, config: &Config) -> Engine {
         let state = State {
             candidates: self.state.candidates.clone(),
@@ -64,13 +67,13 @@ impl View<'_> {
         scratch
     }
 
-    /// The effect on those members of a running group that no resource of the new configuration replaces.
+    /// Describes the effect on members of a running group that have no replacement in the new configuration.
     fn consequences_of_removal(&self, group: &Group, after: &View<'_>) -> Option<String> {
         let id = &group.id;
         let host = self.location(group)?;
         let is_removed = !after.config.groups.contains_key(id);
         if group.rules.level.is_some() {
-            return is_removed.then(|| format!("{id} is stopped on {host}"));
+            return is_removed.then(|| format!("{id} will be stopped on {host}"));
         }
         let is_in_a_group = |name: &ResourceId| {
             after
@@ -87,16 +90,20 @@ impl View<'_> {
         };
         let forgotten: Vec<&ResourceId> = group.members.iter().filter(is_forgotten).collect();
         if is_removed && forgotten.len() == group.members.len() {
-            return Some(format!("{id} is forgotten; it goes on running on {host}"));
+            return Some(format!("{id} will no longer be managed; it keeps running on {host}"));
         }
         let runs =
             |member: &&ResourceId| self.resources.known(member, &host).is_some_and(|known| known.is_here());
         let names: Vec<&str> = forgotten.into_iter().filter(runs).map(ResourceId::as_str).collect();
-        (!names.is_empty())
-            .then(|| format!("no longer managed, and left running on {host}: {}", names.join(", ")))
+        (!names.is_empty()).then(|| {
+            format!(
+                "these resources will no longer be managed but keep running on {host}: {}",
+                names.join(", ")
+            )
+        })
     }
 
-    /// The effect on a group of the new configuration.
+    /// Describes the effect on a group of the new configuration.
     fn consequences_for_group(&self, group: &Group, after: &View<'_>) -> Vec<String> {
         let id = &group.id;
         let old = self.config.groups.get(id);
@@ -119,11 +126,14 @@ impl View<'_> {
             after.location(group)
         };
         let Some(host) = location else {
-            let then =
-                if is_managed && !is_stopped { "then started if it runs nowhere" } else { "but not started" };
+            let then = if is_managed && !is_stopped {
+                "and started if it is not running anywhere"
+            } else {
+                "but not started"
+            };
             return old
                 .is_none()
-                .then(|| format!("{id} is looked for on all its hosts, {then}"))
+                .then(|| format!("{id} will be probed on all its hosts {then}"))
                 .into_iter()
                 .collect();
         };
@@ -131,33 +141,37 @@ impl View<'_> {
         let stays = group.hosts().any(|own| *own == host);
         for member in group.members.iter().filter(|member| !self.config.resources.contains_key(*member)) {
             let Some(previous) = after.active_under_other_name(member, &host) else { continue };
-            let mut text = format!("{member} is the same resource as {previous}, which runs on {host}");
+            let mut text = format!("{member} is the same resource as {previous}, which is running on {host}");
             if stays {
                 text.push_str(&format!(
-                    "; it keeps running if its resource agent finds it under the new definition, otherwise {id} must be stopped and started"
+                    "; it keeps running if its resource agent detects it with the new definition, \
+                         otherwise you must stop and start {id}"
                 ));
             }
             consequences.push(text);
         }
         if !stays && is_managed {
             consequences.push(format!(
-                "{id} moves away from {host}, which is not one of its hosts any more: it is stopped there as soon as one of its hosts can run it"
+                "{id} will move away from {host}, which is no longer one of its hosts; it will be \
+                     stopped there as soon as one of its hosts can run it"
             ));
         } else if !stays {
             consequences.push(format!(
-                "{id} stays on {host}, which is not one of its hosts any more, until it is managed"
+                "{id} stays on {host} until it is managed again, although {host} is no longer one \
+                     of its hosts"
             ));
         } else if old.is_some_and(|old| old.rules.level != group.rules.level) {
             consequences.push(format!(
-                "processes of {id} that its new level lacks are stopped on {host}, then the others started"
+                "processes of {id} that are not part of its new level will be stopped on {host}, \
+                     then the missing ones will be started"
             ));
         } else if old.is_none() && consequences.is_empty() {
-            consequences.push(format!("{id} stays on {host}, where its resources run"));
+            consequences.push(format!("{id} stays on {host}, where its resources are running"));
         }
         consequences
     }
 
-    /// The name under which a resource of the configuration is active on a host, if that is not its own.
+    /// Returns the other name under which a configured resource is active on a host, if there is one.
     fn active_under_other_name(&self, resource: &ResourceId, host: &HostId) -> Option<&ResourceId> {
         let (subject, _) = self.resources.subject_of(resource)?;
         let active = self

@@ -1,5 +1,6 @@
-//! Servers that are shut down in order: their agents say so. What is there is stopped, then they may go. A target that was
-//! seen stopped on such a server needs no proof that it has no power: its agent has promised to start nothing any more.
+//! Orderly host shutdowns. The agent announces the shutdown, the manager stops the host's resources, and then
+//! the agent may exit. A resource that was seen stopped during the shutdown needs no off-proof, because the
+//! agent has guaranteed to start nothing more.
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::config::Group;
@@ -13,17 +14,18 @@ use super::parts::resources::SubjectId;
 use super::timers::Timer;
 
 impl Engine {
-    /// The agent of a host says that its machine goes down.
+    /// Handles an agent's announcement that its host is shutting down.
     pub(super) fn host_leaves(&mut self, now: Now, id: &HostId) {
         self.hosts.begin_departure(id, now.mono);
         self.record_joined(id, None);
-        let comment = "it is being shut down: what runs there is stopped first".to_owned();
+        let comment = "the host is shutting down; its resources are being stopped first".to_owned();
         self.note(now, "leaving", id.as_str(), None, Some(comment));
         self.judge_host(now, id);
         self.groups.touch_host(id);
     }
 
-    /// Hosts that are shut down may go when nothing of theirs runs there any more.
+    /// Allows the agent of each host that is shutting down to exit, once all managed resources there are seen
+    /// stopped.
     pub(super) fn release_hosts(&mut self, now: Now) {
         self.hosts.forget_departures_of_removed_hosts();
         for id in self.hosts.departing().clone() {
@@ -55,17 +57,17 @@ impl Engine {
         }
     }
 
-    /// The agent of a host has promised to start nothing any more.
+    /// Handles an agent's confirmation that it will start nothing more before its host goes down.
     pub(super) fn host_left(&mut self, now: Now, id: &HostId) {
         let Some(since) = self.hosts.complete_departure(id) else { return };
         self.resources.host_left(id, since);
-        let comment = "it was shut down, with nothing left there".to_owned();
+        let comment = "the host has shut down after its managed resources were stopped".to_owned();
         self.note(now, "left", id.as_str(), None, Some(comment));
-        self.lose_link(now, id, "it was shut down");
+        self.lose_link(now, id, "the host was shut down");
         self.judge_host(now, id);
     }
 
-    /// A host is heard again: what held for its shutdown is over.
+    /// Clears the shutdown state of a host that responds again.
     pub(super) fn host_returns(&mut self, id: &HostId) {
         if self.hosts.end_departure(id) {
             self.resources.host_returned(id);
@@ -73,14 +75,15 @@ impl Engine {
         }
     }
 
-    /// The kernel of a host has answered. After a shutdown and a silence, that means that the host boots.
+    /// Handles a response from a host's kernel. If the host had shut down and gone silent, the response means
+    /// that it is booting.
     pub(super) fn notice_reboot(&mut self, now: Now, id: &HostId) {
         if self.hosts.departed_kernel_answered(id, now.mono) {
             self.host_returns(id);
         }
     }
 
-    /// A group waits for the host that it ran on and that was shut down, where that is wanted.
+    /// Returns true while a group waits for its previous host to return from a shutdown (`shutdown_wait`).
     pub(super) fn awaits_return(&mut self, now: Now, group: &Group, waits: &mut Vec<String>) -> bool {
         let place = self.groups.get(&group.id).and_then(|entry| entry.place.clone());
         let Some(host) = place else { return false };
@@ -90,7 +93,7 @@ impl Engine {
             return false;
         }
         let seconds = until.since(now.mono).as_secs_f64().ceil();
-        waits.push(format!("waits for {host}, which was shut down, for another {seconds:.0} s"));
+        waits.push(format!("waiting another {seconds:.0} s for {host} to return from its shutdown"));
         self.timers.by(Timer::Group(group.id.clone()), until);
         true
     }

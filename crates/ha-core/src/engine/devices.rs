@@ -1,4 +1,4 @@
-//! Fence devices are tried before they are needed: do they work, and is the right machine behind them?
+//! Checks fence devices before they are needed: each must work and must control the right machine.
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, same_machine};
@@ -20,14 +20,15 @@ impl Engine {
             self.timers.cancel(&timer);
             self.fencing.stop_checking(host);
         } else if !self.timers.is_set(&timer) {
-            // The first time soon, so that a wrong password is found at once.
+            // Run the first check early, so that a wrong password is detected right away.
             let first = spread(host.as_str(), interval.min(std::time::Duration::from_secs(10)));
             self.timers.set(timer, now.mono + first);
         }
     }
 
-    /// Asks every device of a host whether it works: while the host lives, by what it says of it. A wrong name or plug, a
-    /// device that calls everything off (`fence_virtd` does so with names that it does not know) is seen only then.
+    /// Checks every fence device of a host. While the host is connected, the check queries its power state.
+    /// Only then can it detect a wrong name or plug, or a device that reports every host as off
+    /// (`fence_virtd` does this for unknown names).
     pub(super) fn check_devices(&mut self, now: Now, host: &HostId) {
         let interval = self.config.settings.fence_monitor_interval;
         let next = next_in_cycle(now.mono, interval, spread(host.as_str(), interval));
@@ -40,7 +41,8 @@ impl Engine {
         self.call_each(host, action, Caller::Check);
     }
 
-    /// A host was heard: levels whose devices had all called it off prove nothing.
+    /// Handles a message from a host: distrusts each fence level whose devices had all reported the host as
+    /// off.
     pub(super) fn contradict_devices(&mut self, now: Now, host: &HostId) {
         let off = self.fencing.refute_devices(host, now.mono, self.config.settings.heartbeat_interval);
         if off.is_empty() {
@@ -58,7 +60,8 @@ impl Engine {
                 continue;
             };
             let why = format!(
-                "{} calls it off although it lives: is it the right plug, or name? It is not used",
+                "fence device {} reports the host as off although it is running, so the device is \
+                     no longer used; check its plug or host name setting",
                 device.name
             );
             let device = Some(device.name.clone());
@@ -71,7 +74,7 @@ impl Engine {
         }
     }
 
-    /// Asks every device of a host that joined which machine is behind it.
+    /// Queries each fence device of a newly connected host for the UUID of the machine that it controls.
     pub(super) fn identify_machine(&mut self, host: &HostId) {
         let known = self
             .hosts
@@ -99,7 +102,7 @@ impl Engine {
     fn device_name(&self, host: &HostId, DeviceSlot { level, device }: DeviceSlot) -> String {
         let config = self.hosts.get(host).and_then(|host| host.config.as_ref());
         let device = config.and_then(|config| config.fencing.get(level)?.devices.get(device));
-        device.map_or_else(|| "a fence device".to_owned(), |device| device.name.clone())
+        device.map_or_else(|| "(unknown)".to_owned(), |device| device.name.clone())
     }
 
     pub(super) fn device_checked(
@@ -111,12 +114,12 @@ impl Engine {
     ) {
         let name = self.device_name(host, slot);
         let problem = match answer {
-            DeviceAnswer::Failed(why) => Some(format!("{name} does not work: {why}")),
-            DeviceAnswer::TimedOut => Some(format!("{name} does not answer")),
+            DeviceAnswer::Failed(why) => Some(format!("fence device {name} failed its check: {why}")),
+            DeviceAnswer::TimedOut => Some(format!("fence device {name} is not responding")),
             _ => None,
         };
         if self.fencing.device_checked(host, slot, problem.clone()) {
-            let text = problem.unwrap_or_else(|| format!("{name} works again"));
+            let text = problem.unwrap_or_else(|| format!("fence device {name} is working again"));
             self.note(now, "fence_device", host.as_str(), None, Some(text));
         }
         if self.hosts.is_up(host) {
@@ -142,8 +145,10 @@ impl Engine {
         let Some(entry) = self.hosts.get(host) else { return };
         let Some(own) = entry.agent.as_ref().and_then(|agent| agent.system_uuid.as_deref()) else { return };
         if same_machine(own, uuid) == Some(false) {
-            let text =
-                format!("{name} belongs to another machine: its UUID is {uuid}, that of {host} is {own}");
+            let text = format!(
+                "fence device {name} controls a different machine: it reports UUID {uuid}, but \
+                     {host} has UUID {own}"
+            );
             self.distrust(now, host, text);
         }
     }

@@ -1,4 +1,5 @@
-//! `test`: whether a group can run on a host is asked there before it is started or moved there, and then at intervals.
+//! Runs a group's `test`, which checks whether the group can run on a host. The test runs on that host before
+//! a start or move, and then periodically.
 
 use std::time::Duration;
 
@@ -11,11 +12,12 @@ use coordinatool_ha_model::protocol::{Action, Operation, Refusal};
 use super::machine::Engine;
 use super::timers::Timer;
 
-/// How long a test that was passed is good for a start; without an interval, also when one that failed is repeated.
+/// How long a passed test permits a start. Also the retry delay for a failed test that has no interval.
 const VALID: Duration = Duration::from_secs(60);
 
 impl Engine {
-    /// Whether a group may be started on a host by its test, which is run if that is not known.
+    /// Returns true if the group has no test or recently passed it on the host. Starts the test if there is
+    /// no valid pass.
     pub(super) fn passes_test(&mut self, now: Now, group: &Group, host: &HostId) -> bool {
         let verdict = self.eligibility.result(&group.id, host);
         let passed = verdict.is_some_and(|verdict| {
@@ -27,7 +29,7 @@ impl Engine {
         passed || group.rules.test.is_none()
     }
 
-    /// Repeats a group's test where it runs, and where it has failed.
+    /// Repeats a group's test on its current host and on the hosts where the test failed.
     pub(super) fn repeat_tests(&mut self, now: Now, group: &Group, location: Option<&HostId>) {
         let Some(test) = group.rules.test.as_ref().filter(|_| !self.view().is_stopped_by_operator(group))
         else {
@@ -68,7 +70,7 @@ impl Engine {
         }
     }
 
-    /// Takes the end of an order if that was a test, and says whether it was.
+    /// Records the result of an operation if it was a test. Returns false for any other operation.
     pub(super) fn test_ended(
         &mut self,
         now: Now,
@@ -86,7 +88,9 @@ impl Engine {
         true
     }
 
-    /// A test was not run, mostly since one of an earlier connection goes on. That is no reason to move what runs there.
+    /// Handles an agent's refusal to run a test, and returns false if the operation was not a test. The usual
+    /// cause is that a test from an earlier connection is still running, so a refusal does not move a group
+    /// off its current host.
     pub(super) fn test_refused(&mut self, now: Now, order: OrderId, why: &Refusal) -> bool {
         let Some((group, host)) = self.eligibility.test_of(order) else { return false };
         let is_there = self.config.groups.get(group).and_then(|group| self.view().location(group)).as_ref()
@@ -94,7 +98,7 @@ impl Engine {
         let failure = if is_there {
             self.eligibility.failure(group, host).cloned()
         } else {
-            Some(format!("its agent refuses it: {why:?}"))
+            Some(format!("the agent refused to run the test: {why:?}"))
         };
         self.test_ended(now, order, || failure)
     }

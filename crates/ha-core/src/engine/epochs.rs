@@ -1,4 +1,4 @@
-//! Who leads: epochs, seals that others gave, and takeovers.
+//! Epochs and takeovers: decides which manager controls the agents when an agent has seen another epoch.
 
 use std::collections::BTreeSet;
 
@@ -14,15 +14,16 @@ use super::parts::hosts::Rejection;
 use super::timers::Timer;
 
 impl Engine {
-    /// The agent has seen a higher epoch than ours. Whether it may be sealed all the same, with a higher one still.
+    /// Handles an agent that has registered this epoch or a higher one from another manager process. Raises
+    /// this manager's epoch if that is allowed. Returns true if the registration should proceed.
     pub(super) fn raise_epoch(&mut self, now: Now, id: &HostId, welcome: &Welcome) -> bool {
         let takeover = self.leadership.is_taking_over(id);
         let ours = welcome.obeys.is_none_or(|manager| manager == self.leadership.manager());
         if !ours && !takeover {
-            // The agent decides; it will reject the seal and say whom it obeys.
+            // Leave the decision to the agent: it will reject the registration and name its manager.
             return true;
         }
-        // With etcd, only who still leads can store a higher epoch.
+        // With etcd it is safe to raise the epoch, because only the current leader can store it.
         if *self.leadership.lost_state() == LostState::No && !takeover && !self.view().uses_etcd() {
             self.superseded_by(now, id, welcome.sealed);
             self.refuse_host(now, id, Rejection::Unusable("another manager has taken over".to_owned()));
@@ -31,35 +32,41 @@ impl Engine {
         self.begin_epoch(Epoch(welcome.sealed.0.saturating_add(1)));
         let others: Vec<HostId> = self.hosts.keys().filter(|other| *other != id).cloned().collect();
         for other in others {
-            // They are sealed with the old epoch, so what they told proves nothing.
-            self.lose_link(now, &other, "to be sealed with a higher epoch");
+            // The other hosts are registered with the old epoch, so their reports are no longer proofs.
+            self.lose_link(now, &other, "reconnecting to register a higher epoch");
         }
         true
     }
 
-    /// Another manager leads from now on. What was confirmed before concerned others.
+    /// Stops acting because another manager has taken over. This also cancels any takeover that an operator
+    /// confirmed earlier.
     pub(super) fn superseded_by(&mut self, now: Now, host: &HostId, epoch: Epoch) {
         if self.leadership.supersede(epoch) {
-            let text = format!("agent of {host} obeys epoch {epoch}, this manager has {}", self.state.epoch);
+            let text = format!(
+                "the agent on {host} is registered with another manager at epoch {epoch}; this manager \
+                 has epoch {}",
+                self.state.epoch
+            );
             self.note(now, "superseded", "cluster", Some(host), Some(text));
             self.groups.touch_all();
         }
     }
 
-    /// An operator confirmed that this manager replaces any other. Hosts that are not sealed yet are dialled again.
+    /// Begins a takeover, after an operator confirmed that this manager replaces any other. Reconnects to all
+    /// hosts on which this manager is not registered.
     pub(super) fn take_over(&mut self, now: Now) {
         let unsealed = self.hosts.iter().filter(|(_, host)| !host.is_up());
         let unsealed: BTreeSet<HostId> = unsealed.map(|(id, _)| id.clone()).collect();
         self.leadership.begin_takeover(unsealed.clone());
         self.timers.set(Timer::Takeover, now.mono + 2 * self.config.settings.detection_time);
         for host in &unsealed {
-            self.lose_link(now, host, "takeover");
+            self.lose_link(now, host, "reconnecting for the takeover");
             self.schedule_dial(now, host, true);
         }
         self.unfence_all(now);
     }
 
-    /// Begins an epoch.
+    /// Records that this manager now uses `epoch`.
     pub(super) fn begin_epoch(&mut self, epoch: Epoch) {
         self.state.record(Record::Reign { manager: self.leadership.manager(), epoch });
     }
@@ -67,14 +74,17 @@ impl Engine {
     pub(super) fn rejected(&mut self, now: Now, id: &HostId, why: &Rejected) {
         let why = match why {
             Rejected::Version { agent } => {
-                format!("its agent speaks version {agent} of the protocol, this manager {VERSION}")
+                format!("incompatible protocol versions: the agent uses {agent}, this manager uses {VERSION}")
             }
-            Rejected::Cluster { cluster } => format!("its agent belongs to the cluster {cluster:?}"),
+            Rejected::Cluster { cluster } => format!("the agent belongs to a different cluster, {cluster:?}"),
             Rejected::Host { host } if is_same_host(host.as_str(), id.as_str()) => format!(
-                "its agent calls it {host}: give it `--host {id}` (COORDINATOOL_AGENT_OPTS in \
-                 /etc/sysconfig/coordinatool-agent), or call it {host} in the configuration"
+                "the agent uses the host name {host}; start it with `--host {id}` \
+                     (COORDINATOOL_AGENT_OPTS in /etc/sysconfig/coordinatool-agent), or rename the \
+                     host to {host} in the configuration"
             ),
-            Rejected::Host { host } => format!("the agent at this address is that of host {host}"),
+            Rejected::Host { host } => {
+                format!("the agent at this address belongs to a different host, {host}")
+            }
             Rejected::Manager { .. } => return self.refuse_host(now, id, Rejection::OtherManager),
             Rejected::Epoch { sealed } => {
                 if *self.leadership.lost_state() == LostState::No
@@ -83,9 +93,9 @@ impl Engine {
                 {
                     self.superseded_by(now, id, *sealed);
                 }
-                format!("its agent was sealed with epoch {sealed} meanwhile")
+                format!("another manager process has registered epoch {sealed} with the agent")
             }
-            Rejected::NotStored(why) => format!("its agent cannot store the seal: {why}"),
+            Rejected::NotStored(why) => format!("the agent cannot store this manager's epoch: {why}"),
         };
         self.refuse_host(now, id, Rejection::Unusable(why));
     }

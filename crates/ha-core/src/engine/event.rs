@@ -1,4 +1,4 @@
-//! What happens to the engine, and what it wants done.
+//! The inputs (events) and outputs (effects) of the engine.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,169 +11,147 @@ use coordinatool_ha_model::jobs::task::Query;
 use coordinatool_ha_model::protocol::{FromAgent, ToAgent};
 use coordinatool_ha_model::state::{Record, State};
 
-/// What a run of the manager starts with.
+/// The initial inputs of a manager process.
 #[derive(Debug, Clone)]
 pub struct Start {
-    /// The configuration.
     pub config: Config,
-    /// Act (true) or only observe (false).
+    /// True to manage resources, false to only observe them. The configuration can override this.
     pub manage: bool,
-    /// What was stored.
+    /// The state loaded from the store.
     pub state: State,
-    /// Whether something of the state is missing.
+    /// Whether the stored state was missing or damaged.
     pub lost: LostState,
-    /// A new identity, drawn at random, in case the state has none.
+    /// A random manager id, used if the state has none.
     pub new_manager: ManagerId,
-    /// This process, drawn at random.
+    /// A random id for this manager process.
     pub run: ManagerRun,
 }
 
-/// How the stored state was found.
+/// The condition of the stored state at startup.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum LostState {
-    /// Complete.
+    /// The state is complete.
     #[default]
     No,
-    /// There was none: a first start, or the file is gone.
+    /// There was no state: this is the first start, or the file was lost.
     Absent,
-    /// A part was damaged: where and how. What could be read is used.
+    /// Part of the state was damaged, as the text describes. The readable part is used.
     Damaged(String),
 }
 
-/// Something happened.
+/// An input to the engine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// A connection to an agent stands (TCP and TLS).
+    /// A connection to an agent is established, including the TLS handshake.
     Connected {
-        /// As numbered in [`Effect::Connect`].
+        /// The id from [`Effect::Connect`].
         link: LinkId,
     },
-    /// It could not be made.
+    /// A connection attempt has failed.
     ConnectFailed {
-        /// As numbered in [`Effect::Connect`].
+        /// The id from [`Effect::Connect`].
         link: LinkId,
-        /// How.
         error: ConnectError,
     },
-    /// A connection that stood is gone.
-    Disconnected {
-        /// Which.
-        link: LinkId,
-        /// How.
-        error: ConnectError,
-    },
-    /// An agent said something.
-    Received {
-        /// On which connection.
-        link: LinkId,
-        /// What.
-        message: FromAgent,
-    },
-    /// A fence agent came to its end.
+    /// An established connection was lost.
+    Disconnected { link: LinkId, error: ConnectError },
+    /// A message from an agent has arrived.
+    Received { link: LinkId, message: FromAgent },
+    /// A call of a fence agent has completed.
     Fenced {
-        /// As numbered in [`Effect::CallDevice`].
+        /// The id from [`Effect::CallDevice`].
         call: CallId,
-        /// With which answer.
         answer: DeviceAnswer,
     },
-    /// An operator wants something.
+    /// An operator has submitted a command.
     Request(Request),
-    /// Somebody has a question for an agent. Answered by [`Effect::Answer`].
+    /// A client has submitted a query for an agent. The engine responds with [`Effect::Answer`].
     Query {
-        /// Where the answer goes.
+        /// Identifies the client that receives the answer.
         token: ReplyToken,
-        /// For the agent of this host.
+        /// The host whose agent runs the query.
         host: HostId,
-        /// What.
         query: Box<Query>,
     },
-    /// Time has passed.
+    /// Time has passed, so timers may be due.
     Tick,
 }
 
-/// Why there is no connection.
+/// The reason why a connection failed or was lost.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConnectError {
-    /// The host's kernel answered that nobody listens, or the agent hung up: the kernel is alive.
+    /// The host refused the connection, or the agent closed it. In both cases the host's kernel is running.
     Refused(String),
-    /// No answer in time.
+    /// The host did not respond in time.
     TimedOut,
-    /// No way there (no route, host unreachable).
+    /// The network reported an error such as "no route" or "host unreachable".
     Unreachable(String),
-    /// Somebody answered, but not an agent that can be trusted: TLS, a broken message.
+    /// The peer responded but is not a trusted agent: TLS failed, or a message was malformed.
     Untrusted(String),
-    /// The name is not known, no socket is left, and so on: our own trouble.
+    /// A problem on the manager's own machine, such as a failed name lookup or no free sockets.
     Local(String),
 }
 
-/// What shall be done with the world. The shell carries effects out only after the records of the same and all earlier
-/// [`Effects`] are durable, in order; only looks and what keeps connections up may overtake ([`super::CommitGate`]).
+/// An action for the caller. The caller executes effects in order, and only after the records of the same and
+/// all earlier [`Effects`] are durable. Only read-only operations and connection handling may run earlier
+/// ([`super::CommitGate`]).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// Connect to an agent. Answered by [`Event::Connected`] or [`Event::ConnectFailed`] within `timeout`.
+    /// Connect to an agent. The caller reports [`Event::Connected`] or [`Event::ConnectFailed`] within
+    /// `timeout`.
     Connect {
-        /// How it will be called.
+        /// The id of the new connection.
         link: LinkId,
-        /// Whom to expect (the name in its certificate).
+        /// The host name that the agent's certificate must contain.
         host: HostId,
-        /// Name or address.
+        /// The DNS name or IP address to connect to.
         address: String,
-        /// Port.
         port: u16,
-        /// How long it may take.
+        /// The time limit for establishing the connection.
         timeout: Duration,
     },
-    /// Send a message.
-    Send {
-        /// Where to.
-        link: LinkId,
-        /// What.
-        message: ToAgent,
-    },
+    /// Send a message to an agent.
+    Send { link: LinkId, message: ToAgent },
     /// Close a connection. No [`Event::Disconnected`] follows.
-    Close {
-        /// Which.
-        link: LinkId,
-    },
-    /// Call a fence agent. Answered by [`Event::Fenced`] within the timeout, at the latest.
+    Close { link: LinkId },
+    /// Run a fence agent. The caller reports [`Event::Fenced`] within `timeout`.
     CallDevice {
-        /// How it will be called.
+        /// The id of the new call.
         call: CallId,
-        /// For which host (`nodename`).
+        /// The host to act on, passed to the fence agent as `nodename`.
         host: HostId,
-        /// Which device.
         device: Arc<FenceDevice>,
-        /// What.
         action: DeviceAction,
-        /// How long it may take. It is killed then.
+        /// The fence agent is killed after this time.
         timeout: Duration,
     },
     /// Kill a fence agent that is still running. No [`Event::Fenced`] is expected for it any more.
     CancelCall {
-        /// The call of [`Effect::CallDevice`].
+        /// The id from [`Effect::CallDevice`].
         call: CallId,
     },
-    /// Answer an operator.
+    /// Reply to an operator's command.
     Reply {
-        /// To whom.
+        /// Identifies the client that receives the reply.
         token: ReplyToken,
-        /// What.
         answer: Result<Accepted, Denied>,
     },
-    /// Pass on what an agent has answered to [`Event::Query`].
+    /// Return an agent's answer to an [`Event::Query`].
     Answer {
-        /// To whom.
+        /// Identifies the client that receives the answer.
         token: ReplyToken,
-        /// JSON, or why there is none.
+        /// The answer as JSON, or the reason why the query failed.
         answer: Result<String, Denied>,
     },
 }
 
-/// How long the disk may take until nothing is done any more of what was decided before: things may have changed since.
+/// The longest time for which an operation or fence call may wait for the disk. After that it is dropped,
+/// because the situation may have changed.
 pub const LATE: Duration = Duration::from_secs(5);
 
 impl Effect {
-    /// Whether it starts, stops or switches something.
+    /// Returns true if the effect starts or stops a resource, runs a job step, or changes a host's power or
+    /// fencing state.
     pub fn changes_a_host(&self) -> bool {
         match self {
             Self::CallDevice { action, .. } => {
@@ -184,8 +162,9 @@ impl Effect {
         }
     }
 
-    /// What happens in place of an effect whose records became durable only so long after it was decided: a fence device is
-    /// not called, and an agent that was to get an order is called anew. `None` if it is carried out all the same.
+    /// Returns the event that replaces this effect if it has `waited` too long for its records to become
+    /// durable. A fence call then counts as timed out, and an operation causes a reconnect to its agent.
+    /// Returns `None` if the effect should still be executed.
     pub fn too_late(&self, waited: Duration) -> Option<Event> {
         match self {
             Self::CallDevice { call, timeout, .. } if waited > LATE.min(*timeout / 2) => {
@@ -199,11 +178,11 @@ impl Effect {
     }
 }
 
-/// Records and effects of one or more calls.
+/// The records and effects produced by one or more calls of the engine.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Effects {
-    /// To be made durable first.
+    /// Records that the caller must make durable first.
     pub records: Vec<Record>,
-    /// To be carried out then, in order.
+    /// Effects that the caller then executes, in order.
     pub effects: Vec<Effect>,
 }

@@ -1,4 +1,5 @@
-//! Failures of resources: restart in place, then another host, then again wherever it failed least, after growing pauses.
+//! Handles resource failures. A failed resource is restarted in place, then tried on another host, and
+//! finally retried with growing delays on the host where it failed least often.
 
 use std::time::Duration;
 
@@ -21,12 +22,12 @@ pub(super) struct Fault {
 }
 
 impl Fault {
-    /// Only the outcome of a start shows where a resource can run.
+    /// Describes a failed start. Only the exit code of a start shows whether a resource can run on a host.
     pub(super) fn of_start(outcome: &Outcome, reason: &str) -> Self {
         Self { action: "start", what: outcome.with_reason(reason), recovery: outcome.recovery() }
     }
 
-    /// A restart may repair the problem that a monitor finds.
+    /// Describes a failed monitor. This is always a soft failure, because a restart may fix the problem.
     pub(super) fn of_monitor(outcome: &Outcome, reason: &str) -> Self {
         Self { action: "monitor", what: outcome.with_reason(reason), recovery: Recovery::Soft }
     }
@@ -57,7 +58,8 @@ impl Engine {
         self.groups.delay_retry(name, host.clone(), now.mono + pause_after(count));
     }
 
-    /// A failed stop does not restrict where the resource may run. Repeated failures lead to fencing.
+    /// Records a failed stop. This does not restrict where the resource may run, but repeated failures lead
+    /// to fencing.
     pub(super) fn stop_failed(&mut self, now: Now, given: &Given, outcome: &Outcome, reason: &str) {
         self.failed(
             now,
@@ -67,7 +69,8 @@ impl Engine {
         self.resources.stop_failed(given);
     }
 
-    /// A resource that failed on a host is tried there again after a pause: true while that lasts. Says so, and what failed.
+    /// Returns true while the retry delay of a failed resource on a host is running. Adds the failure and the
+    /// next attempt to the status.
     pub(super) fn pauses(&mut self, pass: &mut Pass<'_>, resource: &ResourceId, host: &HostId) -> bool {
         let Pass { now, group, .. } = *pass;
         let at = self.groups.retry_at(resource, host).filter(|at| *at > now.mono);
@@ -76,15 +79,17 @@ impl Engine {
             return false;
         }
         let last = self.state.failures.get(resource).and_then(|failures| failures.last());
-        let why = last
-            .map_or_else(String::new, |last| format!(" ({} on {}: {})", last.action, last.host, last.what));
+        let why = last.map_or_else(String::new, |last| {
+            format!(" (last failure: {} on {}: {})", last.action, last.host, last.what)
+        });
         let place = if everywhere && group.clone_of.is_none() { " on every host" } else { "" };
         let next = at.map_or_else(
-            || "is being tried again".to_owned(),
-            |at| format!("is tried again in {:.0} s", at.since(now.mono).as_secs_f64().ceil()),
+            || "retrying now".to_owned(),
+            |at| format!("retrying in {:.0} s", at.since(now.mono).as_secs_f64().ceil()),
         );
         pass.waits.push(format!(
-            "{resource} failed{place}{why} and {next}; after mending it, at once: coordinatool-client ha clear {resource}"
+            "{resource} failed{place}{why}; {next}; to retry immediately after fixing the cause, \
+                 run `ctool ha clear {resource}`"
         ));
         if let Some(at) = at {
             self.timers.by(Timer::Group(group.id.clone()), at);
@@ -92,13 +97,13 @@ impl Engine {
         at.is_some()
     }
 
-    /// Failures of a resource do not count any more.
+    /// Clears the recorded failures and retry delays of a resource.
     pub(super) fn clear_failures(&mut self, now: Now, resource: &ResourceId) {
         if self.state.failures.contains_key(resource) {
             self.state.record(Record::Cleared { resource: resource.clone() });
         }
         self.groups.forget_retry_delays(resource);
-        // It begins at home, unless something of its group runs elsewhere.
+        // The next start prefers the home host, unless part of the group is running elsewhere.
         if let Some(group) = self.config.resources.get(resource).map(|resource| resource.group.clone()) {
             self.groups.forget_place(&group);
             self.eligibility.forget_group(&group);
@@ -111,7 +116,7 @@ impl Engine {
     }
 }
 
-/// How long a resource is left alone after so many failures on one host.
+/// Returns the retry delay for a resource after the given number of failures on one host.
 fn pause_after(failures: usize) -> Duration {
     match failures {
         0..=2 => Duration::ZERO,

@@ -1,5 +1,6 @@
-//! Groups that may run on any of many hosts. Their candidates are only the hosts that were chosen for them or where they were
-//! seen, so that a dead host which never had them holds up nothing.
+//! Floating groups, which may run on any of many hosts. Their candidates are only the hosts that were chosen
+//! for them or on which they were seen. A dead host that never ran the group therefore does not block its
+//! start.
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::config::Group;
@@ -9,7 +10,8 @@ use super::machine::Engine;
 use super::parts::resources::SubjectId;
 
 impl Engine {
-    /// Makes a host the candidate of a group that floats. Others stay so until it is proven stopped there.
+    /// Makes `chosen` a candidate host of a floating group. Other candidates remain until the group is proven
+    /// stopped on them.
     pub(super) fn float_to(&mut self, now: Now, group: &Group, chosen: Option<&HostId>) {
         for member in group.members.iter().filter(|_| group.rules.floats) {
             let Some((id, subject)) = self.resources.subject_of(member) else { continue };
@@ -26,7 +28,8 @@ impl Engine {
         }
     }
 
-    /// All proofs for a start on `target` are there: hosts that are off are not needed again.
+    /// Drops the former candidates other than `target`. Call this only when the start on `target` has all its
+    /// proofs, so that later starts need no proof from hosts that are off.
     pub(super) fn drop_other_candidates(&mut self, subject: SubjectId, target: &HostId) {
         let all = self
             .resources

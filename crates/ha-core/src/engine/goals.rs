@@ -1,4 +1,5 @@
-//! Commands on their way: each has a goal, and ends when that is reached or cannot be any more.
+//! Tracks running operator commands. Each has a goal, and completes when the goal is reached or has become
+//! unreachable.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use super::parts::fencing::{PowerKind, PowerOutcome};
 use super::timers::Timer;
 
 impl Engine {
-    /// Looks how far each command is.
+    /// Updates the progress of every running command.
     pub(super) fn follow_goals(&mut self, now: Now) {
         for (id, goal) in self.commands.goals().clone() {
             match self.progress(now, &goal) {
@@ -44,7 +45,7 @@ impl Engine {
     fn progress(&mut self, now: Now, goal: &Goal) -> Option<Progress> {
         let done = |result: &str| Some(Progress::Done { result: result.to_owned() });
         let gone = |name: &str| {
-            Some(Progress::Failed { reason: format!("{name} is not in the configuration any more") })
+            Some(Progress::Failed { reason: format!("{name} is no longer in the configuration") })
         };
         match goal {
             Goal::Instant => done("done"),
@@ -67,7 +68,8 @@ impl Engine {
                     }
                     let flags = self.state.groups.get(id);
                     if flags.is_none_or(|flags| flags.wanted_on.as_ref() != Some(host)) {
-                        let reason = format!("{id}: another command or a failure came in between");
+                        let reason =
+                            format!("the move of {id} was cancelled by another command or by a failure");
                         return Some(Progress::Failed { reason });
                     }
                     if let Err(why) = self.view().can_run_on(now, &group, host)
@@ -92,7 +94,9 @@ impl Engine {
             }
             Goal::Empty(host) => {
                 if !self.state.hosts.get(host).is_some_and(|flags| flags.deactivated) {
-                    return Some(Progress::Failed { reason: format!("{host} was activated meanwhile") });
+                    return Some(Progress::Failed {
+                        reason: format!("{host} was activated again before all its groups had left"),
+                    });
                 }
                 if !self.hosts.is_up(host) {
                     return done("done; the host is not connected");
@@ -136,7 +140,7 @@ impl Engine {
                     return gone(resource.as_str());
                 }
                 if runs(resource) && (!whole || phase == Some(Phase::Running)) {
-                    return done("it runs");
+                    return done("running");
                 }
                 if matches!(phase, Some(Phase::Failed | Phase::Frozen)) {
                     return Some(Progress::Failed {
@@ -157,17 +161,19 @@ impl Engine {
                 let children = hosts
                     .iter()
                     .all(|host| self.view().children_are_down(resource, host) || !self.hosts.is_up(host));
-                // While it is being started, the last look still says stopped. And it may run as it was defined before.
+                // During a start, the latest probe still shows the resource as stopped. The resource may also
+                // be running under an older definition.
                 let mut definitions =
                     self.resources.same_resource(id).filter(|(other, entry)| **other == id || !entry.current);
                 let here = definitions.any(|(_, entry)| !entry.here().is_empty());
                 if !running && !here && children {
-                    return done("it is stopped");
+                    return done("stopped");
                 }
                 if !self.view().is_managed(group) {
                     return Some(Progress::Failed { reason: format!("{group} is not managed") });
                 }
-                // The rest of the group may go on running: its phase says nothing of this resource.
+                // The rest of the group may keep running, so the group's phase does not describe this
+                // resource.
                 let part = resource.as_str() != group.as_str();
                 let phase = self.groups.get(group).map(|entry| entry.phase);
                 let doing = match phase {
@@ -181,7 +187,8 @@ impl Engine {
         }
     }
 
-    /// A group has reached the host that an operator chose, or cannot.
+    /// Clears the destination that an operator chose for a group, after the group has reached it or cannot
+    /// reach it.
     pub(super) fn forget_destination(&mut self, group: &GroupId, host: &HostId) {
         let Some(flags) = self.state.groups.get(group).filter(|flags| flags.wanted_on.as_ref() == Some(host))
         else {
@@ -192,7 +199,7 @@ impl Engine {
         self.groups.touch(group.clone());
     }
 
-    /// A change of power that a command asked for is over.
+    /// Completes the operator command that requested a power change or power query.
     pub(super) fn power_command_over(
         &mut self,
         now: Now,
@@ -209,7 +216,8 @@ impl Engine {
             }
         };
         if reached && self.fencing.check(host).is_some_and(|check| !check.wrong.is_empty()) {
-            // What did not work seems to be mended: the alert shall not stay until the next round.
+            // A failing fence device seems to work again. Check it now, so that its alert does not remain
+            // until the next regular check.
             self.timers.by(Timer::Devices(host.clone()), now.mono + Duration::from_secs(1));
         }
         let progress = if reached {
@@ -224,7 +232,8 @@ impl Engine {
         self.set_progress(command, progress);
     }
 
-    /// Commands of an earlier run without a stored goal: they take effect by the durable flags, only nobody follows them.
+    /// Fails the running commands of a previous manager process that have no stored goal. Their stored flags
+    /// still take effect, but their progress can no longer be tracked.
     pub(super) fn end_interrupted_commands(&mut self) {
         let open: Vec<CommandId> = self
             .state
@@ -235,8 +244,9 @@ impl Engine {
             .filter(|id| !self.state.goals.contains_key(id) && !self.state.jobs.contains_key(id))
             .collect();
         for id in open {
-            let reason =
-                "the manager was restarted; what was decided stays in force, see the status".to_owned();
+            let reason = "the manager restarted and lost track of the command; the requested change remains \
+                     in effect, so check `ctool ha status`"
+                .to_owned();
             self.set_progress(id, Progress::Failed { reason });
         }
     }

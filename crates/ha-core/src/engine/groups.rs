@@ -1,4 +1,4 @@
-//! What a group needs next: it is looked at as a whole each time something happened to it.
+//! Reconciles a group: after every relevant event, examines the whole group and decides its next operations.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::timers::Timer;
 use super::view::location::Place;
 
 impl Engine {
-    /// Looks at a group and gives the orders that it needs next.
+    /// Examines a group, sends the operations that it needs next, and updates its phase.
     pub(super) fn reconcile(&mut self, now: Now, id: &GroupId) {
         let Some(group) = self.config.groups.get(id).cloned() else { return };
         if !self.groups.is_steady(id) {
@@ -21,7 +21,7 @@ impl Engine {
         }
         let mut waits = Vec::new();
         let phase = self.next_steps(now, &group, &mut waits);
-        // Nothing tells it when one of all its hosts, or another group, makes room.
+        // No event marks this group when one of its many hosts or another group stops blocking it, so poll.
         if group.rules != Default::default() && !waits.is_empty() {
             self.timers.by(Timer::Group(id.clone()), now.mono + self.config.settings.heartbeat_interval);
         }
@@ -36,7 +36,7 @@ impl Engine {
         {
             self.reread_service_nodes_of(now, &group, &host);
         }
-        // Not only the command that waits for it: after a restart of the manager nobody does.
+        // Clear the destination here as well, because no command tracks the move after a manager restart.
         if matches!(phase, Phase::Running | Phase::Partial)
             && let Some(host) = self.view().location(&group)
         {
@@ -70,13 +70,14 @@ impl Engine {
                 })
                 .collect();
             waits.push(format!(
-                "active on more than one host ({}): nothing is done until one of them is stopped by hand",
+                "active on more than one host ({}); the manager will not act on the group until \
+                     you stop it manually on all hosts but one",
                 places.join("; ")
             ));
             return Phase::Frozen;
         }
         let location = if let Place::On(host) = found { Some(host.clone()) } else { None };
-        // Where it only failed to start it has no place.
+        // Remember the host only if a member is actually running there, not if a start merely failed there.
         let runs = |host: &HostId| {
             group
                 .members

@@ -23,14 +23,14 @@ impl Engine {
         }
         let handshake_deadline = self.handshake_deadline(id);
         if handshake_deadline.is_some_and(|deadline| now.mono >= deadline) {
-            return self.lose_link(now, id, "its agent does not answer");
+            return self.lose_link(now, id, "the agent did not complete the handshake in time");
         }
         if let Some(wake) = earlier(recheck_at, handshake_deadline) {
             self.timers.set(Timer::Host(id.clone()), wake.max(now.mono + Duration::from_millis(1)));
         }
     }
 
-    /// The time by which an established connection must be sealed.
+    /// Returns the time by which an established connection must have completed the epoch registration.
     fn handshake_deadline(&self, id: &HostId) -> Option<Mono> {
         let host = self.hosts.get(id)?;
         matches!(host.link, Some((_, Stage::Greeting | Stage::Sealing)))
@@ -55,7 +55,7 @@ impl Engine {
         self.groups.touch_host(id);
     }
 
-    /// A message of a host's agent has arrived.
+    /// Handles any message from a host's agent as evidence that the host is running.
     pub(super) fn sign_of_life(&mut self, now: Now, id: &HostId) {
         self.hosts.heard(id, now.mono);
         let Some(host) = self.hosts.get(id) else { return };

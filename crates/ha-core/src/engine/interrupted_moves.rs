@@ -1,5 +1,6 @@
-//! Moves that a restart of the manager interrupted. Each is durable and goes on, but no command follows it any more: when
-//! its host cannot have the group, somebody has to be told, and the group must not be drawn there much later.
+//! Moves that a manager restart interrupted. Such a move is stored and continues, but no command tracks it.
+//! If its destination cannot run the group, the move is abandoned with an alert, so that the group does not
+//! move there unexpectedly much later.
 
 use std::time::Duration;
 
@@ -10,11 +11,12 @@ use coordinatool_ha_model::status::HostState;
 use super::machine::Engine;
 use super::parts::commands::InterruptedMove;
 
-/// How long a manager that begins waits for a host that it has not seen.
+/// How long a newly started manager waits for a destination host that it has not reached yet.
 const NOT_SEEN: Duration = Duration::from_secs(60);
 
 impl Engine {
-    /// Ends those that cannot be fulfilled, and forgets those that are, or that a newer decision replaced.
+    /// Abandons interrupted moves that cannot complete. Forgets those that have completed or that a newer
+    /// decision has replaced.
     pub(super) fn follow_interrupted_moves(&mut self, now: Now) {
         if self.commands.interrupted_moves().is_empty() || !self.view().acts() {
             return;
@@ -40,7 +42,8 @@ impl Engine {
                         continue;
                     }
                     self.forget_destination(&id, &host);
-                    let comment = format!("a restart of the manager interrupted it, and now {why}");
+                    let comment =
+                        format!("the move was interrupted by a manager restart and cannot continue: {why}");
                     self.note(now, "move_given_up", id.as_str(), Some(&host), Some(comment));
                     self.commands.give_up_move(id, host, why.to_string(), now.wall);
                 }
@@ -54,7 +57,7 @@ impl Engine {
         }
     }
 
-    /// Whether a host that cannot have a group now may have it in a moment.
+    /// Returns true if a host that cannot run a group now may become able to shortly.
     fn may_change_soon(&self, now: Now, id: &HostId) -> bool {
         let Some(host) = self.hosts.get(id) else { return false };
         match host.state {

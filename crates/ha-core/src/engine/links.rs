@@ -1,4 +1,4 @@
-//! Connections to agents: dialling, greeting, sealing, and who leads.
+//! Connections to agents: connecting, the handshake, epoch registration, and the dispatch of agent messages.
 
 use std::time::Duration;
 
@@ -16,22 +16,24 @@ use super::monitors::spread;
 use super::parts::hosts::{HostEntry, Rejection, Stage};
 use super::timers::Timer;
 
-/// How long a connection may take to be made, at most.
+/// The upper limit for the time to establish a connection.
 const CONNECT: Duration = Duration::from_secs(3);
 const FIRST_REDIAL: Duration = Duration::from_millis(100);
 const LAST_REDIAL: Duration = Duration::from_secs(2);
-/// An agent may have been sealed with an epoch so far above ours. Each start of a manager takes one.
+/// How far an agent's registered epoch may plausibly exceed this manager's. Each manager start increases the
+/// epoch by one.
 const FARTHEST_EPOCH: u64 = 1 << 32;
 
 impl Engine {
-    /// Dials a host soon; the more often it failed, the later.
+    /// Schedules a connection attempt. Unless `immediately` is set, the delay grows with the number of failed
+    /// attempts.
     pub(super) fn schedule_dial(&mut self, now: Now, id: &HostId, at_once: bool) {
         if !self.hosts.contains_key(id) {
             return;
         }
         let pause = if at_once {
             self.hosts.reset_redials(id);
-            // Not all hosts in the same moment.
+            // Spread the attempts, so that not all hosts are contacted at the same moment.
             spread(id.as_str(), FIRST_REDIAL)
         } else {
             let redials = self.hosts.count_redial(id);
@@ -57,12 +59,12 @@ impl Engine {
         self.notice_reboot(now, &id);
         let hello = self.hello(&id);
         self.hosts.begin_greeting(&id, link, now.mono);
-        // Who accepts a connection need not be able to say anything.
+        // Start the handshake timeout: a peer can accept a connection and then never respond.
         self.judge_host(now, &id);
         self.effect(Effect::Send { link, message: ToAgent::Hello(hello) });
     }
 
-    /// How this manager introduces itself to an agent.
+    /// Builds the `Hello` message for a host's agent.
     pub(super) fn hello(&self, host: &HostId) -> Hello {
         let settings = &self.config.settings;
         Hello {
@@ -96,11 +98,12 @@ impl Engine {
         self.judge_host(now, &id);
     }
 
-    /// Somebody answered at a host's address. Who was dialled after its devices had said "off" is not off.
+    /// Handles a response from a host's address. This revokes an off-proof if the connection attempt began
+    /// after the proof was obtained.
     fn kernel_answered(&mut self, now: Now, id: &HostId) {
         let later = |host: &HostEntry| host.off.as_ref().is_some_and(|off| host.dialled > off.read);
         if self.hosts.get(id).is_some_and(later) {
-            self.seen_on(now, id, "but somebody answers at its address");
+            self.seen_on(now, id, "but its address is responding");
         }
     }
 
@@ -118,7 +121,7 @@ impl Engine {
         self.hosts.note_connect_error(id, error, now.mono, &self.config.settings);
     }
 
-    /// Gives a connection up from this side.
+    /// Closes a host's connection and schedules a reconnect. `why` is shown in the host's status.
     pub(super) fn lose_link(&mut self, now: Now, id: &HostId, why: &str) {
         if self.hosts.get(id).is_none_or(|host| host.link.is_none()) {
             return;
@@ -128,7 +131,8 @@ impl Engine {
         self.schedule_dial(now, id, true);
     }
 
-    /// All that a connection stood for ends with it: proofs, orders under way, knowledge.
+    /// Removes a connection together with everything that depends on it: proofs, pending operations and
+    /// observed resource states.
     fn drop_link(&mut self, now: Now, id: &HostId, close: bool) {
         let Some(link) = self.hosts.drop_link(id) else { return };
         self.fencing.clear_suspicions(id);
@@ -139,7 +143,7 @@ impl Engine {
         self.groups.touch_host(id);
     }
 
-    /// Nothing is known any more of what runs on a host.
+    /// Discards the observed resource states, test results and pending operations of a host.
     pub(super) fn forget_knowledge(&mut self, now: Now, id: &HostId) {
         self.eligibility.forget_host(id);
         self.give_up_queries(id);
@@ -148,7 +152,7 @@ impl Engine {
         self.resources.forget_host(id, now.wall);
     }
 
-    /// What an agent says.
+    /// Dispatches a message from an agent.
     pub(super) fn received(&mut self, now: Now, link: LinkId, message: FromAgent) {
         let Some(id) = self.hosts.links().get(&link).cloned() else { return };
         let Some(stage) = self.hosts.get(&id).and_then(|host| host.link).map(|(_, stage)| stage) else {
@@ -201,23 +205,24 @@ impl Engine {
                 self.step_refused(now, order, &reason);
                 self.order_refused(now, &id, order, &reason);
             }
-            // Leftovers of an earlier stage, or nonsense: they change nothing.
+            // Ignore messages that are left over from an earlier stage or invalid in this one.
             _ => {}
         }
     }
 
     fn welcomed(&mut self, now: Now, id: &HostId, link: LinkId, welcome: Welcome) {
         if welcome.host != *id {
-            let why = format!("the agent at this address is that of host {}", welcome.host);
+            let why = format!("the agent at this address belongs to a different host, {}", welcome.host);
             return self.refuse_host(now, id, Rejection::Unusable(why));
         }
         if welcome.sealed.0 > self.state.epoch.0.saturating_add(FARTHEST_EPOCH) {
-            let why = format!("its agent claims epoch {}, which no manager has reached", welcome.sealed);
+            let why = format!("the agent reports epoch {}, which is implausibly high", welcome.sealed);
             return self.refuse_host(now, id, Rejection::Unusable(why));
         }
         let other = welcome.obeys.is_some_and(|manager| manager != self.leadership.manager());
         if other && self.hosts.get(id).is_some_and(|host| host.seen) && !self.leadership.is_taking_over(id) {
-            // It obeyed this one before: somebody confirmed that the other replaces it.
+            // The agent was registered with this manager before, so an operator has confirmed a takeover by
+            // the other manager.
             self.superseded_by(now, id, welcome.sealed);
         }
         self.compare_batches(now, id, &welcome);
@@ -286,11 +291,15 @@ impl Engine {
         self.groups.touch_host(id);
     }
 
-    /// A host that counted as off, or was confirmed to be, talks again.
+    /// Revokes the off-proof of a host whose agent responds. If the host has not rebooted, the proof was
+    /// false, and its fence devices are distrusted.
     fn back_from_the_dead(&mut self, now: Now, id: &HostId, welcome: &Welcome) {
         if let Some(refuted) = self.hosts.boot_reported(id, &welcome.boot) {
             if refuted.same_boot {
-                let text = format!("it counted as off ({}), but it was never rebooted", refuted.evidence);
+                let text = format!(
+                    "the host was considered off ({}), but it reconnected without having rebooted",
+                    refuted.evidence
+                );
                 self.distrust(now, id, text);
             }
             self.groups.touch_host(id);
@@ -298,7 +307,7 @@ impl Engine {
         self.heard_again(id);
     }
 
-    /// The host is out of the configuration and nothing can be active on it.
+    /// Removes a host that is no longer configured and on which no resource can be active.
     pub(super) fn forget_host(&mut self, id: &HostId) {
         if let Some(link) = self.hosts.remove(id) {
             self.effect(Effect::Close { link });

@@ -1,4 +1,4 @@
-//! The engine itself: what it keeps, and how events find their way.
+//! The engine's state and its event dispatch.
 
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_model::config::Config;
@@ -22,7 +22,7 @@ use super::parts::stored::Stored;
 use super::timers::{Timer, Timers};
 use super::view::View;
 
-/// Decides what is started, stopped, moved and fenced.
+/// Decides which resources to start, stop and move, and which hosts to fence.
 #[derive(Debug)]
 pub struct Engine {
     pub(super) config: Config,
@@ -44,7 +44,8 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Begins a leadership epoch. The effects hold its record and the first connections.
+    /// Creates an engine and begins a new epoch. `effects` receives the first records and connection
+    /// attempts.
     pub fn new(now: Now, start: Start, effects: &mut Effects) -> Self {
         let new_manager = start.new_manager;
         let epoch = Epoch(start.state.epoch.0.saturating_add(1));
@@ -52,7 +53,7 @@ impl Engine {
         engine.detach_copy(new_manager);
         engine.begin_epoch(epoch);
         engine.resume_clock(now);
-        let mode = if engine.leadership.manages() { "manages" } else { "observes" };
+        let mode = if engine.leadership.manages() { "manage mode" } else { "observe mode" };
         engine.note(now, "manager_started", "cluster", None, Some(format!("epoch {epoch}, {mode}")));
         engine.groups.configure(&engine.config, now);
         engine.identify_candidates();
@@ -68,7 +69,7 @@ impl Engine {
         engine
     }
 
-    /// An engine that has not yet read its configuration or state, and has no effects.
+    /// Creates an engine that has not yet applied its configuration or state, and has produced no effects.
     pub(super) fn idle(now: Now, start: Start, resources: Resources) -> Self {
         Self {
             leadership: Leadership::new(now, &start),
@@ -105,12 +106,13 @@ impl Engine {
         }
     }
 
-    /// Takes one event and adds records and effects. A shell gives all messages that have arrived before it gives
-    /// [`Event::Tick`].
+    /// Processes one event and appends the resulting records and effects. The caller must deliver all
+    /// received messages before [`Event::Tick`].
     pub fn handle(&mut self, now: Now, event: Event, effects: &mut Effects) {
         self.notice_clock_step(now);
         let paused = self.notice_pause(now);
-        // Nobody is silent whose messages wait to be read: what they say comes before what time says.
+        // Run timers only on a tick or after a pause, so that a backlog of messages is not mistaken for
+        // missed heartbeats.
         let time = paused || event == Event::Tick;
         match event {
             Event::Connected { link } => self.connected(now, link),
@@ -129,17 +131,17 @@ impl Engine {
         self.hand_out(effects);
     }
 
-    /// When [`Event::Tick`] must come at the latest.
+    /// Returns the time by which the caller must deliver the next [`Event::Tick`].
     pub fn next_deadline(&self) -> Mono {
         self.timers.next()
     }
 
-    /// What is stored: with all records of the effects that were handed out.
+    /// Returns the durable state, including all records that the engine has produced so far.
     pub fn state(&self) -> &State {
         &self.state
     }
 
-    /// The configuration in force.
+    /// Returns the active configuration.
     pub fn config(&self) -> &Config {
         &self.config
     }
@@ -178,9 +180,10 @@ impl Engine {
         }
     }
 
-    /// Looks at every group that something happened to, until nothing more follows from it.
+    /// Reconciles all marked groups until none remain, then runs the checks that follow every event.
     fn settle(&mut self, now: Now) {
-        // A group that is looked at may touch others (a host of theirs is fenced for it), hardly ever itself again.
+        // Reconciling a group can mark other groups, for example by fencing a shared host. It rarely marks
+        // itself again, so a few rounds suffice.
         for _ in 0..8 {
             let touched = self.groups.take_touched();
             if touched.is_empty() {
@@ -211,7 +214,7 @@ impl Engine {
         self.effects.push(effect);
     }
 
-    /// Adds to the history what the manager did or saw.
+    /// Adds an event that the manager caused or observed to the history.
     pub(super) fn note(
         &mut self,
         now: Now,
@@ -223,7 +226,7 @@ impl Engine {
         self.note_by(now, event, object, host, "manager", comment);
     }
 
-    /// Adds to the history.
+    /// Adds an event to the history, attributed to `by`.
     pub(super) fn note_by(
         &mut self,
         now: Now,
@@ -243,7 +246,8 @@ impl Engine {
         }));
     }
 
-    /// Groups with a host that is out of reach: how it goes with one such host may decide what is done about the others.
+    /// Marks the groups of all disconnected hosts, because the state of one such host can affect the fencing
+    /// decision for the others.
     pub(super) fn touch_groups_of_the_lost(&mut self) {
         for (id, _) in self.hosts.iter().filter(|(_, host)| !host.is_up()) {
             self.groups.touch_host(id);

@@ -1,4 +1,4 @@
-//! The manager's engine: a pure state machine that keeps each group running on exactly one host.
+//! The manager's engine: a pure state machine that keeps each resource group running on exactly one host.
 //!
 //! The code has three layers, and each uses only the layers listed before it:
 //!
@@ -8,8 +8,9 @@
 //! | `view/` | decisions and reports: start rule, fencing policy, liveness, placement, status, alerts | nothing |
 //! | all other modules | event handlers on [`Engine`]; `commands/` first plans each command on the view | the state through transitions; timers; effects |
 //!
-//! The engine is level-triggered. An event updates the state and marks the groups that it concerns. Each marked group is then
-//! reconciled as a whole (`groups`, `steps`) to find its next orders, so no sequence of steps can be left half done.
+//! The engine is level-triggered. An event updates the state and marks ("touches") the affected groups. Each
+//! marked group is then reconciled as a whole (`groups`, `steps`) to find its next operations, so no sequence
+//! of steps can be left half done.
 //!
 //! To audit safety, read `view/proofs.rs` and `view/fence_policy.rs`, then the transitions that feed them:
 //! `parts/resources/observations.rs` and `parts/hosts/power.rs`.

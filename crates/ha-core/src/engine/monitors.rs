@@ -1,4 +1,4 @@
-//! Looking at resources: when, where, and how.
+//! Schedules and sends the probes and monitors that check the state of resources.
 
 use std::time::Duration;
 
@@ -11,18 +11,19 @@ use super::parts::operations::Given;
 use super::parts::resources::SubjectId;
 use super::timers::Timer;
 
-/// A managed resource that runs is looked for on its other hosts this many times less often.
+/// While a managed resource is running, the probe interval on its other hosts is multiplied by this factor.
 const ELSEWHERE: u32 = 6;
-/// A cycle has so many places for monitors: to wake up for each group costs more than its monitors do.
+/// The number of time slots in a monitor cycle. Groups share slots, because a separate wake-up per group
+/// would cost more than its monitors.
 const SLOTS: u32 = 100;
 
-/// A fixed part of `interval` for each name, so that things that happen regularly do not all happen at once.
+/// Maps a name to a fixed offset within `interval`, so that periodic work is spread over time.
 pub(super) fn spread(name: &str, interval: Duration) -> Duration {
     part(name.bytes(), interval)
 }
 
 fn part(name: impl Iterator<Item = u8>, interval: Duration) -> Duration {
-    // FNV-1a, finished as in MurmurHash3: names that differ in one digit must not be neighbours.
+    // FNV-1a with a MurmurHash3 finalizer, so that names that differ in one digit get distant offsets.
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
     for byte in name {
         hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
@@ -33,8 +34,9 @@ fn part(name: impl Iterator<Item = u8>, interval: Duration) -> Duration {
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(0))
 }
 
-/// The first time after `now` that is `place` into a cycle of `interval`. However many things are done at once, what follows
-/// from them regularly is spread again within one cycle, and answers that take their time do not make cycles longer.
+/// Returns the first time after `now` that lies `place` into a cycle of length `interval`. With fixed
+/// offsets, a burst of work is spread out again within one cycle, and slow responses do not lengthen the
+/// cycle.
 pub(super) fn next_in_cycle(now: Mono, interval: Duration, place: Duration) -> Mono {
     let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
     let cycle = nanos(interval).max(1);
@@ -43,7 +45,8 @@ pub(super) fn next_in_cycle(now: Mono, interval: Duration, place: Duration) -> M
 }
 
 impl Engine {
-    /// Looks at a resource on a host now, unless an order on it is under way already.
+    /// Probes a resource on a host now, unless an operation on it is in progress there. Also schedules the
+    /// next probe.
     pub(super) fn look(&mut self, now: Now, subject: SubjectId, host: &HostId) {
         let busy = self
             .resources
@@ -55,7 +58,7 @@ impl Engine {
         self.schedule_look(now, subject, host);
     }
 
-    /// Looks again at whatever has this name.
+    /// Probes all definitions with this name on a host.
     pub(super) fn look_again(&mut self, now: Now, host: &HostId, resource: &ResourceId) {
         let subjects: Vec<SubjectId> = self.resources.named(resource).collect();
         for subject in subjects {
@@ -65,11 +68,12 @@ impl Engine {
 
     pub(super) fn monitor_due(&mut self, now: Now, subject: SubjectId, host: &HostId) {
         if self.is_overdue(now, subject, host) {
-            self.lose_link(now, host, "an order has no result");
+            self.lose_link(now, host, "reconnecting because the result of an operation is overdue");
         }
         let Some(entry) = self.resources.get(&subject) else { return };
         let Some(known) = entry.on.get(host) else { return };
-        // An agent that was restarted while it started a resource learns by a probe that what is left is the resource.
+        // Probe even if an operation is unfinished: an agent that restarted during a start needs a probe to
+        // adopt the remaining processes as the resource.
         if known.pending.is_none() && self.hosts.is_up(host) {
             let action = match self.config.resources.get(&entry.spec.id) {
                 Some(resource) if entry.current && known.is_running() && known.is_quiet() => {
@@ -85,7 +89,8 @@ impl Engine {
         self.schedule_look(now, subject, host);
     }
 
-    /// Takes the result of a monitor if it changes nothing but its time, as nearly all do. The next is scheduled already.
+    /// Fast path for the common case: accepts a monitor result that changes only timestamps, and returns
+    /// true. The next monitor is already scheduled.
     pub(super) fn is_as_before(&mut self, now: Now, given: &Given, finished: &Finished) -> bool {
         let is_well = matches!(given.action, Action::Monitor { .. })
             && finished.outcome.succeeded()
@@ -107,7 +112,8 @@ impl Engine {
         true
     }
 
-    /// Other definitions of the same name had to wait for this one: whose time has come is next.
+    /// Probes the other definitions with the same name that are due. They had to wait, because an agent runs
+    /// one operation per name at a time.
     pub(super) fn look_at_namesakes(&mut self, now: Now, subject: SubjectId, host: &HostId) {
         let Some(name) = self.resources.get(&subject).map(|subject| &subject.spec.id) else { return };
         let named = self.resources.named(name);
@@ -122,7 +128,7 @@ impl Engine {
         }
     }
 
-    /// The interval at which it is looked at there.
+    /// Returns the probe or monitor interval of a definition on a host.
     fn interval(&self, subject: SubjectId, host: &HostId) -> Duration {
         let settings = &self.config.settings;
         let Some(entry) = self.resources.get(&subject) else { return settings.monitor_interval };
@@ -136,8 +142,9 @@ impl Engine {
         if elsewhere && managed() && self.view().acts() { interval * ELSEWHERE } else { interval }
     }
 
-    /// Sets the time of the next look: at its group's own place in the cycle, within one interval. A group is looked at as a
-    /// whole, so that a child is not restarted on a parent that has failed as well.
+    /// Schedules the next probe or monitor at the group's slot in the cycle, at most one interval from now.
+    /// All members of a group share the slot, so that a child is not restarted on top of a parent that has
+    /// also failed.
     pub(super) fn schedule_look(&mut self, now: Now, subject: SubjectId, host: &HostId) {
         let Some(entry) = self.resources.get(&subject) else { return };
         let resource = self.config.resources.get(&entry.spec.id);
@@ -149,7 +156,7 @@ impl Engine {
         self.timers.set(Timer::Monitor(subject, host.clone()), next_in_cycle(now.mono, interval, place));
     }
 
-    /// Sets the time of the first regular look.
+    /// Schedules the first periodic probe, unless one is already scheduled.
     pub(super) fn schedule_first_look(&mut self, now: Now, subject: SubjectId, host: &HostId) {
         if !self.timers.is_set(&Timer::Monitor(subject, host.clone())) {
             self.schedule_look(now, subject, host);
@@ -160,7 +167,7 @@ impl Engine {
         if let Some(group) = self.view().group_of(subject) {
             self.groups.touch(group);
         }
-        // Another definition of the same device may wait for this one.
+        // Another definition of the same device may be waiting for this one.
         let groups: Vec<GroupId> = self
             .resources
             .same_resource(subject)
@@ -189,7 +196,7 @@ mod tests {
     #[test]
     fn everything_has_its_place_in_the_cycle() {
         let ms = Duration::from_millis;
-        // now, interval, place, next
+        // Columns, in milliseconds: now, interval, offset, expected result.
         let table = [
             (0, 5000, 0, 5000),
             (0, 5000, 1200, 1200),
@@ -210,7 +217,7 @@ mod tests {
             };
             assert!(exact, "{now} {interval} {place}: {found:?}");
         }
-        // The clock may have begun long ago.
+        // The calculation must not overflow when the clock is close to its maximum.
         let late = next_in_cycle(Mono(u64::MAX - 7), ms(5000), ms(1));
         assert!(late > Mono(u64::MAX - 7));
     }

@@ -1,4 +1,4 @@
-//! Orders to agents, and what comes of them.
+//! Sends operations on resources to agents, and processes their results.
 
 use std::time::Duration;
 
@@ -15,22 +15,28 @@ use super::parts::operations::Given;
 use super::parts::resources::{Known, KnownState, Observation, SubjectId};
 use super::timers::Timer;
 
-/// How long an operation may take whose timeout only the meta-data on its host tell.
+/// The timeout that is assumed for an operation whose real timeout is only in the resource agent's metadata
+/// on the host.
 const UNKNOWN_TIMEOUT: Duration = Duration::from_secs(600);
-/// An agent asks an operation whose time is over to end, kills it two seconds later and tells so: within this.
+/// The time that an agent needs to end a timed-out operation: it requests termination, kills the operation
+/// two seconds later, and reports the result.
 const KILLED: Duration = Duration::from_secs(5);
 
 impl Engine {
-    /// Gives an order. A start is given only if nothing is missing for it.
+    /// Sends an operation to a host's agent. Returns false if it cannot be sent now. Panics if a start lacks
+    /// a required proof.
     pub(super) fn order(&mut self, now: Now, subject: SubjectId, host: &HostId, action: Action) -> bool {
         let changes = matches!(action, Action::Start | Action::Stop);
         if self.leadership.superseded().is_some() {
             return false;
         }
-        assert!(!changes || self.view().acts(), "nothing is started or stopped by who only observes");
+        assert!(
+            !changes || self.view().acts(),
+            "a manager that only observes must not start or stop resources"
+        );
         if action == Action::Start {
             let missing = self.view().missing_for_start(subject, host, now.mono);
-            assert!(missing.is_empty(), "a start without proofs: {missing:?}");
+            assert!(missing.is_empty(), "attempted a start with missing proofs: {missing:?}");
         }
         if self.is_busy(subject, host) {
             return false;
@@ -54,7 +60,8 @@ impl Engine {
         true
     }
 
-    /// `None`: the host is not connected.
+    /// Sends an operation without any safety checks and returns its id, or `None` if the host is not
+    /// connected.
     pub(super) fn send_order(&mut self, host: &HostId, operation: Operation) -> Option<OrderId> {
         let host = self.hosts.get(host).filter(|host| host.is_up())?;
         let link = host.link()?;
@@ -67,7 +74,8 @@ impl Engine {
         Some(id)
     }
 
-    /// An agent does one thing at a time with what has one name, however it is defined: it would refuse a second one.
+    /// Returns true if any definition with the same name has a pending operation on the host. An agent runs
+    /// one operation per name at a time and would refuse another.
     fn is_busy(&self, subject: SubjectId, host: &HostId) -> bool {
         let Some(entry) = self.resources.get(&subject) else { return false };
         let mut known =
@@ -87,7 +95,7 @@ impl Engine {
         u64::try_from(timeout.as_millis()).ok()
     }
 
-    /// An agent reports a result.
+    /// Handles the result of a start, stop, probe, monitor or test.
     pub(super) fn finished(&mut self, now: Now, host: &HostId, link: LinkId, finished: Finished) {
         let why = || {
             if finished.reason.is_empty() { finished.outcome.to_string() } else { finished.reason.clone() }
@@ -105,7 +113,7 @@ impl Engine {
         }
         let deadline = self.patience(now);
         let Some(given) = given else {
-            // The engine no longer tracks this order, so only a new probe shows its effect.
+            // The engine no longer tracks this operation, so only a new probe shows its effect.
             if finished.unfinished {
                 self.resources.limit_unfinished(host, finished.order, deadline);
             }
@@ -149,7 +157,7 @@ impl Engine {
         } else {
             self.stop_failed(now, given, &finished.outcome, &finished.reason);
         }
-        // No exit code of a stop proves anything.
+        // The exit code of a stop is never a proof. Only a probe is.
         self.resources.await_probe(given, &finished.reason, now.wall);
         self.look(now, given.subject, &given.host);
     }
@@ -162,7 +170,8 @@ impl Engine {
         }
         let was_not_run = matches!(finished.outcome, Outcome::NotRun(_));
         let state = if was_not_run && !finished.unstopped && self.view().is_only_chosen(given.subject, host) {
-            // A host without the resource agent fails the start, and is passed over.
+            // The host probably lacks the resource agent. The start will fail there, and another host will be
+            // chosen.
             KnownState::NotInstalled
         } else {
             KnownState::from(finished.outcome.monitored())
@@ -178,7 +187,8 @@ impl Engine {
         let was_running = self.resources.known_on(given.subject, host).is_some_and(Known::is_running);
         let claimed = self.resources.probe_finished(given, finished);
         if claimed && matches!(state, KnownState::Running { .. } | KnownState::Failed(_)) {
-            let reason = format!("it said that it succeeded, but: {}", finished.outcome);
+            let reason =
+                format!("the stop reported success, but the following probe returned {}", finished.outcome);
             self.stop_failed(now, given, &Outcome::Exited(1), &reason);
         }
         let wrong = was_running && !matches!(state, KnownState::Running { .. });
@@ -196,7 +206,8 @@ impl Engine {
         self.look_at_namesakes(now, given.subject, host);
     }
 
-    /// One look that finds something wrong with what runs may be mistaken: it is looked at again before anything is stopped.
+    /// Returns true if a failed monitor of a running resource is tolerated for now, and schedules another
+    /// one. A single failure may be spurious, so it is confirmed before the resource is stopped.
     fn looks_again(&mut self, now: Now, given: &Given, state: KnownState, finished: &Finished) -> bool {
         let Some(name) = self.resources.get(&given.subject).map(|subject| subject.spec.id.clone()) else {
             return false;
@@ -208,7 +219,7 @@ impl Engine {
         let outcome = &finished.outcome;
         let reason = &finished.reason;
         let reason = if reason.is_empty() { String::new() } else { format!(": {reason}") };
-        let text = format!("its monitor says {outcome}{reason}; it is looked at again");
+        let text = format!("monitor failed: {outcome}{reason}; checking again before taking action");
         self.resources.tolerate_doubt(given, state, &text, now.wall);
         self.note(now, "doubted", name.as_str(), Some(&given.host), Some(text));
         let again = now.mono + self.config.settings.heartbeat_interval;
@@ -216,7 +227,7 @@ impl Engine {
         true
     }
 
-    /// The last process of an operation is gone. A new probe shows its effect.
+    /// Handles the exit of an operation's last process, and probes the affected resources to find its effect.
     pub(super) fn emptied(&mut self, now: Now, host: &HostId, order: OrderId) {
         for subject in self.resources.end_unfinished(host, order) {
             self.look(now, subject, host);
@@ -224,20 +235,21 @@ impl Engine {
         }
     }
 
-    /// How long processes may be left of an operation whose own process ended.
+    /// Returns the deadline for the remaining processes of an operation whose main process has just exited.
     fn patience(&self, now: Now) -> Mono {
         now.mono + self.config.settings.unfinished_limit
     }
 
-    /// How long an operation may take until its host is fenced for it: its time, that of its killing, and what is granted
-    /// beyond that.
+    /// Returns the longest time that an operation may take before its host is fenced: its timeout, the time
+    /// to kill it, and `unfinished_limit`.
     fn longest(&self, subject: SubjectId, action: Action) -> Duration {
         let timeout = self.timeout_of(subject, action).map_or(UNKNOWN_TIMEOUT, Duration::from_millis);
         timeout.saturating_add(KILLED).saturating_add(self.config.settings.unfinished_limit)
     }
 
-    /// An agent tells of an operation that is not over, whoever ordered it. It may go by another name here. Its time counts from
-    /// now, even if it is overdue: the order may have been held up on its way.
+    /// Records an unfinished operation that an agent reports, whichever manager requested it. The resource
+    /// may have a different name in this configuration. The time limit starts now even if the operation seems
+    /// overdue, because the request may have been delayed in transit.
     pub(super) fn note_unfinished(&mut self, now: Now, host: &HostId, left: &Unfinished) {
         let identity = Resource::identify(&left.resource);
         let same: Vec<SubjectId> = self
@@ -256,7 +268,8 @@ impl Engine {
         }
     }
 
-    /// An order has no result although its time is over: what has become of it is learnt by sealing anew.
+    /// Returns true if an operation has no result after its maximum duration. The manager then reconnects,
+    /// because the agent reports its unfinished operations during registration.
     pub(super) fn is_overdue(&self, now: Now, subject: SubjectId, host: &HostId) -> bool {
         let known = self.resources.known_on(subject, host);
         let given = known.and_then(|known| self.operations.orders().get(&known.pending?.0));
@@ -274,9 +287,10 @@ impl Engine {
         self.resources.order_refused(&given);
         let refused = match reason {
             Refusal::Unacceptable(why) => Some((why.clone(), Recovery::Hard)),
-            // A full disk, perhaps: not the resource's fault.
+            // The agent's disk may be full. That is not the fault of the resource.
             Refusal::NotStored(why) => Some((why.clone(), Recovery::Soft)),
-            // Something that we do not know of is under way there: it will be reported when it is over.
+            // An operation that this manager did not know about is running. The agent will report its
+            // completion.
             Refusal::Busy(other) => {
                 self.resources.blocked_by(&given, *other, now.mono + UNKNOWN_TIMEOUT);
                 None
@@ -289,7 +303,7 @@ impl Engine {
             Refusal::NotSealed | Refusal::StaleHeartbeat(_) | Refusal::OtherRun => None,
         };
         if matches!(given.action, Action::Start | Action::Stop) {
-            let text = format!("order refused by the agent: {reason:?}");
+            let text = format!("the agent refused the operation: {reason:?}");
             self.note(now, "refused", name.as_str(), Some(host), Some(text));
         }
         if let Some((why, recovery)) = refused {
@@ -299,12 +313,13 @@ impl Engine {
                     self.failed(now, &given, Fault { action: "start", what: outcome.to_string(), recovery })
                 }
                 Action::Stop => {
-                    // Nothing was tried, so nothing has failed: it may well run on.
+                    // The stop was not attempted, so this is not a failed stop. The resource may still be
+                    // running normally.
                     let again = now.mono + self.config.settings.heartbeat_interval * 5;
                     self.resources.stop_refused(&given, &why, now.mono, again);
                 }
                 Action::Query | Action::Change => {}
-                // What runs is not broken because its agent has no time to look.
+                // A running resource has not failed just because the agent is too busy to monitor it.
                 Action::Probe | Action::Monitor { .. } if running => {}
                 Action::Probe | Action::Monitor { .. } => {
                     let comment = outcome.to_string();
@@ -317,7 +332,7 @@ impl Engine {
                 }
             }
         }
-        // Whatever it was, look again a little later.
+        // After any refusal, probe and reconcile again a little later.
         self.schedule_look(now, given.subject, host);
         if let Some(group) = self.view().group_of(given.subject) {
             self.timers.by(Timer::Group(group), now.mono + self.config.settings.heartbeat_interval);

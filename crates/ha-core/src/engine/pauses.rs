@@ -1,19 +1,21 @@
-//! The manager was stopped for a while (a paused machine, SIGSTOP, a stuck disk): what it did not hear in that time is no
-//! evidence, and what it had been told before is no proof any more.
+//! Detects that the manager process was paused, for example by a suspended VM, SIGSTOP or a stuck disk.
+//! Heartbeats missed during the pause are not evidence against a host, and reports from before the pause are
+//! no longer proofs.
 
 use coordinatool_base::time::{Mono, Now};
 
 use super::machine::Engine;
 
 impl Engine {
-    /// To be called before anything else is done with an event. Whether there was a pause.
+    /// Detects a pause and adjusts deadlines and proofs. Must be called before an event is processed. Returns
+    /// true if there was a pause.
     pub(super) fn notice_pause(&mut self, now: Now) -> bool {
         let late = now.mono.since(self.timers.next());
         let heartbeat = self.config.settings.heartbeat_interval;
         if self.timers.next() == Mono::MAX || late <= heartbeat * 2 {
             return false;
         }
-        let text = format!("this manager stood still for {:.1} s", late.as_secs_f64());
+        let text = format!("the manager process was stalled for {:.1} s", late.as_secs_f64());
         self.note(now, "paused", "cluster", None, Some(text));
         self.hosts.manager_paused(now.mono, late, &self.config.settings);
         self.resources.manager_paused(now.mono, late);

@@ -1,6 +1,9 @@
-//! What is started after what, across groups and hosts. A predecessor that runs anywhere holds up nobody, and one that does
-//! not come is waited for no longer than [`PATIENCE`]: a Lustre target can mostly start without its MGS, since it keeps a copy
-//! of its configuration (`server_start_targets` in `obd_mount_server.c`: only a new or changed one must register).
+//! Start order across groups and hosts.
+//!
+//! A predecessor that is running on any host does not delay a start. One that is not running is awaited for
+//! at most [`PREDECESSOR_TIMEOUT`]. A Lustre target can usually start without its MGS, because it keeps a
+//! copy of its configuration. Only a new or changed target must register (`server_start_targets` in
+//! `obd_mount_server.c`).
 
 use std::time::Duration;
 
@@ -12,11 +15,11 @@ use super::machine::Engine;
 use super::steps::Pass;
 use super::timers::Timer;
 
-/// For so long after a predecessor went down others wait for it.
+/// How long other resources wait for a predecessor, counted from when it went down.
 const PATIENCE: Duration = Duration::from_secs(300);
 
 impl Engine {
-    /// Whether a resource that could be started waits for others. Says for which.
+    /// Returns true if a resource's start must wait for a predecessor, and adds the reason to the status.
     pub(super) fn awaits_predecessor(&mut self, pass: &mut Pass<'_>, member: &ResourceId) -> bool {
         let Pass { now, group, .. } = *pass;
         let Some(resource) = self.config.resources.get(member).cloned() else { return false };
@@ -27,14 +30,16 @@ impl Engine {
         });
         let Some((before, until)) = awaited else { return false };
         let seconds = until.since(now.mono).as_secs_f64().ceil();
-        pass.waits
-            .push(format!("{member} starts after {before}, which does not run yet, or in {seconds:.0} s"));
+        pass.waits.push(format!(
+            "{member} is waiting for {before} to start; it will start regardless in {seconds:.0} s"
+        ));
         self.timers.by(Timer::Group(group.id.clone()), until);
         self.groups.hold_back(group.id.clone());
         true
     }
 
-    /// Until when a resource that does not run is waited for. `None`: it runs, or nobody will start it.
+    /// Returns until when a predecessor is awaited. Returns `None` if it is running or is not expected to
+    /// start.
     fn comes_until(&self, now: Now, resource: &ResourceId) -> Option<Mono> {
         let (_, subject) = self.resources.subject_of(resource)?;
         if subject.on.values().any(|known| known.is_running()) {
@@ -48,7 +53,7 @@ impl Engine {
         let entry = self.groups.get(&group.id).filter(|entry| entry.phase != Phase::Frozen)?;
         let mut at = Some(resource);
         while let Some(name) = at {
-            // What failed everywhere is tried again, but nobody knows when it will start.
+            // A resource that failed on every host is retried, but there is no telling when it will start.
             if self.view().has_failed_everywhere(now, group, name) {
                 return None;
             }

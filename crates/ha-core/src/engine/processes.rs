@@ -1,5 +1,5 @@
-//! Processes that the configuration has no more, since their level, command or group has changed. Other resources go on
-//! running then; these are stopped, before anything else happens to their group.
+//! Stops process resources that left the configuration because their level, command or group changed. Unlike
+//! other removed resources, which keep running, they are stopped before any other action on their group.
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::ids::HostId;

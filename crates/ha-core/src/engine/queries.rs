@@ -1,4 +1,4 @@
-//! Questions to agents, which change nothing.
+//! Read-only queries to agents.
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::command::{Denied, DeniedKind};
@@ -35,13 +35,13 @@ impl Engine {
     }
 
     pub(super) fn query_refused(&mut self, now: Now, order: OrderId, why: &Refusal) {
-        self.end_query(now, order, Err(format!("its agent refuses: {why:?}")));
+        self.end_query(now, order, Err(format!("the agent refused the query: {why:?}")));
     }
 
     pub(super) fn give_up_queries(&mut self, host: &HostId) {
         for asker in self.operations.abandon_queries(host) {
             if let Asker::Operator(token) = asker {
-                self.pass_back(token, Err(format!("{host}: the connection was lost")));
+                self.pass_back(token, Err(format!("lost the connection to {host} during the query")));
             }
         }
     }
@@ -62,7 +62,8 @@ impl Engine {
     }
 }
 
-/// The exit code of a query says nothing.
+/// Formats the error of a failed query. Its exit code carries no information, so it is omitted if there is a
+/// message.
 fn why(outcome: &Outcome, reason: String) -> String {
     if matches!(outcome, Outcome::Exited(_)) && !reason.is_empty() {
         reason

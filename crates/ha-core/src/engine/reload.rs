@@ -1,4 +1,4 @@
-//! Another configuration takes effect.
+//! Applies a new configuration.
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::config::{Config, FenceLevel};
@@ -9,7 +9,7 @@ use super::machine::Engine;
 
 impl Engine {
     pub(super) fn reload(&mut self, now: Now, mut config: Config) {
-        // The process stays with the store that it began with.
+        // A manager process keeps the store that it started with.
         config.settings.etcd.clone_from(&self.config.settings.etcd);
         let before: Vec<(HostId, Hello)> = self.hosts.keys().map(|id| (id.clone(), self.hello(id))).collect();
         let devices: Vec<_> = self
@@ -26,13 +26,14 @@ impl Engine {
         self.config = config;
         self.record_configuration();
         self.groups.configure(&self.config, now);
-        // A fence agent may have been replaced with the configuration.
+        // The reload may have replaced a fence agent.
         self.fencing.forget_agent_needs();
         self.take_configuration(now);
         for (id, hello) in before {
             if self.hosts.contains_key(&id) && self.hello(&id) != hello {
-                // It beats, and lives, by what it was told.
-                self.lose_link(now, &id, "it is told of other settings");
+                // The agent takes its heartbeat interval and watchdog lease from the handshake, so repeat the
+                // handshake.
+                self.lose_link(now, &id, "reconnecting to send changed settings to the agent");
             }
         }
         for (id, fencing) in devices {
@@ -41,7 +42,7 @@ impl Engine {
         self.unfence_all(now);
     }
 
-    /// What other devices said of a host proves nothing.
+    /// Discards the reports of a host's fence devices if the configuration has replaced those devices.
     fn devices_changed(&mut self, id: &HostId, before: Option<Vec<FenceLevel>>) {
         let Some(host) = self.hosts.get(id) else { return };
         if host.config.as_ref().map(|config| &config.fencing) == before.as_ref() {

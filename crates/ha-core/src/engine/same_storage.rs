@@ -19,7 +19,7 @@ use super::parts::resources::{Subject, SubjectId};
 struct User<'a> {
     id: SubjectId,
     subject: &'a Subject,
-    /// Its hosts in the configuration. Empty for a removed definition.
+    /// The definition's configured hosts. Empty for a removed definition.
     hosts: BTreeSet<&'a HostId>,
 }
 
@@ -31,8 +31,9 @@ struct Users<'a> {
 }
 
 impl Engine {
-    /// Stores a scope for each name that the configuration newly reuses. Must run before its candidates are recorded: until now a name without scopes
-    /// meant one device on all of its recorded hosts.
+    /// Stores a scope for each storage name that the new configuration reuses for the first time. Must run
+    /// before the new candidates are recorded, because until now the name meant one device on all its
+    /// recorded hosts.
     pub(super) fn record_scopes_of_reused_names(&mut self) {
         if self.resources.reused_names().is_empty() {
             return;
@@ -85,7 +86,8 @@ impl Engine {
         self.resources.link_storage(&scoped, links);
     }
 
-    /// The users of each name that is reused, has scopes, or belongs to a removed definition. Most clusters have no such name.
+    /// Returns the users of each name that is reused, has scopes, or belongs to a removed definition. Most
+    /// clusters have no such name.
     fn users_of_storage(&self) -> BTreeMap<&StorageName, Users<'_>> {
         let removed = self.resources.values().filter(|subject| !subject.current);
         let names = removed.filter_map(|subject| subject.storage.as_ref());
@@ -107,7 +109,7 @@ impl Engine {
 }
 
 impl<'a> User<'a> {
-    /// Its configured hosts and its candidates.
+    /// Returns the definition's configured hosts and its candidate hosts.
     fn all_hosts(&self) -> impl Iterator<Item = &'a HostId> {
         self.hosts.iter().copied().chain(self.subject.on.keys())
     }
@@ -118,8 +120,8 @@ impl<'a> User<'a> {
 }
 
 impl<'a> Users<'a> {
-    /// Links a removed definition to those of `successors` that can replace it. One with another identity cannot if the removed
-    /// definition only got new parameters and kept its name.
+    /// Links a removed definition to the `successors` that can replace it. If the removed definition kept its
+    /// name and only got new parameters, a successor with a different identity cannot replace it.
     fn links<'b>(
         &'b self,
         removed: &'b User<'a>,
@@ -158,7 +160,8 @@ impl<'a> Users<'a> {
         };
         let new: Vec<&User<'a>> = self.configured.iter().filter(is_new).collect();
         for removed in &self.removed {
-            // A host without a scope was reported by its agent: its device may be that of any pair.
+            // A host without a scope became a candidate through its agent's report, so its device may belong
+            // to any server pair.
             let is_unknown = removed.all_hosts().any(|host| !before.contains_key(host));
             let mut scope: BTreeSet<&HostId> = removed.all_hosts().collect();
             scope.extend(removed.all_hosts().filter_map(|host| before.get(host)).flatten());

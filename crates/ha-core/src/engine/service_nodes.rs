@@ -1,6 +1,8 @@
-//! Keeps each target of a file system off hosts on which clients do not look for it ([`coordinatool_ha_model::file_system::service_nodes`]).
+//! Keeps each target off hosts that are not among its service nodes, because clients would not find it there
+//! ([`coordinatool_ha_model::file_system::service_nodes`]).
 //!
-//! The NIDs of targets are stored, because they are needed most when the MGS is down. The NIDs of hosts are read again by each run.
+//! The NIDs of targets are stored, because they are needed most when the MGS is down. Each manager process
+//! reads the NIDs of hosts again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +21,8 @@ use super::parts::operations::Asker;
 use super::parts::service_nodes::{Exclusions, Source};
 use super::timers::Timer;
 
-/// How often NIDs are read again. This notices changes that were made by hand; the start of a target triggers a reading at once.
+/// How often NIDs are read again, in order to detect manual changes. The start of a target triggers an
+/// immediate read.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 /// Events within this time lead to one round of queries.
 const BATCH_DELAY: Duration = Duration::from_millis(100);
@@ -29,7 +32,7 @@ impl Engine {
         self.config.settings.check_service_nodes && !self.config.file_systems.is_empty()
     }
 
-    /// Adapts to a new configuration.
+    /// Updates the service node data after a configuration change.
     pub(super) fn take_service_nodes(&mut self, now: Now) {
         let systems = self.config.file_systems.values();
         let targets: BTreeSet<&String> =
@@ -44,13 +47,14 @@ impl Engine {
         self.schedule_service_nodes(now);
     }
 
-    /// A host has connected, and may have booted with other NIDs.
+    /// Schedules a read of a host's NIDs. A host that has just connected may have booted with different NIDs.
     pub(super) fn reread_nids_of(&mut self, now: Now, host: &HostId) {
         self.nids.make_due(&Source::Host(host.clone()));
         self.schedule_service_nodes(now);
     }
 
-    /// A group runs on a host now. Mounting a target loads LNet there, and may have registered new NIDs.
+    /// Schedules a read of the NIDs after a group has started on a host. Mounting a target loads LNet and may
+    /// register new NIDs.
     pub(super) fn reread_service_nodes_of(&mut self, now: Now, group: &Group, host: &HostId) {
         let has_member = |system: &&Arc<FileSystem>| {
             system.targets.iter().chain([&system.mgs]).any(|target| group.members.contains(&target.resource))
@@ -64,7 +68,8 @@ impl Engine {
         }
     }
 
-    /// A job step is about to rewrite NIDs. The stored ones must not decide where the targets start afterwards.
+    /// Discards the stored NIDs of targets that a job step is about to rewrite, so that outdated NIDs do not
+    /// decide where they start.
     pub(super) fn forget_rewritten_nids(&mut self, now: Now, change: &Change) {
         let Change::Offline { device, work: OfflineWork::Tunefs(_), .. } = change else { return };
         let targets = self.config.file_systems.values().flat_map(|system| &system.targets);
@@ -130,7 +135,7 @@ impl Engine {
         queries
     }
 
-    /// A query has ended. After a failure, the NIDs that were read before stay in force.
+    /// Handles the result of a NID query. After a failure, the previously read NIDs remain in use.
     pub(super) fn service_nodes_answered(
         &mut self,
         now: Now,
@@ -175,7 +180,7 @@ impl Engine {
     }
 
     fn store_service_nodes(&mut self, now: Now, target: String, mut nids: Vec<String>) {
-        // The loopback NID names no host.
+        // The loopback NID does not identify a host.
         nids.retain(|nid| nid != "0@lo");
         if self.state.service_nodes.get(&target).map_or(&[][..], Vec::as_slice) != nids {
             self.state.record(Record::ServiceNodes { target, nids });
@@ -188,7 +193,8 @@ impl Engine {
         let nodes = self.view().service_nodes();
         let mut excluded = Exclusions::new();
         for system in self.config.file_systems.values() {
-            // Clients may list more NIDs of a separate MGT than MDT0000 does, so these only lead to alerts.
+            // Clients may list more NIDs for a separate MGT than MDT0000 does, so an MGT's NIDs only raise
+            // alerts and exclude no host.
             for target in system.targets.iter().filter(|target| target.role != Role::Mgt) {
                 let Some(resource) = self.config.resources.get(&target.resource) else { continue };
                 for host in nodes.unreachable_hosts(&self.config, system, target) {

@@ -1,4 +1,5 @@
-//! The next orders for a group: stop what must go, start what is missing, and gather the proofs for that.
+//! Decides the next operations for a group: stops resources that must stop, gathers proofs, and starts
+//! missing resources.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,34 +16,35 @@ use super::timers::Timer;
 use super::view::placement::{Obstacle, in_words};
 use super::view::proofs::Missing;
 
-/// One look at a group.
+/// The context of one reconciliation of a group.
 pub(super) struct Pass<'a> {
     pub now: Now,
     pub group: &'a Arc<Group>,
-    /// What it waits for, in words.
+    /// The reasons why the group is waiting, shown in the status.
     pub waits: &'a mut Vec<String>,
 }
 
-/// How far the proofs for a start are.
+/// The state of the proofs that a start needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Proofs {
     Complete,
     Missing,
-    /// It may be active where it must not be.
+    /// The resource is or may be active where it must not be.
     InDoubt,
 }
 
-/// What takes longer than this is told to who looks at the status.
+/// An operation that takes longer than this is reported in the status.
 const WORTH_TELLING: Duration = Duration::from_secs(10);
 
 impl Engine {
-    /// The group is on one host: keep it complete there, or take it off.
+    /// Handles a group that is on one host: keeps all its members running there, or stops it so that it can
+    /// leave.
     pub(super) fn steps_at(&mut self, pass: &mut Pass<'_>, location: &HostId) -> Phase {
         let Pass { now, group, .. } = *pass;
         self.groups.plan_on(&group.id, Some(location));
         self.float_to(now, group, Some(location));
         if let Some(old) = self.view().retired_of(group.id.as_str(), location) {
-            pass.waits.push(format!("{} is stopped first", old.spec.id));
+            pass.waits.push(format!("waiting for the removed process {} to stop", old.spec.id));
             return Phase::Stopping;
         }
         if group.rules.is_stopped() || self.state.groups.get(&group.id).is_some_and(|flags| flags.stopped) {
@@ -53,7 +55,7 @@ impl Engine {
         if goes_down || self.view().is_told_to_leave(location) {
             pass.waits.push(format!(
                 "{location} {}",
-                if goes_down { "is being shut down" } else { "leaves the cluster" }
+                if goes_down { "is shutting down" } else { "is leaving the cluster" }
             ));
             if self.stops_last(group) {
                 return Phase::Stopping;
@@ -71,7 +73,7 @@ impl Engine {
             Some(Ok(destination)) if !is_on_its_way && !self.passes_test(now, group, &destination) => {}
             Some(Ok(destination)) => {
                 self.groups.forget_place(&group.id);
-                pass.waits.push(format!("moves to {destination}"));
+                pass.waits.push(format!("moving to {destination}"));
                 return self.stop_all(pass, location);
             }
             Some(Err(why)) => pass.waits.push(why),
@@ -80,7 +82,7 @@ impl Engine {
         self.bring_up(pass, location)
     }
 
-    /// Starts what is missing where the group is: parents first, siblings at once.
+    /// Starts the missing members on the group's host. Parents start first, and siblings start in parallel.
     fn bring_up(&mut self, pass: &mut Pass<'_>, host: &HostId) -> Phase {
         let Pass { now, group, .. } = *pass;
         let mut complete = true;
@@ -118,7 +120,8 @@ impl Engine {
                     self.recover(pass, member, host);
                 }
                 pass.waits.push(format!(
-                    "{member} failed too often and stays stopped: after mending it, coordinatool-client ha clear {member}"
+                    "{member} remains stopped after a fatal error or too many failures; fix the \
+                         cause, then run `ctool ha clear {member}`"
                 ));
                 continue;
             }
@@ -140,7 +143,7 @@ impl Engine {
             if ready && !self.awaits_predecessor(pass, member) {
                 doubt |= self.start(pass, member, host) == Proofs::InDoubt;
             } else if coming {
-                // What is seen meanwhile need not be looked for later.
+                // Gather the proofs while the parent is starting, which saves time later.
                 self.gather_proofs(&mut Pass { now, group, waits: &mut Vec::new() }, member, host);
             }
         }
@@ -155,7 +158,7 @@ impl Engine {
         }
     }
 
-    /// An active resource reports an error: it is stopped, after what depends on it, and started again.
+    /// Stops a failed resource after its dependents. A later reconciliation starts it again.
     fn recover(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) {
         let children: Vec<ResourceId> =
             self.config.resources.get(member).map(|resource| resource.children.clone()).unwrap_or_default();
@@ -168,7 +171,8 @@ impl Engine {
         }
     }
 
-    /// Stops everything on a host, children first. What is proven stopped stays so; then the group is nowhere.
+    /// Stops the whole group on a host, children first. Once all members are proven stopped, the group has no
+    /// location.
     fn stop_all(&mut self, pass: &mut Pass<'_>, host: &HostId) -> Phase {
         let Pass { group, .. } = *pass;
         let root = group.root.clone();
@@ -176,9 +180,9 @@ impl Engine {
         Phase::Stopping
     }
 
-    /// Stops a resource and what depends on it. True when all of it is stopped.
+    /// Stops a resource and its dependents. Returns true when all of them are stopped.
     fn stop_tree(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) -> bool {
-        // Without recursion: a tree may be as deep as the configuration allows.
+        // Avoid recursion, because the configuration allows deep trees.
         let mut order = vec![member.clone()];
         let mut next = 0;
         while let Some(resource) = order.get(next).and_then(|name| self.config.resources.get(name)) {
@@ -196,10 +200,10 @@ impl Engine {
         down
     }
 
-    /// Stops one resource. True when it is proven stopped.
+    /// Stops one resource. Returns true when it is proven stopped.
     fn stop_one(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) -> bool {
         let Some((current, _)) = self.resources.subject_of(member) else { return true };
-        // What runs may have been started by an older definition: one after the other.
+        // The resource may have been started under an older definition, so stop each definition in turn.
         let mut all: Vec<SubjectId> = self
             .resources
             .same_resource(current)
@@ -210,7 +214,7 @@ impl Engine {
         all.into_iter().all(|subject| self.stop_definition(pass, member, subject, host))
     }
 
-    /// Stops a resource as it is, or was, defined. True when it is proven stopped.
+    /// Stops one current or former definition of a resource. Returns true when it is proven stopped.
     fn stop_definition(
         &mut self,
         pass: &mut Pass<'_>,
@@ -233,7 +237,8 @@ impl Engine {
             self.look(now, subject, host);
             return false;
         }
-        // While a machine goes down, its service manager may be unmounting the same.
+        // Allow more failed stops during a shutdown, because the service manager may be unmounting the same
+        // target.
         let leaves = self.hosts.get(host).is_some_and(|host| host.departure.is_some());
         if known.failed_stops >= if leaves { 20 } else { 2 } {
             self.fence_for(pass, subject, host, &format!("{member} could not be stopped"));
@@ -241,8 +246,8 @@ impl Engine {
         }
         if let Some(refused) = known.stop_refused.clone() {
             let limit = self.config.settings.unfinished_limit;
-            pass.waits.push(format!("the agent of {host} does not stop {member}: {}", refused.why));
-            // What runs well goes on; what does not must end somehow.
+            pass.waits.push(format!("the agent on {host} refused to stop {member}: {}", refused.why));
+            // A healthy resource can keep running. A failed one must be stopped, by fencing if necessary.
             if known.is_failed() && now.mono >= refused.since + limit {
                 self.fence_for(pass, subject, host, &format!("{member} could not be stopped"));
                 return false;
@@ -256,7 +261,8 @@ impl Engine {
         false
     }
 
-    /// The group runs nowhere for all that is known: choose a host, look everywhere, start.
+    /// Handles a group that is not known to run anywhere: chooses a host, probes all candidates, and starts
+    /// the group.
     pub(super) fn steps_from_nowhere(&mut self, pass: &mut Pass<'_>) -> Phase {
         let Pass { now, group, .. } = *pass;
         let destination = self.destination(pass);
@@ -265,7 +271,7 @@ impl Engine {
         destination.map_or_else(|phase| phase, |host| self.start_at(pass, &host))
     }
 
-    /// Where a group is to be started, or else its phase.
+    /// Returns the host on which to start a group, or the group's phase if it cannot be started now.
     fn destination(&mut self, pass: &mut Pass<'_>) -> Result<HostId, Phase> {
         let Pass { now, group, .. } = *pass;
         if self.view().is_stopped_by_operator(group) || self.view().is_too_early_to_float(group) {
@@ -275,7 +281,8 @@ impl Engine {
             self.timers.by(Timer::Group(group.id.clone()), until);
             let root = &group.root;
             pass.waits.push(format!(
-                "{root} failed too often and stays stopped: after mending it, coordinatool-client ha clear {root}"
+                "{root} remains stopped after a fatal error or too many failures; fix the cause, \
+                     then run `ctool ha clear {root}`"
             ));
             return Err(Phase::Failed);
         }
@@ -297,9 +304,9 @@ impl Engine {
                 let mut obstacles =
                     group.hosts().filter_map(|host| self.view().can_run_on(now, group, host).err());
                 let command = obstacles.find_map(|obstacle| obstacle.command());
-                let command = command.map_or_else(String::new, |command| format!("; {command}"));
-                pass.waits.push(format!("no host can run it: {}{command}", reasons.join(", ")));
-                // Looking is never wrong: it may turn out to run somewhere.
+                let command = command.map_or_else(String::new, |command| format!("; run `{command}`"));
+                pass.waits.push(format!("no host can run the group: {}{command}", reasons.join(", ")));
+                // The periodic probes continue, and may still find the group running somewhere.
                 Err(self.view().phase_of_unmanaged(group, None))
             }
         }
@@ -307,7 +314,7 @@ impl Engine {
 
     fn start_at(&mut self, pass: &mut Pass<'_>, destination: &HostId) -> Phase {
         let Pass { now, group, .. } = *pass;
-        // Every resource is looked for on every candidate before anything is started.
+        // Probe every member on every candidate host before starting any of them.
         let mut proofs = Proofs::Complete;
         for member in &group.members {
             proofs = proofs.max(self.gather_proofs(pass, member, destination));
@@ -327,7 +334,8 @@ impl Engine {
         if self.awaits_predecessor(pass, &root) || self.awaits_clone(pass, destination) {
             return Phase::Planned;
         }
-        // Only now: the levels `plan` and `stop` of a test must not meet the group running elsewhere.
+        // Run the test last, because its levels `plan` and `stop` must not run while the group is active
+        // elsewhere.
         if !self.passes_test(now, group, destination) {
             return Phase::Planned;
         }
@@ -355,7 +363,7 @@ impl Engine {
         proofs
     }
 
-    /// Sees to every proof that a start still needs.
+    /// Requests every proof that a start still lacks, and returns the overall state of the proofs.
     fn gather_proofs(&mut self, pass: &mut Pass<'_>, member: &ResourceId, target: &HostId) -> Proofs {
         let Pass { now, group, .. } = *pass;
         let Some((subject, _)) = self.resources.subject_of(member) else { return Proofs::Missing };
@@ -367,12 +375,13 @@ impl Engine {
             match missing {
                 Missing::Probe(host, subject) => self.look(now, *subject, host),
                 Missing::PowerStatus(host) => self.read_power(now, host),
-                Missing::Seal(host) => {
-                    pass.waits.push(format!("{host} has not told since the takeover what it runs"))
-                }
+                Missing::Seal(host) => pass
+                    .waits
+                    .push(format!("waiting for {host} to report its active resources to the new manager")),
                 Missing::Host(host) => pass.waits.push(self.consider_fence(now, host, group)),
                 Missing::Busy(host, subject) => self.watch_unfinished(pass, *subject, host),
-                // Harmless where it is stopped, and needed where it is not. It may have been moved by hand.
+                // A stop is harmless if the resource is stopped, and necessary if it is not. Wait for the
+                // other probes first, because the resource may have been moved manually.
                 Missing::Stop(_) if looks => {}
                 Missing::Stop(host) => {
                     self.stop_tree(pass, member, host);
@@ -386,7 +395,7 @@ impl Engine {
                     pass.waits.push(if known.is_running() {
                         format!("{name} is active on {host}")
                     } else {
-                        format!("{name} may be active on {host}, its agent reports: {comment}")
+                        format!("{name} may be active on {host}, where its probe failed: {comment}")
                     });
                 }
             }
@@ -394,30 +403,31 @@ impl Engine {
         proofs
     }
 
-    /// Only fencing its host can end what a resource does there.
+    /// Requires fencing of a host because that is the only way left to stop a resource there.
     fn fence_for(&mut self, pass: &mut Pass<'_>, subject: SubjectId, host: &HostId, why: &str) {
         self.must_fence(pass.now, host, subject, why);
         pass.waits.push(self.consider_fence(pass.now, host, pass.group));
     }
 
-    /// Something is under way: it is waited for, but not for ever.
+    /// Waits for an operation in progress, and requires fencing of its host if the operation exceeds its
+    /// deadline.
     fn watch_unfinished(&mut self, pass: &mut Pass<'_>, subject: SubjectId, host: &HostId) {
         let Pass { now, group, .. } = *pass;
         let Some(entry) = self.resources.get(&subject) else { return };
         let Some(known) = entry.on.get(host) else { return };
         let name = entry.spec.id.clone();
         let Some(until) = known.unfinished.values().min().copied() else {
-            // An order without a result: the next look of its monitor notices when that takes too long.
+            // The operation has no result yet. The monitor timer detects when it is overdue.
             let given = known.pending.and_then(|(order, _)| self.operations.orders().get(&order));
             if given.is_some_and(|given| now.mono.since(given.at) >= WORTH_TELLING) {
-                pass.waits.push(format!("an operation on {name} goes on on {host}"));
+                pass.waits.push(format!("an operation on {name} is still running on {host}"));
             }
             return;
         };
         if now.mono >= until {
-            self.fence_for(pass, subject, host, &format!("an operation on {name} does not end"));
+            self.fence_for(pass, subject, host, &format!("an operation on {name} did not finish in time"));
         } else {
-            pass.waits.push(format!("an operation on {name} is unfinished on {host}"));
+            pass.waits.push(format!("waiting for an unfinished operation on {name} on {host}"));
             self.timers.by(Timer::Group(group.id.clone()), until);
         }
     }

@@ -1,4 +1,5 @@
-//! What a manager owes its successor where several share etcd, and what it makes of what its predecessor has left.
+//! Leader changes with etcd: the records that a manager stores for its successor, and the use of its
+//! predecessor's records.
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::ids::{BootId, HostId, ManagerId};
@@ -10,7 +11,8 @@ use super::machine::Engine;
 use super::timers::Timer;
 
 impl Engine {
-    /// Whether it has lost every host that it had reached, and no device calls one off: a standby may be better placed.
+    /// Returns true if this manager has lost every host that it had reached, and none of them is proven off.
+    /// A standby may then have better connectivity.
     pub fn is_cut_off(&self, now: Now) -> bool {
         let mut reached = self.hosts.values().filter(|host| host.seen).peekable();
         let long_ago = |lost| now.mono.since(lost) >= self.config.settings.detection_time;
@@ -18,7 +20,8 @@ impl Engine {
             && reached.all(|host| host.unanswered && host.off.is_none() && host.lost_at.is_some_and(long_ago))
     }
 
-    /// A copy of etcd's state that is used without etcd belongs to another manager: agents never obey both.
+    /// Gives this manager a new identity if it uses a copy of the etcd state without etcd. Agents then never
+    /// accept both it and the managers that still use etcd.
     pub(super) fn detach_copy(&mut self, identity: ManagerId) {
         if let Some(last) =
             self.state.lineage.last().filter(|_| !self.view().uses_etcd() && !self.state.detached)
@@ -37,10 +40,10 @@ impl Engine {
         self.record_configuration();
     }
 
-    /// Hosts have had their time to answer.
+    /// Ends the initial period in which a new manager waits for hosts to respond.
     pub(super) fn end_succession(&mut self) {
         self.leadership.time_out_succession();
-        // Only now is enough known to tell how far they are.
+        // Only now is enough known about the hosts to evaluate the progress of stored commands.
         self.commands.resume_goals(&self.state);
         self.groups.touch_all();
     }
@@ -51,7 +54,7 @@ impl Engine {
         }
     }
 
-    /// A host is sealed.
+    /// Updates the succession state after this manager has registered its epoch with a host.
     pub(super) fn host_joined(&mut self, now: Now, id: &HostId) {
         if self.leadership.hear_from(id) {
             self.groups.touch_all();
@@ -83,7 +86,8 @@ impl Engine {
         }
     }
 
-    /// Holds everything if an agent has seen what etcd has not.
+    /// Suspends starts, stops and fencing if an agent has seen a newer state than etcd holds, which means
+    /// that etcd has lost data.
     pub(super) fn compare_batches(&mut self, now: Now, id: &HostId, welcome: &Welcome) {
         let Some(run) =
             welcome.sealed_by.filter(|run| self.view().uses_etcd() && *run != self.leadership.run())
@@ -91,7 +95,7 @@ impl Engine {
             return;
         };
         let position = Position { batch: welcome.batch.unwrap_or(0), run };
-        // Older agents tell their epoch alone.
+        // Older agents report only their epoch, not a batch.
         let is_ahead = welcome.obeys == Some(self.leadership.manager())
             && (welcome.sealed >= self.state.epoch
                 || (welcome.batch.is_some() && !self.state.lineage.contains(position)));
@@ -99,7 +103,7 @@ impl Engine {
             return;
         }
         let why = format!(
-            "the agent of {id} has seen records that it lacks (epoch {}, batch {})",
+            "the agent on {id} has seen records that etcd lacks (epoch {}, batch {})",
             welcome.sealed, position.batch
         );
         self.state.record(Record::WentBack { why: why.clone(), missing: Some(position) });

@@ -1,4 +1,4 @@
-//! What the engine wants to be woken up for.
+//! The engine's timers.
 
 use std::collections::BTreeSet;
 
@@ -8,36 +8,36 @@ use rustc_hash::FxHashMap;
 
 use super::parts::resources::SubjectId;
 
-/// A reason to wake up. Each has one deadline at most.
+/// The purpose of a timer. Each timer has at most one deadline.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Timer {
-    /// Dial a host again.
+    /// Reconnect to a host.
     Dial(HostId),
-    /// Look whether a host is still alive.
+    /// Assess the liveness of a host.
     Host(HostId),
-    /// Look at a resource on a host.
+    /// Probe or monitor a resource on a host.
     Monitor(SubjectId, HostId),
-    /// Look at a group again.
+    /// Reconcile a group.
     Group(GroupId),
-    /// Go on with a change of a host's power.
+    /// Continue a power run for a host.
     Power(HostId),
-    /// Ask a host's fence devices whether they work.
+    /// Check a host's fence devices.
     Devices(HostId),
-    /// A maintenance ends.
+    /// A maintenance period ends.
     Maintenance,
-    /// A takeover stops waiting for hosts that have not been sealed.
+    /// A takeover stops waiting for unregistered hosts.
     Takeover,
-    /// A new run stops waiting for hosts that have not been sealed.
+    /// A new manager process stops waiting for unregistered hosts.
     Succession,
-    /// Record the time, if something waits for it.
+    /// Record the wall clock, if a stored deadline is pending.
     Clock,
-    /// Look at jobs.
+    /// Advance the running jobs.
     Jobs,
     /// Read the NIDs of hosts and targets.
     ServiceNodes,
 }
 
-/// All deadlines.
+/// The deadlines of all timers that are set.
 #[derive(Debug, Default)]
 pub(super) struct Timers {
     queue: BTreeSet<(Mono, Timer)>,
@@ -45,7 +45,7 @@ pub(super) struct Timers {
 }
 
 impl Timers {
-    /// Sets a deadline, in place of the one there was.
+    /// Sets a timer, replacing its previous deadline.
     pub(super) fn set(&mut self, timer: Timer, at: Mono) {
         match self.at.insert(timer.clone(), at) {
             Some(before) if before == at => return,
@@ -57,14 +57,13 @@ impl Timers {
         self.queue.insert((at, timer));
     }
 
-    /// Sets a deadline unless an earlier one is there.
+    /// Sets a timer, unless it already has an earlier deadline.
     pub(super) fn by(&mut self, timer: Timer, at: Mono) {
         if self.at.get(&timer).is_none_or(|earlier| at < *earlier) {
             self.set(timer, at);
         }
     }
 
-    /// Whether there is a deadline.
     pub(super) fn is_set(&self, timer: &Timer) -> bool {
         self.at.contains_key(timer)
     }
@@ -75,12 +74,12 @@ impl Timers {
         }
     }
 
-    /// The first deadline.
+    /// Returns the earliest deadline, or `Mono::MAX` if no timer is set.
     pub(super) fn next(&self) -> Mono {
         self.queue.first().map_or(Mono::MAX, |(at, _)| *at)
     }
 
-    /// Takes a deadline that is over.
+    /// Removes and returns one expired timer.
     pub(super) fn due(&mut self, now: Mono) -> Option<Timer> {
         if self.next() > now {
             return None;

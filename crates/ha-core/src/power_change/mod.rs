@@ -1,4 +1,4 @@
-//! One attempt to change the power of a host, or to learn it.
+//! One attempt to change or query the power state of a host.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,71 +7,77 @@ use coordinatool_base::time::Mono;
 use coordinatool_ha_model::config::{FenceDevice, FenceLevel};
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, Goal, Step, Verdict};
 
-/// One attempt to reach a goal, over all levels. The caller carries out each step and comes back with the answer, one at a
-/// time.
+/// One attempt to reach a power goal, using the host's fence levels in order. The caller executes one step at
+/// a time and passes the answer back.
 ///
-/// [`Goal::Off`], for each level in turn:
-/// 1. `status` of all its devices. All off: done, without touching anything.
-/// 2. `off` on each device that is not off. Before the first one of all, the longest `delay` of these devices is waited.
-/// 3. `status` of all devices again, whatever `off` answered: at once, then after pauses that grow, until all say off. This
-///    goes on for [`PowerChange::VERIFY`] if each `off` said that it succeeded, else it is done once.
-/// 4. Not all off: from 1 again after a pause, as long as a device that is not off has `attempts` left, and at most as often
-///    as the largest `attempts` of the level. Then the next level. What was switched stays as it is.
+/// For [`Goal::Off`], each level is tried as follows:
+/// 1. Call `status` on all its devices. If all report off, the attempt succeeds without switching anything.
+/// 2. Call `off` on each device that is not off. Before the first `off` of the attempt, wait for the longest
+///    `delay` of these devices.
+/// 3. Call `status` on all devices again, regardless of the result of `off`: first immediately, then with
+///    growing pauses until all report off. If every `off` reported success, this continues for
+///    [`PowerChange::VERIFY`]. Otherwise it is done once.
+/// 4. If not all devices report off, pause and repeat from step 1. This requires a device that is not off and
+///    has `attempts` left, and is limited by the largest `attempts` of the level. Then continue with the next
+///    level. Switched devices are not switched back.
 ///
-/// A device that has no `status` proves nothing ([`DeviceAnswer::Unsupported`]). With others in a level it is called before
-/// they are, and if it fails, the level has failed (`fence_heuristics_ping`). Alone it is called once, then the next level
-/// follows: at once, or if `fence_kdump` says that the host writes its dump, when its `timeout` is over.
+/// A device without a `status` action ([`DeviceAnswer::Unsupported`]) never provides proof. If its level has
+/// other devices, it is called before them, and its failure fails the level (`fence_heuristics_ping`). If it
+/// is alone, it is called once and the next level follows. That happens immediately, or after the device's
+/// `timeout` if `fence_kdump` reports that the host is writing a crash dump.
 ///
-/// [`Goal::On`]: the same with `on`, for the devices of the first level that answer. [`Goal::Status`]: the first level whose
-/// devices all answer decides; where they disagree the host is on.
+/// [`Goal::On`] works the same way with `on`, using the responding devices of the first level. For
+/// [`Goal::Status`], the first level whose devices all respond decides. If they disagree, the host counts as
+/// on.
 ///
-/// What a device said before it was switched counts for nothing, and neither does a `status` that failed. The exit code of
-/// `off` is never a proof.
+/// A `status` result from before a device was switched is ignored, and so is a failed `status`. The exit code
+/// of `off` is never a proof.
 ///
-/// The whole is over within [`PowerChange::budget`] after its first step, whoever sleeps in between: a call that could
-/// outlive that is not made any more, even if this program were killed ([`PowerChange::AFTERLIFE`]). The caller must give each
-/// call no more than its device's `timeout`.
+/// The attempt ends within [`PowerChange::budget`] of its first step, even if the caller stalls. No call is
+/// made that could outlive this deadline, even if this process is killed ([`PowerChange::AFTERLIFE`]). The
+/// caller must limit each call to its device's `timeout`.
 #[derive(Debug, Clone)]
 pub struct PowerChange {
     levels: Vec<FenceLevel>,
     goal: Goal,
-    /// Nothing lives longer than this. Set by the first step at the latest.
+    /// No call may run beyond this time. The first step sets it unless [`Self::ending_by`] already has.
     deadline: Option<Mono>,
     level: usize,
-    /// How often devices of the level were switched together.
+    /// How many rounds of switching the current level has had.
     attempt: u32,
-    /// What is known of the devices of the present level.
+    /// The state of each device of the current level.
     devices: Vec<Device>,
     phase: Phase,
-    /// The call whose answer is due.
+    /// The device index and action of the call that is awaiting its answer.
     called: Option<(usize, DeviceAction)>,
     delayed: bool,
     acted: bool,
-    /// Until then a host that writes its dump is left alone.
+    /// Until this time, a host that is writing a crash dump is not powered off.
     spared_until: Mono,
-    /// What happened at the levels that failed.
+    /// A description of each level that has failed.
     report: Vec<String>,
     verdict: Option<Verdict>,
 }
 
 #[derive(Debug, Clone, Default)]
 struct Device {
-    /// Its last answer to `status` since it was switched.
+    /// The result of the device's last `status` call since it was switched.
     power: Option<Power>,
-    /// How often it was switched.
+    /// How often the device was switched.
     tries: u32,
-    /// What it said last to being switched.
+    /// The device's last answer to `off` or `on`, for the report.
     switched: Option<String>,
-    /// What it said last to `status`.
+    /// The device's last answer to `status`, for the report.
     status: Option<String>,
-    /// It has no `status`.
+    /// The device does not support `status`.
     blind: bool,
-    /// It said that it did what it was called for last.
+    /// The device reported success for its last `off` or `on`.
     agreed: bool,
 }
 
 impl Device {
-    /// It can only say whether others may be called, and has said no.
+    /// Returns true if this device only acts as a precondition for the others in its level, and its call has
+    /// failed.
     fn refuses(&self) -> bool {
         self.blind && self.tries > 0 && !self.agreed
     }
@@ -85,45 +91,48 @@ enum Power {
 
 #[derive(Debug, Clone)]
 enum Phase {
-    /// `status` of each device, from this one on.
+    /// Call `status` on each device, starting at index `next`.
     Look { next: usize },
-    /// `off` or `on` for each device that needs it, from this one on. `failed`: one said that it failed.
+    /// Call `off` or `on` on each device that needs it, starting at index `next`. `failed` is set if one of
+    /// these calls failed.
     Switch { next: usize, failed: bool },
-    /// `status` of each device until one is not as wanted.
+    /// Call `status` on each device until one is not in the desired state.
     Verify { next: usize, round: Round },
-    /// Nothing before this time, then another phase.
+    /// Wait until `until`, then enter the phase `then`.
     Pause { until: Mono, then: Box<Phase> },
-    /// The level has done what it can.
+    /// The current level is exhausted.
     NextLevel,
 }
 
-/// How long to go on verifying.
+/// The timing of the verification rounds.
 #[derive(Debug, Clone, Copy)]
 struct Round {
-    /// No round begins after this.
+    /// No round begins after this time.
     until: Mono,
-    /// The pause after this one.
+    /// The pause after the current round.
     pause: Duration,
 }
 
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(4);
-/// It ends well as soon as a host's crash kernel tells that it writes a dump (fence_kdump(8)).
+/// This fence agent succeeds as soon as the host's crash kernel reports that it is writing a dump
+/// (fence_kdump(8)).
 const KDUMP: &str = "fence_kdump";
-/// Words of a device in a report are cut here.
+/// A device's error message is truncated to this many characters in a report.
 const WORDS: usize = 300;
 
 impl PowerChange {
-    /// How long a device that said `off` is asked again before it counts as failed.
+    /// How long `status` is polled after a successful `off` or `on` before the device counts as failed.
     pub const VERIFY: Duration = Duration::from_secs(20);
 
-    /// A call may live this much longer than its timeout, if this program is killed meanwhile.
+    /// How long a call can outlive its timeout if this process is killed during the call.
     pub const AFTERLIFE: Duration = Duration::from_secs(2);
 
-    /// What [`PowerChange::budget`] adds for a caller that is not prompt, besides an eighth.
+    /// The fixed margin that [`PowerChange::budget`] adds for a slow caller, on top of one eighth of the
+    /// total.
     const SLACK: Duration = Duration::from_secs(10);
 
-    /// Begins.
+    /// Creates an attempt to reach `goal` with these fence levels.
     pub fn new(levels: Vec<FenceLevel>, goal: Goal) -> Self {
         let level = levels.iter().position(|level| !level.devices.is_empty());
         let devices = level.map_or(0, |level| levels[level].devices.len());
@@ -144,20 +153,21 @@ impl PowerChange {
         }
     }
 
-    /// Begins with a fixed end: no call lives longer than this, even if the first step comes late. For an intent that says
-    /// when it ends: [`PowerChange::budget`] after the first step is to be made.
+    /// Sets a fixed deadline that no call outlives, even if the first step is late. Use this when a stored
+    /// intent states the end of the attempt. The deadline should be [`PowerChange::budget`] after the planned
+    /// first step.
     pub fn ending_by(mut self, deadline: Mono) -> Self {
         self.deadline = Some(deadline);
         self
     }
 
-    /// What it was begun with.
+    /// Returns the fence levels that the attempt was created with.
     pub fn levels(&self) -> &[FenceLevel] {
         &self.levels
     }
 
-    /// An upper bound of the time from the first step to the end of the last call, for the intent of a fencing. It holds
-    /// even if the caller is stopped in between, and is generous enough never to be met by one that is prompt.
+    /// Returns an upper bound on the time from the first step to the end of the last call, for use in a
+    /// fencing intent. The bound holds even if the caller stalls, and a responsive caller never reaches it.
     pub fn budget(&self) -> Duration {
         let mut sum = Duration::ZERO;
         for level in &self.levels {
@@ -175,17 +185,18 @@ impl PowerChange {
                 }
             });
             if self.goal == Goal::Off {
-                // Only one level waits, but which one is not known.
+                // Only one level applies its delay, but it is not known in advance which one.
                 sum = sum.saturating_add(longest_delay(level.devices.iter().map(|device| &**device)));
             }
         }
         sum.saturating_add(sum / 8).saturating_add(Self::SLACK)
     }
 
-    /// The next step. `answer` is that of the last [`Step::Call`], `None` at the beginning and after a [`Step::Wait`].
+    /// Returns the next step. `answer` is the result of the last [`Step::Call`], or `None` for the first step
+    /// and after a [`Step::Wait`].
     ///
-    /// Coming back from a wait too early gives the same wait again; coming back from a call without an answer counts as
-    /// none in time; an answer that nobody waits for is ignored.
+    /// If the caller returns from a wait too early, it gets the same wait again. A missing answer to a call
+    /// counts as a timeout. An unexpected answer is ignored.
     pub fn step(&mut self, now: Mono, answer: Option<DeviceAnswer>) -> Step {
         let deadline = *self.deadline.get_or_insert(now + self.budget());
         if self.level == self.levels.len() && self.verdict.is_none() {
@@ -204,7 +215,7 @@ impl PowerChange {
                     if now + self.device(device).timeout + Self::AFTERLIFE > deadline =>
                 {
                     let name = &self.device(device).name;
-                    let late = format!("{name}: no time is left to call {}", word(action));
+                    let late = format!("{name}: not enough time left to call {}", word(action));
                     self.report.push(self.level_words());
                     self.report.push(late);
                     return self.over(Verdict::Failed(self.words()));
@@ -213,7 +224,7 @@ impl PowerChange {
                     self.called = Some((device, action));
                     if matches!(action, DeviceAction::Off | DeviceAction::On) {
                         let called = &mut self.devices[device];
-                        // Whatever it said before is void from now on.
+                        // Switching a device invalidates its earlier status.
                         called.power = None;
                         called.status.take_if(|_| !called.blind);
                         called.tries += 1;
@@ -229,13 +240,13 @@ impl PowerChange {
 
     fn over(&mut self, verdict: Verdict) -> Step {
         if matches!(verdict, Verdict::Off { .. }) {
-            assert!(self.all(Power::Off), "no off without the word of each device");
+            assert!(self.all(Power::Off), "an off verdict requires every device of the level to report off");
         }
         self.verdict = Some(verdict.clone());
         Step::Over(verdict)
     }
 
-    /// Takes an answer.
+    /// Records a device's answer.
     fn take(&mut self, index: usize, action: DeviceAction, answer: DeviceAnswer) {
         let device = &mut self.devices[index];
         if action == DeviceAction::Status {
@@ -257,7 +268,7 @@ impl PowerChange {
         }
     }
 
-    /// One move: a step, or `None` if only the phase changed.
+    /// Advances the state machine once. Returns the next step, or `None` if only the phase changed.
     fn advance(&mut self, now: Mono) -> Option<Step> {
         match self.phase.clone() {
             Phase::Look { next } if next < self.devices.len() => {
@@ -289,7 +300,7 @@ impl PowerChange {
         }
     }
 
-    /// A move that only changes the phase.
+    /// Changes the phase without producing a step.
     fn go_to(&mut self, phase: Phase) -> Option<Step> {
         self.phase = phase;
         None
@@ -299,7 +310,7 @@ impl PowerChange {
         self.go_to(Phase::Pause { until, then: Box::new(then) })
     }
 
-    /// All devices of the level were asked.
+    /// Decides how to continue after all devices of the level have been queried.
     fn looked(&mut self, now: Mono) -> Option<Step> {
         let answered = |device: &Device| device.power.is_some();
         match self.goal {
@@ -326,7 +337,7 @@ impl PowerChange {
         }
     }
 
-    /// `status` after `off` or `on`: the device before `next` was asked last.
+    /// Continues the `status` calls that follow `off` or `on`. The device before `next` was queried last.
     fn verify(&mut self, now: Mono, next: usize, round: Round) -> Option<Step> {
         let as_wanted = next == 0 || self.is_as_wanted(next - 1);
         if self.devices.get(next).is_some_and(|device| device.blind) {
@@ -363,7 +374,7 @@ impl PowerChange {
         self.go_to(Phase::Look { next: 0 })
     }
 
-    /// The device of a [`Step::Call`]: as configured when this began, whatever was reloaded since.
+    /// Returns the device of a [`Step::Call`], as it was configured when the attempt began.
     pub fn called_device(&self, level: usize, device: usize) -> Option<&Arc<FenceDevice>> {
         self.levels.get(level)?.devices.get(device)
     }
@@ -381,7 +392,7 @@ impl PowerChange {
         seeing.peek().is_some() && seeing.all(|device| device.power == Some(power))
     }
 
-    /// Whether a device of the level was switched.
+    /// Returns true if any device of the current level was switched.
     fn switched(&self) -> bool {
         self.devices.iter().any(|device| device.tries > 0)
     }
@@ -391,13 +402,13 @@ impl PowerChange {
         match self.goal {
             Goal::Off if self.devices[index].blind => self.devices[index].agreed,
             Goal::Off => power == Some(Power::Off),
-            // A device that does not answer and was not switched is none of ours.
+            // Ignore a device that does not respond and was not switched.
             Goal::On => power == Some(Power::On) || power.is_none() && self.devices[index].tries == 0,
             Goal::Status => true,
         }
     }
 
-    /// Whether the devices of the level say what is wanted.
+    /// Returns true if the devices of the current level report the desired state.
     fn reached(&self) -> bool {
         match self.goal {
             Goal::Off => self.all(Power::Off),
@@ -409,8 +420,8 @@ impl PowerChange {
         }
     }
 
-    /// Whether another attempt may be made with the level: one of its devices needs it and has attempts left, and the level
-    /// as a whole has.
+    /// Returns true if the current level may be switched again: the level has attempts left, and so does a
+    /// device that needs switching.
     fn may_switch(&self) -> bool {
         self.attempt < most_attempts(&self.levels[self.level])
             && (0..self.devices.len()).any(|index| self.needs_switching(index))
@@ -425,7 +436,7 @@ impl PowerChange {
         if self.all(Power::Off) { Verdict::Off { acted: self.acted } } else { Verdict::On }
     }
 
-    /// What the devices of the level said.
+    /// Formats the answers of the current level's devices for the report.
     fn level_words(&self) -> String {
         let said = |(index, device): (usize, &Device)| {
             let mut words = format!("{}:", self.device(index).name);
@@ -433,7 +444,7 @@ impl PowerChange {
                 let action = if self.goal == Goal::On { "on" } else { "off" };
                 words += &format!(" {action}: {switched},");
             }
-            words + " status: " + device.status.as_deref().unwrap_or("not asked")
+            words + " status: " + device.status.as_deref().unwrap_or("not queried")
         };
         self.devices.iter().enumerate().map(said).collect::<Vec<_>>().join("; ")
     }
@@ -470,12 +481,12 @@ fn words(answer: &DeviceAnswer) -> String {
         DeviceAnswer::Done => "done".to_owned(),
         DeviceAnswer::On => "on".to_owned(),
         DeviceAnswer::Off => "off".to_owned(),
-        DeviceAnswer::OffWithoutWord => "exit code 2, and not a word".to_owned(),
-        DeviceAnswer::Unsupported => "cannot tell".to_owned(),
+        DeviceAnswer::OffWithoutWord => "exit code 2 with no output".to_owned(),
+        DeviceAnswer::Unsupported => "not supported".to_owned(),
         DeviceAnswer::Failed(text) if text.is_empty() => "failed".to_owned(),
         DeviceAnswer::Failed(text) => format!("failed ({})", text.chars().take(WORDS).collect::<String>()),
-        DeviceAnswer::TimedOut => "no answer in time".to_owned(),
-        DeviceAnswer::Uuid(_) => "an answer to another question".to_owned(),
+        DeviceAnswer::TimedOut => "timed out".to_owned(),
+        DeviceAnswer::Uuid(_) => "unexpected response".to_owned(),
     }
 }
 

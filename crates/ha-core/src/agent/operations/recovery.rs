@@ -1,4 +1,4 @@
-//! What an earlier run of the agent has left.
+//! Rebuilds the agent's state from the records and processes of a previous agent process.
 
 use super::*;
 
@@ -11,7 +11,7 @@ impl Agent {
             match record {
                 IntentRecord::Sealed { epoch, manager, run, cluster, batch } => {
                     let seal = crate::agent::machine::Seal { epoch, manager, run, cluster, batch };
-                    // Of two that were stored with one epoch, the second was rejected.
+                    // If two registrations with the same epoch were stored, the second one was rejected.
                     if self.seal.as_ref().is_none_or(|present| present.epoch < seal.epoch) {
                         self.seal = Some(seal);
                     }
@@ -28,7 +28,7 @@ impl Agent {
             }
         }
         for (order, intent) in &intents {
-            // What an earlier boot began is over.
+            // Operations from an earlier boot cannot still be running.
             if intent.boot != self.identity.boot {
                 continue;
             }
@@ -43,14 +43,15 @@ impl Agent {
                 {
                     self.started.entry(resource).or_default().push(*order);
                 }
-                // What it left was to be killed, and still is.
+                // The leftover processes were due to be killed before the restart, so kill them now.
                 Some(Some(outcome)) => {
                     let operation =
                         Operation::new(intent.operation.clone(), OperationStage::Lingering(outcome.clone()));
                     self.operations.insert(*order, operation);
                     self.out.push(Effect::Kill { order: *order });
                 }
-                // Its end was not seen. Its code is lost, its processes are not: wait for them, kill nothing.
+                // The operation's completion was not recorded. Its exit code is lost, but it may have
+                // processes: wait for them and do not kill them.
                 Some(None) | None => {
                     let operation = Operation::new(intent.operation.clone(), OperationStage::Found);
                     self.operations.insert(*order, operation);
@@ -61,7 +62,8 @@ impl Agent {
         for order in alive {
             let known = intents.contains_key(&order) || self.has_left_resource(order);
             if !known {
-                // A monitor of an earlier run: it changes nothing, so it may go.
+                // This is a monitor from the previous agent process. It changes nothing, so it is safe to
+                // kill.
                 self.out.push(Effect::Kill { order });
             }
         }

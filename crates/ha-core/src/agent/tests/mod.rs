@@ -1,4 +1,4 @@
-//! The machine against managers played by hand.
+//! Tests of the agent's state machine with scripted managers.
 
 mod orphans;
 mod tasks;
@@ -18,10 +18,10 @@ use super::{Agent, Effect, Effects, Event, Identity, IntentRecord};
 struct Play {
     agent: Agent,
     now: Now,
-    /// What was stored, as a disk would have it.
+    /// The records on the simulated disk.
     disk: Vec<IntentRecord>,
     stored: u64,
-    /// Stores are confirmed at once.
+    /// If true, every record is stored immediately.
     disk_works: bool,
     effects: Vec<Effect>,
 }
@@ -39,7 +39,7 @@ fn identity(run: u64) -> Identity {
 }
 
 impl Play {
-    /// Sealed with epoch 1 over link 1.
+    /// Creates an agent with epoch 1 registered on link 1.
     fn obeying() -> Self {
         let mut play = Self::new();
         play.sealed(1, 1);
@@ -116,7 +116,7 @@ impl Play {
         self.hear(link, ToAgent::Seal(Seal { epoch: Epoch(epoch), takeover }));
     }
 
-    /// Connection `link` of run `link` seals with `epoch`.
+    /// Connects manager process `link` on connection `link` and registers `epoch`.
     fn sealed(&mut self, link: u64, epoch: u64) {
         self.hello(link, 1, link);
         self.seal(link, epoch, false);
@@ -194,10 +194,10 @@ fn only_what_is_sealed_is_obeyed() {
 fn an_order_below_the_seal_does_nothing_however_late_it_arrives() {
     let mut play = Play::obeying();
     play.sealed(2, 2);
-    // The old connection was closed, so its orders are those of nobody.
+    // The old connection was closed, so its requests are ignored.
     play.order(1, 1, 1, "r", Action::Start);
     assert!(play.effects.is_empty(), "{:?}", play.effects);
-    // Even on the new connection an old order is refused.
+    // A request with the old epoch is refused even on the new connection.
     play.order(2, 1, 2, "r", Action::Start);
     assert!(matches!(play.refused(), Some(Refusal::Sealed(Epoch(2)))));
 }
@@ -210,9 +210,10 @@ fn a_seal_between_intent_and_execution_stops_it() {
     play.hello(2, 1, 2);
     play.seal(2, 2, false);
     play.take();
-    // The disk answers in order: first the intent, then the seal. But a seal that was stored counts first.
+    // Records are stored in order. If the intent comes first, the operation runs. If the new epoch comes
+    // first, it does not.
     play.event(Event::Stored { count: 2, error: None });
-    assert!(play.ran(order), "the intent was stored before the seal was");
+    assert!(play.ran(order), "the intent was stored before the new epoch, so the operation must run");
     let mut play = Play::obeying();
     play.hello(2, 1, 2);
     play.disk_works = false;
@@ -329,7 +330,7 @@ fn the_watchdog_is_fed_from_when_the_acknowledged_heartbeat_was_sent() {
     play.take();
     play.hear(1, ToAgent::Acknowledge { number });
     assert_eq!(play.take(), [Effect::FeedWatchdogUntil(sent + Duration::from_secs(20))]);
-    // One that was never sent, and one again, count for nothing.
+    // Acknowledgements of an unsent or already acknowledged heartbeat have no effect.
     play.hear(1, ToAgent::Acknowledge { number: number + 100 });
     play.hear(1, ToAgent::Acknowledge { number });
     assert!(play.take().is_empty());
@@ -342,7 +343,8 @@ fn what_was_started_is_remembered_until_it_is_stopped() {
         play.exit(probe, Outcome::Exited(7), false);
         play.finished().unwrap().unstopped
     };
-    // How the start ends, and a stop after it; whether "not running" is a failure then.
+    // Columns: outcome of the start, outcome of a following stop, whether the resource then counts as not
+    // stopped.
     for (start, stop, unstopped) in [
         (Outcome::Exited(0), None, true),
         (Outcome::Exited(1), None, true),
@@ -359,7 +361,7 @@ fn what_was_started_is_remembered_until_it_is_stopped() {
             play.exit(orders[1], stop.clone(), false);
         }
         assert_eq!(asked(&mut play, 1), unstopped, "{start} {stop:?}");
-        // The same when the manager has its results and the agent is restarted.
+        // The answer is the same after the manager has acknowledged the results and the agent has restarted.
         play.hear(1, ToAgent::Forget { orders });
         let mut play = Play::after(play.disk, Vec::new(), 2);
         play.sealed(1, 2);
@@ -376,19 +378,20 @@ fn a_machine_goes_down_when_its_manager_has_stopped_what_is_there() {
     assert!(play.sent(|message| *message == FromAgent::Leaving) && !exits(&play));
     play.exit(started, Outcome::Exited(0), false);
     play.take();
-    // Nothing is begun any more, but what is there is stopped.
+    // The agent refuses new starts but still executes stops.
     play.order(1, 1, 2, "r", Action::Start);
     assert_eq!(play.refused(), Some(Refusal::OtherRun));
     let stop = play.order(1, 1, 3, "r", Action::Stop);
     play.exit(stop, Outcome::Exited(0), false);
     play.wait(Duration::from_secs(100));
-    assert!(!exits(&play), "however long that takes");
+    assert!(!exits(&play), "the agent must wait for a connected manager without a timeout");
     play.hear(1, ToAgent::Leave);
     assert!(play.sent(|message| *message == FromAgent::Left) && !exits(&play));
     play.event(Event::Disconnected { link: LinkId(1) });
     assert!(exits(&play));
 
-    // Without a manager it does not wait for long, and not at all for one that would not understand.
+    // The agent waits only briefly for an absent manager, and not at all for one whose protocol has no
+    // shutdown messages.
     let mut play = Play::obeying();
     play.event(Event::Disconnected { link: LinkId(1) });
     play.event(Event::Leave);

@@ -1,4 +1,4 @@
-//! Processes that operations leave behind, also over a restart of the agent.
+//! Tests of processes that operations leave behind, including across an agent restart.
 
 use super::*;
 
@@ -9,7 +9,7 @@ fn what_a_successful_start_leaves_is_the_resource() {
     play.exit(start, Outcome::Exited(0), true);
     assert!(!play.finished().unwrap().unfinished);
     assert!(!play.effects.contains(&Effect::Kill { order: start }));
-    // The stop takes what is left of it along.
+    // The stop kills the remaining processes of the start.
     let stop = play.order(1, 1, 2, "r", Action::Stop);
     play.exit(stop, Outcome::Exited(0), false);
     assert!(play.finished().unwrap().unfinished);
@@ -65,7 +65,7 @@ fn a_restarted_agent_waits_for_what_it_had_begun_and_kills_none_of_it() {
     play.take();
     play.event(Event::Emptied { order: running });
     assert_eq!(play.finished().unwrap().outcome, Outcome::Lost);
-    // A stop of what an earlier run had started takes its processes along.
+    // Stopping a resource that a previous agent process started kills the processes of that start.
     play.wait(Duration::from_secs(1));
     let id = OrderId { epoch: Epoch(2), run: ManagerRun(7), number: 5 };
     play.order_quoting(1, 1, id, "done", Action::Stop);
@@ -104,11 +104,14 @@ fn what_a_start_left_whose_end_nobody_saw_is_the_resource_or_goes_with_it() {
     for (restarts, code, goes) in [(1, 0, false), (1, 7, true), (1, 1, false), (2, 7, true)] {
         let mut play = Play::after(play.disk.clone(), vec![start], 2);
         play.sealed(1, 1);
-        // Its own process ends, and others stay.
+        // The main process exits while other processes remain.
         play.exit(start, Outcome::Lost, true);
         let finished = play.finished().unwrap();
         assert_eq!((finished.outcome, finished.unfinished), (Outcome::Lost, false));
-        assert!(!play.effects.contains(&Effect::Kill { order: start }), "it may be the resource");
+        assert!(
+            !play.effects.contains(&Effect::Kill { order: start }),
+            "the remaining processes may be the resource and must not be killed"
+        );
         assert!(play.agent.unfinished().is_empty());
         if restarts == 2 {
             play = Play::after(play.disk, vec![start], 3);
@@ -118,7 +121,11 @@ fn what_a_start_left_whose_end_nobody_saw_is_the_resource_or_goes_with_it() {
         let probe = play.order(1, 1, 2, "r", Action::Probe);
         play.exit(probe, Outcome::Exited(code), false);
         assert_eq!(play.effects.contains(&Effect::Kill { order: start }), goes, "{code}");
-        assert_eq!(play.finished().unwrap().unfinished, goes, "no proof before it is gone");
+        assert_eq!(
+            play.finished().unwrap().unfinished,
+            goes,
+            "the probe must stay unfinished until the start's processes are gone"
+        );
         if !goes {
             let stop = play.order(1, 1, 3, "r", Action::Stop);
             play.exit(stop, Outcome::Exited(0), false);
@@ -139,7 +146,7 @@ fn what_was_to_be_killed_still_is_after_a_restart() {
         assert_eq!(play.agent.unfinished().len(), 1);
         play.event(Event::Emptied { order });
         assert!(play.agent.unfinished().is_empty());
-        // The same for a stop whose end nobody saw.
+        // The leftover processes of a stop whose exit was not observed are killed too.
         let stop = play.order(1, 1, 2, "other", Action::Stop);
         let mut play = Play::after(play.disk, vec![stop], 3);
         assert_eq!(play.take(), [Effect::Watch { order: stop }]);

@@ -1,11 +1,11 @@
-//! Queries and changes.
+//! Tests of tasks: queries and job steps.
 
 use coordinatool_ha_model::config::Secret;
 use coordinatool_ha_model::jobs::task::{Change, Secrets};
 
 use super::*;
 
-/// Orders a change with a secret, over link 1.
+/// Requests a job step that carries a secret, on link 1.
 fn change(play: &mut Play, number: u64) -> OrderId {
     let id = OrderId { epoch: Epoch(1), run: ManagerRun(1), number };
     let secrets = Secrets::from([("password".to_owned(), Secret("hunter2".to_owned()))]);

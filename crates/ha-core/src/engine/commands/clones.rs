@@ -1,4 +1,4 @@
-//! A command that names a clone is given to each of its instances.
+//! Applies a command that names a clone to each instance of the clone.
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::command::{Command, Denied, Goal};
@@ -8,7 +8,7 @@ use super::{Plan, Then};
 use crate::engine::view::View;
 
 impl View<'_> {
-    /// `None`: the command names no clone.
+    /// Plans a command for all instances of a clone. Returns `None` if the command does not name a clone.
     pub(super) fn plan_for_clone(&self, now: Now, command: &Command) -> Option<Result<Plan, Denied>> {
         let (name, for_instance): (&str, fn(GroupId) -> Command) = match command {
             Command::Start { target } => (target, |id| Command::Start { target: id.to_string() }),
@@ -25,7 +25,7 @@ impl View<'_> {
             groups.filter(|group| group.clone_of.as_ref().is_some_and(|clone| clone.as_str() == name));
         let plans = instances.map(|instance| {
             let plan = self.plan(now, for_instance(instance.id.clone()))?;
-            // A host that is away does as it is told when it is back.
+            // Do not wait for an unavailable host. The command takes effect there when the host returns.
             let away = self.phase_without_host(instance).is_some();
             Ok(Plan {
                 object: name.to_owned(),
@@ -39,7 +39,7 @@ impl View<'_> {
 }
 
 impl Plan {
-    /// Two plans of the same kind as one.
+    /// Merges two plans of the same kind.
     fn and(mut self, other: Self) -> Self {
         self.consequences.extend(other.consequences);
         self.consequences.dedup();

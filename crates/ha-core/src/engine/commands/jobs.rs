@@ -1,4 +1,4 @@
-//! Commands that have jobs, and those that steer them.
+//! Commands that run as jobs, and the commands that pause, resume, cancel or retry them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,7 +43,8 @@ impl View<'_> {
         })
     }
 
-    /// Two commands at work on one object would undo each other's steps.
+    /// Rejects jobs on an object that another running command uses, because the two would undo each other's
+    /// steps.
     fn check_conflicts<'a>(
         &self,
         mut jobs: impl Iterator<Item = &'a Job>,
@@ -55,13 +56,15 @@ impl View<'_> {
         };
         match jobs.find_map(other) {
             Some((object, id)) => conflict(format!(
-                "Command {id} is at work on {object}. Wait for it, or: coordinatool-client ha command {id} cancel"
+                "Command {id} is still working on {object}. Wait for it to finish, or run `ctool \
+                     job cancel {id}`."
             )),
             None => Ok(()),
         }
     }
 
-    /// New addresses need the targets to start in their order: MDT0000 has the MGS forget those that came before it.
+    /// Rejects a manual start of a target whose NIDs a command is changing. The targets must then start in
+    /// order, because the registration of MDT0000 makes the MGS forget the targets that registered before it.
     pub(super) fn check_no_new_addresses(&self, target: &str) -> Result<(), Denied> {
         let group = |name: &str| self.config.resources.get(name).map(|resource| &resource.group);
         let rewrites = |job: &Job| match &job.goal {
@@ -76,9 +79,10 @@ impl View<'_> {
             .iter()
             .find(|id| self.state.jobs.get(id).is_some_and(|all| all.jobs.iter().any(rewrites)))
         {
-            Some(id) => {
-                conflict(format!("Command {id} gives {target} new addresses, and starts it in its turn."))
-            }
+            Some(id) => conflict(format!(
+                "Command {id} is changing the NIDs of {target} and will start it in the required \
+                     order."
+            )),
             None => Ok(()),
         }
     }
@@ -86,26 +90,32 @@ impl View<'_> {
     pub(super) fn plan_steering(&self, command: CommandId, steering: Steering) -> Result<Plan, Denied> {
         self.require_acting()?;
         let Some(given) = self.state.commands.get(&command) else {
-            return not_found(format!("There is no command {command}, or it ended long ago."));
+            return not_found(format!(
+                "Command {command} does not exist, or is too old to be in the history."
+            ));
         };
         let Some(all) = self.state.jobs.get(&command) else {
             return conflict(format!(
-                "Command {command} has no jobs: what it has decided is in force already."
+                "Command {command} has no jobs to control; its changes are already in effect."
             ));
         };
         let goes_on = matches!(given.progress, Progress::Running { .. });
         let control = |control| vec![Record::Job(JobRecord::Control { command, control })];
         let (event, consequence, records) = match steering {
             Steering::Retry => return self.plan_retry(command),
-            _ if !goes_on => return conflict(format!("Command {command} has ended.")),
+            _ if !goes_on => return conflict(format!("Command {command} has already finished.")),
             _ if all.control == Control::Cancelled => {
-                return conflict(format!("Command {command} is cancelled."));
+                return conflict(format!("Command {command} has already been cancelled."));
             }
-            Steering::Pause => ("pause", "steps that run go on, no new one begins", control(Control::Paused)),
-            Steering::Resume => ("resume", "its jobs go on", control(Control::Active)),
-            Steering::Cancel => {
-                ("cancel", "steps that run are killed; what is done stays done", control(Control::Cancelled))
+            Steering::Pause => {
+                ("pause", "running steps will continue, but no new step will start", control(Control::Paused))
             }
+            Steering::Resume => ("resume", "the jobs will continue", control(Control::Active)),
+            Steering::Cancel => (
+                "cancel",
+                "running steps will be killed; completed steps will not be undone",
+                control(Control::Cancelled),
+            ),
         };
         let consequences = vec![format!("{}: {consequence}", given.what)];
         Ok(Plan { consequences, records, ..Plan::new(event, format!("command {command}")) })
@@ -114,7 +124,7 @@ impl View<'_> {
     fn plan_retry(&self, command: CommandId) -> Result<Plan, Denied> {
         let (Some(given), Some(all)) = (self.state.commands.get(&command), self.state.jobs.get(&command))
         else {
-            return not_found(format!("There is no command {command}."));
+            return not_found(format!("Command {command} does not exist."));
         };
         let goes_on = matches!(given.progress, Progress::Running { .. });
         let left = || all.jobs.iter().filter(|job| !job.is_done());
@@ -122,23 +132,26 @@ impl View<'_> {
             return conflict(format!("Command {command} is still being cancelled."));
         }
         if !left().any(|job| !goes_on || job.end.is_some()) {
-            return conflict(format!("No job of command {command} has failed."));
+            return conflict(format!("Command {command} has no failed jobs to retry."));
         }
         if left().any(|job| matches!(job.goal, JobGoal::Changed { change: Change::Plugin(_), .. })) {
-            return conflict("What a plugin does is not repeated: give that command again.");
+            return conflict("Plugin actions cannot be retried. Run the original command again.");
         }
-        // It names a record by its number, which a writeconf may have given to another since.
+        // `llog_cancel` identifies a record by its index, which a writeconf may have reassigned since.
         let cancels = |call: &[String]| call.iter().any(|word| word == "llog_cancel");
         if left().any(
             |job| matches!(&job.goal, JobGoal::Changed { change: Change::Lctl(call), .. } if cancels(call)),
         ) {
-            return conflict("The logs of the MGS may have changed since: give that command again.");
+            return conflict(
+                "This command cannot be retried, because the MGS configuration logs may have changed. \
+                 Run the original command again.",
+            );
         }
         self.check_conflicts(left(), Some(command))?;
         let what = given.what.clone();
         let by = given.by.clone();
         let reason = given.reason.clone();
-        let progress = Progress::Running { doing: "is tried again".to_owned() };
+        let progress = Progress::Running { doing: "retrying".to_owned() };
         Ok(Plan {
             consequences: left().map(|job| format!("{}: {}", job.object, job.goal)).collect(),
             records: vec![

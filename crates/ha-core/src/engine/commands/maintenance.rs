@@ -1,4 +1,5 @@
-//! Maintenance: something is left alone for a time, then looked at anew.
+//! Maintenance mode: the manager does not act on a group, a host or the cluster for a set time, and then
+//! probes the affected groups again.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use crate::engine::timers::Timer;
 use crate::engine::view::View;
 use crate::engine::view::management::not_found;
 
-/// A time as operators write it: `1h30m`.
+/// Formats a duration in the syntax that operators use, such as `1h30m`.
 fn in_words(time: Duration) -> String {
     let seconds = time.as_secs();
     let parts = [(seconds / 3600, "h"), (seconds / 60 % 60, "m"), (seconds % 60, "s")];
@@ -40,19 +41,23 @@ impl View<'_> {
                 } else if let Some(host) = self.config.hosts.get(name.as_str()) {
                     Covered::Host(host.id.clone())
                 } else {
-                    return not_found(format!("There is no group or host '{name}'."));
+                    return not_found(format!("No group or host is named '{name}'."));
                 }
             }
         };
         let until = (!time.is_zero()).then(|| now.wall_at(now.mono + time).0);
         let (consequence, what, then) = match until {
             Some(_) => (
-                format!("nothing is done to {covered} for {}, then it is looked at anew", in_words(time)),
+                format!(
+                    "the manager will not act on {covered} for {}, and will then probe its resources \
+                     again",
+                    in_words(time)
+                ),
                 format!("maintenance of {covered}"),
                 Then::Nothing,
             ),
             None => (
-                format!("{covered} is looked at anew and kept running again"),
+                format!("the manager will probe the resources of {covered} and resume managing them"),
                 format!("end the maintenance of {covered}"),
                 Then::LookAnew(self.groups_covered(&covered)),
             ),
@@ -90,7 +95,7 @@ impl View<'_> {
         }
     }
 
-    /// What is in maintenance, and until when (wall clock).
+    /// Lists the current maintenance periods with their wall-clock end times.
     fn maintained(&self) -> Vec<(Covered, i64)> {
         let hosts = self
             .state
@@ -108,7 +113,7 @@ impl View<'_> {
 }
 
 impl Engine {
-    /// A maintenance is over by itself: what it covered is looked at anew.
+    /// Ends the expired maintenance periods and probes the affected groups again.
     pub(in crate::engine) fn end_maintenance(&mut self, now: Now) {
         for covered in self.commands.ended_maintenances(now.mono) {
             let record = self.view().maintenance_record(&covered, None);
@@ -122,8 +127,8 @@ impl Engine {
         self.schedule_maintenance(now);
     }
 
-    /// Sets the alarm for the next end. The wall clock is asked once, when a maintenance begins or the manager starts:
-    /// whoever sets it later does not end one early.
+    /// Sets the timer for the next end of a maintenance period. The wall clock is read only when a period
+    /// begins or the manager starts, so a later clock change does not end a period early.
     pub(in crate::engine) fn schedule_maintenance(&mut self, now: Now) {
         let maintained = self.view().maintained();
         self.commands.schedule_maintenances(maintained, now);

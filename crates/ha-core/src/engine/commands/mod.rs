@@ -1,4 +1,4 @@
-//! What operators ask: checked, recorded, and then followed by [`super::goals`].
+//! Operator commands. Each is validated and recorded here, and then tracked by [`super::goals`].
 
 mod clones;
 mod jobs;
@@ -22,12 +22,12 @@ use super::parts::fencing::{PowerKind, PowerRequest};
 use super::view::View;
 use super::view::management::{conflict, not_found};
 
-/// A command that was checked: what it changes at once, and what it then waits for.
+/// A validated command: its immediate changes, and the goal that completes it.
 struct Plan {
-    /// One word for the history.
+    /// The event name for the history.
     event: &'static str,
     object: String,
-    /// In words, for the list of commands.
+    /// The description for the list of commands.
     what: String,
     consequences: Vec<String>,
     records: Vec<Record>,
@@ -36,7 +36,7 @@ struct Plan {
 }
 
 impl Plan {
-    /// Does nothing, and is done at once.
+    /// Creates a plan that changes nothing and completes immediately.
     fn new(event: &'static str, object: impl std::fmt::Display) -> Self {
         Self {
             event,
@@ -50,7 +50,7 @@ impl Plan {
     }
 }
 
-/// What else happens at once.
+/// The action that follows immediately after a plan's records are applied.
 enum Then {
     Nothing,
     LookAnew(Vec<GroupId>),
@@ -91,7 +91,7 @@ impl Engine {
             by: by.clone(),
             reason: reason.clone(),
             at: now.wall.0,
-            progress: Progress::Running { doing: "begins".to_owned() },
+            progress: Progress::Running { doing: "accepted".to_owned() },
         });
         if self.view().uses_etcd() && !matches!(plan.goal, Goal::Instant | Goal::Power(_)) {
             self.state.record(Record::Goal { id, goal: plan.goal.clone() });
@@ -101,7 +101,7 @@ impl Engine {
             Then::Nothing => {}
             Then::LookAnew(groups) => groups.iter().for_each(|group| self.look_anew(now, group)),
             Then::Power(host, kind) => {
-                let why = reason.unwrap_or_else(|| "asked for".to_owned());
+                let why = reason.unwrap_or_else(|| "requested by an operator".to_owned());
                 self.begin_power(now, &host, PowerRequest { kind, by, why, command: Some(id) });
             }
             Then::ConfirmOff(host) => self.confirm_off(now, &host, &by),
@@ -145,7 +145,7 @@ impl View<'_> {
     }
 
     fn located(&self, group: &Group) -> String {
-        self.location(group).map_or_else(|| "nowhere".to_owned(), |host| host.to_string())
+        self.location(group).map_or_else(|| "(not running)".to_owned(), |host| host.to_string())
     }
 
     fn plan(&self, now: Now, command: Command) -> Result<Plan, Denied> {
@@ -159,7 +159,8 @@ impl View<'_> {
                 let flags = GroupFlags { unmanaged: false, ..self.group_flags(&group) };
                 Ok(Plan {
                     consequences: vec![format!(
-                        "look for {group} on all its hosts, then keep it running where it is, or at home"
+                        "{group} will be probed on all its hosts, then kept running on its current \
+                             host or started on its home host"
                     )],
                     records: vec![Record::GroupFlags { group: group.clone(), flags }],
                     then: Then::LookAnew(vec![group.clone()]),
@@ -172,7 +173,7 @@ impl View<'_> {
                 let flags = GroupFlags { unmanaged: true, ..self.group_flags(&group) };
                 Ok(Plan {
                     consequences: vec![format!(
-                        "{group} is only looked at; its host is not fenced automatically"
+                        "{group} will only be monitored; its host will not be fenced automatically"
                     )],
                     records: vec![Record::GroupFlags { group: group.clone(), flags }],
                     ..Plan::new("unmanage", group)
@@ -183,7 +184,9 @@ impl View<'_> {
                 self.require_host(&host)?;
                 let flags = HostFlags { deactivated: false, left: false, ..self.host_flags(&host) };
                 Ok(Plan {
-                    consequences: vec![format!("{host} may run groups again; none is moved for that")],
+                    consequences: vec![format!(
+                        "{host} will be allowed to run groups again; this command does not move any group"
+                    )],
                     records: vec![Record::HostFlags { host: host.clone(), flags }],
                     ..Plan::new("activate", host)
                 })
@@ -211,7 +214,7 @@ impl View<'_> {
                     return conflict(format!("Could not reset '{host}': Host has not been fenced."));
                 }
                 Ok(Plan {
-                    consequences: vec![format!("{host} may be fenced automatically again")],
+                    consequences: vec![format!("automatic fencing of {host} will be enabled again")],
                     records: vec![Record::Reset { host: host.clone() }],
                     then: Then::ClearHost(host.clone()),
                     ..Plan::new("reset", host)
@@ -222,8 +225,9 @@ impl View<'_> {
             Command::Takeover => Ok(Plan {
                 what: "take over".to_owned(),
                 consequences: vec![
-                    "every agent obeys this manager from now on, and no other".to_owned(),
-                    "targets are looked for on their configured hosts: none may be active elsewhere"
+                    "all agents will accept operations only from this manager".to_owned(),
+                    "targets will be probed on their configured hosts; make sure that none is \
+                         active on any other host"
                         .to_owned(),
                 ],
                 records: self.state.went_back.iter().map(|_| Record::Resumed).collect(),
@@ -236,7 +240,8 @@ impl View<'_> {
                         || config.settings.cluster != self.config.settings.cluster) =>
             {
                 conflict(
-                    "A reload neither renames a cluster in etcd nor takes it out of there: that takes a restart.",
+                    "Cannot reload: with etcd, renaming the cluster or removing it from etcd \
+                         requires a restart of the manager.",
                 )
             }
             Command::Reload { config } => Ok(Plan {
@@ -249,7 +254,7 @@ impl View<'_> {
             Command::Steer { command, steering } => self.plan_steering(command, steering),
             Command::ClearEvents => Ok(Plan {
                 what: "clear the events".to_owned(),
-                consequences: vec!["events up to now are not shown any more".to_owned()],
+                consequences: vec!["existing events will no longer be shown".to_owned()],
                 records: vec![Record::EventsCleared { at: now.wall.0 }],
                 ..Plan::new("clear", "events")
             }),

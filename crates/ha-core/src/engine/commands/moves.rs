@@ -1,4 +1,4 @@
-//! Commands that move groups: deactivate, failback, move.
+//! Commands that move groups: deactivate, leave, failback and move.
 
 use std::sync::Arc;
 
@@ -28,20 +28,23 @@ impl View<'_> {
         for id in self.groups_on(&host) {
             let Some(group) = self.config.groups.get(&id) else { continue };
             if !self.is_managed(&id) {
-                consequences.push(format!("{id} is left alone: it is not managed"));
+                consequences.push(format!("{id} will not be moved, because it is not managed"));
                 continue;
             }
             if let Some(leader) = &group.rules.together_with {
-                consequences.push(format!("{id} follows {leader}"));
+                consequences.push(format!("{id} will follow {leader}"));
                 continue;
             }
             match self.choose(now, group, Some(&host)) {
-                Ok(destination) => consequences.push(format!("{id} moves from {host} to {destination}")),
-                Err(reasons) if force => consequences.push(format!("{id} stays: {}", reasons.join(", "))),
+                Ok(destination) => consequences.push(format!("{id} will move from {host} to {destination}")),
+                Err(reasons) if force => consequences.push(format!(
+                    "{id} will stay, because no other host can run it: {}",
+                    reasons.join(", ")
+                )),
                 Err(reasons) => {
                     let why = reasons.join(", ");
                     return conflict(format!(
-                        "Could not deactivate '{host}': {id} has nowhere to run: {why}"
+                        "Could not deactivate '{host}': no other host can run {id}: {why}"
                     ));
                 }
             }
@@ -50,13 +53,14 @@ impl View<'_> {
             if let Err(reasons) = self.choose(now, group, Some(&host)) {
                 let why = reasons.join(", ");
                 return conflict(format!(
-                    "Could not deactivate '{host}': {} is about to start there and has nowhere else to run: {why}",
+                    "Could not deactivate '{host}': {} is about to start there, and no other host \
+                         can run it: {why}",
                     group.id
                 ));
             }
         }
         if consequences.is_empty() {
-            consequences.push(format!("{host} is kept free of groups; none is there now"));
+            consequences.push(format!("no group will be placed on {host}; none is running there now"));
         }
         let flags = HostFlags { deactivated: true, ..self.host_flags(&host) };
         Ok(Plan {
@@ -75,17 +79,19 @@ impl View<'_> {
             &group.rules.together_with,
             self.choose(now, group, Some(&host)),
         ) {
-            (id, ..) if !self.is_managed(id) => format!("{id} is left alone: it is not managed"),
-            (id, Some(leader), _) => format!("{id} follows {leader}"),
-            (id, _, Ok(_)) => format!("{id} is stopped on {host} and started on another host"),
-            (id, _, Err(_)) => format!("{id} is stopped, and has nowhere else to run"),
+            (id, ..) if !self.is_managed(id) => format!("{id} will not be moved, because it is not managed"),
+            (id, Some(leader), _) => format!("{id} will follow {leader}"),
+            (id, _, Ok(_)) => format!("{id} will be stopped on {host} and started on another host"),
+            (id, _, Err(_)) => {
+                format!("{id} will be stopped and stay down, because no other host can run it")
+            }
         };
         let there = self.groups_on(&host).into_iter().filter_map(|id| self.config.groups.get(&id));
         let flags = HostFlags { deactivated: true, left: true, ..self.host_flags(&host) };
         Ok(Plan {
             consequences: there
                 .map(fate)
-                .chain([format!("nothing runs on {host}, not even clones, until it is activated")])
+                .chain([format!("no group or clone will run on {host} until it is activated")])
                 .collect(),
             records: vec![Record::HostFlags { host: host.clone(), flags }],
             goal: Goal::Empty(host.clone()),
@@ -93,7 +99,8 @@ impl View<'_> {
         })
     }
 
-    /// Groups that have to leave their host, or run nowhere, and would be started on this one.
+    /// Returns the groups that would be started on this host because they must leave their current host or
+    /// are not running.
     fn groups_bound_for<'a>(&'a self, now: Now, host: &'a HostId) -> impl Iterator<Item = &'a Group> {
         let groups = self.groups.of_host(host);
         groups.filter_map(|id| self.config.groups.get(id)).map(AsRef::as_ref).filter(move |group| {
@@ -108,7 +115,7 @@ impl View<'_> {
         })
     }
 
-    /// What keeps a frozen group from being touched: nothing would come of a move.
+    /// Returns the reason why a group is frozen, if it is. A frozen group cannot be moved.
     fn why_frozen(&self, id: &GroupId) -> Option<String> {
         let frozen = self.groups.get(id).is_some_and(|entry| entry.phase == Phase::Frozen);
         frozen.then(|| format!("{id} is frozen: {}", self.waits_of(id)))
@@ -146,7 +153,7 @@ impl View<'_> {
             if let Err(why) = self.can_run_on(now, group, &host) {
                 return refuse(&why.to_string());
             }
-            consequences.push(format!("{} moves from {} to {host}", group.id, self.located(group)));
+            consequences.push(format!("{} will move from {} to {host}", group.id, self.located(group)));
             let flags = GroupFlags { wanted_on: Some(host.clone()), ..self.group_flags(&group.id) };
             records.push(Record::GroupFlags { group: group.id.clone(), flags });
             groups.push(group.id.clone());
@@ -166,10 +173,10 @@ impl View<'_> {
         self.require_acting()?;
         let group = self.group(id)?;
         if group.clone_of.is_some() {
-            return conflict(format!("Could not move '{id}': an instance of a clone stays on its host."));
+            return conflict(format!("Could not move '{id}': a clone instance cannot leave its host."));
         }
         if !self.is_managed(id) {
-            return conflict(format!("Could not move '{id}': it is not managed, or in maintenance."));
+            return conflict(format!("Could not move '{id}': the group is unmanaged or in maintenance."));
         }
         if let Some(why) = self.why_frozen(id) {
             return conflict(format!("Could not move '{id}': {why}."));
@@ -181,7 +188,7 @@ impl View<'_> {
                 if !group.hosts().any(|host| *host == to) {
                     let hosts: Vec<&str> = group.hosts().map(HostId::as_str).collect();
                     return conflict(format!(
-                        "Could not move '{id}' to '{to}': it may run on {}.",
+                        "Could not move '{id}' to '{to}': the group is configured to run only on {}.",
                         hosts.join(", ")
                     ));
                 }
@@ -196,9 +203,9 @@ impl View<'_> {
             },
         };
         let consequence = match &location {
-            Some(from) if *from == to => format!("{id} is on {to} already"),
-            Some(from) => format!("{id} is stopped on {from} and started on {to}"),
-            None => format!("{id} is started on {to}"),
+            Some(from) if *from == to => format!("{id} is already on {to}"),
+            Some(from) => format!("{id} will be stopped on {from} and started on {to}"),
+            None => format!("{id} will be started on {to}"),
         };
         let flags = GroupFlags { wanted_on: Some(to.clone()), ..self.group_flags(id) };
         Ok(Plan {

@@ -1,4 +1,4 @@
-//! Commands about the power of hosts: fence, power, confirm-off.
+//! Commands for the power state of hosts: fence, power and confirm-off.
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::command::{Denied, Goal, PowerCommand};
@@ -15,12 +15,15 @@ use crate::engine::view::management::{conflict, not_found};
 impl View<'_> {
     pub(super) fn plan_fence(&self, host: &HostId, force: bool) -> Result<Plan, Denied> {
         self.check_operator_fence(host, force)?;
-        let mut consequences = vec![format!("{host} is powered off")];
+        let mut consequences = vec![format!("{host} will be powered off")];
         for group in self.groups_on(host) {
             consequences.push(if self.is_managed(&group) {
-                format!("{group} is started on another host once {host} is proven to be off")
+                format!("{group} will be started on another host once {host} is proven to be off")
             } else {
-                format!("{group} goes down with it and is not started elsewhere: it is not managed")
+                format!(
+                    "{group} will go down with the host and will not be started elsewhere, because it \
+                     is not managed"
+                )
             });
         }
         Ok(Plan {
@@ -36,10 +39,10 @@ impl View<'_> {
 
     pub(super) fn plan_power(&self, host: &HostId, action: PowerCommand) -> Result<Plan, Denied> {
         self.require_host(host)?;
-        // A look of our own is overtaken.
+        // The command may replace a running power query, but not a power change.
         if self.fencing.runs().get(host).is_some_and(|run| run.kind() != PowerKind::Look) {
             return conflict(format!(
-                "The power of '{host}' is being changed already. Wait for it to finish."
+                "A power operation on '{host}' is already in progress. Wait for it to finish."
             ));
         }
         if !self.hosts.get(host).is_some_and(|host| host.can_be_fenced()) {
@@ -48,7 +51,7 @@ impl View<'_> {
         let (event, what, kind) = match action {
             PowerCommand::On => ("power_on_requested", "power on", PowerKind::On),
             PowerCommand::Off => ("power_off_requested", "power off", PowerKind::Fence { automatic: false }),
-            PowerCommand::Status => ("power_status", "ask the power of", PowerKind::Look),
+            PowerCommand::Status => ("power_status", "query the power state of", PowerKind::Look),
         };
         if kind != PowerKind::Look {
             self.require_acting()?;
@@ -70,20 +73,25 @@ impl View<'_> {
             return not_found(format!("Host '{host}' not found."));
         };
         if entry.is_up() {
-            return conflict(format!("'{host}' is not off: its agent is connected."));
+            return conflict(format!("Cannot confirm that '{host}' is off: its agent is connected."));
         }
         if self.fencing.runs().get(&host).is_some_and(PowerRun::lets_in) {
-            return conflict(format!("'{host}' is being powered on."));
+            return conflict(format!(
+                "Cannot confirm that '{host}' is off: it is being powered on or unfenced."
+            ));
         }
         let mut consequences = vec![format!(
-            "{host} counts as off until it is heard again; if it is not, two servers may mount one target and destroy it"
+            "{host} will be treated as off until it responds again; if it is actually running, two \
+                 servers may mount the same target and destroy it"
         )];
         match self.fencing.runs().get(&host).map(PowerRun::kind) {
             Some(PowerKind::Fence { .. }) => consequences.push(format!(
-                "the running attempt to fence {host} is cancelled; its fence device may still carry out a command that it has received"
+                "the running attempt to fence {host} will be cancelled; its fence device may still \
+                     execute a command that it has already received"
             )),
             Some(PowerKind::WaitOut) => consequences.push(format!(
-                "a fence call of an earlier manager may still switch {host} off: power it on with `ha power on {host}`, which is refused until that call has expired"
+                "a fence call from a previous manager may still power off {host}; power it on only \
+                     with `ctool ha power on {host}`, which is refused until that call has expired"
             )),
             _ => {}
         }
@@ -111,7 +119,7 @@ impl Engine {
             reason: by.to_owned(),
             at: now.wall.0,
         });
-        let result = format!("{by} answers for it being off");
+        let result = format!("{by} confirmed that the host is off");
         self.state.record(Record::FenceResult {
             id,
             host: host.clone(),
@@ -119,9 +127,9 @@ impl Engine {
             result,
             at: now.wall.0,
         });
-        self.break_off_power(now, host, "an operator confirmed that it is off");
+        self.break_off_power(now, host, "an operator confirmed that the host is off");
         self.hosts.prove_off(host, OffEvidence::Operator, now.mono);
-        self.lose_link(now, host, "an operator confirmed that it is off");
+        self.lose_link(now, host, "an operator confirmed that the host is off");
         self.host_is_off(now, host);
     }
 }

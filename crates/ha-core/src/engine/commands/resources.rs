@@ -1,4 +1,4 @@
-//! Commands about single resources and groups: start, stop, clear.
+//! Commands for individual resources and groups: start, stop and clear.
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::command::{Denied, Goal};
@@ -12,17 +12,18 @@ use crate::engine::view::View;
 use crate::engine::view::management::{conflict, not_found};
 
 impl View<'_> {
-    /// Nothing is started or stopped behind the back of who took a group over.
+    /// Rejects a start or stop in a group that an operator or a job currently controls.
     fn in_charge(&self, verb: &str, target: &str, group: &GroupId) -> Result<(), Denied> {
         if self.is_managed(group) {
             return Ok(());
         }
         if self.groups.is_held(group) {
             return conflict(format!(
-                "Could not {verb} '{target}': {group} is not in service yet, or a job is at work on its device."
+                "Could not {verb} '{target}': {group} is not in service yet, or a job is working \
+                     on its device."
             ));
         }
-        conflict(format!("Could not {verb} '{target}': {group} is not managed, or in maintenance."))
+        conflict(format!("Could not {verb} '{target}': {group} is unmanaged or in maintenance."))
     }
 
     pub(in crate::engine) fn records_to_start(&self, resource: &ResourceId) -> Result<Vec<Record>, Denied> {
@@ -32,19 +33,21 @@ impl View<'_> {
     pub(super) fn plan_start(&self, target: &str) -> Result<Plan, Denied> {
         self.require_acting()?;
         let Some(resource) = self.config.resources.get(target) else {
-            return not_found(format!("There is no group or resource '{target}'."));
+            return not_found(format!("No group or resource is named '{target}'."));
         };
         let group = resource.group.clone();
         self.in_charge("start", target, &group)?;
         if self.group(&group)?.rules.is_stopped() {
-            return conflict(format!("Could not start '{target}': the configuration says `level: stop`."));
+            return conflict(format!(
+                "Could not start '{target}': its group is configured with `level: stop`."
+            ));
         }
         let flags = self.group_flags(&group);
         let mut records = vec![Record::GroupFlags {
             group: group.clone(),
             flags: GroupFlags { stopped: false, ..flags.clone() },
         }];
-        // What it depends on is needed as well; what depends on the whole group comes with it.
+        // Starting a resource also starts its ancestors. Starting the root starts the whole group.
         let whole = resource.parent.is_none();
         let mut path: Vec<ResourceId> = Vec::new();
         let mut at = Some(resource.spec.id.clone());
@@ -60,7 +63,8 @@ impl View<'_> {
             let stopped = if whole || path.contains(&name) {
                 false
             } else {
-                // Only this one was asked for: the rest of a group that was stopped as a whole stays so.
+                // Only the named resource was requested. If the whole group was stopped, its other members
+                // stay stopped.
                 was || (flags.stopped && beside)
             };
             if was != stopped {
@@ -68,7 +72,7 @@ impl View<'_> {
             }
         }
         Ok(Plan {
-            consequences: vec![format!("{target} is started, with what it depends on")],
+            consequences: vec![format!("{target} and the resources that it depends on will be started")],
             records,
             goal: Goal::Up { group, resource: resource.spec.id.clone() },
             ..Plan::new("start", target)
@@ -78,7 +82,7 @@ impl View<'_> {
     pub(super) fn plan_stop(&self, target: &str) -> Result<Plan, Denied> {
         self.require_acting()?;
         let Some(resource) = self.config.resources.get(target) else {
-            return not_found(format!("There is no group or resource '{target}'."));
+            return not_found(format!("No group or resource is named '{target}'."));
         };
         let group = resource.group.clone();
         self.in_charge("stop", target, &group)?;
@@ -92,9 +96,9 @@ impl View<'_> {
             Record::ResourceStopped { resource: resource.spec.id.clone(), stopped: true }
         };
         let consequence = if resource.children.is_empty() {
-            format!("{target} is stopped and stays so until started again")
+            format!("{target} will be stopped and stay stopped until you start it")
         } else {
-            format!("{target} and what depends on it is stopped and stays so until started again")
+            format!("{target} and its dependents will be stopped and stay stopped until you start them")
         };
         Ok(Plan {
             consequences: vec![consequence],
@@ -123,14 +127,18 @@ impl View<'_> {
                         .map(|(id, _)| id.clone())
                         .collect()
                 } else {
-                    return not_found(format!("There is no group, resource or host '{name}'."));
+                    return not_found(format!("No group, resource or host is named '{name}'."));
                 }
             }
         };
         let object = target.unwrap_or_else(|| "cluster".to_owned());
         Ok(Plan {
             what: format!("clear the failures of {object}"),
-            consequences: vec!["failures are forgotten, and what they had stopped is tried again".to_owned()],
+            consequences: vec![
+                "the recorded failures will be cleared, and resources that they kept stopped will be \
+                 retried"
+                    .to_owned(),
+            ],
             then: Then::ClearFailures(resources),
             ..Plan::new("clear", object)
         })
@@ -138,7 +146,8 @@ impl View<'_> {
 }
 
 impl Engine {
-    /// All that is known of a group is void; look at it everywhere before anything is done.
+    /// Discards the observed state of a group and probes its members on all candidate hosts, so that no
+    /// action rests on old results.
     pub(super) fn look_anew(&mut self, now: Now, id: &GroupId) {
         let Some(group) = self.config.groups.get(id).cloned() else { return };
         for member in &group.members {

@@ -1,7 +1,9 @@
-//! Powering hosts off and on: one change of a host's power at a time, each with a recorded intent.
+//! Powers hosts off and on. Each host has at most one power run at a time, and every power change has a
+//! stored intent.
 //!
-//! A change goes on until its devices have answered. A fencing that switched something is then verified, and is
-//! believed only when the host itself is silent ([`off_proofs`]).
+//! A power run continues until its fence devices have responded. If a fencing switched a device, the manager
+//! then verifies that no other host was hit. The host counts as off only once it has also stopped sending
+//! messages ([`off_proofs`]).
 
 mod off_proofs;
 mod policy;
@@ -30,12 +32,12 @@ use super::parts::resources::SubjectId;
 use super::timers::Timer;
 use crate::power_change::PowerChange;
 
-/// A failed automatic attempt is repeated after these pauses, then an operator is needed.
+/// The delays before each retry of a failed automatic fencing. After the last retry, an operator must act.
 const REPEAT: [Duration; 3] = [Duration::from_secs(5), Duration::from_secs(15), Duration::from_secs(45)];
 
 impl Engine {
-    /// Begins to change a host's power, after its intent is recorded. Only a look, or a pause between attempts, may
-    /// be overtaken by that.
+    /// Stores an intent if needed and begins a power run. The new run may replace only a power query or a
+    /// fencing that is waiting for a retry.
     pub(in crate::engine) fn begin_power(&mut self, now: Now, host: &HostId, request: PowerRequest) {
         let (course, action) = match request.kind {
             PowerKind::Fence { .. } => (self.change(host, Goal::Off, now.mono), Some("off")),
@@ -45,8 +47,8 @@ impl Engine {
         };
         if let Some(other) = self.fencing.end_run(host) {
             let idle = other.kind() == PowerKind::Look || other.awaits_retry();
-            assert!(idle, "one change of power at a time: {:?}", other.kind());
-            let why = "overtaken by another command";
+            assert!(idle, "cannot begin a power run while another is active: {:?}", other.kind());
+            let why = "replaced by another power command";
             self.end_attempt(now, host, &other, false, why);
             if let Some(command) = other.request().command {
                 self.power_command_over(
@@ -59,7 +61,7 @@ impl Engine {
             }
         }
         if request.kind == PowerKind::On {
-            // From now on it may come to life.
+            // The host may boot at any time from now on, so its off-proof ends.
             self.no_longer_off(now, host);
         }
         let automatic = request.kind == (PowerKind::Fence { automatic: true });
@@ -75,7 +77,8 @@ impl Engine {
         self.drive_power(now, host, None);
     }
 
-    /// A change that begins at `from`. It has a fixed end, after which none of its calls is alive.
+    /// Creates a power change that begins at `from`. It has a fixed deadline, after which none of its fence
+    /// calls can still be running.
     fn change(&self, host: &HostId, goal: Goal, from: Mono) -> Course {
         let change = PowerChange::new(self.view().levels(host), goal);
         let end = from + change.budget();
@@ -91,7 +94,7 @@ impl Engine {
         reason: String,
     ) -> FenceId {
         let id = FenceId(self.state.last_fence.0 + 1);
-        // Each call says for itself how long it may live.
+        // Each fence call later extends this deadline with its own record.
         let until = now.wall.0;
         let host = host.clone();
         let action = action.to_owned();
@@ -99,7 +102,7 @@ impl Engine {
         id
     }
 
-    /// A device has answered.
+    /// Passes a fence device's response to the host's power run.
     pub(in crate::engine) fn power_answered(
         &mut self,
         now: Now,
@@ -107,13 +110,13 @@ impl Engine {
         number: RunNumber,
         answer: DeviceAnswer,
     ) {
-        // The answer to a question that was overtaken is none to the present one.
+        // Ignore a response that belongs to a replaced run.
         if self.fencing.runs().get(host).is_some_and(|run| run.number() == number) {
             self.drive_power(now, host, Some(answer));
         }
     }
 
-    /// Goes on with a change of power.
+    /// Advances a host's power run by one step.
     pub(in crate::engine) fn drive_power(&mut self, now: Now, host: &HostId, answer: Option<DeviceAnswer>) {
         let conditions = RunConditions { levels: self.view().levels(host), acts: self.view().acts() };
         match self.fencing.advance(host, answer, conditions, now.mono) {
@@ -129,7 +132,7 @@ impl Engine {
     fn call_device(&mut self, now: Now, host: &HostId, device: Arc<FenceDevice>, action: DeviceAction) {
         let Some((call, intent)) = self.fencing.begin_run_call(host, action, now.mono) else { return };
         if let Some(id) = intent.filter(|_| action != DeviceAction::Status) {
-            // To let a host in, meta-data are asked for as well.
+            // Unfencing runs the fence agent twice, because it also reads the agent's metadata.
             let times = if action == DeviceAction::Unfence { 2 } else { 1 };
             let until = now.wall_at(now.mono + device.timeout * times + PowerChange::AFTERLIFE).0;
             self.state.record(Record::FenceCall { id, host: host.clone(), until });
@@ -161,23 +164,25 @@ impl Engine {
                 }
                 self.fenced(now, host, &run, acted);
                 if self.take_off_proof(now, host, command) == OffReport::AwaitsSilence {
-                    // The command ends when the host has fallen silent, or has been heard.
+                    // The command completes later, when the host either goes silent or sends a message.
                     command = None;
                 }
             }
             (PowerKind::Fence { .. }, Verdict::On) => {
-                self.fence_failed(now, host, &run, "its devices say that it is on")
+                self.fence_failed(now, host, &run, "the fence devices report that the host is still on")
             }
             (PowerKind::Fence { .. }, Verdict::Failed(why)) => self.fence_failed(now, host, &run, &why),
             (PowerKind::WaitOut, _) => self.waited_out(now, host, &said),
             (PowerKind::Look, Verdict::Off { .. }) => {
                 self.take_off_proof(now, host, None);
             }
-            (PowerKind::Look, Verdict::On) => self.seen_on(now, host, "now its devices say that it is on"),
-            // Nobody can tell: it is asked again before the proof is used.
+            (PowerKind::Look, Verdict::On) => {
+                self.seen_on(now, host, "but its fence devices now report that it is on")
+            }
+            // The power state is unknown. It is queried again before the off-proof is used.
             (PowerKind::Look, Verdict::Failed(_)) => self.ask_again_later(now, host),
             (PowerKind::On, _) => self.switched_on(now, host, &run, &said),
-            // It has an end of its own, unless it was broken off.
+            // An unfencing normally ends in `unfencing_over`. It gets here only if it was aborted.
             (PowerKind::Unfence, _) => {
                 self.fencing.release_agents();
                 self.end_attempt(now, host, &run, false, &said.to_string());
@@ -194,13 +199,13 @@ impl Engine {
         }
     }
 
-    /// An automatic fencing failed: again, a little later.
+    /// Schedules a retry of a failed automatic fencing.
     fn fence_again(&mut self, now: Now, host: &HostId, run: PowerRun, why: String) {
         let at = now.mono + REPEAT[run.retries()];
         self.fence_failed(now, host, &run, &why);
         let course = self.change(host, Goal::Off, at);
-        // A repetition belongs to the same automatic attempt: it does not count once more.
-        let reason = format!("manager: {} (again)", run.request().why);
+        // A retry is part of the same automatic attempt, so it does not count against `fence_attempts`.
+        let reason = format!("manager: {} (retry)", run.request().why);
         let intent = Some(self.record_intent(now, host, "off", false, reason));
         let attempt = Attempt { course, intent, bystanders: self.bystanders(host) };
         self.fencing.retry(host.clone(), run, why, attempt, at);
@@ -222,9 +227,9 @@ impl Engine {
         self.note(now, "fence_failed", host.as_str(), None, Some(why.to_owned()));
     }
 
-    /// Its devices say that it is off, and nothing speaks against it.
+    /// Records a successful fencing: the devices report the host as off, and no evidence contradicts them.
     fn fenced(&mut self, now: Now, host: &HostId, run: &PowerRun, acted: bool) {
-        let result = if acted { "off" } else { "was off already" };
+        let result = if acted { "off" } else { "already off" };
         self.end_attempt(now, host, run, true, result);
         self.note(now, "fence", host.as_str(), None, Some(format!("{result} ({})", run.request().why)));
         if run.kind() == (PowerKind::Fence { automatic: true }) && self.config.settings.power_on_after_fence {
@@ -233,9 +238,11 @@ impl Engine {
         self.hosts.require_unfencing(host);
     }
 
-    /// Ends what this run does about the power of a host, which has come back, or is off by an operator's word.
+    /// Aborts this manager's power run for a host, because the host has reconnected or an operator confirmed
+    /// that it is off.
     pub(in crate::engine) fn break_off_power(&mut self, now: Now, host: &HostId, why: &str) {
-        // What a dead manager has called cannot be ended: it could still hit the host when that is on again.
+        // A fence call of a dead manager cannot be cancelled and could still hit the host after it is powered
+        // on, so keep waiting for it to expire.
         if self.fencing.runs().get(host).is_some_and(|run| run.kind() == PowerKind::WaitOut) {
             return;
         }
@@ -250,7 +257,7 @@ impl Engine {
         }
     }
 
-    /// A connected host has something that cannot be stopped.
+    /// Marks a connected host for fencing, because one of its resources cannot be stopped.
     pub(in crate::engine) fn must_fence(&mut self, now: Now, host: &HostId, subject: SubjectId, why: &str) {
         if self.hosts.require_fencing(host, MustFence { subject, why: why.to_owned() }) {
             self.note(now, "must_fence", host.as_str(), None, Some(why.to_owned()));
@@ -258,16 +265,17 @@ impl Engine {
         }
     }
 
-    /// An operator wants it to be tried again.
+    /// Lifts the fencing requirement that a resource caused, so that its stop can be tried again.
     pub(in crate::engine) fn relieve_at_once(&mut self, now: Now, subject: SubjectId, host: &HostId) {
         if let Some(cause) = self.hosts.lift_required_fencing(host, subject) {
-            let text = format!("not any more: {}", cause.why);
+            let text = format!("fencing is no longer required (the cause was: {})", cause.why);
             self.note(now, "must_fence", host.as_str(), None, Some(text));
             self.groups.touch_host(host);
         }
     }
 
-    /// What a host had to be fenced for is over: it was stopped after all, or its operation came to an end.
+    /// Lifts the fencing requirement that a resource caused, if the resource has stopped after all or its
+    /// operation has completed.
     pub(in crate::engine) fn relieve(&mut self, now: Now, subject: SubjectId, host: &HostId) {
         let known = self.resources.known_on(subject, host);
         let over =
@@ -277,14 +285,14 @@ impl Engine {
         }
     }
 
-    /// A host has come back: a fencing by itself that failed is not repeated.
+    /// Cancels the pending retry of an automatic fencing if the host has reconnected.
     pub(in crate::engine) fn spare(&mut self, now: Now, host: &HostId) {
         if self.view().is_back(host) && self.fencing.runs().get(host).is_some_and(PowerRun::awaits_retry) {
-            self.break_off_power(now, host, "it came back before the next attempt");
+            self.break_off_power(now, host, "the host reconnected before the next attempt");
         }
     }
 
-    /// The fence devices of a host are not believed any more, until an operator resets it.
+    /// Stops trusting the fence devices of a host until an operator runs `ctool ha reset`.
     pub(in crate::engine) fn distrust(&mut self, now: Now, host: &HostId, why: String) {
         if !self.hosts.distrust(host, &why) {
             return;

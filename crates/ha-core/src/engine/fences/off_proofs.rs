@@ -1,4 +1,4 @@
-//! When it is believed that a host is off, and when not any more.
+//! Creates and revokes off-proofs, the evidence that a host is powered off.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::engine::parts::fencing::{PowerKind, PowerOutcome, PowerRequest};
 use crate::engine::parts::hosts::{OffEvidence, Stage};
 use crate::engine::timers::Timer;
 
-/// A device that did not answer is asked again after this time.
+/// The delay before a failed power query is repeated.
 const ASK_AGAIN: Duration = Duration::from_secs(5);
 
 /// The consequence of a report that a host is off.
@@ -19,13 +19,14 @@ const ASK_AGAIN: Duration = Duration::from_secs(5);
 pub(super) enum OffReport {
     /// The host's devices are distrusted, or the host was removed.
     Ignored,
-    /// The host is still connected, and must fall silent first.
+    /// The host is still connected, and must stop sending messages first.
     AwaitsSilence,
     Accepted,
 }
 
 impl Engine {
-    /// A host's devices report it as off. If it must fall silent first, `command` ends with that wait.
+    /// Handles a report from the fence devices that a host is off. If the host is still connected, the
+    /// manager first waits for it to go silent, and `command` completes after that wait.
     pub(super) fn take_off_proof(
         &mut self,
         now: Now,
@@ -46,7 +47,8 @@ impl Engine {
         OffReport::Accepted
     }
 
-    /// A host that shall be off has fallen silent: for long enough, or its connection broke.
+    /// Creates the off-proof for a host that was reported as off, once it has been silent for long enough or
+    /// its connection is `broken`.
     pub(in crate::engine) fn believe_silence(&mut self, now: Now, host: &HostId, broken: bool) {
         let Some(silence) = self.hosts.get(host).and_then(|entry| entry.silence) else { return };
         if !broken && now.mono < silence.until {
@@ -68,10 +70,10 @@ impl Engine {
         }
     }
 
-    /// A host that shall be off was heard all the same.
+    /// Distrusts the fence devices of a host that sent a message after they reported it as off.
     pub(in crate::engine) fn silence_broken(&mut self, now: Now, host: &HostId) {
         let Some(silence) = self.hosts.stop_awaiting_silence(host) else { return };
-        let text = "a fence device said that it is off, and its agent was heard after that";
+        let text = "a fence device reported the host as off, but its agent sent a message afterwards";
         self.distrust(now, host, text.to_owned());
         if let Some(command) = silence.command {
             self.power_command_over(
@@ -92,7 +94,7 @@ impl Engine {
         self.groups.touch_host(host);
     }
 
-    /// An off-proof is too old, or it is not known whether a host is off: its devices are asked.
+    /// Queries a host's fence devices for its power state, because its off-proof is missing or too old.
     pub(in crate::engine) fn read_power(&mut self, now: Now, host: &HostId) {
         let Some(entry) = self.hosts.get(host) else { return };
         if self.fencing.runs().contains_key(host) {
@@ -102,7 +104,11 @@ impl Engine {
             self.timers.by(Timer::Host(host.clone()), again);
             return;
         }
-        self.begin_power(now, host, PowerRequest::by_manager(PowerKind::Look, "a fresh proof is needed"));
+        self.begin_power(
+            now,
+            host,
+            PowerRequest::by_manager(PowerKind::Look, "a fresh proof that the host is off is needed"),
+        );
     }
 
     pub(super) fn ask_again_later(&mut self, now: Now, host: &HostId) {
@@ -112,16 +118,17 @@ impl Engine {
         }
     }
 
-    /// Its devices, or its own kernel, say that a host is on which counted as off.
+    /// Revokes the off-proof of a host that its fence devices or its own kernel have shown to be on. `what`
+    /// describes the evidence.
     pub(in crate::engine) fn seen_on(&mut self, now: Now, host: &HostId, what: &str) {
         let Some(entry) = self.hosts.get(host) else { return };
         let Some(off) = &entry.off else { return };
-        let text = format!("it counted as off ({}), {what}", off.evidence);
+        let text = format!("the host was considered off ({}), {what}", off.evidence);
         self.note(now, "power", host.as_str(), None, Some(text));
         self.no_longer_off(now, host);
     }
 
-    /// No proof that a host is off holds any more; it has time to boot before it counts as lost.
+    /// Revokes any off-proof of a host. The host gets time to boot before it counts as lost.
     pub(super) fn no_longer_off(&mut self, now: Now, host: &HostId) {
         if !self.hosts.contains_key(host) {
             return;
@@ -132,7 +139,7 @@ impl Engine {
         self.groups.touch_host(host);
     }
 
-    /// What an operator answered for does not hold any more.
+    /// Records that an operator's `confirm-off` for a host is no longer valid.
     pub(in crate::engine) fn heard_again(&mut self, host: &HostId) {
         let confirmed = self
             .state

@@ -13,7 +13,8 @@ use crate::engine::timers::Timer;
 use crate::engine::view::fence_policy::Hold;
 
 impl Engine {
-    /// A group needs to know that a host is off. Fences it if that is allowed; says what is waited for.
+    /// Fences a host if the policy allows it, because `group` needs proof that the host is off. Returns the
+    /// text for the group's status.
     pub(in crate::engine) fn consider_fence(&mut self, now: Now, id: &HostId, group: &Arc<Group>) -> String {
         if let Some(until) = self.view().watchdog_fired(id)
             && self.hosts.get(id).is_some_and(|host| host.lost_at.is_some() && host.off.is_none())
@@ -22,34 +23,37 @@ impl Engine {
                 self.hosts.prove_off(id, OffEvidence::Watchdog, now.mono);
                 self.note(now, "fence", id.as_str(), None, Some(OffEvidence::Watchdog.to_string()));
                 self.host_is_off(now, id);
-                return format!("{id} was reset by its watchdog");
+                return format!("{id} is considered off, because its watchdog timeout has expired");
             }
             self.timers.by(Timer::Group(group.id.clone()), until);
         }
         if self.hosts.get(id).is_some_and(|host| host.silence.is_some()) {
-            return format!("{id} shall be off: it must fall silent");
+            return format!("{id} was reported as off; waiting for its heartbeats to stop");
         }
         if let Some(run) = self.fencing.runs().get(id) {
             return match run.kind() {
                 PowerKind::Fence { .. } if run.is_verifying() => {
-                    format!("{id} was powered off; the other hosts are listened to")
+                    format!("{id} was powered off; verifying that no other host was affected")
                 }
                 PowerKind::Fence { .. } if run.awaits_retry() => {
                     format!(
-                        "fencing {id} failed and is tried again: {}; once you have seen that it is off: coordinatool-client ha confirm-off {id}",
+                        "fencing {id} failed and will be retried: {}; if you have verified that \
+                             {id} is powered off, run `ctool ha confirm-off {id}`",
                         run.last_failure()
                     )
                 }
                 PowerKind::Fence { .. } => format!("{id} is being powered off"),
                 PowerKind::WaitOut => format!(
-                    "an attempt of an earlier manager to fence {id} is waited out; once you have seen that it is off: coordinatool-client ha confirm-off {id}"
+                    "waiting for a previous manager's attempt to fence {id} to expire; if you have \
+                         verified that {id} is powered off, run `ctool ha confirm-off {id}`"
                 ),
                 PowerKind::On => format!("{id} is being powered on"),
-                PowerKind::Unfence => format!("{id} is being let in by its fence devices"),
-                // It is asked again and again; what keeps it from being fenced is what an operator must know.
+                PowerKind::Unfence => format!("{id} is being unfenced"),
+                // The power query repeats continually, so show the operator the more useful reason why the
+                // host is not fenced.
                 PowerKind::Look => match self.view().may_fence(now, id, group) {
                     Err(Hold::Until(_, text) | Hold::Look(text) | Hold::Operator(text)) => text,
-                    Ok(_) => format!("the fence device of {id} is being asked"),
+                    Ok(_) => format!("querying the power state of {id}"),
                 },
             };
         }
@@ -68,12 +72,13 @@ impl Engine {
             }
             Err(Hold::Look(text)) => {
                 self.hosts.note_cut_off(now.mono);
-                // Those that are off already need no action: a rack without power.
+                // The hosts may already be off, for example after a rack lost power. They then need no
+                // fencing.
                 self.ask_power_regularly(now, id, group);
                 text
             }
             Err(Hold::Operator(text)) => {
-                // What is off already needs neither a fencing nor an operator.
+                // A host that is already off needs neither fencing nor an operator.
                 if self.view().may_be_asked(now, id) {
                     self.ask_power_regularly(now, id, group);
                 }
@@ -82,21 +87,23 @@ impl Engine {
         }
     }
 
-    /// Asks a host's devices again and again while a group needs to know whether it is off.
+    /// Queries a host's power state periodically while a group needs to know whether the host is off.
     fn ask_power_regularly(&mut self, now: Now, id: &HostId, group: &Group) {
         if let Some(again) = self.ask_power_if_due(now, id) {
             self.timers.by(Timer::Group(group.id.clone()), again);
         }
     }
 
-    /// The same for a job, which is looked at often enough.
+    /// Queries a host's power state for a job, if that is allowed and due. Jobs are polled, so no timer is
+    /// needed.
     pub(in crate::engine) fn ask_whether_off(&mut self, now: Now, id: &HostId) {
         if self.view().may_be_asked(now, id) {
             self.ask_power_if_due(now, id);
         }
     }
 
-    /// Gives a time by which it is due again.
+    /// Queries a host's power state if the last result is old enough. Returns a time by which the next query
+    /// is due.
     fn ask_power_if_due(&mut self, now: Now, id: &HostId) -> Option<Mono> {
         let every = self.config.settings.detection_time;
         let host = self.hosts.get(id).filter(|host| host.can_be_fenced())?;

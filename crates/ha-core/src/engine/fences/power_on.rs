@@ -1,4 +1,4 @@
-//! Powering a host on again: after a fencing, where that is wanted, or because an operator asks for it.
+//! Powers hosts on, either after a fencing (`power_on_after_fence`) or at an operator's request.
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::ids::HostId;
@@ -7,19 +7,20 @@ use crate::engine::machine::Engine;
 use crate::engine::parts::fencing::{PowerKind, PowerOutcome, PowerRequest, PowerRun};
 
 impl Engine {
-    /// A change of power that should have switched a host on is over.
+    /// Handles the end of a power-on run.
     pub(super) fn switched_on(&mut self, now: Now, host: &HostId, run: &PowerRun, said: &PowerOutcome) {
         let success = *said == PowerOutcome::On;
         self.end_attempt(now, host, run, success, &said.to_string());
         self.note(now, "power_on", host.as_str(), None, Some(said.to_string()));
         if !success {
-            // It may still be off, and a group may need that proof.
+            // The host may still be off, and a group may need that proof.
             self.hosts.power_on_failed(host, now.mono);
             self.read_power(now, host);
         }
     }
 
-    /// Hosts that an earlier run had fenced and not yet powered on again.
+    /// Schedules the power-on of hosts that a previous manager process fenced automatically and had not yet
+    /// powered on.
     pub(super) fn recover_power_on(&mut self) {
         if !self.config.settings.power_on_after_fence {
             return;
@@ -37,7 +38,7 @@ impl Engine {
         }
     }
 
-    /// Powers on, once, what was fenced without an operator and is not needed to be off any more.
+    /// Powers on each automatically fenced host once, as soon as no group needs it to stay off.
     pub(in crate::engine) fn power_on_fenced(&mut self, now: Now) {
         if self.fencing.to_power_on().is_empty() || !self.view().acts() {
             return;
@@ -64,7 +65,7 @@ impl Engine {
                     self.begin_power(
                         now,
                         &host,
-                        PowerRequest::by_manager(PowerKind::On, "its groups were placed"),
+                        PowerRequest::by_manager(PowerKind::On, "no group needs the fenced host to stay off"),
                     );
                 }
             }

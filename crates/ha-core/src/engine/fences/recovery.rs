@@ -1,4 +1,4 @@
-//! What an earlier run of the manager had begun.
+//! Recovers the fencing state of a previous manager process.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,8 +16,8 @@ use crate::engine::timers::Timer;
 use crate::power_change::PowerChange;
 
 impl Engine {
-    /// Attempts of an earlier run without a known end: they are waited out, then looked at. What an operator had confirmed
-    /// holds on, and so does distrust.
+    /// Restores operator confirmations and distrust of fence devices. For each attempt without a recorded
+    /// result, waits until its calls have expired and then queries the power state.
     pub(in crate::engine) fn recover_intents(&mut self, now: Now) {
         let mut open: BTreeMap<HostId, i64> = BTreeMap::new();
         for (host, attempts) in &self.state.fences {
@@ -34,13 +34,15 @@ impl Engine {
             self.hosts.distrust(host, why);
         }
         for (host, until) in open {
-            // A clock that was set meanwhile must not make it wait for ever.
+            // Limit the wait, in case the wall clock was changed in the meantime.
             let longest =
                 PowerChange::new(self.view().levels(&host), Goal::Off).budget() + REPEAT[REPEAT.len() - 1];
             let rest = Duration::from_nanos(u64::try_from(until.saturating_sub(now.wall.0)).unwrap_or(0))
                 .min(longest);
-            let request =
-                PowerRequest::by_manager(PowerKind::WaitOut, "an earlier run of the manager began it");
+            let request = PowerRequest::by_manager(
+                PowerKind::WaitOut,
+                "a previous manager process began a power change",
+            );
             let course = Course::Change(PowerChange::new(self.view().levels(&host), Goal::Status));
             let attempt = Attempt { course, intent: None, bystanders: BTreeSet::new() };
             self.timers.set(Timer::Power(host.clone()), now.mono + rest);
@@ -49,7 +51,8 @@ impl Engine {
         self.recover_power_on();
     }
 
-    /// No call of an earlier run can be alive any more, and its devices were asked.
+    /// Completes the attempts of a previous manager process, after their calls have expired and the power
+    /// state was queried.
     pub(super) fn waited_out(&mut self, now: Now, host: &HostId, said: &PowerOutcome) {
         let off = *said == PowerOutcome::Off;
         let on = *said == PowerOutcome::On;
@@ -62,18 +65,19 @@ impl Engine {
             .filter(|attempt| attempt.result.is_none())
             .map(|attempt| (attempt.id, attempt.action.clone()))
             .collect();
-        let result = format!("the manager was restarted meanwhile; then its power was {said}");
+        let result = format!("the manager restarted during the attempt; power state afterwards: {said}");
         for (id, action) in open {
             let success = if action == "off" { off } else { on };
             let host = host.clone();
             let result = result.clone();
             if action == "off" && !off {
-                // It was lost for that run, and nothing says that it is not. That attempt has not been made use of.
+                // The previous manager considered the host lost, and its attempt did not power it off. Allow
+                // this manager to repeat the attempt.
                 self.hosts.resume_fencing(&host);
             }
             self.state.record(Record::FenceResult { id, host, success, result, at: now.wall.0 });
         }
-        let text = format!("an attempt of an earlier run ended: its power is {said}");
+        let text = format!("an attempt by a previous manager process has expired; power state: {said}");
         let event = if off { "fence" } else { "fence_failed" };
         self.note(now, event, host.as_str(), None, Some(text));
         let is_confirmed =

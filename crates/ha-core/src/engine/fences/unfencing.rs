@@ -1,5 +1,5 @@
-//! Unfencing: some fence agents must let a host in again that joins after a boot (`automatic` on their action `on`). Until
-//! then nothing is started there.
+//! Unfencing. Some fence agents must restore a host's access when it joins after a boot (their action `on` is
+//! marked `automatic`). No resource starts on the host until that has succeeded.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::engine::machine::Engine;
 use crate::engine::parts::fencing::{Course, PowerKind, PowerRequest, Unfencing};
 use crate::engine::timers::Timer;
 
-/// A failed unfencing is repeated after this time.
+/// The delay before a failed unfencing is retried.
 const AGAIN: Duration = Duration::from_secs(30);
 
 impl Engine {
@@ -21,7 +21,7 @@ impl Engine {
         Unfencing::new(levels, agent.map(|agent| agent.boot.clone()), devices)
     }
 
-    /// A host has joined, or may be tried again: lets it in where that is needed.
+    /// Begins the unfencing of a connected host, if it needs one and no retry delay is running.
     pub(in crate::engine) fn unfence_if_needed(&mut self, now: Now, host: &HostId) {
         if !self.view().acts()
             || self.fencing.runs().contains_key(host)
@@ -45,7 +45,11 @@ impl Engine {
             return;
         }
         if self.fencing.reserve_agents(&devices) {
-            self.begin_power(now, host, PowerRequest::by_manager(PowerKind::Unfence, "it joins"));
+            self.begin_power(
+                now,
+                host,
+                PowerRequest::by_manager(PowerKind::Unfence, "the host is joining the cluster"),
+            );
         }
     }
 
@@ -68,7 +72,8 @@ impl Engine {
         self.unfence_all(now);
     }
 
-    /// Hosts that waited for this one, or for this manager to act, go on.
+    /// Unfences all connected hosts that need it. They may have been waiting for another host's unfencing, or
+    /// for this manager to leave observe mode.
     pub(in crate::engine) fn unfence_all(&mut self, now: Now) {
         let hosts: Vec<HostId> =
             self.hosts.iter().filter(|(_, entry)| entry.is_up()).map(|(id, _)| id.clone()).collect();

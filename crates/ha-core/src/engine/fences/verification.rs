@@ -1,4 +1,5 @@
-//! The right plug? Whoever was alive when a host was powered off must be heard after that, before it is believed.
+//! Verifies that a fencing hit the right machine. Every other host that was running at the time (a bystander)
+//! must send a message afterwards before the fencing counts as successful.
 
 use std::collections::BTreeSet;
 
@@ -11,13 +12,14 @@ use crate::engine::parts::fencing::{Course, PowerRun};
 use crate::engine::timers::Timer;
 
 impl Engine {
-    /// All connected hosts except this one.
+    /// Returns all connected hosts except `host`.
     pub(super) fn bystanders(&self, host: &HostId) -> BTreeSet<HostId> {
         let up = self.hosts.iter().filter(|(other, entry)| *other != host && entry.is_up());
         up.map(|(other, _)| other.clone()).collect()
     }
 
-    /// The bystanders that were alive when a run switched a device, unless the run has already waited for them.
+    /// Returns the bystanders that were running when a power run switched a device. Returns none if the run
+    /// has already waited for them.
     pub(super) fn bystanders_to_hear(&self, run: &PowerRun) -> BTreeSet<HostId> {
         let Some(switched) = run.switched_at().filter(|_| !run.is_verifying()) else {
             return BTreeSet::new();
@@ -29,7 +31,8 @@ impl Engine {
         run.attempt().bystanders.iter().filter(was_alive).cloned().collect()
     }
 
-    /// Waits until every other host was heard; who is not heard in time was hit in its place.
+    /// Waits until every bystander has sent a message. If one stays silent, the fencing is assumed to have
+    /// hit it instead, and fails.
     pub(super) fn listen(&mut self, now: Now, host: &HostId) {
         let patience = self.config.settings.detection_time;
         let Some(run) = self.fencing.runs().get(host) else { return };
@@ -43,12 +46,15 @@ impl Engine {
         let Some(other) = missing else {
             return self.power_over(now, host, Verdict::Off { acted: true });
         };
-        let text = format!("{other} fell silent while {host} was powered off: is it the right plug?");
+        let text = format!(
+            "{other} stopped responding when {host} was fenced; check that the fence device of {host} \
+             controls the right plug"
+        );
         self.distrust(now, host, text.clone());
         self.power_over(now, host, Verdict::Failed(text));
     }
 
-    /// A host was heard: it was not hit by what is done to others.
+    /// Records a message from a host, which shows that no fencing of another host has hit it.
     pub(in crate::engine) fn heard_after_fencing(&mut self, now: Now, heard: &HostId) {
         let tolerance = self.config.settings.heartbeat_interval / 4;
         for host in self.fencing.bystander_heard(heard, now.mono, tolerance) {

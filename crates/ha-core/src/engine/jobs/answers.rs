@@ -1,4 +1,4 @@
-//! What jobs have asked agents, and what these have said.
+//! Queries that jobs send to agents, and the handling of their answers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ impl Engine {
     pub(super) fn survey(&mut self, now: Now, host: &HostId, fresh: Fresh) -> Result<Arc<Survey>, Halt> {
         match self.answer(now, host, Topic::Survey, &Query::Survey { signatures: false }, fresh)? {
             Some(Answer::Survey(survey)) => Ok(survey),
-            _ => Err(Halt::Waits(format!("{host} is asked for its devices"))),
+            _ => Err(Halt::Waits(format!("listing the devices of {host}"))),
         }
     }
 
@@ -33,11 +33,11 @@ impl Engine {
         let fresh = Fresh { since, age: Duration::MAX };
         match self.answer(now, host, topic, &Query::Examine(format.clone()), fresh)? {
             Some(Answer::Condition(condition)) => Ok(condition),
-            _ => Err(Halt::Waits(format!("{host} looks at {}", format.device.path))),
+            _ => Err(Halt::Waits(format!("examining {} on {host}", format.device.path))),
         }
     }
 
-    /// What `lctl` prints, once it succeeds.
+    /// Returns the output of `lctl` on a host. The job waits until the call has succeeded.
     pub(super) fn lctl(
         &mut self,
         now: Now,
@@ -57,7 +57,7 @@ impl Engine {
         }
     }
 
-    /// An answer that will do. Without one the host is asked, unless it is already.
+    /// Returns a cached answer that is fresh enough. Otherwise sends the query, unless it is already pending.
     fn answer(
         &mut self,
         now: Now,
@@ -76,14 +76,14 @@ impl Engine {
         let pause = self.config.settings.heartbeat_interval;
         let is_due = failure.as_ref().is_none_or(|(_, told)| now.mono.since(*told) >= pause);
         if is_due && self.answers.begin_query(host, &topic, now.mono) {
-            // One that hangs keeps the agent from beginning another of its name.
+            // An agent runs one operation per name at a time, so queries that hang do not pile up.
             let name = format!("query {topic:?}").into();
             self.ask(host, query.operation(name), Asker::Jobs(topic, now.mono));
         }
         failure.map_or(Ok(None), |(why, _)| Err(Halt::Waits(why)))
     }
 
-    /// A query of jobs has ended.
+    /// Handles the result of a job's query.
     pub(in crate::engine) fn jobs_answered(
         &mut self,
         now: Now,
@@ -97,11 +97,13 @@ impl Engine {
             Topic::Lctl(_) => serde_json::from_str(&text).map(Answer::Printed),
         };
         let answer = match said.map(read) {
-            Ok(Ok(Answer::Printed(printed))) if printed.code != 0 => {
-                Answer::Failed(format!("{host}: lctl ends with {}: {}", printed.code, printed.errors.trim()))
-            }
+            Ok(Ok(Answer::Printed(printed))) if printed.code != 0 => Answer::Failed(format!(
+                "lctl on {host} failed with exit code {}: {}",
+                printed.code,
+                printed.errors.trim()
+            )),
             Ok(Ok(answer)) => answer,
-            Ok(Err(error)) => Answer::Failed(format!("the answer of {host}: {error}")),
+            Ok(Err(error)) => Answer::Failed(format!("cannot parse the answer from {host}: {error}")),
             Err(why) => Answer::Failed(why),
         };
         if self.answers.end_query(host, (topic, asked), answer, now.mono) {

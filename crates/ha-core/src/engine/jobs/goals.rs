@@ -1,4 +1,4 @@
-//! The next step of a job, by its goal.
+//! Chooses the next step of a job according to its goal.
 
 use std::time::Duration;
 
@@ -20,11 +20,11 @@ use crate::engine::parts::fencing::{PowerKind, PowerRequest};
 use crate::engine::parts::jobs::Halt;
 use crate::engine::parts::resources::Known;
 
-/// So long a server may take before it tells its agent that it goes down.
+/// How long a host may take, after a shutdown request, until its agent announces the shutdown.
 const POWER_OFF_TIME: Duration = Duration::from_secs(300);
 
 impl Engine {
-    /// `Ok`: the goal is reached.
+    /// Takes the next step towards a job's goal. Returns `Ok` once the goal is reached.
     pub(super) fn pursue(&mut self, look: &Look, goal: &JobGoal) -> Result<(), Halt> {
         let host = || HostId::from(look.object.as_str());
         match goal {
@@ -49,10 +49,11 @@ impl Engine {
 
     fn group_for_job(&self, resource: &ResourceId) -> Result<GroupId, Halt> {
         let found = self.config.resources.get(resource).map(|resource| resource.group.clone());
-        found.ok_or_else(|| Halt::Fails(format!("{resource} is not in the configuration any more")))
+        found.ok_or_else(|| Halt::Fails(format!("{resource} is no longer in the configuration")))
     }
 
-    /// Nothing is started or stopped behind the back of who has taken a group over.
+    /// Waits until a group is managed, so that a job does not start or stop a group that an operator
+    /// controls.
     fn await_managed(&self, group: &GroupId) -> Result<(), Halt> {
         if let Some(Target { name, .. }) = self.new_target_of(group) {
             return Err(Halt::Fails(format!("{name} is not in service")));
@@ -60,13 +61,14 @@ impl Engine {
         match self.view().is_managed(group) {
             true => Ok(()),
             false if self.groups.is_held(group) => {
-                Err(Halt::Waits("an operation on its device goes on".to_owned()))
+                Err(Halt::Waits("waiting for an operation on the target's device to finish".to_owned()))
             }
-            false => Err(Halt::Waits(format!("{group} is not managed, or in maintenance"))),
+            false => Err(Halt::Waits(format!("{group} is unmanaged or in maintenance"))),
         }
     }
 
-    /// Decides as an operator's `stop` or `start` would. True if that was not decided already.
+    /// Sets or clears the stopped flag of a resource, as an operator's `stop` or `start` would. Returns true
+    /// if the flag changed.
     fn keep_stopped(&mut self, look: &Look, resource: &ResourceId, stopped: bool) -> Result<bool, Halt> {
         let group = self.group_for_job(resource)?;
         let flags = self.state.groups.get(&group).cloned().unwrap_or_default();
@@ -105,7 +107,8 @@ impl Engine {
         Err(Halt::Waits(self.view().doing(&group)))
     }
 
-    /// A host that is out of reach is not waited for if this run has seen the resource stopped there.
+    /// Waits until a resource is stopped on all its hosts. A disconnected host is not awaited if this manager
+    /// process has seen the resource stopped there.
     fn await_stopped(&mut self, look: &Look, resource: &ResourceId) -> Result<(), Halt> {
         let group = self.group_for_job(resource)?;
         let is_down = |host: &HostId, known: &Known| match self.hosts.get(host) {
@@ -129,21 +132,23 @@ impl Engine {
         }
         self.ask_whether_off(look.now, &host);
         Err(Halt::Waits(format!(
-            "it may run on {host}, which is not connected: coordinatool-client ha fence {host}"
+            "{resource} may be running on {host}, which is not connected; to power off the host, \
+                 run `ctool ha fence {host}`"
         )))
     }
 
-    /// Whether the group of a resource could be started on a host.
+    /// Waits until the group of a resource could be started on a host.
     pub(super) fn may_host(&self, resource: &ResourceId, host: &HostId) -> Result<(), Halt> {
         let Some(group) = self.config.groups.get(&self.group_for_job(resource)?) else { return Ok(()) };
         if self.state.maintenance_until.is_some() {
             return Err(Halt::Waits("the cluster is in maintenance".to_owned()));
         }
-        // A step needs no service node: it may be the one that registers this host's NIDs.
+        // The host need not be a service node, because this step may be the one that registers its NIDs.
         self.view().is_available(group, host).map_err(|obstacle| Halt::Waits(obstacle.to_string()))
     }
 
-    /// All changes but those of plugins do no harm if they are made twice, so one whose end was lost is made again.
+    /// Applies a change in one step. If the step's result was lost, the step is repeated, because all changes
+    /// except plugin actions are idempotent.
     fn change_once(&mut self, look: &Look, place: &Place, change: &Change) -> Result<(), Halt> {
         let is_plugin = matches!(change, Change::Plugin(_));
         let was_made = |error| matches!(change, Change::Lctl(call) if was_removed_already(call, error));
@@ -155,19 +160,21 @@ impl Engine {
             _ => {}
         }
         if is_plugin && self.jobs.get(&look.command).is_none_or(|open| open.secrets.is_none()) {
-            return Err(Halt::Fails("the manager was restarted before it began".to_owned()));
+            return Err(Halt::Fails("the manager restarted before the plugin action began".to_owned()));
         }
         let host = match place {
             Place::Host(host) => host.clone(),
             Place::Beside(resource) => {
                 let host = self.resources.running_on(resource).cloned();
-                host.ok_or_else(|| Halt::Waits(format!("{resource} does not run")))?
+                host.ok_or_else(|| Halt::Waits(format!("{resource} is not running")))?
             }
             Place::InPlaceOf(resource) => {
                 let group = self.group_for_job(resource)?;
                 let is_stopped = self.state.groups.get(&group).is_some_and(|flags| flags.stopped);
                 if !is_stopped && !self.view().is_to_be_down(resource) {
-                    return Err(Halt::Fails(format!("{resource} was started meanwhile")));
+                    return Err(Halt::Fails(format!(
+                        "{resource} was started while the job required it to be stopped"
+                    )));
                 }
                 let group = self.config.groups.get(&group).cloned();
                 let mut hosts = group.iter().flat_map(|group| group.hosts());
@@ -189,18 +196,23 @@ impl Engine {
             return Ok(());
         }
         let has = if survey.nids.is_empty() { "none".to_owned() } else { survey.nids.join(", ") };
-        Err(Halt::Waits(format!("give it the NIDs {} now; it has {has}", wanted.join(", "))))
+        Err(Halt::Waits(format!(
+            "waiting for you to configure the NIDs {} on the host; current NIDs: {has}",
+            wanted.join(", ")
+        )))
     }
 
-    /// In order, by its own service manager. Where it has fence devices, these must say that it is off.
+    /// Shuts a host down through its own service manager. If the host has fence devices, they must also
+    /// report it as off.
     fn shut_down(&mut self, look: &Look, id: &HostId) -> Result<(), Halt> {
         let Some(host) = self.hosts.get(id) else { return Ok(()) };
         if !host.is_up() {
             if !host.can_be_fenced() && (host.has_left() || host.unanswered) {
                 return Ok(());
             }
-            let confirm = format!("if you have seen that it is: coordinatool-client ha confirm-off {id}");
-            let waits = |_| Halt::Waits(format!("it is not known to be off yet; {confirm}"));
+            let confirm =
+                format!("if you have verified that it is powered off, run `ctool ha confirm-off {id}`");
+            let waits = |_| Halt::Waits(format!("the host is not yet proven to be off; {confirm}"));
             return self.prove_off(look.now, id, look.since).map_err(waits);
         }
         let is_told =
@@ -212,23 +224,25 @@ impl Engine {
             Some(end) if end.outcome.succeeded() => {
                 if !is_told && look.now.mono.since(look.since) > POWER_OFF_TIME {
                     return Err(Halt::Fails(
-                        "it was told to shut down, and is still on, or on again".to_owned(),
+                        "the host accepted the shutdown request, but is still running or has \
+                             restarted"
+                            .to_owned(),
                     ));
                 }
             }
             _ if is_told || host.heartbeat == 0 => {}
             _ => return self.order_step(look, id, &Change::PowerOff),
         }
-        Err(Halt::Waits("it is not off yet".to_owned()))
+        Err(Halt::Waits("waiting for the host to power off".to_owned()))
     }
 
     fn switch_on(&mut self, look: &Look, id: &HostId) -> Result<(), Halt> {
         let Some(host) = self.hosts.get(id).filter(|host| !host.is_up()) else { return Ok(()) };
         if !host.can_be_fenced() {
-            return Err(Halt::Waits("it has no fence device: switch it on by hand".to_owned()));
+            return Err(Halt::Waits("the host has no fence device; power it on manually".to_owned()));
         }
         if self.fencing.runs().get(id).is_some_and(|run| run.kind() != PowerKind::Look) {
-            return Err(Halt::Waits("its power is being changed".to_owned()));
+            return Err(Halt::Waits("waiting for another power operation on the host to finish".to_owned()));
         }
         let boots = host.booting.is_some();
         let said = host.power.as_ref().map(|(said, _)| said.to_string());
@@ -236,11 +250,13 @@ impl Engine {
         if !open.is_some_and(|job| job.switched_on) {
             look.may_act()?;
             self.jobs.power_on_begun(look.command, look.index);
-            self.begin_power(look.now, id, PowerRequest::by_manager(PowerKind::On, "the site starts"));
+            self.begin_power(look.now, id, PowerRequest::by_manager(PowerKind::On, "site startup"));
         } else if !boots {
-            let said = said.unwrap_or_else(|| "nothing".to_owned());
-            return Err(Halt::Fails(format!("it has not come up, and its fence devices say {said}")));
+            let said = said.unwrap_or_else(|| "none".to_owned());
+            return Err(Halt::Fails(format!(
+                "the host did not come up; power state reported by its fence devices: {said}"
+            )));
         }
-        Err(Halt::Waits("it boots".to_owned()))
+        Err(Halt::Waits("waiting for the host to boot".to_owned()))
     }
 }

@@ -1,5 +1,6 @@
-//! Groups that are left to jobs: those of a target that is not in service yet, or to whose device a change is unfinished. They
-//! count as not managed, except that they keep no host from being fenced.
+//! Groups that jobs hold. A group is held while its target is not yet in service, or while a change to its
+//! device is unfinished. A held group counts as unmanaged, except that it does not prevent the fencing of a
+//! host.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +24,7 @@ impl Engine {
         self.targets().find(|target| members.contains(&target.resource) && plan::is_new(target, &self.state))
     }
 
-    /// Brings what is known of targets in line with the configuration.
+    /// Updates the stored target data and the held groups after a configuration change.
     pub(in crate::engine) fn take_file_systems(&mut self, now: Now) {
         let names: BTreeSet<&String> = self.targets().map(|target| &target.name).collect();
         let stored = self.state.in_service.keys().chain(&self.state.retired);
@@ -35,7 +36,7 @@ impl Engine {
         self.touch_jobs(now);
     }
 
-    /// Finds out anew which groups are held.
+    /// Recomputes which groups are held.
     pub(super) fn hold_groups(&mut self, now: Now) {
         let changed: BTreeSet<_> = self.operations.changes().values().map(|change| &change.name).collect();
         let is_changed = |serial: &String| changed.contains(&task::operation_on(serial));
@@ -52,14 +53,16 @@ impl Engine {
         }
     }
 
-    /// Whether a change to the device of a resource is unfinished on a host. The host then stays a candidate of the resource.
+    /// Returns true if a change to a resource's device is unfinished on a host. The host then remains a
+    /// candidate of the resource.
     pub(in crate::engine) fn is_being_changed(&self, subject: &Subject, host: &HostId) -> bool {
         let mut changes = self.operations.changes().values();
         subject.storage.is_some()
             && changes.any(|change| change.host == *host && change.storage == subject.storage)
     }
 
-    /// Groups with a resource that uses, or replaces one that used, the device path of an unfinished change.
+    /// Returns the groups with a resource that uses the device path of an unfinished change, or replaces a
+    /// resource that used it.
     fn groups_on_changed_devices(&self) -> BTreeSet<GroupId> {
         if self.operations.changes().is_empty() {
             return BTreeSet::new();
@@ -72,7 +75,8 @@ impl Engine {
         same.filter_map(|(id, _)| self.view().group_of(*id)).collect()
     }
 
-    /// What was seen of a group before a job had it is no proof for a start.
+    /// Discards the proofs of a group and probes it again. Observations from before a job held the group must
+    /// not permit a start.
     fn renew_proofs(&mut self, now: Now, group: &GroupId) {
         let members = self.config.groups.get(group).into_iter().flat_map(|group| &group.members);
         let subjects = members.filter_map(|member| self.resources.subject_of(member)).map(|(id, _)| id);

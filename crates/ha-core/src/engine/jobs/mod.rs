@@ -1,7 +1,8 @@
-//! Commands with jobs on their way. As with groups, each job is looked at as a whole and given its next step, from nothing but
-//! the stored state and what agents say now: a successor goes on where this manager was.
+//! Runs the jobs of operator commands. As with groups, each job is examined as a whole to find its next step.
+//! The decision depends only on the stored state and on current answers from agents, so a successor can
+//! continue any job.
 //!
-//! No job ever has a host fenced. It waits, and says for what.
+//! A job never causes a host to be fenced. It waits instead, and reports the reason.
 
 mod answers;
 mod goals;
@@ -27,33 +28,33 @@ use super::parts::jobs::Halt;
 use super::timers::Timer;
 use super::view::jobs::present_stage;
 
-/// Jobs are looked at so long after something has happened to them, once for all that happens meanwhile; and as much
-/// later for each hundred of them, lest a large command keep the manager from its hosts.
+/// The delay between an event and the next pass over the jobs, so that one pass handles many events. The
+/// delay grows by this amount per 100 jobs, so that a large command leaves the manager time for its hosts.
 const GATHER: Duration = Duration::from_millis(20);
 
-/// One look at a job.
+/// The context of one evaluation of a job.
 #[derive(Debug)]
 struct Look {
     now: Now,
     command: CommandId,
     index: usize,
     object: String,
-    /// See `OpenJob::quiet_since`.
+    /// The start of the job's proof window. See `OpenJob::quiet_since`.
     since: Mono,
-    /// How its steps since the last retry have ended, oldest first.
+    /// The results of the job's steps since the last retry, oldest first.
     ends: Vec<StepEnd>,
     is_paused: bool,
 }
 
 impl Look {
-    /// Before anything is changed.
+    /// Makes the job wait if its command is paused. Must be called before any change.
     fn may_act(&self) -> Result<(), Halt> {
         if self.is_paused { Err(Halt::Waits("paused".to_owned())) } else { Ok(()) }
     }
 }
 
 impl Engine {
-    /// Takes up the commands that an earlier run has left.
+    /// Resumes the running commands of a previous manager process.
     pub(super) fn resume_jobs(&mut self, now: Now) {
         let goes_on = |id: &&CommandId| {
             self.state
@@ -66,13 +67,13 @@ impl Engine {
         }
     }
 
-    /// Follows the jobs of a command, with nothing known of them.
+    /// Starts to track the jobs of a command, discarding any progress that is not stored.
     pub(super) fn open_jobs(&mut self, now: Now, id: CommandId, secrets: Option<Secrets>) {
         self.jobs.open(id, secrets, now.mono);
         self.touch_jobs(now);
     }
 
-    /// Something has happened that jobs may wait for.
+    /// Schedules a pass over the jobs, after an event that they may be waiting for.
     pub(super) fn touch_jobs(&mut self, now: Now) {
         if !self.jobs.is_empty() {
             let jobs: usize = self.jobs.values().map(|open| open.jobs.len()).sum();
@@ -80,7 +81,7 @@ impl Engine {
         }
     }
 
-    /// Looks at every job that may go on.
+    /// Advances every job that can make progress, and updates the progress of their commands.
     pub(super) fn follow_jobs(&mut self, now: Now) {
         for id in self.jobs.keys().copied().collect::<Vec<_>>() {
             let progress = self.follow_command(now, id);
@@ -100,7 +101,9 @@ impl Engine {
         self.close_lost_steps(now, id);
         self.jobs.begin_pass(id);
         let Some(all) = self.state.jobs.get(&id) else {
-            return Progress::Failed { reason: "its jobs are lost".to_owned() };
+            return Progress::Failed {
+                reason: "the command's jobs are missing from the stored state".to_owned(),
+            };
         };
         if all.control == Control::Cancelled {
             return self.follow_cancelled(id);
@@ -121,7 +124,8 @@ impl Engine {
     fn follow_job(&mut self, now: Now, command: CommandId, index: usize) -> Result<(), Halt> {
         let all = self.state.jobs.get(&command);
         let Some((all, job)) = all.and_then(|all| Some((all, all.jobs.get(index)?))) else { return Ok(()) };
-        // A host that is shut down need not tell how that has ended.
+        // A shutdown job does not wait for its step, because the host may go down before it reports the
+        // result.
         if let Some(step) = self.step_under_way(job).filter(|_| job.goal != JobGoal::Off) {
             let doing = format!("on {}: {}", step.host, step.what);
             let away =
@@ -129,7 +133,7 @@ impl Engine {
             return Err(Halt::Waits(doing + &away));
         }
         if !self.view().acts() {
-            return Err(Halt::Waits("this manager only observes".to_owned()));
+            return Err(Halt::Waits("this manager is only observing and cannot run jobs".to_owned()));
         }
         let counted = job.steps.iter().filter(|step| step.number > all.retried_after);
         let look = Look {
@@ -163,7 +167,7 @@ impl Engine {
             }
             (None, None) => {}
         }
-        self.lose_step(now, command, index, "its host was shut down");
+        self.lose_step(now, command, index, "the host was shut down before it reported the result");
         self.record_job(JobRecord::Ended { command, job: index, failure });
         self.touch_jobs(now);
     }

@@ -1,4 +1,5 @@
-//! A new target, from a blank device into service: what its home says of the device decides the next step.
+//! Brings a new target from a blank device into service. The condition of the device, as reported by the home
+//! host, decides the next step.
 //!
 //! ```text
 //!   blank, unused ── format ──▶ formatted ── first mount ──▶ registered ──▶ in service
@@ -22,14 +23,15 @@ use crate::engine::machine::Engine;
 use crate::engine::parts::answers::Fresh;
 use crate::engine::parts::jobs::Halt;
 
-/// A step may be killed, and a first mount may fail because the MGS fails over at that moment: the job fails with so many.
+/// The job fails after this many failed steps. Retries are needed because a step can be killed, and a first
+/// mount can coincide with a failover of the MGS.
 const TRIES: usize = 3;
-/// How old what the MGS has said of its indexes may be.
+/// The maximum age of the MGS's answer about which target indexes are in use.
 const INDEX_AGE: Duration = Duration::from_secs(30);
 
 impl Engine {
     pub(super) fn put_into_service(&mut self, look: &Look, system: &str) -> Result<(), Halt> {
-        let gone = || Halt::Fails(format!("{} is not in the configuration any more", look.object));
+        let gone = || Halt::Fails(format!("{} is no longer in the configuration", look.object));
         let system = self.config.file_systems.get(system).cloned().ok_or_else(gone)?;
         let target = system.targets.iter().find(|target| target.name == look.object).ok_or_else(gone)?;
         let (Some(format), Some(home), true) =
@@ -51,13 +53,13 @@ impl Engine {
                 self.record_job(JobRecord::InService { target: target.name.clone(), serial });
                 self.hold_groups(look.now);
                 self.touch_jobs(look.now);
-                return Err(Halt::Waits("it is in service".to_owned()));
+                return Err(Halt::Waits("the target is in service; waiting for it to start".to_owned()));
             }
             condition @ (Condition::Blank | Condition::Unused) => {
                 give_up_after(look, 1)?;
                 if condition == Condition::Blank {
                     self.check_partners(look, target, &format)?;
-                    // Better to know before, where that can be known.
+                    // Detect an index conflict before formatting, if the MGS is available.
                     self.check_index(look, &system, target, false)?;
                 }
                 Change::Format(format)
@@ -79,7 +81,7 @@ impl Engine {
         self.order_step(look, home, &change)
     }
 
-    /// Waits until what a first mount has left mounted is stopped.
+    /// Unmounts a target that an interrupted first mount left mounted, and waits until it is stopped.
     fn unmount(&mut self, look: &Look, target: &Target, home: &HostId) -> Result<(), Halt> {
         let mounted = self
             .resources
@@ -89,15 +91,18 @@ impl Engine {
         look.may_act()?;
         self.may_host(&target.resource, home)?;
         self.order(look.now, subject, home, Action::Stop);
-        Err(Halt::Waits("its first mount was interrupted: it is unmounted, and mounted again".to_owned()))
+        Err(Halt::Waits(
+            "the first mount was interrupted; unmounting the target in order to mount it again".to_owned(),
+        ))
     }
 
-    /// Where a target runs that is in service.
+    /// Returns the host on which a target is running, if the target is in service.
     fn serves(&self, target: &Target) -> Option<HostId> {
         self.target_location(target).filter(|_| !plan::is_new(target, &self.state)).cloned()
     }
 
-    /// The other hosts of a target must find a device under its path that they would format as well.
+    /// Checks that each connected failover host also finds a device that it would format under the target's
+    /// path.
     fn check_partners(&mut self, look: &Look, target: &Target, format: &Format) -> Result<(), Halt> {
         for host in self.connected_partners(target) {
             if let Condition::Refused(why) = self.condition(look.now, host, format, look.since)? {
@@ -107,12 +112,14 @@ impl Engine {
         Ok(())
     }
 
-    /// They must see its format, too: the local disks of cloned virtual machines have one serial.
+    /// Checks that the connected failover hosts also see the new format. Equal serials are not enough,
+    /// because the local disks of cloned virtual machines share a serial.
     fn check_is_shared(&mut self, look: &Look, target: &Target, format: &Format) -> Result<(), Halt> {
         for host in self.connected_partners(target) {
             if self.condition(look.now, host, format, look.since)? == Condition::Blank {
                 return Err(Halt::Fails(format!(
-                    "{} is still blank on {host}: it is another disk with the same serial, or is read through a cache",
+                    "{} is still blank on {host} after formatting: that host sees a different disk \
+                         with the same serial, or reads stale data from a cache",
                     target.device
                 )));
             }
@@ -125,26 +132,33 @@ impl Engine {
         target.hosts.iter().skip(1).filter(is_up).collect()
     }
 
-    /// No disk takes the place of one that serves. The MGS would not notice that of one that has had this index before.
+    /// Rejects a new disk for a target that is already in service on another device. The MGS would not detect
+    /// the swap if the new disk had this index before.
     fn check_has_no_other_device(&self, target: &Target) -> Result<(), Halt> {
         self.state.in_service.get(&target.name).map_or(Ok(()), |serial| {
-            Err(Halt::Fails(format!("it is in service on the device {serial}: put that back into its file")))
+            Err(Halt::Fails(format!(
+                "the target is already in service on the device with serial {serial}; restore that \
+                 serial in the file system's configuration file"
+            )))
         })
     }
 
-    /// An empty MGS knows nothing of targets that are there already, and an empty MDT0000 nothing of their objects.
+    /// Rejects a new MGS if another target of its file system is not new. An empty MGS has no record of
+    /// existing targets, and an empty MDT0000 has no record of their objects.
     fn check_is_first(&self, system: &FileSystem, mgs: &Target) -> Result<(), Halt> {
         match system.targets.iter().find(|other| !plan::is_new(other, &self.state)) {
             Some(Target { name, .. }) => Err(Halt::Fails(format!(
-                "{name} may have registered with another MGS; if it is new, add it when {} is in service",
+                "{name} may be registered with another MGS; if it is a new target, add it after {} \
+                     is in service",
                 mgs.name
             ))),
             None => Ok(()),
         }
     }
 
-    /// A target registers with the MGS, and MDT0000 does so first: a registration of it that is repeated erases the logs of its
-    /// file system (`mgs_target_reg` in `lustre/mgs/mgs_handler.c`).
+    /// Waits until the MGS and MDT0000 are running. MDT0000 must register before other targets, because
+    /// repeating its registration erases the file system's configuration logs (`mgs_target_reg` in
+    /// `lustre/mgs/mgs_handler.c`).
     fn await_predecessors(&self, system: &FileSystem, target: &Target) -> Result<(), Halt> {
         let first = system.targets.iter().filter(|other| other.role == Role::Mdt && other.index == 0);
         let mut before = first.chain([&system.mgs]).filter(|other| other.rank() < target.rank());
@@ -153,14 +167,19 @@ impl Engine {
         if plan::is_new(awaited, &self.state)
             && !self.view().objects_at_work().any(|(object, _)| object == name)
         {
-            return Err(Halt::Fails(format!("it is formatted, but {name} is not in service")));
+            return Err(Halt::Fails(format!(
+                "the target is formatted, but cannot be mounted because {name} is not in service"
+            )));
         }
-        Err(Halt::Waits(format!("it is formatted, and is mounted when {name} runs")))
+        Err(Halt::Waits(format!("the target is formatted; its first mount is waiting for {name} to start")))
     }
 
-    /// Targets in service go first. The MGS registers a new one only when each node has given up its lock on the configuration
-    /// (`mgs_revoke_lock` in `lustre/mgs/mgs_handler.c`), and waits minutes for a dead one. A server starts one target at a time
-    /// (`server_start_lock` in `lustre/target/tgt_mount.c`), so a failover would wait as long.
+    /// Delays a first mount until no target in service is failing over.
+    ///
+    /// The MGS registers a new target only after every node has released its configuration lock
+    /// (`mgs_revoke_lock` in `lustre/mgs/mgs_handler.c`), and waits minutes for a dead node. A server starts
+    /// one target at a time (`server_start_lock` in `lustre/target/tgt_mount.c`), so a failover to that
+    /// server would be delayed for just as long.
     fn await_failovers(&mut self, look: &Look, system: &FileSystem) -> Result<(), Halt> {
         if let Some(known) = self.jobs.get(&look.command).and_then(|open| open.failovers.clone()) {
             return known;
@@ -168,13 +187,16 @@ impl Engine {
         let sharing = self.config.file_systems.values().filter(|other| other.mgs.name == system.mgs.name);
         let awaited = sharing.flat_map(|other| &other.targets).find(|target| self.is_on_its_way(target));
         let found = awaited.map_or(Ok(()), |target| {
-            Err(Halt::Waits(format!("it is formatted, and is mounted when {} runs again", target.name)))
+            Err(Halt::Waits(format!(
+                "the target is formatted; its first mount is waiting for {} to run again",
+                target.name
+            )))
         });
         self.jobs.failovers_checked(look.command, found.clone());
         found
     }
 
-    /// Whether a target is meant to run, and does not, or on a host that has fallen silent.
+    /// Returns true if a target should be running, but is down or is on a host that has stopped responding.
     fn is_on_its_way(&self, target: &Target) -> bool {
         let resource = self.config.resources.get(&target.resource);
         let Some(group) = resource.and_then(|resource| self.config.groups.get(&resource.group)) else {
@@ -189,7 +211,8 @@ impl Engine {
             && !matches!(phase, Some(Phase::Failed | Phase::Frozen))
     }
 
-    /// The MGS must not know the index, unless from a first mount of this very target. After that one, the agent would force it.
+    /// Checks that the target's index is not registered with the MGS, except by an earlier first mount of
+    /// this same target. After such an attempt, the agent would force the registration.
     fn check_index(
         &mut self,
         look: &Look,
@@ -213,11 +236,12 @@ impl Engine {
                 return Ok(());
             }
         }
-        Err(Halt::Fails(format!("the MGS knows {} already: choose another index", target.name)))
+        Err(Halt::Fails(format!("{} is already registered with the MGS; choose another index", target.name)))
     }
 }
 
-/// Fails once so many steps have, the last among them. One whose end was lost has not failed: its device tells.
+/// Fails the job if its last step failed and `failures` steps have failed in total. A step whose result was
+/// lost does not count as failed, because the device shows whether it took effect.
 fn give_up_after(look: &Look, failures: usize) -> Result<(), Halt> {
     let has_failed = |outcome: &Outcome| !outcome.succeeded() && *outcome != Outcome::Lost;
     let failed = look.ends.iter().filter(|end| has_failed(&end.outcome)).count();
@@ -227,9 +251,9 @@ fn give_up_after(look: &Look, failures: usize) -> Result<(), Halt> {
         {
             Err(Halt::Fails(last.to_string()))
         }
-        // Its device does not show what it says that it has done.
+        // The steps report success, but the condition of the device does not change.
         Some(_) if look.ends.iter().rev().take_while(|end| end.outcome.succeeded()).count() > 2 => {
-            Err(Halt::Fails("its steps succeed, but change nothing".to_owned()))
+            Err(Halt::Fails("the job's steps report success, but the device does not change".to_owned()))
         }
         _ => Ok(()),
     }

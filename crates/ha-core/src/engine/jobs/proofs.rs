@@ -1,6 +1,8 @@
-//! When a step may write to a device: with all proofs that a start of its resource needs, and with one more from every host that
-//! may see the device, under whatever name. That host says that it does not use it, or is off. A host may see every device until
-//! it has said which it sees.
+//! Decides when a job step may write to a device.
+//!
+//! The step needs all proofs that a start of the device's resource needs. In addition, every host that may
+//! see the device, under any name, must report that it is not using the device or must be off. Until a host
+//! has listed its devices, it is assumed to see all of them.
 
 use std::time::Duration;
 
@@ -15,16 +17,17 @@ use crate::engine::parts::jobs::Halt;
 use crate::engine::parts::resources::Subject;
 use crate::engine::view::proofs::{Missing, OffProofState, ProofWindow};
 
-/// Hosts that are connected are asked again after this time which devices they see.
+/// Connected hosts must list their devices again after this time.
 const SURVEY_AGE: Duration = Duration::from_secs(60);
 
-/// The first reason to halt among some, all of which were seen to. A failure comes before a wait.
+/// Returns the most important of the collected reasons to halt: the first failure, or else the first wait.
 fn first(halts: Vec<Halt>) -> Result<(), Halt> {
     halts.into_iter().min_by_key(|halt| matches!(halt, Halt::Waits(_))).map_or(Ok(()), Err)
 }
 
 impl Engine {
-    /// Sees to every proof for a step on `host`. That the device is not in use there its agent sees for itself.
+    /// Gathers all proofs for a step on `host`. The agent on `host` checks for itself that the device is not
+    /// in use there.
     pub(super) fn prove_unused(
         &mut self,
         look: &Look,
@@ -56,7 +59,7 @@ impl Engine {
         let mut same = survey.devices.iter().filter(|device| device.serial.as_deref() == Some(serial));
         match same.find_map(|device| Some((&device.path, device.in_use.as_ref()?))) {
             Some((path, how)) => {
-                Err(Halt::Fails(format!("its device is {path} on {host}, and in use there: {how}")))
+                Err(Halt::Fails(format!("the target's device is in use on {host} as {path}: {how}")))
             }
             None => Ok(()),
         }
@@ -68,10 +71,13 @@ impl Engine {
             OffProofState::Stale => self.read_power(now, id),
             OffProofState::Absent => self.ask_whether_off(now, id),
         }
-        Err(Halt::Waits(format!("{id} may use its device: it is not connected, nor known to be off")))
+        Err(Halt::Waits(format!(
+            "{id} may be using the target's device: the host is neither connected nor proven to be off"
+        )))
     }
 
-    /// Waits until every host has said since the command began which devices it sees, or is off. Once for all jobs of a look.
+    /// Waits until every host has listed its devices since the command began, or is off. The result is shared
+    /// by all jobs in one pass.
     fn await_surveys(&mut self, look: &Look) -> Result<(), Halt> {
         let Some(open) = self.jobs.get(&look.command) else { return Ok(()) };
         if let Some(known) = &open.surveys {
@@ -95,17 +101,18 @@ impl Engine {
         found
     }
 
-    /// The proofs of a start, gathered without fencing.
+    /// Gathers the proofs that a start would need, without fencing any host.
     fn prove_stopped(&mut self, look: &Look, resource: &ResourceId, target: &HostId) -> Result<(), Halt> {
         let now = look.now;
         let Some((subject, _)) = self.resources.subject_of(resource) else {
-            return Err(Halt::Fails(format!("{resource} is not in the configuration any more")));
+            return Err(Halt::Fails(format!("{resource} is no longer in the configuration")));
         };
         let missing =
             self.view().missing_proofs(subject, target, ProofWindow { since: look.since, now: now.mono });
         let mut halts = Vec::new();
         for missing in missing {
-            let looked_for = |host: &HostId| Halt::Waits(format!("{resource} is looked for on {host}"));
+            let looked_for =
+                |host: &HostId| Halt::Waits(format!("checking that {resource} is stopped on {host}"));
             halts.extend(match missing {
                 Missing::Probe(host, subject) => {
                     self.look(now, subject, &host);
@@ -113,7 +120,7 @@ impl Engine {
                 }
                 Missing::Busy(host, _) => Some(looked_for(&host)),
                 Missing::Stop(host) => {
-                    // It may have been started by an older definition.
+                    // The resource may have been started under an older definition.
                     let has_died =
                         |entry: &Subject| entry.on.get(&host).is_some_and(|known| known.has_died());
                     let dead = self.resources.same_resource(subject).find(|(_, entry)| has_died(entry));
@@ -123,12 +130,14 @@ impl Engine {
                 Missing::PowerStatus(host) | Missing::Host(host) => {
                     Some(self.prove_off(now, &host, look.since).err().unwrap_or_else(|| looked_for(&host)))
                 }
-                Missing::Seal(host) => {
-                    Some(Halt::Waits(format!("{host} has not told this manager what it runs")))
-                }
+                Missing::Seal(host) => Some(Halt::Waits(format!(
+                    "waiting for {host} to report its active resources to the new manager"
+                ))),
                 Missing::Active(host, subject) => {
                     let known = self.resources.known_on(subject, &host);
-                    let said = known.and_then(|known| known.comment.as_deref()).unwrap_or("it runs");
+                    let said = known
+                        .and_then(|known| known.comment.as_deref())
+                        .unwrap_or("the probe found it running");
                     Some(Halt::Waits(format!("{resource} may be active on {host}: {said}")))
                 }
             });

@@ -1,4 +1,4 @@
-//! Steps: the orders of jobs, and what comes of them.
+//! Sends job steps to agents, and processes their results.
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::command::Progress;
@@ -17,11 +17,12 @@ use crate::engine::machine::Engine;
 use crate::engine::parts::jobs::Halt;
 use crate::engine::parts::operations::UnfinishedChange;
 
-/// So many steps run on one host at a time: it has targets to serve as well.
+/// The maximum number of concurrent steps on one host. The host must also keep serving its targets.
 const AT_ONCE: usize = 8;
 
 impl Engine {
-    /// Orders the next step of a job, which then waits for it. It is recorded first, so that a successor knows its result.
+    /// Sends the next step of a job and makes the job wait for it. The step is stored before it is sent, so
+    /// that a successor can match its result.
     pub(super) fn order_step(&mut self, look: &Look, host: &HostId, change: &Change) -> Result<(), Halt> {
         self.may_order_step(look, host)?;
         let secrets = self.jobs.get(&look.command).and_then(|open| open.secrets.as_ref());
@@ -42,32 +43,32 @@ impl Engine {
         Err(doing)
     }
 
-    /// Whether a step may be ordered now, whatever it is. Asked before proofs are gathered, too.
+    /// Checks whether any step may be sent to a host now. This is also checked before proofs are gathered.
     pub(super) fn may_order_step(&self, look: &Look, host: &HostId) -> Result<(), Halt> {
         look.may_act()?;
         if let Some(why) = self.view().takes_no_tasks(host) {
             return Err(Halt::Waits(why));
         }
         if self.operations.changes().values().filter(|change| change.host == *host).count() >= AT_ONCE {
-            return Err(Halt::Waits(format!("{host} runs {AT_ONCE} steps already")));
+            return Err(Halt::Waits(format!("{host} is already running the maximum of {AT_ONCE} steps")));
         }
         let again = look.since + self.config.settings.heartbeat_interval;
         match look.ends.last() {
             Some(end) if !end.outcome.succeeded() && look.now.mono < again => {
-                Err(Halt::Waits(format!("is tried again after {end}")))
+                Err(Halt::Waits(format!("waiting to retry after a failed step: {end}")))
             }
             _ => Ok(()),
         }
     }
 
-    /// The last step of a job, while its end is not known or processes of it are left.
+    /// Returns the last step of a job if it has no result yet or still has processes.
     pub(super) fn step_under_way<'a>(&self, job: &'a Job) -> Option<&'a Step> {
         job.steps
             .last()
             .filter(|step| step.end.is_none() || self.operations.changes().contains_key(&step.order))
     }
 
-    /// Waits while anybody's change to a device is unfinished.
+    /// Waits while any change to a device is unfinished, whichever job or manager began it.
     pub(super) fn await_device(&mut self, look: &Look, serial: &str) -> Result<(), Halt> {
         let name = task::operation_on(serial);
         let Some(change) = self.operations.changes().values().find(|change| change.name == name) else {
@@ -75,10 +76,10 @@ impl Engine {
         };
         let host = change.host.clone();
         self.jobs.discard_proofs(look.command, look.index);
-        Err(Halt::Waits(format!("an earlier operation on its device goes on on {host}")))
+        Err(Halt::Waits(format!("an earlier operation on the target's device is still running on {host}")))
     }
 
-    /// An agent reports the end of a change.
+    /// Handles the result of a job step.
     pub(in crate::engine) fn step_finished(&mut self, now: Now, host: &HostId, link: LinkId, end: Finished) {
         self.end_step(now, end.order, end.outcome, end.reason);
         self.effect(Effect::Send { link, message: ToAgent::Forget { orders: vec![end.order] } });
@@ -90,7 +91,7 @@ impl Engine {
         }
     }
 
-    /// No process of an operation is left.
+    /// Handles the exit of an operation's last process.
     pub(in crate::engine) fn step_emptied(&mut self, now: Now, order: OrderId) {
         if self.operations.end_change(order) {
             self.hold_groups(now);
@@ -106,12 +107,14 @@ impl Engine {
             Refusal::Unacceptable(why) | Refusal::NotStored(why) => {
                 self.end_step(now, order, Outcome::NotRun(why.clone()), String::new());
             }
-            passing => self.end_step(now, order, Outcome::Lost, format!("its agent refused it: {passing:?}")),
+            passing => {
+                self.end_step(now, order, Outcome::Lost, format!("the agent refused the step: {passing:?}"))
+            }
         }
         self.step_emptied(now, order);
     }
 
-    /// An agent that is sealed tells of a change that is not over.
+    /// Records an unfinished job step that an agent reports during the epoch registration.
     pub(in crate::engine) fn note_unfinished_step(&mut self, now: Now, host: &HostId, left: &Unfinished) {
         let change =
             left.resource.parameters.get(task::TASK).and_then(|text| serde_json::from_str(text).ok());
@@ -121,7 +124,8 @@ impl Engine {
         self.hold_groups(now);
     }
 
-    /// What goes on on a host is not known any more. Until it is sealed again or off, it lacks a proof for everything.
+    /// Discards the answers and running steps of a host. The host then provides no proofs until it is
+    /// registered again or proven off.
     pub(in crate::engine) fn forget_steps_on(&mut self, now: Now, host: &HostId) {
         self.answers.outdate(host);
         if self.operations.abandon_changes(host) {
@@ -145,7 +149,7 @@ impl Engine {
         self.record_job(JobRecord::Step { command, job, step });
     }
 
-    /// The end of a job's last step will never be known.
+    /// Marks the open step of a job as lost, because its result will never arrive.
     pub(super) fn lose_step(&mut self, now: Now, command: CommandId, index: usize, why: &str) {
         let job = self.state.jobs.get(&command).and_then(|all| all.jobs.get(index));
         if let Some(step) = job.and_then(Job::open_step) {
@@ -153,25 +157,26 @@ impl Engine {
         }
     }
 
-    /// Ends the steps whose host is off, or knows nothing of them. An agent sends the results that it has kept before its first
-    /// heartbeat.
+    /// Marks steps as lost if their host is off or removed, or if its agent has no record of them. An agent
+    /// sends all its retained results before its first heartbeat.
     pub(super) fn close_lost_steps(&mut self, now: Now, command: CommandId) {
         let jobs = self.state.jobs.get(&command).into_iter().flat_map(|all| all.jobs.iter().enumerate());
         let open = jobs.filter_map(|(index, job)| Some((index, job.open_step()?)));
         let open = open.filter(|(_, step)| !self.operations.changes().contains_key(&step.order));
         for (index, id) in open.map(|(index, step)| (index, step.host.clone())).collect::<Vec<_>>() {
             match self.hosts.get(&id) {
-                None => self.lose_step(now, command, index, "its host is not in the configuration any more"),
-                Some(host) if host.off.is_some() => self.lose_step(now, command, index, "its host is off"),
+                None => self.lose_step(now, command, index, "the host is no longer in the configuration"),
+                Some(host) if host.off.is_some() => self.lose_step(now, command, index, "the host is off"),
                 Some(host) if host.is_up() && host.heartbeat > 0 => {
-                    self.lose_step(now, command, index, "its agent knows nothing of it");
+                    self.lose_step(now, command, index, "the agent has no record of the step");
                 }
                 Some(_) => self.ask_whether_off(now, &id),
             }
         }
     }
 
-    /// Has the steps of a cancelled command killed. It ends when their processes are gone.
+    /// Requests that the agents kill the steps of a cancelled command. The command finishes when their
+    /// processes are gone.
     pub(super) fn follow_cancelled(&mut self, command: CommandId) -> Progress {
         let jobs = self.state.jobs.get(&command).into_iter().flat_map(|all| &all.jobs);
         let left: Vec<Step> = jobs.filter_map(|job| self.step_under_way(job)).cloned().collect();
@@ -182,9 +187,9 @@ impl Engine {
             }
         }
         match left.first() {
-            Some(Step { host, what, .. }) => {
-                Progress::Running { doing: format!("cancelled; not over on {host}: {what}") }
-            }
+            Some(Step { host, what, .. }) => Progress::Running {
+                doing: format!("cancelling; waiting for a step to exit on {host}: {what}"),
+            },
             None => Progress::Failed { reason: "cancelled".to_owned() },
         }
     }

@@ -10,13 +10,13 @@ use coordinatool_ha_model::file_system::format::Condition;
 use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::jobs::task::Printed;
 
-/// What a host is asked about.
+/// The subject of a job's query to a host.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Topic {
     Survey,
     /// The device with this serial.
     Device(String),
-    /// What `lctl` prints with these arguments.
+    /// The output of `lctl` with these arguments.
     Lctl(Vec<String>),
 }
 
@@ -28,30 +28,30 @@ pub enum Answer {
     Failed(String),
 }
 
-/// Which answers will do.
+/// The freshness that an answer needs in order to be used.
 #[derive(Debug, Clone, Copy)]
 pub struct Fresh {
-    /// They were asked for since then.
+    /// The query must have been sent at this time or later.
     pub since: Mono,
-    /// They are no older than this.
+    /// The maximum time since the answer arrived.
     pub age: Duration,
 }
 
 #[derive(Debug, Default)]
 struct Entry {
-    /// When the query was given that has no answer yet.
+    /// When the pending query was sent, if there is one.
     pending: Option<Mono>,
-    /// The last answer, with when it was asked for and when it came.
+    /// The last answer, the time its query was sent, and the time it arrived.
     told: Option<(Answer, Mono, Mono)>,
 }
 
-/// All answers, while a command goes on.
+/// The cache of answers. It is cleared when no command with jobs is running.
 #[derive(Debug, Default)]
 pub struct Answers {
     hosts: BTreeMap<HostId, BTreeMap<Topic, Entry>>,
-    /// When the last survey of each host was asked for that it has answered, on whatever connection.
+    /// When the last answered device survey of each host was requested. This is kept across reconnects.
     surveyed: BTreeMap<HostId, Mono>,
-    /// The hosts that have told of each serial.
+    /// For each device serial, the hosts that have reported it.
     seen_by: BTreeMap<String, BTreeSet<HostId>>,
 }
 
@@ -66,17 +66,18 @@ impl Answers {
         self.seen_by.get(serial).cloned().unwrap_or_default()
     }
 
-    /// What a host has said on a connection that is gone proves nothing.
+    /// Discards the answers of a host. Answers from a closed connection are not proofs.
     pub fn outdate(&mut self, host: &HostId) {
         self.hosts.remove(host);
     }
 
-    /// Other targets may be wanted on the devices.
+    /// Discards the device conditions, because a new configuration may assign different targets to the
+    /// devices.
     pub fn forget_conditions(&mut self) {
         self.hosts.values_mut().for_each(|all| all.retain(|topic, _| !matches!(topic, Topic::Device(_))));
     }
 
-    /// No command with jobs is left.
+    /// Clears the cache after the last command with jobs has finished.
     pub fn forget_all(&mut self) {
         *self = Self::default();
     }

@@ -9,7 +9,7 @@ use coordinatool_ha_model::ids::{CommandId, GroupId, HostId};
 use coordinatool_ha_model::state::State;
 use coordinatool_ha_model::state::record::GroupFlags;
 
-/// What a maintenance covers.
+/// The scope of a maintenance period.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Covered {
     Cluster,
@@ -27,7 +27,7 @@ impl std::fmt::Display for Covered {
     }
 }
 
-/// A move that an earlier run of the manager began. No command follows it.
+/// A move that a previous manager process began. No command tracks it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum InterruptedMove {
     Open(HostId),
@@ -39,7 +39,7 @@ pub enum InterruptedMove {
     },
 }
 
-/// The end of a maintenance on both clocks.
+/// The end of a maintenance period, as the stored wall-clock time and as a monotonic time.
 #[derive(Debug, Clone, Copy)]
 struct MaintenanceEnd {
     stored: i64,
@@ -86,12 +86,12 @@ impl Commands {
         self.goals.remove(&command);
     }
 
-    /// Takes up the goals that an earlier run has stored.
+    /// Resumes tracking the goals that a previous manager process stored.
     pub fn resume_goals(&mut self, state: &State) {
         self.goals.extend(state.goals.clone());
     }
 
-    /// Takes up the moves that an earlier run has stored.
+    /// Loads the unfinished moves that a previous manager process stored.
     pub fn resume_moves(&mut self, state: &State) {
         let open = |(id, flags): (&GroupId, &GroupFlags)| {
             Some((id.clone(), InterruptedMove::Open(flags.wanted_on.clone()?)))

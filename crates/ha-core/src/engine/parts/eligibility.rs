@@ -41,7 +41,7 @@ impl Eligibility {
             .collect()
     }
 
-    /// The group and host of an order, if it is a running test.
+    /// Returns the group and host of an operation, if it is a running test.
     pub fn test_of(&self, order: OrderId) -> Option<&(GroupId, HostId)> {
         self.running.get(&order)
     }

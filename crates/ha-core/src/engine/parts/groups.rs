@@ -10,23 +10,24 @@ use coordinatool_ha_model::status::Phase;
 
 use super::resources::Resources;
 
-/// What the engine remembers of a group beside its durable flags.
+/// The state of a group that is not stored.
 #[derive(Debug)]
 pub struct GroupEntry {
     pub phase: Phase,
-    /// What it waits for, in words.
+    /// The reasons why the group is waiting, shown in the status.
     pub waits_for: Vec<String>,
-    /// Where it ran last and is to go on: the first choice after a failure of all of it.
+    /// The host on which the group last ran. It is the first choice for a restart after the whole group has
+    /// failed.
     pub place: Option<HostId>,
-    /// Where it is, or is about to be started.
+    /// The host on which the group is running or is about to start.
     pub planned: Option<HostId>,
-    /// Since when it does not run as a whole.
+    /// When the group last stopped running completely.
     pub down_since: Mono,
-    /// Of an instance of a clone: since when all of it runs that is meant to.
+    /// For a clone instance: since when all members that should run have been running.
     pub up_since: Option<Mono>,
-    /// Of an instance of a clone: since when it is meant to run, and does not.
+    /// For a clone instance: since when it has been down although it should run.
     pub wanted_since: Option<Mono>,
-    /// Since when it is in this phase, and waits or does not.
+    /// The wall-clock time at which the group entered its phase, or began or stopped waiting.
     pub since: i64,
 }
 
@@ -86,7 +87,8 @@ impl Groups {
         self.touched.contains(group)
     }
 
-    /// Whether a group is left to jobs, because its target is not in service or a change to its device is unfinished.
+    /// Returns true if jobs hold the group, because its target is not in service or a change to its device is
+    /// unfinished.
     pub fn is_held(&self, group: &GroupId) -> bool {
         self.held_by_jobs.contains(group)
     }
@@ -106,7 +108,7 @@ impl Groups {
         self.touched.extend(self.by_host.get(host).into_iter().flatten().cloned());
     }
 
-    /// Touches the groups of a host that are not steady.
+    /// Marks the groups of a host for reconciliation, except those that are running and not waiting.
     pub fn touch_unsteady(&mut self, host: &HostId) {
         let unsteady: Vec<GroupId> =
             self.of_host(host).filter(|group| !self.is_steady(group)).cloned().collect();
@@ -208,7 +210,7 @@ impl Groups {
         has_changed
     }
 
-    /// Replaces the set of groups that are left to jobs. Returns the groups that have entered or left it.
+    /// Replaces the set of groups that jobs hold. Returns the groups that have entered or left the set.
     pub fn hold_for_jobs(&mut self, held: BTreeSet<GroupId>) -> Vec<GroupId> {
         let before = std::mem::replace(&mut self.held_by_jobs, held);
         before.symmetric_difference(&self.held_by_jobs).cloned().collect()
@@ -222,7 +224,8 @@ impl Groups {
         self.retries.retain(|(name, _), _| name != resource);
     }
 
-    /// Ends the retry delays of all instances of the same clone, and touches those instances.
+    /// Ends the retry delays of all instances of the same clone, and marks those instances for
+    /// reconciliation.
     pub fn retry_siblings(&mut self, instance: &Group, config: &Config, now: Mono) {
         for ((resource, _), at) in self.retries.iter_mut().filter(|(_, at)| **at > now) {
             let group = config.resources.get(resource).and_then(|one| config.groups.get(&one.group));

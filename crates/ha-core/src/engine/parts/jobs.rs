@@ -9,9 +9,9 @@ use coordinatool_ha_model::jobs::task::Secrets;
 
 #[derive(Debug)]
 pub struct OpenCommand {
-    /// When this run took it up.
+    /// When this manager process began to track the command.
     pub begun: Mono,
-    /// `None`: an earlier run had them, if there were any.
+    /// `None` if the command was resumed or retried. Secrets are never stored, so they are then unavailable.
     pub secrets: Option<Secrets>,
     pub jobs: BTreeMap<usize, OpenJob>,
     /// Whether all hosts have reported their devices, once that was checked in the current pass.
@@ -22,20 +22,20 @@ pub struct OpenCommand {
 
 #[derive(Debug, Default)]
 pub struct OpenJob {
-    /// Since when none of its steps is under way: only what was asked later counts.
+    /// Since when the job has had no step in progress. Only queries sent after this time count as proofs.
     pub quiet_since: Option<Mono>,
-    /// Its host was told to come on.
+    /// The job has requested the power-on of its host.
     pub switched_on: bool,
-    /// What it does or waits for.
+    /// The job's current activity or reason for waiting, shown in its status.
     pub detail: String,
 }
 
-/// Why a job is not done.
+/// The reason why a job cannot complete now.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Halt {
-    /// What it does or waits for.
+    /// The job is in progress or waiting, as the text describes.
     Waits(String),
-    /// It does not go on before a retry: why.
+    /// The job has failed for this reason, and continues only if an operator retries it.
     Fails(String),
 }
 
@@ -81,7 +81,8 @@ impl Jobs {
         open.failovers = Some(result);
     }
 
-    /// No step of a job is running. Returns since when that has been so, which is the start of its proof window.
+    /// Returns the start of a job's proof window, and opens the window if necessary. Call this only while no
+    /// step of the job is running.
     pub fn request_proofs(&mut self, command: CommandId, index: usize, now: Mono) -> Mono {
         self.job_mut(command, index).map_or(now, |job| *job.quiet_since.get_or_insert(now))
     }

@@ -9,10 +9,10 @@ use coordinatool_ha_model::ids::{BootId, Epoch, HostId, ManagerId, ManagerRun};
 
 use crate::engine::event::{LostState, Start};
 
-/// The progress of `ha takeover`.
+/// The progress of `ctool ha takeover`.
 ///
-/// The hosts in a takeover are sealed with the takeover flag exactly once. Otherwise two managers could take over from each
-/// other forever.
+/// This manager registers with each host in a takeover using the takeover flag exactly once. Otherwise two
+/// managers could take over from each other forever.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Takeover {
     Inactive,
@@ -22,7 +22,7 @@ enum Takeover {
     TimedOut(BTreeSet<HostId>),
 }
 
-/// The facts of this run of the manager.
+/// The identity, mode and takeover state of this manager process.
 #[derive(Debug)]
 pub struct Leadership {
     manager: ManagerId,
@@ -38,7 +38,7 @@ pub struct Leadership {
     clock: Now,
     /// Hosts that have not yet reported their resources and their last batch. Cleared after one detection time.
     unheard: BTreeSet<HostId>,
-    /// Hosts that ran under the previous manager and have not been reached yet, with their boot ids.
+    /// Hosts that were up under the previous manager and have not been reached yet, with their boot ids.
     expected: BTreeMap<HostId, BootId>,
     /// One expected host was found in the same boot. So the site kept its power, and the others are lost rather than booting.
     site_stayed_up: bool,
@@ -73,12 +73,12 @@ impl Leadership {
         self.superseded
     }
 
-    /// The start of this run, moved forward by the length of each pause of the manager.
+    /// Returns the start time of this manager process, moved forward by the length of each pause.
     pub fn begun(&self) -> Mono {
         self.begun
     }
 
-    /// The start of this run by the wall clock, for display.
+    /// Returns the wall-clock start time of this manager process, for display.
     pub fn begun_at(&self) -> i64 {
         self.begun_at
     }
@@ -88,7 +88,7 @@ impl Leadership {
         self.clock
     }
 
-    /// Whether the next seal of a host may replace another manager.
+    /// Returns true if the next epoch registration with a host may replace another manager.
     pub fn is_taking_over(&self, host: &HostId) -> bool {
         match &self.takeover {
             Takeover::Inactive => false,
@@ -96,7 +96,7 @@ impl Leadership {
         }
     }
 
-    /// The first host whose seal a takeover still waits for.
+    /// Returns the first host whose epoch registration a takeover is still waiting for.
     pub fn awaited_by_takeover(&self) -> Option<&HostId> {
         match &self.takeover {
             Takeover::BlockingStarts(hosts) => hosts.first(),
@@ -104,7 +104,8 @@ impl Leadership {
         }
     }
 
-    /// The first host that has not been sealed since this run began, during the first detection time.
+    /// Returns the first host with which this manager process has not registered yet. Always `None` after the
+    /// first `detection_time`.
     pub fn awaited_by_succession(&self) -> Option<&HostId> {
         self.unheard.first()
     }
@@ -157,7 +158,7 @@ impl Leadership {
         is_new
     }
 
-    /// An operator confirmed that this manager replaces any other on the `unsealed` hosts.
+    /// Begins a takeover of the `unsealed` hosts, which an operator has confirmed.
     pub fn begin_takeover(&mut self, unsealed: BTreeSet<HostId>) {
         self.superseded = None;
         self.takeover =
@@ -170,7 +171,7 @@ impl Leadership {
         }
     }
 
-    /// Removes a sealed host from the takeover. Returns true if that completes the takeover.
+    /// Removes a registered host from the takeover. Returns true if that completes the takeover.
     pub fn take_over_host(&mut self, host: &HostId) -> bool {
         let (Takeover::BlockingStarts(hosts) | Takeover::TimedOut(hosts)) = &mut self.takeover else {
             return false;
@@ -191,13 +192,14 @@ impl Leadership {
         self.unheard.clear();
     }
 
-    /// Removes a sealed host from the succession. Returns true if it was the last one awaited.
+    /// Removes a registered host from the hosts that a new manager waits for. Returns true if it was the last
+    /// one.
     pub fn hear_from(&mut self, host: &HostId) -> bool {
         self.unheard.remove(host) && self.unheard.is_empty()
     }
 
-    /// Compares the boot of a sealed host with its boot under the previous manager. Returns the hosts that are still expected,
-    /// unless an earlier host has already shown that the site stayed up.
+    /// Compares the boot id of a registered host with its boot id under the previous manager. Returns the
+    /// hosts that are still expected, unless an earlier host has already shown that the site stayed up.
     pub fn compare_boot(&mut self, host: &HostId, boot: &BootId) -> BTreeMap<HostId, BootId> {
         let before = self.expected.remove(host);
         if self.site_stayed_up {
@@ -207,7 +209,7 @@ impl Leadership {
         self.expected.clone()
     }
 
-    /// etcd went back, so its list of running hosts is unreliable.
+    /// Discards the list of expected hosts, which is unreliable after etcd has lost data.
     pub fn forget_expected_hosts(&mut self) {
         self.expected.clear();
     }

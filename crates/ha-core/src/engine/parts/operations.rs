@@ -1,4 +1,5 @@
-//! Operations that were sent to agents and have not ended: resource orders, queries and the changes of jobs.
+//! Operations that were sent to agents and have not completed: operations on resources, queries and job
+//! steps.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use super::answers::Topic;
 use super::resources::SubjectId;
 use super::service_nodes::Source;
 
-/// An order on a resource that has no result yet.
+/// An operation on a resource that has no result yet.
 #[derive(Debug, Clone)]
 pub struct Given {
     pub host: HostId,
@@ -54,7 +55,7 @@ impl Operations {
         &self.orders
     }
 
-    /// Unfinished changes, including those that another manager ordered.
+    /// Returns the unfinished job steps, including those that another manager requested.
     pub fn changes(&self) -> &BTreeMap<OrderId, UnfinishedChange> {
         &self.changes
     }
@@ -76,7 +77,7 @@ impl Operations {
         self.orders.insert(id, given);
     }
 
-    /// Removes an order. Returns it only if it was sent to the host that reports its end.
+    /// Removes a pending operation. Returns it only if it was sent to the host that reports its completion.
     pub fn end_order(&mut self, id: OrderId, host: &HostId) -> Option<Given> {
         self.orders.remove(&id).filter(|given| given.host == *host)
     }
@@ -100,7 +101,7 @@ impl Operations {
         lost.iter().filter_map(|id| self.queries.remove(id)).map(|(_, asker)| asker).collect()
     }
 
-    /// A change was sent, or an agent that is being sealed has reported one.
+    /// Records a job step that was just sent, or that an agent reported during the epoch registration.
     pub fn change_begun(&mut self, id: OrderId, change: UnfinishedChange) {
         self.changes.insert(id, change);
     }
@@ -122,7 +123,7 @@ impl Operations {
         self.changes.len() < before
     }
 
-    /// The manager stood still for `length`, which does not count towards the timeouts of orders.
+    /// Extends the timeouts of pending operations by `length`, the time for which the manager was stalled.
     pub fn manager_paused(&mut self, length: Duration) {
         for given in self.orders.values_mut() {
             given.at += length;

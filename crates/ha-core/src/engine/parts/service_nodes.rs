@@ -6,7 +6,7 @@ use coordinatool_base::time::Mono;
 use coordinatool_ha_model::config::Config;
 use coordinatool_ha_model::ids::{GroupId, HostId};
 
-/// Where NIDs are read.
+/// A source from which NIDs are read.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Source {
     /// `lctl list_nids` on a host.

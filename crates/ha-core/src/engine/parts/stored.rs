@@ -11,7 +11,7 @@ use coordinatool_ha_model::state::{Record, State};
 #[derive(Debug, Default)]
 pub struct Stored {
     state: State,
-    /// Applied to `state`, but not yet given to the shell.
+    /// Records that are applied to `state` but not yet passed to the caller.
     records: Vec<Record>,
 }
 

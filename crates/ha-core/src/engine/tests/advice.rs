@@ -1,4 +1,4 @@
-//! Whoever does what the alerts say gets out of trouble.
+//! Tests that following the commands suggested by alerts restores service.
 
 use std::time::Duration;
 
@@ -8,9 +8,9 @@ use coordinatool_ha_model::status::Severity;
 
 use super::play::{Play, pair};
 
-/// A command as it is typed, if it is one for the manager.
+/// Parses a suggested command line. Returns `None` if it is not a `ctool ha` command.
 fn typed(text: &str) -> Option<Command> {
-    let words: Vec<&str> = text.strip_prefix("coordinatool-client ha ")?.split(' ').collect();
+    let words: Vec<&str> = text.strip_prefix("ctool ha ")?.split(' ').collect();
     let host = |at: usize| words.get(at).map(|name| (*name).into());
     let force = words.contains(&"--force");
     Some(match *words.first()? {
@@ -24,11 +24,12 @@ fn typed(text: &str) -> Option<Command> {
             action: if words.get(1) == Some(&"on") { PowerCommand::On } else { PowerCommand::Status },
         },
         "takeover" => Command::Takeover,
-        other => panic!("an alert advises {other}, which this test does not know"),
+        other => panic!("an alert suggests the command {other}, which this test does not support"),
     })
 }
 
-/// Follows the first advice again and again, with time in between.
+/// Repeatedly runs the first command that a critical alert suggests, until pool0 is on `first` and pool1 is
+/// on `second`.
 fn follow(play: &mut Play, first: &str, second: &str) {
     for _ in 0..12 {
         play.run(Duration::from_secs(100));
@@ -38,11 +39,11 @@ fn follow(play: &mut Play, first: &str, second: &str) {
         let alerts = play.status().alerts;
         let severe = alerts.iter().filter(|alert| alert.severity == Severity::Critical);
         let command = severe.filter_map(|alert| alert.command.as_deref()).find_map(typed);
-        let command = command.unwrap_or_else(|| panic!("no advice: {alerts:#?}"));
+        let command = command.unwrap_or_else(|| panic!("no critical alert suggests a command: {alerts:#?}"));
         play.log.push(format!("operator: {command:?}"));
         let _ = play.ask(command);
     }
-    panic!("the advice leads in a circle: {:#?}\n{:#?}", play.status().alerts, play.log);
+    panic!("the suggested commands did not restore service: {:#?}\n{:#?}", play.status().alerts, play.log);
 }
 
 #[test]
@@ -52,7 +53,10 @@ fn a_server_and_its_bmc_without_power() {
     play.crash("h1");
     play.run(Duration::from_secs(20));
     let waits = play.group("pool1").waits_for.join("; ");
-    assert!(waits.contains("ha confirm-off h1"), "from the first failure on: {waits}");
+    assert!(
+        waits.contains("ha confirm-off h1"),
+        "confirm-off must be suggested after the first failure: {waits}"
+    );
     follow(&mut play, "h0", "h0");
 }
 

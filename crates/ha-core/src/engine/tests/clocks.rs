@@ -1,11 +1,12 @@
-//! A successor whose wall clock is another, and clocks that are set.
+//! Tests of wall-clock steps, and of a successor whose wall clock differs.
 
 use coordinatool_ha_model::fencing::DeviceAction;
 
 use super::*;
 use crate::power_change::PowerChange;
 
-/// How long after a restart something takes, which must be the same whatever the clock says.
+/// Returns the time from a manager restart until `is_over` holds, and asserts that wall-clock steps do not
+/// affect it.
 fn takes(begin: fn(&mut Play), is_over: fn(&Play) -> bool) -> Duration {
     let times = [0, 7200, -7200].map(|seconds: i64| {
         let mut play = Play::at_home(pair());
@@ -16,7 +17,7 @@ fn takes(begin: fn(&mut Play), is_over: fn(&Play) -> bool) -> Duration {
         play.run(Duration::from_secs(1));
         play.now.wall.0 += seconds * 1_000_000_000;
         play.run(Duration::from_secs(1));
-        play.until("it is over", is_over);
+        play.until("the wait has ended", is_over);
         play.now.mono.since(begun)
     });
     assert_eq!(times, [times[0]; 3]);

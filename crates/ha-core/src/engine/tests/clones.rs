@@ -1,4 +1,4 @@
-//! Clones, and groups that prefer hosts where one runs.
+//! Tests of clones, and of groups that prefer hosts on which a clone is running.
 
 use std::time::Duration;
 
@@ -51,7 +51,9 @@ fn assert_no_pool_stopped(play: &Play) {
 
 fn complete(play: &mut Play, command: Command) {
     play.ask(command).unwrap();
-    play.until("it is done", |play| matches!(play.status().commands[0].progress, Progress::Done { .. }));
+    play.until("the command is done", |play| {
+        matches!(play.status().commands[0].progress, Progress::Done { .. })
+    });
 }
 
 #[test]
@@ -90,7 +92,7 @@ fn a_trouble_of_all_hosts_moves_nothing() {
         play.run(Duration::from_secs(seconds));
         play.host("h0").codes.clear();
         play.host("h1").codes.clear();
-        // One is found well long before the other one's next try.
+        // One instance recovers long before the other's next retry.
         complete(&mut play, Command::Clear { target: Some("net@h1".into()) });
         play.run(Duration::from_secs(300));
         assert_no_pool_stopped(&play);

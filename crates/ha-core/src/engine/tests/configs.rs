@@ -1,4 +1,4 @@
-//! Configurations to play with.
+//! Cluster configurations for tests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use coordinatool_ha_model::config::{Config, FenceDevice, FenceLevel, Group, Host, Resource};
 use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
 
-/// Two hosts h0 and h1, and a group of a pool and a target for each: pool0 + ost0 at home on h0, pool1 + ost1 on h1.
+/// Returns two hosts with one group each: pool0 and ost0 with home h0, and pool1 and ost1 with home h1.
 pub(super) fn pair() -> Config {
     let mut config = Config::default();
     for number in 0..2 {
@@ -85,7 +85,7 @@ pub(super) fn add_group(config: &mut Config, number: usize, home: &str, failover
     config.groups.insert(group.id.clone(), Arc::new(group));
 }
 
-/// Four hosts, each with a group that may run on the next one.
+/// Returns four hosts, each with a group that can fail over to the next host.
 pub(super) fn four() -> Config {
     let mut config = Config::default();
     for number in 0..4 {
@@ -97,7 +97,7 @@ pub(super) fn four() -> Config {
     config
 }
 
-/// So many hosts with fence devices, and these groups of processes, a line of YAML each.
+/// Returns `hosts` hosts with fence devices, and one process group for each line of YAML in `groups`.
 pub(super) fn with_processes(hosts: usize, groups: &[&str]) -> Config {
     let hosts: Vec<String> =
         (0..hosts).map(|number| format!("{{hostname: h{number}, fencing: [{{agent: fence_x}}]}}")).collect();

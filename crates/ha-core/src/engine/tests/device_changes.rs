@@ -1,4 +1,4 @@
-//! The configuration of fence devices changes while they are used.
+//! Tests of a reload that replaces fence devices while they are in use.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,13 +22,19 @@ fn what_an_old_device_says_proves_nothing_of_the_new_one() {
     config.hosts.insert("h1".into(), Arc::new(Host { fencing, ..(*old).clone() }));
     play.ask(Command::Reload { config: Box::new(config) }).unwrap();
     play.calls.clear();
-    // The next answer is the old device's, whatever it says.
+    // The next answer still comes from the old device and must be ignored.
     play.device_says.clear();
     play.run(Duration::from_secs(20));
     let state = play.engine.state();
     let results = state.fences["h1"].iter().filter_map(|attempt| attempt.result.as_ref());
-    let changed: Vec<_> = results.filter(|(_, text)| text.contains("were changed meanwhile")).collect();
+    let changed: Vec<_> =
+        results.filter(|(_, text)| text.contains("were reconfigured during the attempt")).collect();
     assert_eq!(changed.len(), 1, "{:?}", state.fences);
     play.runs_on("h0", "h0");
-    assert_eq!(play.calls.first().map(String::as_str), Some("status h1"), "it begins anew: {:?}", play.calls);
+    assert_eq!(
+        play.calls.first().map(String::as_str),
+        Some("status h1"),
+        "fencing must restart with a status query: {:?}",
+        play.calls
+    );
 }

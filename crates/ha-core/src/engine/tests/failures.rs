@@ -1,4 +1,4 @@
-//! Failures of resources: restart in place, another host, then stop with a reason.
+//! Tests of resource failures: restart in place, failover, and finally a stop with a reason.
 
 use std::time::Duration;
 
@@ -23,7 +23,8 @@ fn count(play: &Play, line: &str) -> usize {
 
 #[test]
 fn every_code_of_a_start() {
-    // Soft: tried again here, then there. Hard: there at once. Fatal: nowhere.
+    // A soft failure is retried on the same host before a failover. A hard failure fails over immediately. A
+    // fatal failure is not retried.
     for (code, here, there) in [
         (1, 4, true),
         (7, 4, true),
@@ -44,7 +45,7 @@ fn every_code_of_a_start() {
             assert_eq!(play.group("pool0").phase, Phase::Failed, "{code}");
             play.host("h0").codes.clear();
             play.run(Duration::from_secs(7200));
-            assert_eq!(play.group("pool0").phase, Phase::Failed, "no time heals a wrong configuration");
+            assert_eq!(play.group("pool0").phase, Phase::Failed, "a configuration error must not expire");
             play.ask(Command::Clear { target: Some("ost0".to_owned()) }).unwrap();
             play.runs_on("h0", "h1");
         }
@@ -56,13 +57,13 @@ fn every_code_of_a_monitor_of_what_runs() {
     for code in [1, 2, 3, 4, 5, 6, 7, 9, 137] {
         let mut play = Play::at_home(pair());
         play.host("h0").sick.insert("ost0".into(), code);
-        play.until("it is noticed", |play| !play.group("pool0").resources[1].failures.is_empty());
-        play.until("it runs again", |play| play.is_on("pool0", "h0") || play.is_on("pool0", "h1"));
+        play.until("the failure is recorded", |play| !play.group("pool0").resources[1].failures.is_empty());
+        play.until("pool0 is running again", |play| play.is_on("pool0", "h0") || play.is_on("pool0", "h1"));
         assert!(play.is_on("pool1", "h1") && play.calls.is_empty(), "{code}: {:?}", play.calls);
     }
 }
 
-/// One look that fails is none.
+/// A single failed monitor is not a resource failure.
 #[test]
 fn what_runs_is_looked_at_again_before_it_is_stopped() {
     for code in [1, 7] {
@@ -70,7 +71,9 @@ fn what_runs_is_looked_at_again_before_it_is_stopped() {
         play.log.clear();
         for _ in 0..5 {
             play.host("h0").codes.insert(("monitor", "pool0".into()), code);
-            play.until("it is noticed", |play| play.group("pool0").resources[0].on["h0"].comment.is_some());
+            play.until("the failed monitor is reported", |play| {
+                play.group("pool0").resources[0].on["h0"].comment.is_some()
+            });
             play.host("h0").codes.clear();
             play.run(Duration::from_secs(20));
         }
@@ -81,12 +84,12 @@ fn what_runs_is_looked_at_again_before_it_is_stopped() {
     config.settings.monitor_failures = 1;
     let mut play = Play::at_home(config);
     play.host("h0").codes.insert(("monitor", "pool0".into()), 1);
-    play.until("it is noticed", |play| !play.group("pool0").resources[0].failures.is_empty());
+    play.until("the failure is recorded", |play| !play.group("pool0").resources[0].failures.is_empty());
     play.host("h0").codes.clear();
-    play.until("it is stopped", |play| play.log.contains(&"stop pool0 h0".to_owned()));
+    play.until("pool0 is stopped", |play| play.log.contains(&"stop pool0 h0".to_owned()));
 }
 
-/// A host that comes and goes does not draw its groups back each time.
+/// A flapping host must not get its groups back each time it returns.
 #[test]
 fn a_group_returns_to_a_host_that_stays_well() {
     let mut config = pair();
@@ -129,12 +132,12 @@ fn what_reports_errors_even_when_it_was_stopped_is_fenced() {
 #[test]
 fn a_stop_that_claims_success_is_not_believed() {
     let mut play = Play::at_home(pair());
-    // It says 0 and does nothing.
+    // The stop exits with 0 but leaves the resource running.
     play.host("h1").codes.insert(("stop", "ost1".into()), 0);
     play.ask(Command::Move { group: "pool1".into(), to: Some("h0".into()) }).unwrap();
     play.run(Duration::from_secs(60));
     assert!(!play.log.contains(&"start pool1 h0".to_owned()) || !play.hosts["h1"].alive, "{:?}", play.log);
-    assert!(play.calls.contains(&"off h1".to_owned()), "in the end its host is fenced: {:?}", play.log);
+    assert!(play.calls.contains(&"off h1".to_owned()), "the host must eventually be fenced: {:?}", play.log);
     play.runs_on("h0", "h0");
 }
 
@@ -146,17 +149,17 @@ fn what_fails_everywhere_stays_stopped_until_cleared_or_the_window_passes() {
         for host in ["h0", "h1"] {
             play.host(host).codes.insert(("start", "ost0".into()), 1);
         }
-        play.until("it gives up", |play| play.group("pool0").phase == Phase::Failed);
+        play.until("pool0 has failed", |play| play.group("pool0").phase == Phase::Failed);
         assert_eq!((count(&play, "start ost0 h0"), count(&play, "start ost0 h1")), (2, 2), "{:?}", play.log);
         let alert = play.status().alerts.into_iter().find(|alert| alert.object == "pool0").unwrap();
-        assert_eq!(alert.command.as_deref(), Some("coordinatool-client ha clear pool0"));
+        assert_eq!(alert.command.as_deref(), Some("ctool ha clear pool0"));
         let tried = play.log.len();
         play.run(Duration::from_secs(60));
         assert_eq!(play.log.len(), tried);
         for host in ["h0", "h1"] {
             play.host(host).codes.clear();
         }
-        // It survives a restart of the manager.
+        // The failed state survives a manager restart.
         play.restart(play.engine.state().clone(), LostState::No);
         play.run(Duration::from_secs(60));
         assert_eq!(play.group("pool0").phase, Phase::Failed);
@@ -165,21 +168,21 @@ fn what_fails_everywhere_stays_stopped_until_cleared_or_the_window_passes() {
         } else {
             play.run(window);
         }
-        play.until("it runs", |play| play.is_on("pool0", "h0") || play.is_on("pool0", "h1"));
+        play.until("pool0 is running", |play| play.is_on("pool0", "h0") || play.is_on("pool0", "h1"));
     }
 }
 
-/// As targets without their MGS: they start when it is there, however long that takes.
+/// This models targets whose MGS is down: they must start when it returns, however long that takes.
 #[test]
 fn what_fails_everywhere_is_tried_for_ever_after_growing_pauses() {
     let mut play = Play::new(pair());
     for host in ["h0", "h1"] {
         play.host(host).codes.insert(("start", "pool0".into()), 1);
     }
-    play.until("it failed everywhere", |play| play.group("pool0").phase == Phase::Failed);
+    play.until("pool0 has failed on every host", |play| play.group("pool0").phase == Phase::Failed);
     let alert = play.status().alerts.into_iter().find(|alert| alert.object == "pool0").unwrap();
-    assert!(alert.text.contains("failed on every host (start on h"), "{alert:?}");
-    assert_eq!(alert.command.as_deref(), Some("coordinatool-client ha clear pool0"));
+    assert!(alert.text.contains("failed on every host (last failure: start on h"), "{alert:?}");
+    assert_eq!(alert.command.as_deref(), Some("ctool ha clear pool0"));
     let tries = |play: &Play| count(play, "start pool0 h0") + count(play, "start pool0 h1");
     play.run(Duration::from_secs(300));
     let first = tries(&play);
@@ -190,27 +193,25 @@ fn what_fails_everywhere_is_tried_for_ever_after_growing_pauses() {
     play.host("h0").codes.clear();
     play.run(Duration::from_secs(2 * 260));
     assert!(play.is_on("pool0", "h0"), "{:?}", play.group("pool0"));
-    // Nothing moves for what was.
+    // The expiry of old failures must not move the group.
     let log = play.log.clone();
     play.run(Duration::from_secs(3700));
     assert_eq!(play.log, log);
 }
 
-/// What failed on a host long ago does not make the crash of the other one an outage.
+/// Earlier failures on one host must not turn a crash of the other host into an outage.
 #[test]
 fn a_host_that_failed_is_the_last_resort() {
     let mut play = Play::new(pair());
     play.host("h0").codes.insert(("start", "ost1".into()), 1);
     play.runs_on("h0", "h1");
     play.ask(Command::Move { group: "pool1".into(), to: Some("h0".into()) }).unwrap();
-    play.until("it failed there", |play| count(play, "start ost1 h0") == 4);
+    play.until("ost1 has failed on h0", |play| count(play, "start ost1 h0") == 4);
     play.runs_on("h0", "h1");
-    let alert = play.status().alerts.into_iter().find(|alert| alert.text.contains("nowhere to fail over to"));
+    let alert =
+        play.status().alerts.into_iter().find(|alert| alert.text.contains("no failover host is available"));
     let alert = alert.unwrap();
-    assert_eq!(
-        (alert.object.as_str(), alert.command.as_deref()),
-        ("h1", Some("coordinatool-client ha clear ost1"))
-    );
+    assert_eq!((alert.object.as_str(), alert.command.as_deref()), ("h1", Some("ctool ha clear ost1")));
     play.host("h0").codes.clear();
     play.crash("h1");
     play.runs_on("h0", "h0");
@@ -226,7 +227,7 @@ fn after_a_clear_a_group_begins_at_home() {
     }
     play.host("h1").active.remove("pool0");
     play.host("h1").active.remove("ost0");
-    play.until("it failed everywhere", |play| play.group("pool0").phase == Phase::Failed);
+    play.until("pool0 has failed on every host", |play| play.group("pool0").phase == Phase::Failed);
     play.run(Duration::from_secs(200));
     for host in ["h0", "h1"] {
         play.host(host).codes.clear();
@@ -255,7 +256,7 @@ fn a_flapping_resource_is_restarted_ever_more_slowly() {
     let begin = play.now.mono;
     for _ in 0..12 {
         play.host("h0").active.remove("ost0");
-        play.until("it runs again", |play| {
+        play.until("ost0 is running again", |play| {
             play.is_on("pool0", "h0") && play.hosts["h0"].active.contains("ost0")
         });
     }
@@ -271,13 +272,13 @@ fn old_failures_make_room_for_new_ones() {
         play.host("h0").active.remove("ost0");
         play.run(Duration::from_secs(40));
     }
-    assert!(play.is_on("pool0", "h0"), "each alone is forgiven");
+    assert!(play.is_on("pool0", "h0"), "isolated failures must expire");
     for _ in 0..4 {
         play.host("h0").active.remove("ost0");
         play.host("h1").active.remove("ost0");
         play.run(Duration::from_secs(6));
     }
-    assert!(!play.is_on("pool0", "h0"), "many at once are not: {:?}", play.group("pool0"));
+    assert!(!play.is_on("pool0", "h0"), "a burst of failures must count: {:?}", play.group("pool0"));
 }
 
 #[test]
@@ -286,10 +287,10 @@ fn a_failed_group_still_moves_when_its_host_dies() {
     let mut play = Play::at_home(with_policy(FailurePolicy { retries: 1, threshold: Some(2), window }));
     play.host("h1").codes.insert(("start", "ost1".into()), 1);
     play.host("h1").active.remove("ost1");
-    play.until("it gives up", |play| play.group("pool1").phase == Phase::Failed);
-    assert!(play.hosts["h1"].active.contains("pool1"), "the rest of it goes on");
+    play.until("pool1 has failed", |play| play.group("pool1").phase == Phase::Failed);
+    assert!(play.hosts["h1"].active.contains("pool1"), "the rest of the group must keep running");
     play.host("h1").silent = true;
-    play.until("the rest of it moves", |play| play.hosts["h0"].active.contains("pool1"));
+    play.until("the rest of the group has moved", |play| play.hosts["h0"].active.contains("pool1"));
     assert!(!play.hosts["h0"].active.contains("ost1"));
     play.ask(Command::Clear { target: Some("pool1".to_owned()) }).unwrap();
     play.runs_on("h0", "h0");
@@ -310,7 +311,7 @@ fn failback_and_moves_onto_what_is_dead_are_refused() {
     for command in commands() {
         assert!(play.ask(command).is_err());
     }
-    // The same after a restart of the manager.
+    // The commands are also refused after a manager restart.
     play.restart(play.engine.state().clone(), LostState::No);
     play.runs_on("h0", "h0");
     for command in commands() {
@@ -318,7 +319,7 @@ fn failback_and_moves_onto_what_is_dead_are_refused() {
     }
     let log = play.log.clone();
     play.run(Duration::from_secs(60));
-    assert_eq!(play.log, log, "nothing was stopped for nothing");
+    assert_eq!(play.log, log, "a refused command must not stop any resource");
 }
 
 #[test]
@@ -331,7 +332,7 @@ fn a_target_that_dies_while_a_group_moves_to_it() {
     play.run(Duration::from_secs(5));
     play.end("h1", 0);
     play.until("pool1 is on h1 again", |play| play.is_on("pool1", "h1"));
-    play.until("pool0 is there as well", |play| play.is_on("pool0", "h1"));
+    play.until("pool0 is on h1 too", |play| play.is_on("pool0", "h1"));
     assert_eq!(play.host_status("h0").state, HostState::Off);
 }
 
@@ -347,10 +348,10 @@ fn an_agent_that_cannot_store_its_intents_is_not_fenced_for_it() {
         "{:?}",
         play.group("pool1").waits_for
     );
-    assert!(play.engine.state().events.len() < 300, "not asked without a pause");
+    assert!(play.engine.state().events.len() < 300, "refused stops must be retried with a delay");
     play.host("h1").full = false;
     play.runs_on("h0", "h0");
-    // What is broken there does not stay so for ever.
+    // If a resource fails on that host, the host is eventually fenced.
     play.ask(Command::Failback { host: "h1".into() }).unwrap();
     play.runs_on("h0", "h1");
     play.host("h1").full = true;
@@ -380,12 +381,13 @@ fn what_crashes_altogether_is_restarted_where_it_was() {
     play.log.clear();
     play.host("h0").active.remove("pool1");
     play.host("h0").active.remove("ost1");
-    play.until("all of it is noticed", |play| play.log.len() == 4);
+    play.until("both resources are restarted", |play| play.log.len() == 4);
     play.runs_on("h0", "h0");
     assert_eq!(play.log, ["stop ost1 h0", "stop pool1 h0", "start pool1 h0", "start ost1 h0"]);
 }
 
-/// `heartbeat/ZFS` says so of a pool that is imported and faulted: whatever it says, it is stopped before it starts anywhere.
+/// `heartbeat/ZFS` reports "not running" for a pool that is imported but faulted. The pool must therefore be
+/// stopped before it starts anywhere.
 #[test]
 fn what_does_not_run_by_its_agents_word_is_stopped_first() {
     let mut play = Play::at_home(pair());
@@ -395,7 +397,7 @@ fn what_does_not_run_by_its_agents_word_is_stopped_first() {
     let at = |line: &str| play.log.iter().rposition(|logged| logged == line);
     assert!(at("stop pool1 h1") > at("start pool1 h1"), "{:?}", play.log);
     assert!(at("start pool1 h0") > at("stop pool1 h1"), "{:?}", play.log);
-    // It cannot be stopped: only without power is it not active there.
+    // If the stop fails, only fencing proves that the resource is inactive.
     let mut play = Play::at_home(pair());
     play.host("h1").codes.insert(("monitor", "pool1".into()), 7);
     play.host("h1").codes.insert(("stop", "pool1".into()), 1);
@@ -403,17 +405,17 @@ fn what_does_not_run_by_its_agents_word_is_stopped_first() {
     assert!(play.calls.contains(&"off h1".to_owned()), "{:?}", play.log);
 }
 
-/// A manager that was restarted knows from the agent what was started.
+/// A restarted manager learns from the agent which resources were started.
 #[test]
 fn what_an_agent_has_started_is_stopped_although_it_does_not_run() {
     let mut play = Play::new(pair());
     play.host("h1").started.insert("ost0".into());
-    play.until("pool0 runs", |play| play.group("pool0").phase == Phase::Running);
+    play.until("pool0 is running", |play| play.group("pool0").phase == Phase::Running);
     let at = |what: &str| play.log.iter().position(|logged| logged.starts_with(what));
     assert!(at("stop ost0 h1").is_some() && at("stop ost0 h1") < at("start ost0"), "{:?}", play.log);
 }
 
-/// Else they take turns for ever, and their parent is never free to stop.
+/// Otherwise the grandchildren would start and stop in turn forever, and their parent could never stop.
 #[test]
 fn grandchildren_of_what_failed_stay_stopped_until_it_is_back() {
     let file = "
@@ -426,7 +428,7 @@ resources:
 resource_groups: [{root: pool, home_host: h0}]
 ";
     let mut play = Play::new(coordinatool_ha_model::config::load(file, "f").unwrap().config);
-    play.until("it runs", |play| play.is_on("pool", "h0"));
+    play.until("the pool is running", |play| play.is_on("pool", "h0"));
     play.log.clear();
     play.host("h0").hung.insert(("stop", "slow".into()));
     play.host("h0").sick.insert("pool".into(), 1);

@@ -1,4 +1,4 @@
-//! What went wrong with HALO a0fa0b9 under faults, with the outcome that it should have had.
+//! Fault scenarios that HALO a0fa0b9 handled incorrectly. Each test asserts the correct outcome.
 
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ fn a_fencing_that_fails_is_repeated_then_left_to_an_operator() {
     assert_eq!(play.group("pool1").phase, Phase::Unknown);
     assert!((2..=8).contains(&offs(&play)), "{:?}", play.calls);
     assert!(play.status().alerts.iter().any(|alert| alert.object == "pool1"));
-    // It works again: what is off already is found off, and the group is not forgotten.
+    // Once the device works again, it reports the host as off and the group fails over.
     play.device_says.clear();
     play.runs_on("h0", "h0");
 }
@@ -63,8 +63,13 @@ fn one_host_is_off_and_the_other_dies() {
     let before = offs(&play);
     play.host("h0").silent = true;
     play.run(Duration::from_secs(120));
-    assert_eq!(offs(&play), before, "there is nowhere to run it: {:?}", play.calls);
-    // The first to come back runs all.
+    assert_eq!(
+        offs(&play),
+        before,
+        "h0 must not be fenced while no other host can run its groups: {:?}",
+        play.calls
+    );
+    // The first host to return runs both groups.
     play.boot("h1");
     play.runs_on("h1", "h1");
     assert!(play.calls.contains(&"off h0".to_owned()));
@@ -157,7 +162,7 @@ fn a_reset_and_a_restart_while_failed_over_then_the_other_host_dies() {
     play.runs_on("h0", "h0");
     play.crash("h0");
     play.run(Duration::from_secs(60));
-    // Whichever is switched on first takes all.
+    // The first host to be powered on runs both groups.
     play.ask(Command::Power { host: "h1".into(), action: PowerCommand::On }).unwrap();
     play.runs_on("h1", "h1");
 }
@@ -168,9 +173,9 @@ fn the_idle_partner_is_watched_as_well() {
     play.ask(Command::Deactivate { host: "h1".into(), force: false }).unwrap();
     play.runs_on("h0", "h0");
     play.ask(Command::Activate { host: "h1".into() }).unwrap();
-    // Nothing runs on h1. It dies, and that is seen.
+    // The crash of h1 is detected although no group is running on it.
     play.crash("h1");
-    play.until("it is lost", |play| play.host_status("h1").state == HostState::Lost);
+    play.until("h1 is lost", |play| play.host_status("h1").state == HostState::Lost);
     for command in [
         Command::Deactivate { host: "h0".into(), force: false },
         Command::Fence { host: "h0".into(), force: false },
@@ -179,5 +184,5 @@ fn the_idle_partner_is_watched_as_well() {
         assert!(play.ask(command).is_err());
     }
     play.runs_on("h0", "h0");
-    assert_eq!(offs(&play), 0, "nobody needs it to be off");
+    assert_eq!(offs(&play), 0, "h1 must not be fenced, because no group needs it to be off");
 }

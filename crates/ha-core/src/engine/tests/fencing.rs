@@ -1,4 +1,4 @@
-//! Powering hosts off and on: what is believed, what is done once, and what excludes what.
+//! Tests of fencing and power-on: accepted evidence, attempt limits, and mutually exclusive operations.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ fn a_fenced_host_is_powered_on_once_its_groups_run_elsewhere() {
     let mut play = Play::at_home(powered_on_again());
     play.host("h1").silent = true;
     play.until("h1 is powered on", |play| count(play, "on h1") == 1);
-    assert!(play.is_on("pool1", "h0"), "not before its group is safe: {:?}", play.log);
+    assert!(play.is_on("pool1", "h0"), "h1 must stay off until its group runs elsewhere: {:?}", play.log);
     let attempts = &play.engine.state().fences["h1"];
     assert_eq!(attempts.last().map(|attempt| attempt.action.as_str()), Some("on"));
     play.run(Duration::from_secs(400));
@@ -48,14 +48,19 @@ fn a_restarted_manager_powers_on_what_the_last_one_had_fenced() {
     let mut play = Play::at_home(powered_on_again());
     play.hold.insert(DeviceAction::On);
     play.crash("h1");
-    play.until("it is fenced", |play| count(play, "status h1") > 0);
+    play.until("the fencing of h1 has begun", |play| count(play, "status h1") > 0);
     let state = play.engine.state().clone();
     play.restart(state, LostState::No);
     play.hold.clear();
     play.runs_on("h0", "h0");
     play.until("h1 is powered on", |play| play.hosts["h1"].alive);
     play.run(Duration::from_secs(30));
-    assert_eq!(count(&play, "on h1"), 2, "the first call died with the manager: {:?}", play.calls);
+    assert_eq!(
+        count(&play, "on h1"),
+        2,
+        "the first call was lost with the manager and must be repeated: {:?}",
+        play.calls
+    );
 }
 
 #[test]
@@ -67,13 +72,14 @@ fn powering_on_ends_every_proof_that_it_is_off() {
     play.hold.insert(DeviceAction::On);
     play.ask(Command::Power { host: "h1".into(), action: PowerCommand::On }).unwrap();
     assert_eq!(play.host_status("h1").state, HostState::Unseen);
-    // It may be up any moment, so nothing that may run there is started elsewhere, and it is not fenced while it boots.
+    // h1 may come up at any moment. Resources that could run on it must not start elsewhere, and it must not
+    // be fenced while it boots.
     play.host("h0").active.remove("ost1");
     play.log.clear();
     play.run(Duration::from_secs(120));
     assert!(!play.log.iter().any(|line| line.starts_with("start")), "{:?}", play.log);
-    assert_eq!(count(&play, "off h1"), 0, "it was off at the first look: {:?}", play.calls);
-    // Neither an operator's fencing nor a confirmation comes in between.
+    assert_eq!(count(&play, "off h1"), 0, "h1 was already off at the first status query: {:?}", play.calls);
+    // Both `fence` and `confirm-off` are refused during the power-on.
     for command in
         [Command::Fence { host: "h1".into(), force: true }, Command::ConfirmOff { host: "h1".into() }]
     {
@@ -108,8 +114,8 @@ fn a_host_that_came_back_is_not_fenced_by_the_next_attempt() {
     let mut play = Play::at_home(pair());
     play.device_says.insert("h1".into(), DeviceAnswer::Failed("broken".to_owned()));
     play.host("h1").silent = true;
-    play.until("it is tried again", |play| {
-        play.group("pool1").waits_for.iter().any(|what| what.contains("is tried again: "))
+    play.until("a fencing retry is pending", |play| {
+        play.group("pool1").waits_for.iter().any(|what| what.contains("will be retried: "))
     });
     let before = count(&play, "off h1");
     play.device_says.clear();
@@ -125,11 +131,14 @@ fn an_operator_need_not_wait_for_the_next_attempt() {
     let mut play = Play::at_home(pair());
     play.device_says.insert("h1".into(), DeviceAnswer::Failed("broken".to_owned()));
     play.crash("h1");
-    play.until("it is tried again", |play| {
-        play.group("pool1").waits_for.iter().any(|what| what.contains("is tried again: "))
+    play.until("a fencing retry is pending", |play| {
+        play.group("pool1").waits_for.iter().any(|what| what.contains("will be retried: "))
     });
     play.device_says.clear();
-    assert!(play.ask(Command::Fence { host: "h1".into(), force: false }).is_err(), "it was tried once");
+    assert!(
+        play.ask(Command::Fence { host: "h1".into(), force: false }).is_err(),
+        "fencing again after a failed attempt must require force"
+    );
     play.ask(Command::Fence { host: "h1".into(), force: true }).unwrap();
     play.runs_on("h0", "h0");
     let open = |attempt: &coordinatool_ha_model::state::record::FenceAttempt| attempt.result.is_none();
@@ -139,20 +148,20 @@ fn an_operator_need_not_wait_for_the_next_attempt() {
 #[test]
 fn a_plug_of_another_host_is_not_believed() {
     let mut play = Play::new(four());
-    play.until("all run", |play| {
+    play.until("all groups are running", |play| {
         (0..4).all(|number| play.is_on(&format!("pool{number}"), &format!("h{number}")))
     });
     play.plugs.insert("h1".into(), "h3".into());
     play.host("h1").silent = true;
-    play.until("h3 is hit in its place", |play| count(play, "off h1") == 1);
+    play.until("h3 is powered off instead of h1", |play| count(play, "off h1") == 1);
     play.run(Duration::from_secs(120));
-    // h1 is alive: its group must not run anywhere else.
+    // h1 is still running, so its group must not start on another host.
     assert!(play.hosts["h1"].active.contains("ost1") && !play.hosts["h2"].active.contains("ost1"));
     assert!(
         play.status().alerts.iter().any(|alert| alert.object == "h1" && alert.text.contains("right plug"))
     );
     assert_eq!(count(&play, "off h1"), 1, "{:?}", play.calls);
-    // A restart of the manager does not make it believe.
+    // The distrust of the fence device survives a manager restart.
     play.restart(play.engine.state().clone(), LostState::No);
     play.run(Duration::from_secs(900));
     assert!(!play.hosts["h2"].active.contains("ost1"));
@@ -161,7 +170,7 @@ fn a_plug_of_another_host_is_not_believed() {
 #[test]
 fn two_hosts_that_die_at_once_are_no_evidence_of_a_wrong_plug() {
     let mut play = Play::new(four());
-    play.until("all run", |play| {
+    play.until("all groups are running", |play| {
         (0..4).all(|number| play.is_on(&format!("pool{number}"), &format!("h{number}")))
     });
     play.crash("h1");
@@ -179,8 +188,8 @@ fn an_attempt_that_a_restart_interrupted_is_taken_up_again() {
     let mut play = Play::at_home(pair());
     play.hold.insert(DeviceAction::Off);
     play.host("h1").silent = true;
-    play.until("the call is out", |play| !play.held.is_empty());
-    // The manager dies, and the call dies with it.
+    play.until("the fence call is pending", |play| !play.held.is_empty());
+    // The manager dies, and its fence call is lost.
     play.restart(play.engine.state().clone(), LostState::No);
     play.hold.clear();
     play.runs_on("h0", "h0");
@@ -193,7 +202,7 @@ fn a_host_that_died_while_the_manager_was_down_is_found_off() {
     play.crash("h1");
     play.restart(play.engine.state().clone(), LostState::No);
     play.runs_on("h0", "h0");
-    assert_eq!(count(&play, "off h1"), 0, "its device says so: {:?}", play.calls);
+    assert_eq!(count(&play, "off h1"), 0, "the fence device already reports h1 as off: {:?}", play.calls);
     assert!(!play.host_status("h1").fenced);
 }
 
@@ -227,7 +236,7 @@ fn the_fence_limit_of_a_window() {
     play.run(Duration::from_secs(120));
     assert_eq!(count(&play, "off h1"), 2, "{:?}", play.calls);
     assert!(play.group("pool1").waits_for[0].contains("ha reset h1"), "{:?}", play.group("pool1"));
-    // The window passes.
+    // Once the window has passed, the host is fenced again.
     play.run(Duration::from_secs(3600));
     play.runs_on("h0", "h0");
 }
@@ -240,7 +249,7 @@ fn a_command_to_fence_a_host_that_lives_on_fails() {
     play.run(Duration::from_secs(10));
     let progress = play.status().commands[0].progress.clone();
     assert!(matches!(progress, Progress::Failed { .. }), "{progress:?}");
-    // Nothing of it is believed after a restart either.
+    // The fence device is still distrusted after a manager restart.
     play.restart(play.engine.state().clone(), LostState::No);
     play.host("h1").silent = true;
     play.run(Duration::from_secs(900));
@@ -254,39 +263,40 @@ fn a_command_to_fence_a_host_that_lives_on_fails() {
 fn who_answers_at_its_address_is_not_off() {
     let mut play = Play::at_home(pair());
     play.crash("h1");
-    play.until("it counts as off", |play| play.host_status("h1").state == HostState::Off);
+    play.until("h1 counts as off", |play| play.host_status("h1").state == HostState::Off);
     play.host("h1").refuses = true;
-    play.until("it does not any more", |play| play.host_status("h1").state != HostState::Off);
+    play.until("h1 no longer counts as off", |play| play.host_status("h1").state != HostState::Off);
 }
 
-/// Its kernel answers before its agent does, after a boot and after none.
+/// The kernel responds before the agent does, both with and without a reboot.
 #[test]
 fn who_was_called_off_and_comes_back_in_the_same_boot_was_never_off() {
     for rebooted in [false, true] {
         let mut play = Play::at_home(pair());
         play.crash("h1");
-        play.until("it counts as off", |play| play.host_status("h1").state == HostState::Off);
+        play.until("h1 counts as off", |play| play.host_status("h1").state == HostState::Off);
         play.host("h1").refuses = true;
-        play.until("it does not any more", |play| play.host_status("h1").state != HostState::Off);
+        play.until("h1 no longer counts as off", |play| play.host_status("h1").state != HostState::Off);
         if rebooted {
             play.boot("h1");
         } else {
             play.host("h1").refuses = false;
             play.host("h1").alive = true;
         }
-        play.until("it is connected", |play| play.host_status("h1").state == HostState::Connected);
-        let told = play.status().alerts.iter().any(|alert| alert.text.contains("never rebooted"));
+        play.until("h1 is connected", |play| play.host_status("h1").state == HostState::Connected);
+        let told = play.status().alerts.iter().any(|alert| alert.text.contains("without having rebooted"));
         assert_eq!(told, !rebooted, "{:?}", play.status().alerts);
     }
 }
 
-/// An operator who has mended it asks it, and looks at the alerts.
+/// An operator who has repaired a device queries it, and expects its alert to clear.
 #[test]
 fn a_device_that_answers_an_operator_is_checked_again_at_once() {
     let mut play = Play::at_home(pair());
     play.device_says.insert("h1".into(), DeviceAnswer::Failed("no password".to_owned()));
-    let wrong = |play: &Play| play.status().alerts.iter().any(|alert| alert.text.contains("does not work"));
-    play.until("it was found out", wrong);
+    let wrong =
+        |play: &Play| play.status().alerts.iter().any(|alert| alert.text.contains("failed its check"));
+    play.until("the device failure is detected", wrong);
     play.device_says.clear();
     play.ask(Command::Power { host: "h1".into(), action: PowerCommand::Status }).unwrap();
     play.run(Duration::from_secs(2));
@@ -304,7 +314,7 @@ fn a_device_that_cannot_be_asked_leaves_what_it_said_but_it_is_no_proof() {
     play.log.clear();
     play.run(Duration::from_secs(60));
     assert!(!play.log.iter().any(|line| line.starts_with("start")), "{:?}", play.log);
-    assert!(count(&play, "status h1") < 30, "not asked without a pause");
+    assert!(count(&play, "status h1") < 30, "failed power queries must be retried with a delay");
     play.device_says.clear();
     play.runs_on("h0", "h0");
 }
@@ -321,8 +331,10 @@ fn a_confirmation_fails_over_at_once_but_an_interrupted_fencing_is_still_waited_
     play.runs_on("h0", "h0");
     let on = Command::Power { host: "h1".into(), action: PowerCommand::On };
     let denied = play.ask(on.clone()).unwrap_err();
-    assert!(denied.message.contains("being changed"), "{denied}");
-    play.until("it is waited out", |play| play.engine.state().fences["h1"][0].result.is_some());
+    assert!(denied.message.contains("already in progress"), "{denied}");
+    play.until("the interrupted attempt has expired", |play| {
+        play.engine.state().fences["h1"][0].result.is_some()
+    });
     play.ask(on).unwrap();
 }
 
@@ -334,7 +346,7 @@ fn a_confirmation_cancels_the_running_fence_call() {
     play.until("the fence agent runs", |play| !play.held.is_empty());
     play.crash("h1");
     let accepted = play.ask(Command::ConfirmOff { host: "h1".into() }).unwrap();
-    assert!(accepted.consequences.iter().any(|line| line.contains("is cancelled")), "{accepted:?}");
+    assert!(accepted.consequences.iter().any(|line| line.contains("will be cancelled")), "{accepted:?}");
     assert!(play.held.is_empty(), "{:?}", play.held);
     play.runs_on("h0", "h0");
 }
@@ -343,11 +355,14 @@ fn a_confirmation_cancels_the_running_fence_call() {
 fn the_alert_of_a_fenced_host_tells_whether_automatic_fencing_is_disabled() {
     let window = Duration::from_secs(3600);
     for (attempts, expected) in [
-        (FenceAttempts::OnceUntilReset, "automatic fencing of it is disabled until it is reset"),
+        (
+            FenceAttempts::OnceUntilReset,
+            "automatic fencing of this host is disabled until you run `ctool ha reset h1`",
+        ),
         (FenceAttempts::Within { count: 3, window }, "automatic fencing stays enabled (1 of 3 attempts used"),
         (
             FenceAttempts::Within { count: 1, window },
-            "automatic fencing of it is suspended (1 of 1 attempts used",
+            "automatic fencing of this host is suspended (1 of 1 attempts used",
         ),
     ] {
         let mut config = pair();

@@ -1,11 +1,11 @@
-//! `hosts: any`, `apart_from`, `together_with`, `test`, and `leave`.
+//! Tests of `hosts: any`, `apart_from`, `together_with`, `test` and `leave`.
 
 use coordinatool_ha_model::config::Config;
 
 use super::configs::with_processes;
 use super::*;
 
-/// Groups a, b, ... that may run on any host, with these further keys.
+/// Returns a configuration with floating groups a, b, ..., each with the given extra YAML keys.
 fn config(hosts: usize, keys: &[&str]) -> Config {
     let groups: Vec<String> = ('a'..)
         .zip(keys)
@@ -14,7 +14,7 @@ fn config(hosts: usize, keys: &[&str]) -> Config {
     with_processes(hosts, &groups.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
-/// Where each group is after two minutes.
+/// Runs for two minutes and returns the host of each group, or `-` for a group that has none.
 fn places(play: &mut Play) -> String {
     play.run(Duration::from_secs(120));
     let groups = play.status().groups;
@@ -69,7 +69,7 @@ fn groups_keep_apart_and_together() {
     assert_eq!(places(&mut play), "h0 h0 h1");
     play.crash("h0");
     assert_eq!(places(&mut play), "- - h1");
-    assert!(play.group("b").waits_for[0].contains("c is on h1"), "{:?}", play.group("b"));
+    assert!(play.group("b").waits_for[0].contains("apart from c, which is on h1"), "{:?}", play.group("b"));
     play.ask(Command::Stop { target: "c".into() }).unwrap();
     assert_eq!(places(&mut play), "h1 h1 -");
     play.boot("h0");

@@ -1,4 +1,4 @@
-//! Connections that break, agents that are restarted, managers that stand still or are replaced.
+//! Tests of broken connections, agent restarts, and managers that stall or are replaced.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ fn starts(play: &Play, of: &str) -> Vec<String> {
     play.log.iter().filter(|line| line.starts_with(&format!("start {of} "))).cloned().collect()
 }
 
-/// A start of ost1 hangs on h1.
+/// Returns a cluster in which the start of ost1 hangs on h1.
 fn hanging_start() -> Play {
     let mut play = Play::new(pair());
     play.host("h1").hung.insert(("start", "ost1".into()));
@@ -51,7 +51,7 @@ fn an_agent_restarted_in_the_middle_of_a_start() {
     play.restart_agent("h1");
     play.run(Duration::from_secs(30));
     assert_eq!(starts(&play, "ost1"), ["start ost1 h1"]);
-    // The processes end, nobody knows how. It is active.
+    // The processes exit with an unknown result, and the resource is active.
     let left = play.host("h1").unfinished.remove(0);
     play.host("h1").hung.clear();
     play.host("h1").active.insert("ost1".into());
@@ -88,7 +88,8 @@ fn a_start_that_completes_after_its_timeout_is_not_repeated_elsewhere() {
     assert!(play.is_on("pool1", "h1") && play.calls.is_empty() && starts(&play, "ost1").len() == 1);
 }
 
-/// A start of ost1 that may take 20 s has had no result for two minutes, so that h1 was sealed anew.
+/// Returns a cluster in which a start of ost1 with a 20 s timeout has had no result for two minutes, so the
+/// manager has reconnected to h1.
 fn overdue_start() -> Play {
     let mut config = pair();
     let ost1 = config.resources["ost1"].clone();
@@ -97,7 +98,11 @@ fn overdue_start() -> Play {
     let mut play = Play::new(config);
     play.host("h1").hung.insert(("start", "ost1".into()));
     play.run(Duration::from_secs(120));
-    assert!(play.calls.is_empty(), "it may have begun a moment before the seal: {:?}", play.calls);
+    assert!(
+        play.calls.is_empty(),
+        "h1 must not be fenced yet, because the start may have begun just before the reconnect: {:?}",
+        play.calls
+    );
     play
 }
 
@@ -139,7 +144,11 @@ fn what_a_host_had_to_be_fenced_for_may_end_by_itself() {
     let mut play = hanging_start();
     play.ask(Command::Deactivate { host: "h0".into(), force: true }).unwrap();
     play.run(Duration::from_secs(1500));
-    assert!(play.calls.is_empty(), "nobody else can run it: {:?}", play.calls);
+    assert!(
+        play.calls.is_empty(),
+        "h1 must not be fenced while no other host can run its group: {:?}",
+        play.calls
+    );
     assert!(play.status().alerts.iter().any(|alert| alert.text.contains("must be fenced")));
     play.end("h1", 0);
     play.run(Duration::from_secs(10));
@@ -157,7 +166,8 @@ fn answers_from_before_a_pause_prove_nothing() {
     play.host("h0").hung.insert(("monitor", "pool1".into()));
     play.ask(Command::Start { target: "pool1".to_owned() }).unwrap();
     let probe = play.hosts["h0"].unfinished[0].clone();
-    // The answer lies in the socket while the manager stands still, and somebody starts it by hand.
+    // The probe result waits in the socket while the manager is stalled, and the resource is started manually
+    // in the meantime.
     play.log.push("by hand".to_owned());
     play.host("h0").hung.clear();
     play.host("h0").unfinished.clear();
@@ -217,7 +227,7 @@ fn a_damaged_state_begins_above_every_seal() {
     play.restart(state, LostState::Damaged("line 3".to_owned()));
     play.runs_on("h0", "h1");
     assert!(play.hosts.values().all(|host| host.sealed > Epoch(40)));
-    assert_eq!(play.log.len(), 4, "nothing is started again: {:?}", play.log);
+    assert_eq!(play.log.len(), 4, "no resource may be started again: {:?}", play.log);
 }
 
 #[test]
@@ -228,9 +238,11 @@ fn a_manager_without_its_state_waits_for_a_takeover() {
     play.run(Duration::from_secs(60));
     assert_eq!(play.host_status("h1").state, HostState::Refused);
     let alerts = play.status().alerts;
-    assert!(alerts.iter().any(|alert| {
-        alert.object == "h1" && alert.command.as_deref() == Some("coordinatool-client ha takeover")
-    }));
+    assert!(
+        alerts
+            .iter()
+            .any(|alert| { alert.object == "h1" && alert.command.as_deref() == Some("ctool ha takeover") })
+    );
     assert!(play.calls.is_empty());
     play.ask(Command::Takeover).unwrap();
     play.runs_on("h0", "h1");
@@ -238,7 +250,8 @@ fn a_manager_without_its_state_waits_for_a_takeover() {
     assert_eq!(play.log.len(), 4, "{:?}", play.log);
 }
 
-/// Epochs go up by one for each start of a manager: an agent that claims more would use them up for everybody.
+/// Each manager start increases the epoch by one. Accepting a huge epoch from one agent would exhaust the
+/// epochs for the whole cluster.
 #[test]
 fn an_epoch_that_nobody_can_have_reached_is_not_believed() {
     let mut play = Play::at_home(pair());
@@ -286,11 +299,11 @@ fn after_a_takeover_hosts_tell_what_the_other_manager_started() {
         config
     };
     let mut play = Play::new(with_third_group_on("h2"));
-    play.until("it runs on h2", |play| play.is_on("pool2", "h2"));
+    play.until("pool2 is running on h2", |play| play.is_on("pool2", "h2"));
     play.config = with_third_group_on("h0");
     play.restart(State::default(), LostState::Absent);
     play.run(Duration::from_secs(60));
-    // The slowest to answer.
+    // h2 is the last host to respond.
     play.host("h2").refuses = true;
     play.ask(Command::Takeover).unwrap();
     play.run(Duration::from_secs(2));

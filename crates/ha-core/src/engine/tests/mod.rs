@@ -1,4 +1,4 @@
-//! The engine against agents and fence devices that are played by hand.
+//! Tests of the engine with mock agents and fence devices.
 
 mod advice;
 mod clocks;
@@ -57,14 +57,14 @@ fn an_absent_host_keeps_what_may_run_there_stopped() {
     play.runs_on("h0", "h1");
 }
 
-/// Its fence device says so, and nothing answers there.
+/// The fence device reports the host as off, and its address does not respond.
 #[test]
 fn what_would_run_on_a_host_that_is_off_from_the_beginning_starts_elsewhere() {
     let mut play = Play::new(pair());
     play.crash("h1");
     play.runs_on("h0", "h0");
     assert!(play.calls.iter().all(|call| call == "status h1"), "{:?}", play.calls);
-    // A kernel that answers is not off, whatever its device says.
+    // A host whose kernel responds is not off, even if its fence device reports so.
     let mut play = Play::new(pair());
     play.host("h1").refuses = true;
     play.liars.insert("h1".into());
@@ -81,7 +81,7 @@ fn a_silent_host_is_fenced_and_its_group_runs_elsewhere() {
     assert!(play.calls.contains(&"off h1".to_owned()));
     assert!(play.now.mono.since(before) < Duration::from_secs(15), "{:?}", play.now.mono.since(before));
     assert_eq!(play.host_status("h1").state, HostState::Off);
-    // It comes back, and nothing moves by itself.
+    // The host returns, and no group fails back automatically.
     play.boot("h1");
     play.until("h1 connected", |play| play.host_status("h1").state == HostState::Connected);
     play.run(Duration::from_secs(30));
@@ -127,12 +127,12 @@ fn deactivate_moves_groups_and_refuses_an_outage() {
     play.ask(Command::Activate { host: "h0".into() }).unwrap();
     play.ask(Command::Failback { host: "h0".into() }).unwrap();
     play.runs_on("h0", "h1");
-    // The partner is gone: nothing is stopped for nothing.
+    // The partner is off, so a deactivation would only cause an outage and is refused.
     play.host("h0").silent = true;
     play.until("h0 is off", |play| play.host_status("h0").state == HostState::Off);
     play.runs_on("h1", "h1");
     let denied = play.ask(Command::Deactivate { host: "h1".into(), force: false }).unwrap_err();
-    assert!(denied.message.contains("nowhere to run"), "{denied}");
+    assert!(denied.message.contains("no other host can run"), "{denied}");
     play.runs_on("h1", "h1");
 }
 
@@ -155,7 +155,7 @@ fn a_group_on_two_hosts_freezes_with_an_alert() {
     play.host("h0").active.insert("ost1".into());
     play.until("frozen", |play| play.group("pool1").phase == Phase::Frozen);
     assert!(play.status().alerts.iter().any(|alert| alert.object == "pool1"));
-    // Nothing would come of moving it, and that is said at once.
+    // Moving a frozen group would have no effect, so these commands are refused immediately.
     for command in [
         Command::Move { group: "pool1".into(), to: Some("h0".into()) },
         Command::Move { group: "pool1".into(), to: None },

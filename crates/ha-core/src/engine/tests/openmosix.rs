@@ -1,5 +1,6 @@
-//! The 111 decisions of OpenMosix::HA's own code (`tests/data/openmosix-vectors.txt`). The engine is brought to where the node
-//! h0 stood, and given the level of `hactl`; what it then has h0 do is compared with what the original told its init.
+//! Compares the engine with 111 decisions recorded from OpenMosix::HA (`tests/data/openmosix-vectors.txt`).
+//! Each case brings h0 into the recorded node state and applies the level from `hactl`. The operations that
+//! the engine then sends to h0 are compared with the command that the original sent to its init.
 
 use coordinatool_ha_model::config::Config;
 use coordinatool_ha_model::protocol::Action;
@@ -9,7 +10,7 @@ use super::*;
 
 const TEST: &str = "g (test)";
 
-/// A group with a process for each level, which is named after it.
+/// Returns a configuration with one group that has a process for each level, named after that level.
 fn config(level: &str) -> Config {
     let processes = "[{name: start, command: x}, {name: '3', levels: 3, command: x}]";
     let group = format!(
@@ -22,10 +23,11 @@ fn set_level(play: &mut Play, level: &str) {
     play.ask(Command::Reload { config: Box::new(config(level)) }).unwrap();
 }
 
-/// A level that has not ended is an operation that hangs; `plan` and `test` are one operation.
+/// Brings h0 into the state `local`. An incomplete level is modeled as a hanging operation, and `plan` and
+/// `test` are a single operation.
 fn reach(local: &str) -> Play {
     let (levels, hangs): (&[&str], _) = match local {
-        // The exit codes of the level `stop` do not count.
+        // The exit codes of the level `stop` are ignored.
         "-" | "plan/DONE" | "stop/FAILED" => (&[], None),
         "start/STARTING" => (&["start"], Some(("start", "start"))),
         "start/DONE" | "start/FAILED" => (&["start"], None),
@@ -46,20 +48,20 @@ fn reach(local: &str) -> Play {
     play
 }
 
-/// The levels that h0 enters, and whether the group still runs on h1.
+/// Returns the levels that h0 enters, and whether the group is still running on h1.
 fn decide(hactl: &str, local: &str, remote: bool) -> (Vec<String>, bool) {
     let mut play = reach(local);
     if remote {
         play.log.push("by hand".to_owned());
         play.host("h1").active.insert("g".into());
     }
-    // It is looked for before the level changes, unless the old level would stop it there.
+    // Probe the group before the level changes, unless the old level would stop it on h1.
     if remote && !matches!(local, "-" | "plan/DONE" | "stop/FAILED" | "start/STOPPING" | "stop/STOPPING") {
         play.ask(Command::Manage { group: "g".into() }).unwrap();
     }
     let before = play.host("h0").orders.len();
     set_level(&mut play, hactl);
-    // The original interrupts a level that is under way; here it comes to its end first.
+    // The original interrupts a level in progress. This engine lets the level finish first.
     let ends = matches!(local, "test/DONE" | "test/PASSED" | "test/FAILED") || hactl == "(none)";
     if ends && !play.host("h0").unfinished.is_empty() {
         play.end("h0", i32::from(local == "test/FAILED"));
@@ -90,7 +92,8 @@ fn decisions_are_those_of_the_original() {
         let [hactl, local, remote, told] = ["hactl=", "local=", "remote=", "tell="].map(field);
         let (levels, runs_elsewhere) = decide(hactl, local, remote == "1");
         if remote == "1" && local != "-" && hactl != "(none)" {
-            // There both sides stop. Here h0 begins nothing, and what is wanted on h1 goes on.
+            // In the original, both hosts stop the group. Here h0 starts nothing, and the group keeps running
+            // on h1 unless it should stop.
             if levels.iter().any(|level| level != "stop") || !(runs_elsewhere || hactl == "stop") {
                 wrong.push(format!("{line}: {levels:?}, on h1: {runs_elsewhere}"));
             }
@@ -98,7 +101,7 @@ fn decisions_are_those_of_the_original() {
             continue;
         }
         let expected = match (told, local) {
-            // It would be tested only to be stopped.
+            // The engine skips the test, because the group would be stopped afterwards anyway.
             ("test", _) if hactl == "stop" => vec!["stop"],
             ("plan" | "test", _) | ("start" | "3", "stop/FAILED") => vec!["test", hactl],
             ("-", "-" | "stop/FAILED") => vec!["stop"],

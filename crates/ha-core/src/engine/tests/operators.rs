@@ -1,4 +1,4 @@
-//! What operators ask for, and what becomes of it.
+//! Tests of operator commands and their effects.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ fn a_stopped_child_leaves_its_group_partial() {
     assert_eq!(play.group("pool0").phase, Phase::Partial);
     assert!(play.hosts["h0"].active.contains("pool0") && !play.hosts["h0"].active.contains("ost0"));
     assert!(play.group("pool0").resources[1].stopped_by_operator);
-    // It can be moved like this, and the child stays stopped.
+    // The partial group can be moved, and the child stays stopped.
     play.ask(Command::Move { group: "pool0".into(), to: Some("h1".into()) }).unwrap();
     done(&mut play);
     assert!(play.hosts["h1"].active.contains("pool0") && !play.hosts["h1"].active.contains("ost0"));
@@ -50,7 +50,7 @@ fn stopping_a_root_stops_its_children_first() {
     play.run(Duration::from_secs(30));
     assert_eq!((play.log.len(), play.group("pool0").phase), (2, Phase::Stopped));
     assert!(play.group("pool0").stopped_by_operator && play.status().alerts.is_empty());
-    // A restart of the manager does not start it either.
+    // The group stays stopped after a manager restart.
     play.restart(play.engine.state().clone(), LostState::No);
     play.run(Duration::from_secs(30));
     assert_eq!(play.log.len(), 2);
@@ -89,10 +89,10 @@ fn a_stop_that_does_not_succeed_ends_in_fencing() {
 fn what_is_said_of_a_command_is_what_it_does() {
     let mut play = Play::at_home(pair());
     for (command, expected) in [
-        (Command::Move { group: "pool0".into(), to: Some("h0".into()) }, "pool0 is on h0 already"),
+        (Command::Move { group: "pool0".into(), to: Some("h0".into()) }, "pool0 is already on h0"),
         (
             Command::Maintenance { target: None, time: Duration::from_secs(5400) },
-            "nothing is done to cluster for 1h30m, then it is looked at anew",
+            "the manager will not act on cluster for 1h30m, and will then probe its resources again",
         ),
     ] {
         assert_eq!(play.ask_for(command, true).unwrap().consequences, [expected]);
@@ -100,7 +100,7 @@ fn what_is_said_of_a_command_is_what_it_does() {
     play.ask(Command::Deactivate { host: "h0".into(), force: false }).unwrap();
     play.runs_on("h1", "h1");
     let accepted = play.ask_for(Command::Deactivate { host: "h0".into(), force: false }, true).unwrap();
-    assert_eq!(accepted.consequences, ["h0 is kept free of groups; none is there now"]);
+    assert_eq!(accepted.consequences, ["no group will be placed on h0; none is running there now"]);
     play.ask(Command::Activate { host: "h0".into() }).unwrap();
     play.ask(stop("ost0")).unwrap();
     let doing = play.status().commands[0].progress.clone();
@@ -111,7 +111,7 @@ fn what_is_said_of_a_command_is_what_it_does() {
     );
 }
 
-/// Two hosts of three are deactivated one right after the other, before anything moved.
+/// Two of three hosts are deactivated in quick succession, before any group has moved.
 #[test]
 fn a_host_that_a_group_is_about_to_come_to_is_not_deactivated_as_its_last_one() {
     let mut config = pair();
@@ -127,8 +127,8 @@ fn a_host_that_a_group_is_about_to_come_to_is_not_deactivated_as_its_last_one() 
     play.ask(Command::Deactivate { host: "h0".into(), force: true }).unwrap();
 }
 
-/// A move that a restart of the manager interrupted goes on, and is over once the group is there: it must not draw the group
-/// back later.
+/// A move that a manager restart interrupted continues, and ends when the group arrives. It must not pull the
+/// group back later.
 #[test]
 fn an_interrupted_move_ends_when_it_is_fulfilled() {
     let mut play = Play::at_home(pair());
@@ -144,8 +144,8 @@ fn an_interrupted_move_ends_when_it_is_fulfilled() {
     assert!(!play.engine.state().groups.contains_key("pool0"));
 }
 
-/// A move that a restart interrupted and whose host is down ends, and somebody is told: the group must not go there when the
-/// host comes back.
+/// An interrupted move to a host that is down is abandoned with an alert. The group must not move when the
+/// host returns.
 #[test]
 fn an_interrupted_move_ends_when_its_host_is_down() {
     let mut play = Play::at_home(pair());
@@ -158,18 +158,15 @@ fn an_interrupted_move_ends_when_its_host_is_down() {
     play.runs_on("h0", "h0");
     let given_up = |play: &Play| {
         let alerts = play.status().alerts;
-        alerts.into_iter().find(|alert| alert.object == "pool0" && alert.text.contains("was given up"))
+        alerts.into_iter().find(|alert| alert.object == "pool0" && alert.text.contains("has been abandoned"))
     };
-    play.until("it is given up", |play| given_up(play).is_some());
-    assert_eq!(
-        given_up(&play).unwrap().command.as_deref(),
-        Some("coordinatool-client ha move pool0 --to h1")
-    );
+    play.until("the move is abandoned", |play| given_up(play).is_some());
+    assert_eq!(given_up(&play).unwrap().command.as_deref(), Some("ctool ha move pool0 --to h1"));
     assert!(play.engine.state().groups.get("pool0").is_none_or(|flags| flags.wanted_on.is_none()));
     play.boot("h1");
     play.run(Duration::from_secs(60));
     play.runs_on("h0", "h0");
-    assert!(given_up(&play).is_some(), "until somebody decides");
+    assert!(given_up(&play).is_some(), "the alert must remain until an operator acts");
     play.ask(Command::Move { group: "pool0".into(), to: Some("h1".into()) }).unwrap();
     play.runs_on("h1", "h0");
     assert_eq!(given_up(&play), None);
@@ -194,7 +191,7 @@ fn maintenance_ends_by_itself_then_it_is_looked_at_anew() {
         let mut play = Play::at_home(pair());
         let time = Duration::from_secs(600);
         play.ask(Command::Maintenance { target: target.map(str::to_owned), time }).unwrap();
-        // Somebody moves it by hand, and a clock is set.
+        // The group is moved manually, and the wall clock jumps forward.
         play.host("h0").active.clear();
         play.run(Duration::from_secs(60));
         play.now.wall.0 += 3_600_000_000_000;
@@ -203,7 +200,11 @@ fn maintenance_ends_by_itself_then_it_is_looked_at_anew() {
         play.run(Duration::from_secs(500));
         assert!(play.log.is_empty(), "{target:?}: {:?}", play.log);
         play.run(Duration::from_secs(60));
-        assert!(play.log.is_empty(), "{target:?}: it was found where it is: {:?}", play.log);
+        assert!(
+            play.log.is_empty(),
+            "{target:?}: the group must stay on the host where it was found: {:?}",
+            play.log
+        );
         assert!(play.is_on("pool0", "h1"));
         play.host("h1").active.remove("ost0");
         play.runs_on("h1", "h1");
@@ -227,11 +228,11 @@ fn maintenance_ended_by_hand_acts_at_once() {
 fn a_stop_is_not_done_while_a_start_is_under_way() {
     let mut play = Play::new(pair());
     play.host("h0").hung.insert(("start", "pool0".into()));
-    play.until("it is being started", |play| play.log.contains(&"start pool0 h0".to_owned()));
+    play.until("pool0 is starting", |play| play.log.contains(&"start pool0 h0".to_owned()));
     play.ask(Command::Stop { target: "pool0".into() }).unwrap();
     let is_done = |play: &Play| matches!(play.status().commands[0].progress, Progress::Done { .. });
     assert!(!is_done(&play));
     play.end("h0", 0);
-    play.until("it is done", is_done);
+    play.until("the command is done", is_done);
     assert!(play.log.contains(&"stop pool0 h0".to_owned()));
 }

@@ -1,4 +1,4 @@
-//! What is started after what.
+//! Tests of the start order between groups.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use coordinatool_ha_model::status::Phase;
 
 use super::play::{Play, pair};
 
-/// The second group is started after the first one's target.
+/// Returns a pair in which pool1 starts after ost0.
 fn ordered() -> Config {
     let mut config = pair();
     let pool = config.resources.get_mut("pool1").unwrap();
@@ -24,11 +24,11 @@ fn at(play: &Play, line: &str) -> Option<usize> {
 fn a_group_waits_for_its_predecessor_on_another_host() {
     let mut play = Play::new(ordered());
     play.host("h0").hung.insert(("start", "ost0".into()));
-    play.until("the first is being started", |play| at(play, "start ost0 h0").is_some());
+    play.until("ost0 is starting", |play| at(play, "start ost0 h0").is_some());
     play.run(Duration::from_secs(20));
     assert_eq!((at(&play, "start pool1 h1"), play.group("pool1").phase), (None, Phase::Planned));
     let waits = play.group("pool1").waits_for.join("; ");
-    assert!(waits.contains("pool1 starts after ost0"), "{waits}");
+    assert!(waits.contains("pool1 is waiting for ost0 to start"), "{waits}");
     play.end("h0", 0);
     play.runs_on("h0", "h1");
 }
@@ -44,17 +44,17 @@ fn a_predecessor_that_runs_elsewhere_holds_up_no_failover() {
 
 #[test]
 fn a_predecessor_that_cannot_start_is_not_waited_for() {
-    // It fails everywhere.
+    // The predecessor fails on every host.
     let mut play = Play::new(ordered());
     for host in ["h0", "h1"] {
         play.host(host).codes.insert(("start", "ost0".into()), 1);
     }
-    play.until("the second runs", |play| play.is_on("pool1", "h1"));
+    play.until("pool1 is running", |play| play.is_on("pool1", "h1"));
     assert_eq!(play.group("pool0").phase, Phase::Failed);
-    // It hangs.
+    // The predecessor's start hangs.
     let mut play = Play::new(ordered());
     play.host("h0").hung.insert(("start", "ost0".into()));
     play.run(Duration::from_secs(290));
     assert_eq!(at(&play, "start pool1 h1"), None);
-    play.until("the second runs", |play| play.is_on("pool1", "h1"));
+    play.until("pool1 is running", |play| play.is_on("pool1", "h1"));
 }

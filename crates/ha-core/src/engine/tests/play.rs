@@ -1,4 +1,5 @@
-//! Agents, hosts and fence devices played by hand, on virtual time. Everything answers at once unless a test says otherwise.
+//! The test harness: mock hosts, agents and fence devices on virtual time. All mocks respond immediately
+//! unless a test changes that.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -16,25 +17,25 @@ pub(super) use super::configs::{add_group, add_host, pair};
 pub(super) use super::played::{Played, finished};
 use crate::engine::{ConnectError, Effect, Effects, Engine, Event, LostState, Start};
 
-/// A cluster around an engine.
+/// An engine with a mock cluster.
 #[derive(Debug)]
 pub(super) struct Play {
     pub(super) engine: Engine,
     pub(super) now: Now,
     pub(super) hosts: BTreeMap<HostId, Played>,
-    /// Starts and stops in order: `start ost0 h1`.
+    /// All starts and stops in order, such as `start ost0 h1`.
     pub(super) log: Vec<String>,
-    /// Calls of fence devices: `off h1`.
+    /// The calls of fence devices, such as `off h1`.
     pub(super) calls: Vec<String>,
-    /// Devices that do not do what they say, by host: they answer this to everything.
+    /// Fence devices, by host, that give this answer to every call and switch nothing.
     pub(super) device_says: BTreeMap<HostId, DeviceAnswer>,
-    /// Devices that say "done" and "off" and do nothing.
+    /// Hosts whose fence devices report success and "off" without switching anything.
     pub(super) liars: BTreeSet<HostId>,
-    /// Devices that act on another host than the one they are configured for.
+    /// Miswired fence devices: maps the configured host to the host that is actually switched.
     pub(super) plugs: BTreeMap<HostId, HostId>,
-    /// What devices answer when a host joins; otherwise they have nothing to undo.
+    /// The answer to an unfencing, by host. Devices without an entry do not support unfencing.
     pub(super) unfencing: BTreeMap<HostId, DeviceAnswer>,
-    /// Calls of these kinds are not answered before [`Play::answer`].
+    /// Calls with these actions stay pending until [`Play::answer`] is called.
     pub(super) hold: BTreeSet<DeviceAction>,
     pub(super) held: Vec<(CallId, HostId, DeviceAction)>,
     pub(super) replies: VecDeque<Result<Accepted, Denied>>,
@@ -42,7 +43,7 @@ pub(super) struct Play {
     pub(super) config: Config,
     manage: bool,
     beat: Mono,
-    /// The sum of all records.
+    /// The state that results from applying all records so far.
     pub(super) stored: State,
 }
 
@@ -51,7 +52,7 @@ impl Play {
         Self::with(config, true, State::default(), LostState::Absent)
     }
 
-    /// Once both groups of a pair run on their home hosts.
+    /// Creates a cluster and waits until both groups of a pair are running on their home hosts.
     pub(super) fn at_home(config: Config) -> Self {
         let mut play = Self::new(config);
         play.runs_on("h0", "h1");
@@ -88,7 +89,7 @@ impl Play {
         play
     }
 
-    /// The manager dies and comes back with what it had stored.
+    /// Replaces the manager with a new process that loads `state`.
     pub(super) fn restart(&mut self, state: State, lost: LostState) {
         for host in self.hosts.values_mut() {
             host.link = None;
@@ -103,10 +104,10 @@ impl Play {
     }
 
     pub(super) fn host(&mut self, id: &str) -> &mut Played {
-        self.hosts.get_mut(id).expect("a host of the test")
+        self.hosts.get_mut(id).expect("the host exists in the test cluster")
     }
 
-    /// Lets time pass.
+    /// Advances virtual time, delivering heartbeats and ticks.
     pub(super) fn run(&mut self, time: Duration) {
         let end = self.now.mono + time;
         while self.now.mono < end {
@@ -133,7 +134,7 @@ impl Play {
         }
     }
 
-    /// Lets time pass until a condition holds; fails after five minutes.
+    /// Advances time until a condition holds. Panics after five minutes of virtual time.
     pub(super) fn until(&mut self, what: &str, condition: impl Fn(&Self) -> bool) {
         for _ in 0..3000 {
             if condition(self) {
@@ -141,7 +142,7 @@ impl Play {
             }
             self.run(Duration::from_millis(100));
         }
-        panic!("{what} never came about: {:#?}\n{:?}\n{:?}", self.status(), self.log, self.calls);
+        panic!("timed out waiting until {what}: {:#?}\n{:?}\n{:?}", self.status(), self.log, self.calls);
     }
 
     pub(super) fn status(&self) -> Status {
@@ -149,11 +150,19 @@ impl Play {
     }
 
     pub(super) fn group(&self, id: &str) -> GroupStatus {
-        self.status().groups.into_iter().find(|group| group.id.as_str() == id).expect("a group of the test")
+        self.status()
+            .groups
+            .into_iter()
+            .find(|group| group.id.as_str() == id)
+            .expect("the group exists in the test cluster")
     }
 
     pub(super) fn host_status(&self, id: &str) -> HostStatus {
-        self.status().hosts.into_iter().find(|host| host.id.as_str() == id).expect("a host of the test")
+        self.status()
+            .hosts
+            .into_iter()
+            .find(|host| host.id.as_str() == id)
+            .expect("the host exists in the test cluster")
     }
 
     pub(super) fn is_on(&self, group: &str, host: &str) -> bool {
@@ -161,7 +170,7 @@ impl Play {
         group.phase == Phase::Running && group.location.is_some_and(|at| at.as_str() == host)
     }
 
-    /// Both groups run on these hosts.
+    /// Waits until pool0 is running on `first` and pool1 on `second`.
     pub(super) fn runs_on(&mut self, first: &str, second: &str) {
         let first = first.to_owned();
         let second = second.to_owned();
@@ -186,37 +195,37 @@ impl Play {
             dry_run,
         };
         self.event(Event::Request(request));
-        self.replies.pop_front().expect("every request is answered at once")
+        self.replies.pop_front().expect("the engine replies to every request immediately")
     }
 
-    /// The manager does not run for a while.
+    /// Simulates a stall of the manager process.
     pub(super) fn pause(&mut self, time: Duration) {
         self.now.mono += time;
         self.now.wall.0 += time.as_nanos() as i64;
         self.event(Event::Tick);
     }
 
-    /// The connection to a host breaks.
+    /// Breaks the connection to a host.
     pub(super) fn cut(&mut self, id: &str) {
         if let Some(link) = self.host(id).link.take() {
             self.event(Event::Disconnected { link, error: ConnectError::Refused("reset".to_owned()) });
         }
     }
 
-    /// The agent of a host is restarted, what it had begun goes on.
+    /// Restarts a host's agent. Its unfinished operations continue.
     pub(super) fn restart_agent(&mut self, id: &str) {
         self.host(id).run += 1;
         self.host(id).heartbeat = 0;
         self.cut(id);
     }
 
-    /// An agent says something.
+    /// Delivers a message from a host's agent to the engine.
     pub(super) fn says(&mut self, id: &str, message: FromAgent) {
-        let link = self.host(id).link.expect("a connection");
+        let link = self.host(id).link.expect("the host is connected");
         self.event(Event::Received { link, message });
     }
 
-    /// The oldest operation that hangs on a host ends.
+    /// Completes the oldest hanging operation on a host with this exit code.
     pub(super) fn end(&mut self, id: &str, code: i32) {
         let left = self.host(id).unfinished.remove(0);
         self.host(id).hung.clear();
@@ -230,13 +239,13 @@ impl Play {
         self.says(id, finished(left.order, left.resource.id, left.action, code));
     }
 
-    /// The oldest call that is held is answered.
+    /// Answers the oldest held fence call.
     pub(super) fn answer(&mut self, answer: DeviceAnswer) {
         let (call, ..) = self.held.remove(0);
         self.event(Event::Fenced { call, answer });
     }
 
-    /// A host dies: nothing of it is left, and its network does not answer.
+    /// Crashes a host: its resources stop, and its address no longer responds.
     pub(super) fn crash(&mut self, id: &str) {
         let host = self.host(id);
         host.alive = false;
@@ -244,7 +253,7 @@ impl Play {
         host.link = None;
     }
 
-    /// A host boots.
+    /// Boots a host with a new boot id and no active resources.
     pub(super) fn boot(&mut self, id: &str) {
         let host = self.host(id);
         host.alive = true;
@@ -263,7 +272,7 @@ impl Play {
         self.carry_out(effects);
     }
 
-    /// What the engine says it stored is its state, and its invariants hold.
+    /// Checks that the engine's records reproduce its state, and that its invariants hold.
     fn stored(&mut self, effects: &Effects) {
         self.engine.check_records(&mut self.stored, &effects.records);
         self.engine.check();
@@ -347,7 +356,7 @@ impl Play {
                     return Vec::new();
                 }
                 let plug = self.plugs.get(&id).unwrap_or(&id);
-                let host = self.hosts.get_mut(plug).expect("a host of the test");
+                let host = self.hosts.get_mut(plug).expect("the host exists in the test cluster");
                 let answer = match (self.device_says.get(&id), action) {
                     (_, DeviceAction::Unfence) => {
                         self.unfencing.get(&id).cloned().unwrap_or(DeviceAnswer::Unsupported)

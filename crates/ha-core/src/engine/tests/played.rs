@@ -1,4 +1,4 @@
-//! A host and its agent, played by hand.
+//! A mock host with its agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,45 +10,45 @@ use coordinatool_ha_model::protocol::{
     Action, Finished, FromAgent, Isolation, Order, Refusal, Rejected, ToAgent, Unfinished, Welcome,
 };
 
-/// What a host does.
+/// The state and the injected faults of a mock host.
 #[derive(Debug)]
 pub(super) struct Played {
     pub(super) alive: bool,
-    /// Nothing answers at all, but what runs goes on.
+    /// The host is unreachable, but its resources keep running.
     pub(super) silent: bool,
-    /// Connections are accepted, but nobody ever says anything.
+    /// The host accepts connections but never sends a message.
     pub(super) mute: bool,
-    /// Seals are not answered.
+    /// The agent does not respond to epoch registrations.
     pub(super) holds_seals: bool,
-    /// Its kernel answers, but no agent listens.
+    /// The kernel is running but refuses connections, because no agent is listening.
     pub(super) refuses: bool,
     pub(super) boot: u64,
-    /// Which run of its agent.
+    /// Counts the restarts of the agent.
     pub(super) run: u64,
-    /// The manager that it talks to, and the highest takeover it was asked for.
+    /// The manager and manager process from the latest `Hello`.
     asked_by: Option<(ManagerId, ManagerRun)>,
     pub(super) sealed: Epoch,
     pub(super) sealed_by: Option<ManagerRun>,
     pub(super) obeys: Option<ManagerId>,
     pub(super) active: BTreeSet<ResourceId>,
     pub(super) watchdog_ms: Option<u64>,
-    /// The lease that it was told of last.
+    /// The watchdog lease from the latest `Hello`.
     pub(super) lease_ms: Option<u64>,
-    /// Outcomes in place of the usual ones, by action and resource.
+    /// Exit codes that replace the normal behavior, by action and resource.
     pub(super) codes: BTreeMap<(&'static str, ResourceId), i32>,
-    /// What its agent knows to have started, and not stopped since.
+    /// Resources that the agent has recorded as started and not stopped.
     pub(super) started: BTreeSet<ResourceId>,
-    /// Its agent cannot store intents.
+    /// The agent cannot store intents.
     pub(super) full: bool,
 
-    /// It has no resource agents.
+    /// No resource agents are installed on the host.
     pub(super) bare: bool,
-    /// What a monitor says of these until they are stopped.
+    /// The exit code that monitors return for these resources until they are stopped.
     pub(super) sick: BTreeMap<ResourceId, i32>,
-    /// Orders on these are not answered.
+    /// Operations that never return a result, by action and resource.
     pub(super) hung: BTreeSet<(&'static str, ResourceId)>,
     pub(super) unfinished: Vec<Unfinished>,
-    /// Orders that were given, by number of the order.
+    /// All accepted operations, oldest first.
     pub(super) orders: Vec<Order>,
     pub(super) link: Option<LinkId>,
     pub(super) heartbeat: u64,
@@ -107,7 +107,7 @@ impl Played {
             }
             ToAgent::Seal(_) if self.holds_seals => Vec::new(),
             ToAgent::Seal(seal) => {
-                let (manager, run) = self.asked_by.expect("Hello comes first");
+                let (manager, run) = self.asked_by.expect("Hello precedes the epoch registration");
                 if let Some(obeys) = self.obeys.filter(|obeys| *obeys != manager && !seal.takeover) {
                     return vec![FromAgent::Rejected(Rejected::Manager { obeys })];
                 }

@@ -1,4 +1,5 @@
-//! What a start needs to know of every other candidate, and what freezes a group.
+//! Tests of the proofs that a start needs from other candidate hosts, and of the conditions that freeze a
+//! group.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ fn offs(play: &Play) -> Vec<&str> {
 
 #[test]
 fn every_code_of_a_probe_on_the_other_candidate() {
-    // Anything but "not running" and "not installed" leaves it open whether it is active there.
+    // With any result other than "not running" or "not installed", the resource may be active on that host.
     for (code, starts) in [
         (7, true),
         (5, true),
@@ -40,7 +41,7 @@ fn every_code_of_a_probe_on_the_other_candidate() {
             let text = play.status().alerts.into_iter().find(|alert| alert.object == "pool0").unwrap().text;
             assert!(text.contains("ost0 may be active on h1"), "{text}");
             assert!(play.is_on("pool1", "h1") && play.calls.is_empty());
-            // The cause is gone: it goes on by itself.
+            // Once the cause is fixed, the group starts without operator action.
             play.host("h1").codes.clear();
             play.runs_on("h0", "h1");
         }
@@ -81,7 +82,7 @@ fn both_groups_of_a_host_go_where_each_may() {
     play.runs_on("h0", "h0");
     play.host("h0").silent = true;
     play.runs_on("h1", "h2");
-    assert_eq!(offs(&play), ["h0"], "once for both");
+    assert_eq!(offs(&play), ["h0"], "one fencing must serve both groups");
 }
 
 #[test]
@@ -108,16 +109,16 @@ fn a_group_that_may_run_nowhere_else_does_not_have_its_host_fenced() {
 #[test]
 fn too_many_at_once_are_not_fenced_unless_they_are_off() {
     let mut play = Play::new(four());
-    play.until("all run", all_run);
+    play.until("all groups are running", all_run);
     play.host("h1").silent = true;
     play.host("h3").silent = true;
     play.run(Duration::from_secs(120));
     assert!(offs(&play).is_empty(), "{:?}", play.calls);
     assert!(play.group("pool1").waits_for[0].contains("at the same time"), "{:?}", play.group("pool1"));
-    // Power is out there: no action is needed for what is off.
+    // h3 loses power. A host that is already off needs no fencing.
     play.crash("h3");
     play.until("pool3 is on h0", |play| play.is_on("pool3", "h0"));
-    // So only one is left of those that were lost.
+    // Only h1 is still lost, which is within the limit.
     play.until("pool1 is on h2", |play| play.is_on("pool1", "h2"));
     assert_eq!(offs(&play), ["h1"]);
 }
@@ -125,7 +126,7 @@ fn too_many_at_once_are_not_fenced_unless_they_are_off() {
 #[test]
 fn one_after_the_other_is_not_too_many() {
     let mut play = Play::new(four());
-    play.until("all run", all_run);
+    play.until("all groups are running", all_run);
     play.host("h1").silent = true;
     play.until("pool1 is on h2", |play| play.is_on("pool1", "h2"));
     play.host("h3").silent = true;
@@ -136,18 +137,18 @@ fn one_after_the_other_is_not_too_many() {
 #[test]
 fn all_hosts_lost_is_our_own_loss() {
     let mut play = Play::new(four());
-    play.until("all run", all_run);
+    play.until("all groups are running", all_run);
     for number in 0..4 {
         play.host(&format!("h{number}")).silent = true;
     }
     play.run(Duration::from_secs(600));
     assert!(offs(&play).is_empty());
-    // They come back one after the other, slowly.
+    // The hosts return one by one, several seconds apart.
     for number in 0..4 {
         play.host(&format!("h{number}")).silent = false;
         play.run(Duration::from_secs(6));
     }
-    play.until("all run", all_run);
+    play.until("all groups are running", all_run);
     assert!(offs(&play).is_empty() && play.log.len() == 8, "{:?} {:?}", play.calls, play.log);
 }
 
@@ -159,7 +160,7 @@ fn a_dead_agent_on_a_living_host_gets_its_grace() {
     play.run(Duration::from_secs(25));
     assert_eq!(play.host_status("h1").state, HostState::AgentDown);
     assert!(offs(&play).is_empty());
-    // It is restarted in time.
+    // The agent restarts within the grace period.
     play.host("h1").refuses = false;
     play.runs_on("h0", "h1");
     play.host("h1").refuses = true;
@@ -195,7 +196,7 @@ fn a_host_without_a_device_needs_an_operator() {
     assert!(play.group("pool1").waits_for[0].contains("confirm-off h1"), "{:?}", play.group("pool1"));
     play.ask(Command::ConfirmOff { host: "h1".into() }).unwrap();
     play.runs_on("h0", "h0");
-    // What was confirmed holds over a restart, and ends when it is heard.
+    // The confirmation survives a manager restart, and ends when the host responds.
     play.restart(play.engine.state().clone(), crate::engine::LostState::No);
     play.runs_on("h0", "h0");
     play.boot("h1");
@@ -217,7 +218,7 @@ fn a_watchdog_is_believed_after_its_time() {
         play.cut("h1");
         play.runs_on("h0", "h1");
         play.run(Duration::from_secs(5));
-        // It resets itself (10 + 2 * 15) * 1.001 + 1 s after its last heartbeat was acknowledged.
+        // The host counts as reset (10 + 2 * 15) * 1.001 + 1 s after its last heartbeat was acknowledged.
         play.host("h1").silent = true;
         play.run(Duration::from_secs(40));
         assert!(!play.is_on("pool1", "h0"));
@@ -250,9 +251,13 @@ fn a_lease_that_the_agent_was_never_told_of_proves_nothing() {
         assert_eq!(play.hosts["h1"].lease_ms, before.map(|_| 600_000));
         play.ask(Command::Reload { config: Box::new(with(Some(short))) }).unwrap();
         play.run(Duration::from_secs(5));
-        assert_eq!(play.hosts["h1"].lease_ms, Some(10_000), "it is told at once");
+        assert_eq!(
+            play.hosts["h1"].lease_ms,
+            Some(10_000),
+            "the agent must receive the new lease immediately"
+        );
         if before.is_some() {
-            // Alive, but cut off: what it was told first may still hold.
+            // The host is running but cut off. The earlier, longer lease may still apply.
             play.host("h1").silent = true;
             play.run(Duration::from_secs(300));
             assert!(!play.hosts["h0"].active.contains("ost1"), "{before:?}");

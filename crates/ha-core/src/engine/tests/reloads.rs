@@ -1,4 +1,5 @@
-//! Another configuration while things run: nothing is forgotten that may be active somewhere.
+//! Tests of reloads while resources are running. The engine must keep track of every resource that may still
+//! be active.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ fn reload(play: &mut Play, config: Config) {
     play.ask(Command::Reload { config: Box::new(config) }).unwrap();
 }
 
-/// The pair, with other parameters of ost1.
+/// Returns the pair configuration with different parameters for ost1.
 fn with_device(device: &str) -> Config {
     let mut config = pair();
     let ost1 = config.resources["ost1"].clone();
@@ -24,7 +25,7 @@ fn with_device(device: &str) -> Config {
     config
 }
 
-/// The pair, with ost1 under another name.
+/// Returns the pair configuration with ost1 renamed to data1.
 fn renamed() -> Config {
     let mut config = pair();
     let ost1 = config.resources.remove("ost1").unwrap();
@@ -40,7 +41,7 @@ fn renamed() -> Config {
     config
 }
 
-/// The same with the child of pool1 as a dataset of LLNL's agent, mounted there.
+/// Changes the resource `id` into a dataset for LLNL's resource agent, mounted on `directory`.
 fn with_dataset(mut config: Config, id: &str, directory: &str) -> Config {
     let resource = config.resources[id].clone();
     let mut spec = resource.spec.clone();
@@ -53,27 +54,28 @@ fn with_dataset(mut config: Config, id: &str, directory: &str) -> Config {
     config
 }
 
-/// It moves: both names must be stopped before it starts again.
+/// Moves pool1 to h0, and asserts that the resource is stopped under its old name before it starts under the
+/// new one.
 fn moves_after_its_old_name_has_stopped(play: &mut Play) {
     play.ask(Command::Move { group: "pool1".into(), to: Some("h0".into()) }).unwrap();
-    play.until("it runs on h0", |play| play.is_on("pool1", "h0"));
+    play.until("pool1 is running on h0", |play| play.is_on("pool1", "h0"));
     let at = |what: &str| play.log.iter().position(|line| line == what);
     let old = at("stop ost1 h1");
     let new = at("start data1 h0");
-    assert!(old.is_some() && old < new, "the old name was still active: {:?}", play.log);
+    assert!(old.is_some() && old < new, "the resource was still active under its old name: {:?}", play.log);
 }
 
-/// One device is one resource, whatever its agent, its name and its other parameters.
+/// Definitions of the same device are one resource, regardless of resource agent, name and other parameters.
 #[test]
 fn a_device_under_another_name_and_directory_starts_nothing_twice() {
     let mut play = Play::at_home(with_dataset(pair(), "ost1", "/a"));
     play.host("h1").active.insert("data1".into());
     reload(&mut play, with_dataset(renamed(), "data1", "/b"));
-    play.until("it is found under its new name", |play| play.is_on("pool1", "h1"));
+    play.until("the resource is found under its new name", |play| play.is_on("pool1", "h1"));
     moves_after_its_old_name_has_stopped(&mut play);
 }
 
-/// An earlier version stored all parameters of a kind that it did not know as the identity.
+/// For a resource kind that it did not recognize, an older version stored all parameters as the identity.
 #[test]
 fn what_an_earlier_version_stored_is_known_by_its_device() {
     let config = with_dataset(pair(), "ost1", "/a");
@@ -102,21 +104,22 @@ fn the_same_again_changes_nothing() {
 #[test]
 fn what_is_defined_anew_waits_for_its_old_self() {
     let mut play = Play::at_home(pair());
-    // What is active is one thing to the host, whatever the parameters say; here the new one would be a second.
+    // The mock host identifies resources by name only. A hanging probe keeps it from reporting the new
+    // definition as running.
     play.host("h1").hung.insert(("monitor", "ost1".into()));
     reload(&mut play, with_device("other"));
     play.run(Duration::from_secs(60));
-    assert_eq!(play.log.len(), 4, "not started as such: {:?}", play.log);
+    assert_eq!(play.log.len(), 4, "the new definition must not be started: {:?}", play.log);
     assert_eq!(play.engine.state().candidates.values().filter(|hosts| hosts.contains_key("h1")).count(), 5);
 }
 
 #[test]
 fn a_rename_starts_nothing_twice() {
     let mut play = Play::at_home(pair());
-    // The agent looks at the device, so the new name is active where the old one is.
+    // A resource agent checks the device, so the new name appears active wherever the old one is.
     play.host("h1").active.insert("data1".into());
     reload(&mut play, renamed());
-    play.until("it is found under its new name", |play| play.is_on("pool1", "h1"));
+    play.until("the resource is found under its new name", |play| play.is_on("pool1", "h1"));
     assert_eq!(play.log.len(), 4, "{:?}", play.log);
     moves_after_its_old_name_has_stopped(&mut play);
 }
@@ -131,7 +134,7 @@ fn a_group_that_is_removed_goes_on_and_its_host_stays_a_candidate() {
     reload(&mut play, config);
     play.run(Duration::from_secs(60));
     assert!(play.hosts["h1"].active.contains("ost1") && play.log.len() == 4);
-    // It comes back with another home: it stays where it is found.
+    // The group is added again with a different home host, and stays where it is running.
     let mut config = pair();
     let group = config.groups["pool1"].clone();
     let home = "h0".into();
@@ -150,7 +153,7 @@ fn a_host_that_is_removed_is_left_and_then_forgotten() {
     let failover = vec!["h2".into()];
     config.groups.insert("pool1".into(), Group { failover, ..(*group).clone() }.into());
     let mut play = Play::at_home(config.clone());
-    // h1 is no more: its group moves to h2, home is h0 now.
+    // Remove h1. Its group gets h2 as its home host and h0 as its failover host.
     config.hosts.remove("h1");
     let home = "h2".into();
     let failover = vec!["h0".into()];
@@ -180,7 +183,7 @@ fn a_removed_host_that_is_silent_needs_a_confirmation() {
     assert!(play.calls.is_empty() && play.log.len() == 4);
     let waits = play.group("pool1").waits_for.join("; ");
     assert!(waits.contains("confirm-off h1"), "{waits}");
-    // It cannot be forgotten by a restart either.
+    // The removed host is still a candidate after a manager restart.
     play.restart(play.engine.state().clone(), crate::engine::LostState::No);
     play.run(Duration::from_secs(60));
     assert_eq!(play.log.len(), 4);
@@ -245,11 +248,14 @@ fn a_dry_run_changes_nothing() {
     config.groups.remove("pool1");
     add_group(&mut config, 2, "h0", &["h1"]);
     for (command, expected) in [
-        (Command::Reload { config: Box::new(config) }, "pool1 is forgotten; it goes on running on h1"),
-        (Command::Fence { host: "h1".into(), force: false }, "h1 is powered off"),
-        (Command::Deactivate { host: "h1".into(), force: false }, "pool1 moves from h1 to h0"),
-        (Command::Move { group: "pool0".into(), to: None }, "pool0 is stopped on h0 and started on h1"),
-        (Command::Stop { target: "pool0".to_owned() }, "pool0 and what depends on it is stopped"),
+        (
+            Command::Reload { config: Box::new(config) },
+            "pool1 will no longer be managed; it keeps running on h1",
+        ),
+        (Command::Fence { host: "h1".into(), force: false }, "h1 will be powered off"),
+        (Command::Deactivate { host: "h1".into(), force: false }, "pool1 will move from h1 to h0"),
+        (Command::Move { group: "pool0".into(), to: None }, "pool0 will be stopped on h0 and started on h1"),
+        (Command::Stop { target: "pool0".to_owned() }, "pool0 and its dependents will be stopped"),
     ] {
         let accepted = play.ask_for(command, true).unwrap();
         assert!(accepted.consequences.join("; ").contains(expected), "{accepted:?}");

@@ -1,4 +1,4 @@
-//! Renamed resources, and storage names that repeat on unrelated server pairs.
+//! Tests of renamed resources, and of storage names that repeat on unrelated server pairs.
 
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ fn two_pairs() -> Play {
     running(&[("a", TANK, "h0 h1"), ("b", TANK, "h2 h3")])
 }
 
-/// Returns the preview.
+/// Reloads with these groups, and returns the preview of the reload.
 fn reload(play: &mut Play, groups: &[(&str, &str, &str)]) -> String {
     let command = || Command::Reload { config: Box::new(cluster(groups)) };
     let preview = play.ask_for(command(), true).unwrap().consequences;
@@ -76,9 +76,12 @@ fn a_renamed_and_moved_resource_is_stopped_first_as_the_preview_announces() {
     ] {
         let mut play = running(&[("old", old, "h1")]);
         let preview = reload(&mut play, &[("new", new, "h0")]);
-        assert!(preview.contains("new is the same resource as old, which runs on h1"), "{new}: {preview}");
         assert!(
-            preview.contains("new moves away from h1") && !preview.contains("goes on running"),
+            preview.contains("new is the same resource as old, which is running on h1"),
+            "{new}: {preview}"
+        );
+        assert!(
+            preview.contains("new will move away from h1") && !preview.contains("no longer be managed"),
             "{preview}"
         );
         play.until(new, |play| play.is_on("new", "h0"));
@@ -91,7 +94,7 @@ fn removing_one_address_of_an_interface_does_not_affect_another() {
     let first = ("first", "kind: site/address, parameters: {device: eth0, ip: 10.0.0.1}", "h0 h1");
     let second = ("second", "kind: site/address, parameters: {device: eth0, ip: 10.0.0.2}", "h1 h0");
     let mut play = running(&[first, second]);
-    assert_eq!(reload(&mut play, &[second]), "first is forgotten; it goes on running on h0");
+    assert_eq!(reload(&mut play, &[second]), "first will no longer be managed; it keeps running on h0");
     play.run(MINUTE);
     assert!(play.is_on("second", "h1") && play.log.is_empty(), "{:?}", play.log);
 }
@@ -109,7 +112,7 @@ fn pairs_with_equal_pool_names_fail_over_independently() {
 fn a_second_pair_with_the_same_pool_name_can_be_added() {
     let mut play = running(&[("a", TANK, "h0 h1")]);
     let preview = reload(&mut play, &[("a", TANK, "h0 h1"), ("b", TANK, "h2 h3")]);
-    assert_eq!(preview, "b is looked for on all its hosts, then started if it runs nowhere");
+    assert_eq!(preview, "b will be probed on all its hosts and started if it is not running anywhere");
     play.until("b starts", |play| play.is_on("b", "h2"));
     assert_eq!(play.log, ["start b h2"]);
 }
@@ -117,7 +120,10 @@ fn a_second_pair_with_the_same_pool_name_can_be_added() {
 #[test]
 fn a_pool_removed_from_one_pair_is_not_taken_for_that_of_the_other() {
     let mut play = two_pairs();
-    assert_eq!(reload(&mut play, &[("b", TANK, "h2 h3")]), "a is forgotten; it goes on running on h0");
+    assert_eq!(
+        reload(&mut play, &[("b", TANK, "h2 h3")]),
+        "a will no longer be managed; it keeps running on h0"
+    );
     play.run(MINUTE);
     restart(&mut play);
     play.crash("h2");
@@ -133,7 +139,7 @@ fn a_reused_pool_name_that_is_renamed_and_moved_waits_for_its_old_host_across_a_
         let mut play = two_pairs();
         play.host("h0").hung.insert(("stop", "a".into()));
         let preview = reload(&mut play, &[("c", TANK, hosts), ("b", TANK, "h2 h3")]);
-        assert!(preview.contains("c is the same resource as a, which runs on h0"), "{preview}");
+        assert!(preview.contains("c is the same resource as a, which is running on h0"), "{preview}");
         play.run(Duration::from_secs(10));
         play.restart(play.engine.state().clone(), LostState::No);
         play.run(Duration::from_secs(10));

@@ -1,4 +1,4 @@
-//! Servers that are shut down or rebooted by an administrator.
+//! Tests of hosts that an administrator shuts down or reboots.
 
 use std::time::Duration;
 
@@ -8,11 +8,11 @@ use coordinatool_ha_model::status::{HostState, Phase};
 
 use super::play::{Play, pair};
 
-/// Types `reboot` on a host: its agent ends when it may, then the kernel.
+/// Simulates an orderly shutdown: the agent exits once the manager allows it, and then the kernel stops.
 fn shut_down(play: &mut Play, host: &str) {
     play.says(host, FromAgent::Leaving);
     let id = host.to_owned();
-    play.until("its agent may go", |play| play.hosts[&*id].refuses);
+    play.until("the agent is allowed to exit", |play| play.hosts[&*id].refuses);
     play.crash(host);
     play.host(host).refuses = false;
 }
@@ -30,12 +30,12 @@ fn a_server_is_emptied_before_it_goes_and_not_fenced() {
     assert_eq!(play.log, ["stop ost1 h1", "stop pool1 h1", "start pool1 h0", "start ost1 h0"]);
     assert_eq!(play.host_status("h1").state, HostState::Off);
     play.run(Duration::from_secs(200));
-    // What was seen stopped there needs no other proof for the next start.
+    // Resources seen stopped during the shutdown need no further proof from h1 for the next start.
     play.host("h0").active.remove("ost1");
-    play.until("it is restarted", |play| play.hosts["h0"].active.contains("ost1"));
+    play.until("ost1 is restarted", |play| play.hosts["h0"].active.contains("ost1"));
     assert_eq!((fencings(&play), play.calls.len()), (0, 0), "{:?}", play.calls);
     play.boot("h1");
-    play.until("it is back", |play| play.host_status("h1").state == HostState::Connected);
+    play.until("h1 is connected again", |play| play.host_status("h1").state == HostState::Connected);
     play.ask(Command::Failback { host: "h1".into() }).unwrap();
     play.runs_on("h0", "h1");
 }
@@ -48,10 +48,10 @@ fn groups_wait_for_their_server_where_that_is_wanted() {
     shut_down(&mut play, "h1");
     play.run(Duration::from_secs(300));
     assert_eq!(play.group("pool1").phase, Phase::Planned);
-    assert!(play.group("pool1").waits_for[0].contains("waits for h1"), "{:?}", play.group("pool1"));
+    assert!(play.group("pool1").waits_for[0].contains("for h1 to return"), "{:?}", play.group("pool1"));
     play.boot("h1");
     play.runs_on("h0", "h1");
-    // Not for ever.
+    // The group fails over once `shutdown_wait` has expired.
     shut_down(&mut play, "h1");
     play.run(Duration::from_secs(590));
     assert_eq!(play.group("pool1").phase, Phase::Planned);
@@ -59,7 +59,7 @@ fn groups_wait_for_their_server_where_that_is_wanted() {
     assert_eq!(fencings(&play), 0);
 }
 
-/// Its kernel answers again, so that anything may run there; its agent has time to start.
+/// Once the kernel responds again, any resource could be running on the host. Its agent gets time to start.
 #[test]
 fn a_server_that_boots_proves_nothing_more() {
     let mut play = Play::at_home(pair());
@@ -78,7 +78,7 @@ fn a_server_that_boots_proves_nothing_more() {
     play.runs_on("h0", "h0");
 }
 
-/// What is stuck does not end with the agent.
+/// A hanging stop does not end when the agent exits.
 #[test]
 fn a_server_that_cannot_be_emptied_may_not_go() {
     let mut play = Play::at_home(pair());
@@ -86,10 +86,10 @@ fn a_server_that_cannot_be_emptied_may_not_go() {
     play.says("h1", FromAgent::Leaving);
     play.run(Duration::from_secs(60));
     assert!(!play.hosts["h1"].refuses && !play.log.contains(&"start pool1 h0".to_owned()), "{:?}", play.log);
-    // In the end the service manager kills the agent, and the machine goes down.
+    // Eventually the service manager kills the agent, and the host goes down.
     play.crash("h1");
     play.run(Duration::from_secs(40));
-    assert_eq!(fencings(&play), 0, "it is left alone for a while");
+    assert_eq!(fencings(&play), 0, "h1 must not be fenced during the shutdown grace period");
     play.runs_on("h0", "h0");
 }
 
@@ -100,6 +100,9 @@ fn what_follows_when_an_agent_is_stopped_is_said_at_once() {
     play.cut("h1");
     play.run(Duration::from_secs(1));
     let alert = play.status().alerts.into_iter().find(|alert| alert.object == "h1").unwrap();
-    assert!(alert.text.contains("unless it is back after 30 s, the host is powered off"), "{alert:?}");
+    assert!(
+        alert.text.contains("unless the agent is back within 30 s, the host will be powered off"),
+        "{alert:?}"
+    );
     assert!(alert.text.contains("pool1"), "{alert:?}");
 }

@@ -1,4 +1,4 @@
-//! Targets of file systems: service nodes, and the hold during a job step.
+//! Tests of file system targets: service nodes, and the hold during a job step.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::engine::LostState;
 const MDT: &str = "fs-MDT0000";
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Three hosts, and a file system of one target with these keys.
+/// Returns three hosts and a file system with one target that has these extra YAML keys.
 fn file_system(keys: &str) -> Config {
     let hosts = (0..3).map(|host| format!("- {{hostname: h{host}, fencing: [{{agent: fence_x}}]}}\n"));
     let text = format!(
@@ -28,12 +28,12 @@ fn file_system(keys: &str) -> Config {
     load_with(&format!("hosts:\n{}", hosts.collect::<String>()), "ha.yaml", &files).unwrap().config
 }
 
-/// A manager that has stored these NIDs of the target in an earlier run.
+/// Starts a manager whose stored state lists these service NIDs for the target.
 fn registered_at(nids: &[&str], hosts: &str) -> Play {
     let service_nodes = [(MDT.to_owned(), nids.iter().map(ToString::to_string).collect())].into();
     let config = file_system(&format!("device: /dev/mapper/m, hosts: [{hosts}]"));
     let mut play = Play::with(config, true, State { service_nodes, ..State::default() }, LostState::No);
-    play.until("it runs at home", |play| play.is_on(MDT, "h0"));
+    play.until("the target is running on its home host", |play| play.is_on(MDT, "h0"));
     play
 }
 
@@ -45,7 +45,7 @@ fn starts(play: &Play) -> Vec<&str> {
 fn stored_service_nodes_decide_the_failover_of_the_mgs_itself() {
     let mut play = registered_at(&["10.0.0.1@tcp", "10.0.0.3@tcp"], "h0, h1, h2");
     play.crash("h0");
-    play.until("it fails over", |play| play.is_on(MDT, "h2"));
+    play.until("the target has failed over", |play| play.is_on(MDT, "h2"));
     assert_eq!(starts(&play), ["h0", "h2"]);
 }
 
@@ -56,7 +56,7 @@ fn without_another_service_node_the_target_stays_down_with_an_alert() {
     play.run(MINUTE);
     assert_eq!(starts(&play), ["h0"]);
     let waits = play.group(MDT).waits_for.join("; ");
-    assert!(waits.contains("clients do not look for fs-MDT0000 on h1"), "{waits}");
+    assert!(waits.contains("h1 is not a service node of fs-MDT0000"), "{waits}");
 }
 
 #[test]
@@ -94,6 +94,6 @@ fn a_reload_does_not_lift_the_hold_of_a_running_e2fsck() {
         play.run(MINUTE);
         assert!(starts(&play).is_empty(), "{after}: {:?}", play.log);
         play.end("h0", 0);
-        play.until("it starts once e2fsck has ended", |play| starts(play).len() == 1);
+        play.until("the target starts after e2fsck has exited", |play| starts(play).len() == 1);
     }
 }

@@ -1,4 +1,4 @@
-//! Fence agents that must let a host in again when it joins.
+//! Tests of fence agents that must unfence a host when it joins.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,11 +23,15 @@ fn a_host_is_let_in_before_anything_is_started_there() {
     play.hold.insert(DeviceAction::Unfence);
     play.run(Duration::from_secs(10));
     assert!(play.log.is_empty() && play.held.len() == 1, "{:?} {:?}", play.log, play.held);
-    assert!(play.group("pool0").waits_for[0].contains("let it in"), "{:?}", play.group("pool0"));
+    assert!(
+        play.group("pool0").waits_for[0].contains("has not been unfenced yet"),
+        "{:?}",
+        play.group("pool0")
+    );
     play.hold.clear();
     play.answer(DeviceAnswer::Done);
     play.runs_on("h0", "h1");
-    // Once in a boot, with an intent that a successor would wait for.
+    // A host is unfenced once per boot.
     play.run(Duration::from_secs(60));
     assert_eq!((unfences(&play, "h0"), unfences(&play, "h1")), (1, 1), "{:?}", play.calls);
     play.crash("h1");
@@ -37,7 +41,7 @@ fn a_host_is_let_in_before_anything_is_started_there() {
     assert_eq!(unfences(&play, "h1"), 2);
 }
 
-/// A group does not go to its failover host because its home is let in a moment later.
+/// A group must not start on its failover host just because its home host is unfenced a moment later.
 #[test]
 fn a_host_that_is_being_let_in_is_waited_for() {
     let mut config = pair();
@@ -69,7 +73,7 @@ fn a_host_that_is_not_let_in_is_no_target() {
     assert!(denied.message.contains("no key"), "{denied}");
     let alert = play.status().alerts.into_iter().find(|alert| alert.text.contains("no key"));
     assert_eq!(alert.map(|alert| alert.object), Some("h1".to_owned()));
-    // It is tried again.
+    // The unfencing is retried.
     play.unfencing.insert("h1".into(), DeviceAnswer::Done);
     play.run(Duration::from_secs(60));
     play.ask(Command::Failback { host: "h1".into() }).unwrap();
@@ -85,8 +89,8 @@ fn an_unfencing_that_was_interrupted_is_waited_out_before_a_fencing() {
     play.ask(Command::Reload { config: Box::new(pair()) }).unwrap();
     play.hold.insert(DeviceAction::Unfence);
     play.boot("h1");
-    play.until("it is being let in", |play| !play.held.is_empty());
-    // The child of a dead manager may still be at it: nothing may fence meanwhile.
+    play.until("h1 is being unfenced", |play| !play.held.is_empty());
+    // The dead manager's fence agent may still be running, so fencing is refused until that call has expired.
     let state = play.engine.state().clone();
     let open = state.fences["h1"].iter().find(|attempt| attempt.result.is_none()).unwrap();
     assert_eq!(open.action, "unfence");

@@ -9,23 +9,25 @@ use super::View;
 use super::placement::Obstacle;
 
 impl View<'_> {
-    /// Whether a group is an instance of a clone.
+    /// Returns true if a group is an instance of a clone.
     pub fn is_instance(&self, group: &GroupId) -> bool {
         self.config.groups.get(group).is_some_and(|group| group.clone_of.is_some())
     }
 
-    /// An instance that an operator stopped or took over says nothing of its host.
+    /// Returns true if a clone instance indicates the health of its host. An instance that is stopped by an
+    /// operator or unmanaged does not.
     pub fn instance_counts(&self, instance: &Group) -> bool {
         self.acts() && self.is_managed(&instance.id) && !self.is_stopped_by_operator(instance)
     }
 
-    /// Instances on a host of the clones that a group prefers.
+    /// Returns the instances, on one host, of the clones that a group prefers.
     fn preferred_on<'a>(&'a self, group: &'a Group, host: &'a HostId) -> impl Iterator<Item = &'a Group> {
         let instances = group.prefers.iter().filter_map(|clone| self.config.groups.get(&clone.on(host)));
         instances.map(AsRef::as_ref).filter(|instance| self.instance_counts(instance))
     }
 
-    /// The one of them that has been down the longest while its host was well, and since when.
+    /// Returns the preferred clone instance that has been down the longest on a connected host, and since
+    /// when.
     pub fn down_on<'a>(&'a self, now: Now, group: &'a Group, host: &'a HostId) -> Option<(Mono, &'a Group)> {
         let well = self.hosts.get(host)?.well_since?;
         let down = self.preferred_on(group, host).filter_map(|instance| {
@@ -35,28 +37,29 @@ impl View<'_> {
         down.min_by_key(|(since, _)| *since)
     }
 
-    /// Since when a host has been connected, with all that a group prefers running there.
+    /// Returns since when a host has been connected with all of a group's preferred clones running.
     pub fn healthy_since(&self, group: &Group, host: &HostId) -> Option<Mono> {
         let well = self.hosts.get(host)?.well_since?;
         self.preferred_on(group, host)
             .try_fold(well, |since, instance| Some(since.max(self.groups.get(&instance.id)?.up_since?)))
     }
 
-    /// What a group prefers has been down on a host for `leave_after`.
+    /// Returns an obstacle if one of a group's preferred clones has been down on a host for `leave_after`.
     pub fn unhealthy(&self, now: Now, group: &Group, host: &HostId) -> Option<Obstacle> {
         let (since, instance) = self.down_on(now, group, host)?;
         (now.mono >= since + self.config.settings.leave_after).then(|| Obstacle::Failed {
             member: instance.root.clone(),
-            why: "does not run",
+            why: "is not running",
             host: host.clone(),
         })
     }
 
-    /// Where a group goes whose host is unhealthy: to one that has been healthy for as long.
+    /// Returns a destination for a group whose host is unhealthy. The destination must have been healthy for
+    /// `leave_after`.
     pub fn healthier_host(&self, now: Now, group: &Group, location: &HostId) -> Option<HostId> {
         self.unhealthy(now, group, location)?;
         let (down, _) = self.down_on(now, group, location)?;
-        // A look from before the trouble does not tell that the other host is spared.
+        // A monitor from before the failure began does not show that the other host is unaffected.
         let is_spared = |host: &HostId| {
             let members = self.preferred_on(group, host).flat_map(|instance| &instance.members);
             let mut known = members.filter_map(|member| self.resources.known(member, host));
@@ -67,7 +70,8 @@ impl View<'_> {
         (now.mono >= settled && is_spared(&host)).then_some(host)
     }
 
-    /// The phase of an instance whose host is away. That is the host's trouble, and no alert of its own.
+    /// Returns the phase of a clone instance whose host is unavailable. The host has its own alert, so the
+    /// instance gets none.
     pub fn phase_without_host(&self, instance: &Group) -> Option<Phase> {
         instance.clone_of.as_ref()?;
         self.can_take(instance, &instance.home).is_err().then(|| self.phase_of_unmanaged(instance, None))

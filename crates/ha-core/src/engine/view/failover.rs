@@ -1,4 +1,5 @@
-//! Groups that run, but have nowhere to fail over to: to be mended before it matters.
+//! Alerts for running groups that have no usable failover host, so that operators can fix this before a
+//! failure.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +10,11 @@ use coordinatool_ha_model::status::{Alert, AlertKind, Phase};
 use super::View;
 use super::placement::Obstacle;
 
-/// So many groups are named in one alert.
+/// The maximum number of groups, and of reasons, listed in one alert.
 const NAMED: usize = 8;
 
 impl View<'_> {
-    /// One alert for all groups of a host that have the same reason.
+    /// Returns one alert for each set of groups that share a host and the reasons why they cannot fail over.
     pub fn without_failover(&self, now: Now) -> Vec<Alert> {
         let mut found: BTreeMap<(HostId, Vec<Obstacle>), Vec<&GroupId>> = BTreeMap::new();
         for group in self
@@ -40,7 +41,7 @@ impl View<'_> {
                 names.push(format!("{} others", groups.len() - NAMED));
             }
             let why: Vec<String> = obstacles.iter().take(NAMED).map(ToString::to_string).collect();
-            let text = format!("nowhere to fail over to for {}: {}", names.join(", "), why.join(", "));
+            let text = format!("no failover host is available for {}: {}", names.join(", "), why.join(", "));
             let since = self.hosts.get(&host).map_or(self.leadership.begun_at(), |host| host.since.0);
             Alert::new(AlertKind::NoFailoverHost, host.as_str(), text, since)
                 .with_command(obstacles.iter().find_map(Obstacle::command))

@@ -1,4 +1,4 @@
-//! Which failures of a resource still count, and where they rule out another start.
+//! Decides which failures of a resource still count, and on which hosts they rule out another start.
 
 use std::time::Duration;
 
@@ -11,12 +11,12 @@ use coordinatool_ha_model::status::Failure;
 use super::View;
 
 impl View<'_> {
-    /// Whether a resource stays stopped, since it failed too often.
+    /// Returns true if a resource stays stopped because of a fatal error or too many failures.
     pub fn is_given_up(&self, now: Now, resource: &ResourceId) -> bool {
         self.given_up_until(now, resource).is_some()
     }
 
-    /// Failures of a resource that still count.
+    /// Returns the failures of a resource that still count. Soft failures expire after the configured window.
     pub fn counting_failures(&self, now: Now, resource: &ResourceId) -> impl Iterator<Item = &Failure> {
         let window =
             self.config.resources.get(resource).map(|resource| resource.failures.window).unwrap_or_default();
@@ -26,35 +26,36 @@ impl View<'_> {
         })
     }
 
-    /// Why a resource is not tried on a host any more, if so.
+    /// Returns the reason why a resource's failures rule out a host, if they do.
     pub fn is_exhausted(&self, now: Now, resource: &ResourceId, host: &HostId) -> Option<&'static str> {
         let policy = self.config.resources.get(resource)?.failures;
         let mut soft = 0;
-        // That it could not be stopped says nothing about where it can run.
+        // A failed stop does not show where the resource can run.
         for failure in self.counting_failures(now, resource).filter(|failure| failure.action != "stop") {
             match failure.recovery {
-                Recovery::Fatal => return Some("is configured wrongly"),
+                Recovery::Fatal => return Some("has a configuration error that prevents it from running"),
                 Recovery::Hard if failure.host == *host => return Some("cannot run"),
                 Recovery::Soft if failure.host == *host => soft += 1,
                 _ => {}
             }
         }
-        (soft > policy.retries).then_some("failed too often")
+        (soft > policy.retries).then_some("has failed too often")
     }
 
-    /// How many failures of a resource on a host still count.
+    /// Returns how many failures of a resource on a host still count.
     pub fn failures_on(&self, now: Now, resource: &ResourceId, host: &HostId) -> usize {
         self.counting_failures(now, resource).filter(|failure| failure.host == *host).count()
     }
 
-    /// Whether a resource has failed too often on every host of its group. It is tried all the same.
+    /// Returns true if a resource's failures rule out every host of its group. The resource is still retried.
     pub fn has_failed_everywhere(&self, now: Now, group: &Group, resource: &ResourceId) -> bool {
         self.state.failures.contains_key(resource)
             && group.hosts().all(|host| self.is_exhausted(now, resource, host).is_some())
     }
 
-    /// A resource stays stopped until an operator clears it, or until this time, when its oldest failure does not count any
-    /// more: since its configuration is wrong, or sets a `threshold`.
+    /// Returns until when a resource stays stopped because it has a configuration error or has reached its
+    /// failure `threshold`. That is when its oldest failure expires, or `Mono::MAX` if only `ctool ha clear`
+    /// can end the wait.
     pub fn given_up_until(&self, now: Now, resource: &ResourceId) -> Option<Mono> {
         let policy = self.config.resources.get(resource)?.failures;
         let mut total = 0;
@@ -78,7 +79,7 @@ impl View<'_> {
         }))
     }
 
-    /// Whether what failed of a group is tried again without an operator.
+    /// Returns true if the failed members of a group are retried without operator action.
     pub fn is_tried_again(&self, now: Now, group: &Group) -> bool {
         !group.members.iter().any(|member| self.is_given_up(now, member))
     }

@@ -14,25 +14,26 @@ use super::placement::{NAMED, Obstacle};
 use crate::engine::parts::fencing::PowerRun;
 use crate::engine::parts::hosts::{HostEntry, OffEvidence, OffProof, Stage};
 
-/// How many hosts may be fenced at the same time.
+/// The maximum number of hosts that are fenced concurrently.
 const AT_ONCE: usize = 10;
-/// A server that is being shut down, and falls silent without a word, is not powered off before this time.
+/// How long a host that has announced a shutdown is protected from fencing, even if it goes silent.
 const SHUTDOWN: Duration = Duration::from_secs(120);
 
-/// Why a host is not fenced now.
+/// The reason why a host is not fenced now.
 pub enum Hold {
-    /// Look again at this time.
+    /// Decide again at this time.
     Until(Mono, String),
-    /// Ask its devices whether it is off already.
+    /// Do not fence, but query the fence devices in case the host is already off.
     Look(String),
-    /// An operator is needed, or something must change.
+    /// An operator must act, or the situation must change.
     Operator(String),
 }
 
 impl View<'_> {
-    /// Whether a host may be fenced automatically for the sake of a group. Returns the reason for fencing it.
+    /// Decides whether a host may be fenced automatically on behalf of a group. Returns the reason for
+    /// fencing it.
     pub fn may_fence(&self, now: Now, id: &HostId, group: &Group) -> Result<String, Hold> {
-        let host = self.hosts.get(id).ok_or_else(|| Hold::Operator(format!("{id} is unknown")))?;
+        let host = self.hosts.get(id).ok_or_else(|| Hold::Operator(format!("host {id} is unknown")))?;
         let why = self.reason_to_fence(id, host, group)?;
         self.check_grace_periods(now, id, host)?;
         self.check_devices_and_groups(id, host, &why)?;
@@ -48,7 +49,7 @@ impl View<'_> {
         let confirm = confirm_advice(id);
         if host.config.is_none() {
             return operator(format!(
-                "{id} is not in the configuration any more, but {} may be active there; {confirm}",
+                "{id} is no longer in the configuration, but {} may still be active there; {confirm}",
                 group.id
             ));
         }
@@ -57,20 +58,20 @@ impl View<'_> {
             (None, HostState::Lost | HostState::Fencing) => host.detail.clone(),
             (None, HostState::Unseen) => {
                 let advice = match self.last_fencing_failed(id) {
-                    Some(why) => format!("its fence devices could not switch it off ({why}); {confirm}"),
-                    None => format!("if it is dead: {by_hand}"),
+                    Some(why) => format!("its fence devices failed to power it off ({why}); {confirm}"),
+                    None => format!("if the host is dead, run `{by_hand}`"),
                 };
-                return operator(format!("{id} may run it ({}); {advice}", host.detail));
+                return operator(format!("the group may be running on {id} ({}); {advice}", host.detail));
             }
             (None, HostState::Off) => {
                 let group = &group.id;
                 return operator(format!(
-                    "{id}: {}, but {group} may have been active there; {confirm}",
+                    "{id} is down ({}), but {group} is not proven to be stopped there; {confirm}",
                     host.detail
                 ));
             }
             (None, HostState::Refused) => return operator(format!("{id} cannot be used: {}", host.detail)),
-            (None, _) => return operator(format!("{id}: {}", host.detail)),
+            (None, _) => return operator(format!("waiting for {id} ({})", host.detail)),
         };
         Ok(why)
     }
@@ -80,19 +81,22 @@ impl View<'_> {
         if let Some(lost) = host.lost_at {
             let settled = lost + self.config.settings.heartbeat_interval;
             if now.mono < settled && host.must_fence.is_none() {
-                return Err(Hold::Until(settled, format!("{id} is lost")));
+                return Err(Hold::Until(
+                    settled,
+                    format!("{id} is lost; waiting briefly before deciding whether to fence it"),
+                ));
             }
         }
-        // Its agent has answered a new connection: that is sealed or given up by then.
+        // The agent has responded on a new connection. Wait until the registration completes or times out.
         if host.must_fence.is_none() && matches!(host.link, Some((_, Stage::Sealing))) {
             let given_up = host.dialled + self.config.settings.detection_time;
             if now.mono < given_up {
-                return Err(Hold::Until(given_up, format!("{id} was lost, and answers again")));
+                return Err(Hold::Until(given_up, format!("{id} was lost but is reconnecting")));
             }
         }
         let leaves = self.shuts_down_until(id).filter(|until| now.mono < *until);
         if let Some(until) = leaves {
-            return Err(Hold::Until(until, format!("{id} is being shut down")));
+            return Err(Hold::Until(until, format!("{id} is shutting down")));
         }
         Ok(())
     }
@@ -103,14 +107,15 @@ impl View<'_> {
         let by_hand = fence_advice(id);
         let confirm = confirm_advice(id);
         if !host.can_be_fenced() {
-            return operator(format!("{id} is lost ({why}) and has no fence device; {confirm}"));
+            return operator(format!("{id} needs fencing ({why}), but has no fence device; {confirm}"));
         }
         if let Some(distrust) = &host.distrust {
-            return operator(format!("the fence devices of {id} are not believed: {distrust}; {confirm}"));
+            return operator(format!("the fence devices of {id} are not trusted: {distrust}; {confirm}"));
         }
         if let Some(unmanaged) = self.unmanaged_group_on(id) {
             return operator(format!(
-                "{id} is lost ({why}), but is not fenced because {unmanaged} is unmanaged and was there; {by_hand}"
+                "{id} needs fencing ({why}), but is not fenced automatically because {unmanaged} \
+                     is unmanaged and was active there; to fence it anyway, run `{by_hand}`"
             ));
         }
         Ok(())
@@ -119,7 +124,7 @@ impl View<'_> {
     /// Fencing is useful only if another host can run the group.
     fn check_failover_host(&self, now: Now, id: &HostId, group: &Group, why: &str) -> Result<(), Hold> {
         let operator = |text: String| Err(Hold::Operator(text));
-        // A host that lives is not switched off to try what failed elsewhere.
+        // Do not power off a running host just to retry the group on a host where it has already failed.
         let lives = self.hosts.get(id).is_some_and(|host| host.must_fence.is_some());
         let active = group.hosts().filter(|other| *other != id).any(|other| {
             if lives {
@@ -134,10 +139,11 @@ impl View<'_> {
                 others.filter_map(|other| self.can_run_on(now, group, other).err()).take(NAMED).collect();
             let why_not: Vec<String> = obstacles.iter().map(ToString::to_string).collect();
             let command = obstacles.iter().find_map(Obstacle::command);
-            let command = command.map_or_else(String::new, |command| format!("; {command}"));
+            let command = command.map_or_else(String::new, |command| format!("; run `{command}`"));
             let why_not = why_not.join(", ");
             return operator(format!(
-                "{id} is lost ({why}), and no other host can run it ({why_not}){command}"
+                "{id} needs fencing ({why}), but is not fenced because no other host can run the \
+                     group ({why_not}){command}"
             ));
         }
         Ok(())
@@ -151,45 +157,55 @@ impl View<'_> {
         if !host.resumed
             && let Some(text) = self.fence_limit(now, id)
         {
-            // Another attempt would end like the last one.
+            // Another attempt would fail like the last one, so suggest a manual confirmation first.
             if let Some(failed) = self.last_fencing_failed(id) {
                 return operator(format!(
-                    "{id} is lost ({why}), and its fence devices could not switch it off ({failed}); {confirm}; or, when they work again: coordinatool-client ha reset {id}"
+                    "{id} needs fencing ({why}), but its fence devices failed to power it off \
+                         ({failed}); {confirm}; otherwise repair the devices and run `ctool ha reset \
+                         {id}`"
                 ));
             }
-            return operator(format!("{id} is lost ({why}), but {text}"));
+            return operator(format!("{id} needs fencing ({why}), but {text}"));
         }
         if self.fencing.runs().values().filter(|run| run.is_fence()).count() >= AT_ONCE {
             return Err(Hold::Until(
                 now.mono + Duration::from_secs(1),
-                format!("{AT_ONCE} hosts are being fenced already"),
+                format!("waiting to fence {id}: the maximum of {AT_ONCE} hosts are already being fenced"),
             ));
         }
         if let Some(text) = self.outside_blast_radius(now) {
-            return Err(Hold::Look(format!("{id} is lost ({why}), but {text}; {by_hand}")));
+            return Err(Hold::Look(format!(
+                "{id} needs fencing ({why}), but automatic fencing is suspended because {text}; to \
+                 fence it anyway, run `{by_hand}`"
+            )));
         }
-        // Hosts come back one after the other: the first must not have the others fenced.
+        // After a network outage, hosts reconnect one by one. The first one to return must not cause the
+        // others to be fenced.
         let settled = self.hosts.cut_off_at().map(|at| at + self.config.settings.detection_time * 2);
         if let Some(settled) = settled.filter(|settled| now.mono < *settled) {
             return Err(Hold::Until(
                 settled,
-                format!("{id} is lost ({why}); others that were lost have time to come back"),
+                format!(
+                    "{id} needs fencing ({why}), but fencing is delayed so that hosts can reconnect \
+                     after a widespread outage"
+                ),
             ));
         }
         Ok(())
     }
 
-    /// Whether an operator may fence a host. `force` overrides the checks of its partners and of earlier fencings.
+    /// Checks whether an operator may fence a host. `force` skips the checks of its partners and of earlier
+    /// fencings.
     pub fn check_operator_fence(&self, host: &HostId, force: bool) -> Result<(), Denied> {
         self.require_acting()?;
         self.require_host(host)?;
         let refuse = |why: &str| conflict(format!("Will not fence '{host}': {why}"));
-        // Who has mended the device need not wait for the next attempt.
+        // An operator who has repaired the device need not wait for the next automatic retry.
         if self.fencing.runs().get(host).is_some_and(|run| run.is_fence() && !run.awaits_retry()) {
             return refuse("Another fence request is already in progress. Wait for it to finish.");
         }
         if self.fencing.runs().get(host).is_some_and(PowerRun::lets_in) {
-            return refuse("Its power is being changed. Wait for it to finish.");
+            return refuse("Host is being powered on or unfenced. Wait for that to finish.");
         }
         let partners = self.partners(host);
         if !force {
@@ -210,13 +226,14 @@ impl View<'_> {
         Ok(())
     }
 
-    /// Whether `fence` works without force.
+    /// Returns true if `ctool ha fence` would be accepted without `--force`.
     pub fn would_fence(&self, host: &HostId) -> bool {
         self.check_operator_fence(host, false).is_ok()
     }
 
-    /// Whether its devices may be asked whether a host is off: it is out of reach. One that this manager has never seen
-    /// alive, so that nothing is known of its devices either, must have had time to answer, and its kernel must be silent.
+    /// Returns true if the power state of an unreachable host may be queried. If the host was never seen, its
+    /// fence devices are untested. It must then have had `detection_time` to respond, and its kernel must be
+    /// silent.
     pub fn may_be_asked(&self, now: Now, id: &HostId) -> bool {
         let known = self.state.seen.contains(id) || self.state.fences.contains_key(id);
         let waited = now.mono.since(self.leadership.begun()) >= self.config.settings.detection_time;
@@ -227,7 +244,8 @@ impl View<'_> {
         })
     }
 
-    /// A group that was on a host and may not be touched.
+    /// Returns an unmanaged group that was last seen active on a host. Such a group prevents automatic
+    /// fencing of the host.
     pub fn unmanaged_group_on(&self, host: &HostId) -> Option<&GroupId> {
         let was_there = |id: &&GroupId| {
             self.config.groups.get(*id).is_some_and(|group| {
@@ -243,19 +261,27 @@ impl View<'_> {
             .find(was_there)
     }
 
-    /// Why a host may not be fenced automatically once more.
+    /// Returns the reason if `fence_attempts` forbids another automatic fencing of a host.
     fn fence_limit(&self, now: Now, host: &HostId) -> Option<String> {
         match self.config.settings.fence_attempts {
             FenceAttempts::OnceUntilReset => self.is_fenced(host).then(|| {
-                format!("was fenced before and not reset since: coordinatool-client ha reset {host}")
+                format!(
+                    "it has not been reset since it was last fenced; to allow automatic fencing again, \
+                     run `ctool ha reset {host}`"
+                )
             }),
             FenceAttempts::Within { count, window } => (self.fencings_within(now, host, window)
                 >= usize::try_from(count).unwrap_or(usize::MAX))
-            .then(|| format!("was fenced {count} times lately: coordinatool-client ha reset {host}")),
+            .then(|| {
+                format!(
+                    "it has reached the limit of {count} automatic fencings (`fence_attempts`); to allow \
+                 another one, run `ctool ha reset {host}`"
+                )
+            }),
         }
     }
 
-    /// How often a host was fenced automatically within this time.
+    /// Returns how often a host was fenced automatically within the last `window`.
     pub fn fencings_within(&self, now: Now, host: &HostId, window: Duration) -> usize {
         let window = i64::try_from(window.as_nanos()).unwrap_or(i64::MAX);
         let automatic = self.state.fences.get(host).into_iter().flatten().filter(|attempt| attempt.automatic);
@@ -264,7 +290,7 @@ impl View<'_> {
             .count()
     }
 
-    /// Why the last attempt to switch a host off came to nothing, if so.
+    /// Returns the error of the last completed attempt to power off a host, if that attempt failed.
     pub fn last_fencing_failed(&self, host: &HostId) -> Option<&str> {
         let attempts = self.state.fences.get(host)?;
         let last =
@@ -272,7 +298,8 @@ impl View<'_> {
         last.result.as_ref().filter(|(success, _)| !success).map(|(_, why)| why.as_str())
     }
 
-    /// HALO's "fenced" flag: it was fenced, by whomever, or that was tried, and was not reset since.
+    /// Returns HALO's "fenced" flag: since its last reset, the host was fenced or an automatic fencing was
+    /// attempted.
     pub fn is_fenced(&self, host: &HostId) -> bool {
         self.state.fences.get(host).is_some_and(|all| {
             all.iter().any(|attempt| {
@@ -281,10 +308,11 @@ impl View<'_> {
         })
     }
 
-    /// Whether so many hosts are gone that rather this manager is cut off.
+    /// Returns a reason not to fence if so many hosts are lost that this manager is more likely to be the one
+    /// cut off.
     pub fn outside_blast_radius(&self, now: Now) -> Option<String> {
         let all: Vec<_> = self.hosts.values().filter(|host| host.config.is_some()).collect();
-        // Watchdogs fire as well when it is this manager that is cut off.
+        // Watchdog resets do not count, because they also occur when this manager is cut off.
         let seen_off = |off: &OffProof| off.evidence != OffEvidence::Watchdog;
         let visible = all
             .iter()
@@ -292,7 +320,8 @@ impl View<'_> {
             .count();
         if visible * 2 < all.len() {
             return Some(format!(
-                "only {visible} of {} hosts are visible: this manager may be the one that is cut off",
+                "only {visible} of {} hosts are reachable or known to be off, so this manager may \
+                     be cut off from the network",
                 all.len()
             ));
         }
@@ -306,17 +335,15 @@ impl View<'_> {
             .filter(|at| newest.since(*at) <= window && now.mono.since(*at) < window * 1000)
             .count();
         let limit = (all.len() * usize::from(settings.blast_radius_percent) / 100).max(1);
-        (lost > limit).then(|| {
-            format!("{lost} hosts were lost at the same time (more than {limit}): nothing is fenced")
-        })
+        (lost > limit).then(|| format!("{lost} hosts were lost at the same time (the limit is {limit})"))
     }
 
-    /// Until when a host that is being shut down is not powered off.
+    /// Returns until when a host that is shutting down is protected from fencing.
     fn shuts_down_until(&self, id: &HostId) -> Option<Mono> {
         Some(self.hosts.get(id)?.departure?.since + SHUTDOWN)
     }
 
-    /// How a host is powered off: the levels of its configuration whose devices are all believed.
+    /// Returns the configured fence levels of a host, except those that contain a distrusted device.
     pub fn levels(&self, host: &HostId) -> Vec<FenceLevel> {
         let Some(config) = self.hosts.get(host).and_then(|host| host.config.as_ref()) else {
             return Vec::new();
@@ -327,7 +354,7 @@ impl View<'_> {
         config.fencing.iter().filter(believed).cloned().collect()
     }
 
-    /// A host that was lost is connected again, so that it need not be fenced any more.
+    /// Returns true if a host is connected and no resource requires it to be fenced.
     pub fn is_back(&self, host: &HostId) -> bool {
         self.hosts.get(host).is_some_and(|entry| entry.is_up() && entry.must_fence.is_none())
     }
@@ -336,7 +363,7 @@ impl View<'_> {
         self.hosts.get(host).is_some_and(|entry| entry.distrust.is_some())
     }
 
-    /// Whether a group is on its way to another host, for which this one must be off.
+    /// Returns true if a group is still failing over and needs this host to stay off.
     pub fn is_needed_off(&self, now: Now, host: &HostId) -> bool {
         self.groups.of_host(host).any(|id| {
             let Some(group) = self.config.groups.get(id) else { return false };
@@ -348,7 +375,7 @@ impl View<'_> {
         })
     }
 
-    /// Whether nothing may be started on a connected host before its devices have let it in.
+    /// Returns true if a host must be unfenced before any resource may start on it.
     pub fn awaits_unfencing(&self, host: &HostId) -> bool {
         self.hosts.get(host).is_some_and(|entry| {
             let boot = entry.agent.as_ref().map(|agent| &agent.boot);
@@ -356,23 +383,23 @@ impl View<'_> {
         })
     }
 
-    /// The devices of a connected host are about to let it in; nothing may be started there before that.
+    /// Returns true if a host's unfencing is pending and has not failed.
     pub fn is_being_let_in(&self, host: &HostId) -> bool {
         self.awaits_unfencing(host)
             && self.hosts.get(host).is_some_and(|host| host.unfencing_failed.is_none())
     }
 
-    /// The devices of a connected host have failed to let it in: why.
+    /// Returns the error if a host needs unfencing and the last attempt failed.
     pub fn is_not_let_in(&self, host: &HostId) -> Option<String> {
         let (why, _) = self.hosts.get(host)?.unfencing_failed.as_ref()?;
-        self.awaits_unfencing(host).then(|| format!("{host}: its fence devices do not let it in: {why}"))
+        self.awaits_unfencing(host).then(|| format!("unfencing {host} failed: {why}"))
     }
 }
 
 fn fence_advice(host: &HostId) -> String {
-    format!("coordinatool-client ha fence {host}")
+    format!("ctool ha fence {host}")
 }
 
 fn confirm_advice(host: &HostId) -> String {
-    format!("once you have seen that it is off: coordinatool-client ha confirm-off {host}")
+    format!("if you have verified that {host} is powered off, run `ctool ha confirm-off {host}`")
 }

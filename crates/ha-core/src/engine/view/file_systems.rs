@@ -1,4 +1,4 @@
-//! File systems as they are now.
+//! Builds the status of file systems and their targets.
 
 use coordinatool_ha_model::file_system::status::{FileSystemStatus, TargetState, TargetStatus};
 use coordinatool_ha_model::file_system::{FileSystem, Target};
@@ -7,7 +7,7 @@ use coordinatool_ha_model::jobs::plan;
 use super::View;
 
 impl View<'_> {
-    /// A file system, of the configuration in force or of one that was only read.
+    /// Returns the status of a file system, which need not be part of the active configuration.
     pub fn file_system_status(&self, system: &FileSystem) -> FileSystemStatus {
         FileSystemStatus {
             name: system.name.clone(),

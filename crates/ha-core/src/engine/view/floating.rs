@@ -9,7 +9,7 @@ use super::View;
 use crate::engine::parts::resources::{KnownState, SubjectId};
 
 impl View<'_> {
-    /// Its hosts, those with the fewest other groups first.
+    /// Returns the hosts of a group, ordered by the number of other groups on them, fewest first.
     pub fn by_load<'a>(&self, group: &'a Group) -> Vec<&'a HostId> {
         let mut load: BTreeMap<&HostId, usize> = BTreeMap::new();
         let others = self.groups.iter().filter(|(id, _)| **id != group.id && !self.is_instance(id));
@@ -21,8 +21,9 @@ impl View<'_> {
         hosts
     }
 
-    /// Whether no host is chosen yet for a group that floats: the first that answers must not get all of them, and a group
-    /// that is being looked for where it was most likely runs there.
+    /// Returns true if it is too early to choose a host for a floating group. After a manager start, the
+    /// first host to respond must not get all groups. A group that is still being probed on its previous host
+    /// is probably running there.
     pub fn is_too_early_to_float(&self, group: &Group) -> bool {
         let is_looked_for = || {
             let subjects = group.members.iter().filter_map(|member| self.resources.subject_of(member));
@@ -33,7 +34,8 @@ impl View<'_> {
         group.rules.floats && (self.leadership.awaited_by_succession().is_some() || is_looked_for())
     }
 
-    /// Whether a resource floats, and was not seen running on a host.
+    /// Returns true if a resource belongs to a floating group and was never started or seen running on the
+    /// host since its last stop.
     pub fn is_only_chosen(&self, subject: SubjectId, host: &HostId) -> bool {
         let group = self.group_of(subject).and_then(|group| self.config.groups.get(&group));
         let known = self.resources.known_on(subject, host);

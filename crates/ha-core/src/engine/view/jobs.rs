@@ -1,4 +1,4 @@
-//! Jobs as they are now, for people and programs.
+//! Builds the status and progress of jobs.
 
 use coordinatool_ha_model::command::Progress;
 use coordinatool_ha_model::ids::CommandId;
@@ -8,14 +8,14 @@ use coordinatool_ha_model::jobs::status::{Control, JobState, JobStatus, JobsStat
 use super::View;
 
 impl View<'_> {
-    /// The object of each job that is left of a command that goes on.
+    /// Returns the object of every unfinished job, with the id of its running command.
     pub fn objects_at_work(&self) -> impl Iterator<Item = (&str, CommandId)> {
         let open = self.jobs.keys().filter_map(|id| Some((*id, self.state.jobs.get(id)?)));
         let left = open.flat_map(|(id, all)| all.jobs.iter().map(move |job| (job, id)));
         left.filter(|(job, _)| job.end.is_none()).map(|(job, id)| (job.object.as_str(), id))
     }
 
-    /// A command with its jobs and their steps, as long as it is remembered.
+    /// Returns a command with its jobs and their steps, if it is still in the history.
     pub fn jobs_status(&self, id: CommandId) -> Option<JobsStatus> {
         let all = self.state.jobs.get(&id);
         let status = |(index, job): (usize, &Job)| {
@@ -41,7 +41,8 @@ impl View<'_> {
         Some(&self.jobs.get(&id)?.jobs.get(&index)?.detail)
     }
 
-    /// A command has failed when a job has, and no other of that stage goes on.
+    /// Computes the progress of a command from its jobs. The command fails once a job has failed and no other
+    /// job of that stage is running.
     pub fn progress_of_jobs(&self, id: CommandId) -> Progress {
         let (jobs, control) =
             self.state.jobs.get(&id).map(|all| (&all.jobs[..], all.control)).unwrap_or_default();
@@ -57,7 +58,7 @@ impl View<'_> {
                 more => format!(" (and {more} more)"),
             };
             return Progress::Failed {
-                reason: format!("{first}{more}; see coordinatool-client ha command {id}"),
+                reason: format!("{first}{more}; for details, run `ctool job show {id}`"),
             };
         };
         let shown = due.find(|(_, job)| job.open_step().is_some()).map_or(first, |(index, _)| index);
@@ -72,7 +73,7 @@ impl View<'_> {
     }
 }
 
-/// The lowest stage with a job that is not done.
+/// Returns the lowest stage that has a job which has not succeeded yet.
 pub fn present_stage(jobs: &[Job]) -> Option<u32> {
     jobs.iter().find(|job| !job.is_done()).map(|job| job.stage)
 }

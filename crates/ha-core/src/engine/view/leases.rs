@@ -1,4 +1,4 @@
-//! Hosts that reset themselves by a hardware watchdog when they are cut off.
+//! Self-protection: a host whose agent loses contact with the manager is reset by its hardware watchdog.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::View;
 use crate::engine::parts::hosts::Stage;
 
 impl View<'_> {
-    /// How long an agent shall let its host live without an acknowledgement.
+    /// Returns how long the agent should keep feeding the watchdog without a heartbeat acknowledgement.
     pub fn lease(&self, host: &HostId) -> Option<Duration> {
         self.config
             .hosts
@@ -19,26 +19,29 @@ impl View<'_> {
             .filter(|_| self.leadership.manages())
     }
 
-    /// The times of a host's watchdog, by what its agent was told and has said.
+    /// Returns the lease that was sent to a host's agent and the watchdog timeout that the agent reported.
     pub fn watchdog(&self, id: &HostId) -> Option<Watchdog> {
         let host = self.hosts.get(id)?;
         Some(Watchdog { lease: host.lease?, timeout: host.agent.as_ref()?.watchdog? })
     }
 
-    /// Whether a lease of a host that its own watchdog guards is over for sure, by the inequality of the design:
-    /// (L + 2W)(1 + 2 rho) + margin since the last acknowledgement.
+    /// Returns the time by which a self-protected host has certainly been reset. This is (L + 2W)(1 + 2 rho) +
+    /// margin after the last acknowledgement, where L is the lease, W is the watchdog timeout and rho is
+    /// the clock drift.
     pub fn watchdog_fired(&self, id: &HostId) -> Option<Mono> {
         const MARGIN: Duration = Duration::from_secs(1);
         let host = self.hosts.get(id)?;
-        // With etcd an acknowledgement may never have gone out: only what the agent has confirmed counts.
+        // With etcd, an acknowledgement may never have been sent. Rely only on a watchdog that the agent has
+        // confirmed as armed.
         let Watchdog { lease, timeout: watchdog } =
             if self.uses_etcd() { *self.state.watchdogs.get(id)? } else { self.watchdog(id)? };
         if host.link.is_some_and(|(_, stage)| stage != Stage::Dialling) {
             return None;
         }
-        // A predecessor has acknowledged no heartbeat that was sent after this run began.
+        // A previous manager cannot have acknowledged a heartbeat that was sent after this manager process
+        // started.
         let last = if host.last_sign.is_none() { self.leadership.begun() } else { host.last_acknowledged? };
-        // rho: clocks of servers drift by less than 500 ppm against each other.
+        // The factor is 1 + 2 rho, assuming that server clocks drift apart by less than 500 ppm.
         let bound = (lease + watchdog * 2).mul_f64(1.001);
         Some(last + bound + MARGIN)
     }

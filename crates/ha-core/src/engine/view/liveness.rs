@@ -11,8 +11,8 @@ use super::View;
 use crate::engine::parts::fencing::PowerRun;
 use crate::engine::parts::hosts::{HostEntry, Liveness};
 
-/// How long this run waits for a host that only an earlier run has seen, before it counts as lost. The manager and the host
-/// may have been started together, and servers boot slowly.
+/// How long a manager process waits for a host that only an earlier process has seen, before the host counts
+/// as lost. The manager and the host may have been started together, and servers boot slowly.
 const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The liveness of a host, and when it can next change without an event.
@@ -25,16 +25,16 @@ pub struct Assessment {
 /// How long a host may stay unreached before its silence counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FirstContact {
-    /// This run has sealed the host, or must treat it as if it had.
+    /// This manager process has registered with the host, or must treat it as if it had.
     NotAwaited,
-    /// Only an earlier run has seen the host.
+    /// Only an earlier manager process has seen the host.
     AwaitedUntil(Mono),
     /// No manager has ever seen the host, so it is never fenced automatically.
     AwaitedForever,
 }
 
 impl View<'_> {
-    /// How long a sealed host has been silent, once that has reached the detection time.
+    /// Returns how long a connected host has been silent, once that has reached `detection_time`.
     pub fn heartbeat_timeout(&self, id: &HostId, now: Mono) -> Option<Duration> {
         let host = self.hosts.get(id).filter(|host| host.is_up())?;
         let silent = now.since(host.last_sign.unwrap_or(now));
@@ -112,13 +112,13 @@ impl View<'_> {
         }
     }
 
-    /// Why a host cannot be given a task now.
+    /// Returns the reason why a host cannot run a query or job step now, if there is one.
     pub fn takes_no_tasks(&self, id: &HostId) -> Option<String> {
-        let Some(host) = self.hosts.get(id) else { return Some(format!("there is no host {id}")) };
+        let Some(host) = self.hosts.get(id) else { return Some(format!("host {id} does not exist")) };
         match host.agent.as_ref().filter(|_| host.is_up()) {
             None => Some(format!("{id} is not connected ({})", host.detail)),
             Some(agent) if agent.version < RUNS_TASKS => {
-                Some(format!("the agent of {id} is too old for this: upgrade and restart it"))
+                Some(format!("the agent on {id} is too old to run queries and jobs; upgrade and restart it"))
             }
             Some(_) => None,
         }

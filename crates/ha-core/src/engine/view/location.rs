@@ -10,7 +10,7 @@ use coordinatool_ha_model::storage;
 use super::View;
 use crate::engine::parts::resources::Known;
 
-/// Where members of a group are for sure.
+/// The location of a group, according to where its members are running, starting or stopping.
 #[derive(Debug, Clone, Copy)]
 pub enum Place<'a> {
     Nowhere,
@@ -19,7 +19,7 @@ pub enum Place<'a> {
 }
 
 impl View<'_> {
-    /// Where members of a group are for sure.
+    /// Returns, for each host, the members of a group that are running, starting or stopping there.
     pub fn whereabouts(&self, group: &Group) -> BTreeMap<HostId, Vec<ResourceId>> {
         let mut here: BTreeMap<HostId, Vec<ResourceId>> = BTreeMap::new();
         for member in &group.members {
@@ -36,7 +36,7 @@ impl View<'_> {
         here
     }
 
-    /// Whether a group is on one host.
+    /// Returns whether a group is on no host, on one host or on several.
     pub fn place(&self, group: &Group) -> Place<'_> {
         if self.is_shared(group) {
             return self.place_of_shared(group);
@@ -57,13 +57,15 @@ impl View<'_> {
         place
     }
 
-    /// Whether a group is nothing but file systems of other machines, which others may have mounted as well.
+    /// Returns true if a group consists only of remote file systems, which several hosts may safely mount at
+    /// the same time.
     pub fn is_shared(&self, group: &Group) -> bool {
         let mut members = group.members.iter().filter_map(|member| self.config.resources.get(member));
         members.all(|resource| storage::is_remote(&resource.spec))
     }
 
-    /// That it is mounted somewhere else means nothing, as long as its own host may have it.
+    /// Locates a group of remote file systems. Mounts on other hosts are ignored as long as the group's own
+    /// host can run it.
     fn place_of_shared(&self, group: &Group) -> Place<'_> {
         let own = self.groups.get(&group.id).and_then(|entry| entry.place.as_ref());
         let home_is_up = self.hosts.is_up(&group.home);
@@ -79,7 +81,7 @@ impl View<'_> {
             .map_or(Place::Nowhere, |(host, _)| Place::On(host))
     }
 
-    /// Where a group is, if that is one host.
+    /// Returns the host of a group, if it is on exactly one.
     pub fn location(&self, group: &Group) -> Option<HostId> {
         match self.place(group) {
             Place::On(host) => Some(host.clone()),
@@ -87,8 +89,8 @@ impl View<'_> {
         }
     }
 
-    /// It runs nowhere, but one host reports an error for it, or it has died there: there it must be stopped and started
-    /// again.
+    /// Returns the host on which a group has failed or died, if there is exactly one. The group must be
+    /// stopped there before it is restarted.
     pub fn location_in_error(&self, group: &Group) -> Option<HostId> {
         let subjects = group.members.iter().filter_map(|member| self.resources.subject_of(member));
         let mut failed =
@@ -118,12 +120,12 @@ impl View<'_> {
         }
     }
 
-    /// For all that is known, it is not active there.
+    /// Returns true if a resource was reported as not running on a host, or the host is off.
     pub fn is_down(&self, host: &HostId, known: &Known) -> bool {
         known.does_not_run() || self.hosts.get(host).is_some_and(|host| host.off.is_some())
     }
 
-    /// Groups that are on a host, by all that is known; not clones, which never leave it.
+    /// Returns the groups that are or were last seen on a host. Clones are excluded, because they never move.
     pub fn groups_on(&self, host: &HostId) -> Vec<GroupId> {
         let here = |group: &Group| {
             group.members.iter().any(|member| {
@@ -136,8 +138,8 @@ impl View<'_> {
         groups.filter(|group| here(group)).map(|group| group.id.clone()).collect()
     }
 
-    /// Whether something of a group is on a host for all that is known: a stop that failed, or was not looked after yet, has
-    /// not emptied it.
+    /// Returns true if any member of a group may still be on a host. This includes a member whose stop has
+    /// failed or has not been confirmed by a probe.
     pub fn may_be_on(&self, group: &Group, host: &HostId) -> bool {
         group
             .members
@@ -146,7 +148,8 @@ impl View<'_> {
             .any(|known| known.is_here() || (!known.is_stopped() && known.may_be_active()))
     }
 
-    /// Whether all that a resource depends on runs. Its parent alone may be about to be stopped for a failure further up.
+    /// Returns true if all ancestors of a resource are running. Checking only the parent is not enough,
+    /// because it may be about to stop for a failure higher up.
     pub fn ancestors_run(&self, member: &ResourceId, host: &HostId) -> bool {
         let parent = |of: &&ResourceId| self.config.resources.get(*of)?.parent.as_ref();
         std::iter::successors(parent(&member), parent).all(|above| {

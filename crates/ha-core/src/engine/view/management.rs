@@ -19,7 +19,7 @@ pub fn not_found<T>(message: impl Into<String>) -> Result<T, Denied> {
 }
 
 impl View<'_> {
-    /// Whether anything may be started, stopped or fenced without being told to.
+    /// Returns true if this manager may start, stop and fence.
     pub fn acts(&self) -> bool {
         self.leadership.manages() && self.leadership.superseded().is_none() && self.state.went_back.is_none()
     }
@@ -27,12 +27,12 @@ impl View<'_> {
     pub fn require_acting(&self) -> Result<(), Denied> {
         if let Some(epoch) = self.leadership.superseded() {
             return conflict(format!(
-                "Another manager has taken over (epoch {epoch}); this one only observes."
+                "Another manager has taken over (epoch {epoch}); this manager is only observing."
             ));
         }
         if self.state.went_back.is_some() {
             return conflict(
-                "etcd went back: look at the status, then confirm with `coordinatool-client ha takeover`.",
+                "etcd has lost data. Check `ctool ha status`, then confirm with `ctool ha takeover`.",
             );
         }
         if self.leadership.manages() { Ok(()) } else { conflict(OBSERVES) }
@@ -50,7 +50,7 @@ impl View<'_> {
         self.state.hosts.get(host).cloned().unwrap_or_default()
     }
 
-    /// The other hosts of the groups that a host has a part in.
+    /// Returns the other hosts that share a group with this host.
     pub fn partners(&self, host: &HostId) -> Vec<HostId> {
         let mut partners: Vec<HostId> = self
             .config
@@ -72,7 +72,8 @@ impl View<'_> {
         self.config.settings.etcd.is_some()
     }
 
-    /// Whether a group may be acted upon. Unmanaged beats everything; maintenance is unmanaged for a time.
+    /// Returns true if the manager may act on a group. The unmanaged flag overrides everything else, and
+    /// maintenance makes a group temporarily unmanaged.
     pub fn is_managed(&self, group: &GroupId) -> bool {
         let flags = self.state.groups.get(group);
         if flags.is_some_and(|flags| flags.unmanaged || flags.maintenance_until.is_some()) {
@@ -82,7 +83,7 @@ impl View<'_> {
             return false;
         }
         let Some(group) = self.config.groups.get(group) else { return false };
-        // Mostly none is, and then it does not matter where the group is, which is costly to find out.
+        // Usually no host is in maintenance. Skip the costly lookup of the group's location in that case.
         if self.state.hosts.values().all(|flags| flags.maintenance_until.is_none()) {
             return true;
         }
@@ -91,25 +92,25 @@ impl View<'_> {
         !self.whereabouts(group).keys().any(in_maintenance)
     }
 
-    /// Whether an operator wants nothing at all to run on a host.
+    /// Returns true if an operator has requested that no group or clone run on a host.
     pub fn is_told_to_leave(&self, host: &HostId) -> bool {
         self.state.hosts.get(host).is_some_and(|flags| flags.left)
     }
 
-    /// Whether the manager keeps this definition running.
+    /// Returns true if the manager is responsible for keeping this definition running.
     pub fn is_subject_managed(&self, subject: SubjectId) -> bool {
         let current = self.resources.get(&subject).is_some_and(|subject| subject.current);
         current && self.acts() && self.group_of(subject).is_some_and(|group| self.is_managed(&group))
     }
 
-    /// A resource that stops running in a managed group has failed, unless its host is being shut down: the service manager
-    /// unmounts what it finds.
+    /// Returns true if it counts as a failure when this resource stops running on a host. It does not during
+    /// a host shutdown, because the service manager unmounts all file systems.
     pub fn should_run(&self, subject: SubjectId, host: &HostId) -> bool {
         let leaves = self.hosts.get(host).is_some_and(|host| host.departure.is_some());
         !leaves && self.is_subject_managed(subject)
     }
 
-    /// The operator wants it stopped, or something that it depends on.
+    /// Returns true if an operator has stopped this resource or one of its ancestors.
     pub fn is_to_be_down(&self, member: &ResourceId) -> bool {
         let mut at = Some(member.clone());
         while let Some(name) = at {

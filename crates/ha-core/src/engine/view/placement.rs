@@ -1,4 +1,4 @@
-//! Which host a group goes to.
+//! Chooses the host for a group.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ use coordinatool_ha_model::status::HostState;
 
 use super::View;
 
-/// So many obstacles are told.
+/// The maximum number of items listed in one message.
 pub const NAMED: usize = 8;
 
 /// Why a group cannot be started on a host.
@@ -17,29 +17,29 @@ pub const NAMED: usize = 8;
 pub enum Obstacle {
     Deactivated(HostId),
     Maintenance(HostId),
-    /// It could be switched on.
+    /// The host is off, and its fence device could power it on.
     Off(HostId, String),
-    /// A member failed there.
+    /// A member of the group has failed on the host.
     Failed {
         member: ResourceId,
         why: &'static str,
         host: HostId,
     },
-    /// Its fence devices are about to unfence it.
+    /// The host is about to be unfenced.
     AwaitsUnfencing(HostId),
-    /// Another group is being probed there.
+    /// Another group is still being probed on the host.
     Passing(String),
-    /// What has an alert of its own, or needs no command.
+    /// An obstacle that has its own alert or needs no command.
     Other(String),
 }
 
 impl Obstacle {
-    /// Whether it ends in a moment, so that a group should not go elsewhere because of it.
+    /// Returns true if the obstacle will end shortly, so that a group should not go elsewhere because of it.
     fn is_brief(&self) -> bool {
         matches!(self, Self::AwaitsUnfencing(_) | Self::Passing(_))
     }
 
-    /// The command that takes it away.
+    /// Returns the command that removes the obstacle.
     pub fn command(&self) -> Option<String> {
         let command = match self {
             Self::Deactivated(host) => format!("activate {host}"),
@@ -48,7 +48,7 @@ impl Obstacle {
             Self::Failed { member, .. } => format!("clear {member}"),
             Self::AwaitsUnfencing(_) | Self::Passing(_) | Self::Other(_) => return None,
         };
-        Some(format!("coordinatool-client ha {command}"))
+        Some(format!("ctool ha {command}"))
     }
 }
 
@@ -56,7 +56,7 @@ pub fn in_words(obstacles: &[Obstacle]) -> Vec<String> {
     obstacles
         .iter()
         .map(ToString::to_string)
-        .chain((obstacles.len() >= NAMED).then(|| "and so on".to_owned()))
+        .chain((obstacles.len() >= NAMED).then(|| "and possibly more".to_owned()))
         .collect()
 }
 
@@ -66,14 +66,15 @@ impl fmt::Display for Obstacle {
             Self::Deactivated(host) => write!(f, "{host} is deactivated"),
             Self::Maintenance(host) => write!(f, "{host} is in maintenance"),
             Self::Failed { member, why, host } => write!(f, "{member} {why} on {host}"),
-            Self::AwaitsUnfencing(host) => write!(f, "{host}: its fence devices have not let it in yet"),
+            Self::AwaitsUnfencing(host) => write!(f, "{host} has not been unfenced yet"),
             Self::Off(_, text) | Self::Passing(text) | Self::Other(text) => f.write_str(text),
         }
     }
 }
 
 impl View<'_> {
-    /// Whether a group can be started on a host where nothing of it failed too often, or why not.
+    /// Checks whether a group can be started on a host, taking earlier failures and the host's health into
+    /// account.
     pub fn can_run_on(&self, now: Now, group: &Group, id: &HostId) -> Result<(), Obstacle> {
         self.can_take(group, id)?;
         for member in group.members.iter().filter(|member| self.is_wanted(now, group, member)) {
@@ -84,14 +85,18 @@ impl View<'_> {
         self.unhealthy(now, group, id).map_or(Ok(()), Err)
     }
 
-    /// Whether a group can be started on a host, whatever failed there. Clones run on deactivated hosts as well.
+    /// Checks whether a group can be started on a host, ignoring earlier failures. Clones also run on
+    /// deactivated hosts.
     pub fn can_take(&self, group: &Group, id: &HostId) -> Result<(), Obstacle> {
         self.is_no_service_node(group, id).map_or_else(|| self.is_available(group, id), Err)
     }
 
-    /// As [`Self::can_take`], whether or not clients would find the group's targets on the host.
+    /// Like [`Self::can_take`], but does not check whether clients would find the group's targets on the
+    /// host.
     pub fn is_available(&self, group: &Group, id: &HostId) -> Result<(), Obstacle> {
-        let Some(host) = self.hosts.get(id) else { return Err(Obstacle::Other(format!("{id} is unknown"))) };
+        let Some(host) = self.hosts.get(id) else {
+            return Err(Obstacle::Other(format!("host {id} is unknown")));
+        };
         let flags = self.state.hosts.get(id);
         if flags.is_some_and(|flags| flags.deactivated && (group.clone_of.is_none() || flags.left)) {
             return Err(Obstacle::Deactivated(id.clone()));
@@ -100,7 +105,7 @@ impl View<'_> {
             return Err(Obstacle::Maintenance(id.clone()));
         }
         if host.departure.is_some() {
-            return Err(Obstacle::Other(format!("{id} was shut down")));
+            return Err(Obstacle::Other(format!("{id} is shutting down or has shut down")));
         }
         if let Some(why) = &host.must_fence {
             return Err(Obstacle::Other(format!("{id} must be fenced ({})", why.why)));
@@ -123,22 +128,23 @@ impl View<'_> {
         self.eligibility
             .failure(&group.id, host)
             .filter(|_| group.rules.test.is_some())
-            .map(|why| format!("its test fails on {host} ({why})"))
+            .map(|why| format!("the group's test failed on {host} ({why})"))
     }
 
-    /// Whether a member is to run at all: what an operator stopped, or what runs nowhere, does not decide where the rest goes.
+    /// Returns true if a member affects the placement of its group. A member does not if an operator stopped
+    /// it, or if it cannot run anywhere and is not the root.
     fn is_wanted(&self, now: Now, group: &Group, member: &ResourceId) -> bool {
         let hopeless = || self.is_given_up(now, member) || self.has_failed_everywhere(now, group, member);
         !self.is_to_be_down(member) && (*member == group.root || !hopeless())
     }
 
-    /// Where an operator wants a group, if it may still run there.
+    /// Returns the host that an operator chose for a group, if that is still one of the group's hosts.
     fn wanted_on(&self, group: &Group) -> Option<&HostId> {
         let wanted = self.state.groups.get(&group.id)?.wanted_on.as_ref()?;
         group.hosts().any(|host| host == wanted).then_some(wanted)
     }
 
-    /// Hosts of a group in the order in which they are tried.
+    /// Returns the hosts of a group in order of preference.
     fn preferred<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = &'a HostId> {
         let entry = self.groups.get(&group.id);
         let planned = entry.and_then(|entry| entry.planned.as_ref()).filter(|_| group.rules.floats);
@@ -150,7 +156,8 @@ impl View<'_> {
         self.wanted_on(group).into_iter().chain(before).chain(all.flatten())
     }
 
-    /// The best host for a group on which nothing of it failed too often, or why none will do.
+    /// Returns the best host for a group, excluding `not` and hosts where it failed too often. Otherwise
+    /// returns the reasons why no host qualifies.
     pub fn choose(&self, now: Now, group: &Group, not: Option<&HostId>) -> Result<HostId, Vec<String>> {
         self.best_host(now, group, not).map_err(|obstacles| in_words(&obstacles))
     }
@@ -168,7 +175,8 @@ impl View<'_> {
         Err(obstacles)
     }
 
-    /// The best host for a group that runs nowhere: one where it failed is the last resort, and better than none.
+    /// Returns the best host for a group that is not running. As a last resort, this is the host where it
+    /// failed least often.
     pub fn choose_any(&self, now: Now, group: &Group) -> Result<HostId, Vec<Obstacle>> {
         self.best_host(now, group, None).or_else(|obstacles| {
             let failures = |host: &&HostId| -> usize {
@@ -180,13 +188,15 @@ impl View<'_> {
         })
     }
 
-    /// When a group with `auto_failback` may return to its home, if that stays well.
+    /// Returns when a group with `auto_failback` may return to its home host, provided that the host stays
+    /// healthy.
     pub fn returns_at(&self, group: &Group) -> Option<Mono> {
         let since = self.healthy_since(group, &group.home)?;
         Some(since + self.config.settings.failback_after)
     }
 
-    /// Whether a group shall leave the host it is on: where to, or why it must but cannot.
+    /// Decides whether a group should leave its current host. Returns the destination, or the reason why it
+    /// should leave but cannot.
     pub fn wants_to_leave(
         &self,
         now: Now,
@@ -207,7 +217,7 @@ impl View<'_> {
         let exhausted = group
             .members
             .iter()
-            // What runs well is not moved for what was.
+            // Earlier failures do not move a member that is running now.
             .filter(|member| !self.resources.known(member, location).is_some_and(|known| known.is_running()))
             .filter(|member| self.is_wanted(now, group, member))
             .find_map(|member| self.is_exhausted(now, member, location).map(|why| (member, why)));
@@ -217,7 +227,7 @@ impl View<'_> {
         } else if let Some((member, why)) = exhausted {
             format!("{member} {why} on {location}")
         } else if stranger {
-            format!("{location} is not one of its hosts any more")
+            format!("{location} is no longer one of the group's hosts")
         } else if let Some(why) = self.fails_test(group, location).or_else(|| self.misplaced(group, location))
         {
             why
@@ -231,7 +241,7 @@ impl View<'_> {
         };
         Some(
             self.choose(now, group, Some(location))
-                .map_err(|reasons| format!("{why}, but {}", reasons.join(", "))),
+                .map_err(|reasons| format!("{why}, but the group cannot move: {}", reasons.join(", "))),
         )
     }
 }

@@ -7,7 +7,7 @@ use super::View;
 use crate::engine::parts::resources::Subject;
 
 impl View<'_> {
-    /// Those that are not known to be stopped on a host.
+    /// Returns the removed processes that are not known to be stopped on a host.
     fn retired_on(&self, host: &HostId) -> impl Iterator<Item = &Subject> {
         let all = self.resources.retired_processes().map(|(_, subject)| subject);
         all.filter(move |subject| {
@@ -15,13 +15,15 @@ impl View<'_> {
         })
     }
 
-    /// The first of a group's.
+    /// Returns the first removed process of a group that is not known to be stopped on a host. The group's
+    /// root is ignored.
     pub fn retired_of(&self, group: &str, host: &HostId) -> Option<&Subject> {
         self.retired_on(host)
             .find(|subject| group_of(&subject.spec) == Some(group) && !subject.is_process_root())
     }
 
-    /// An agent knows a process by its name: it would take the old one for the new.
+    /// Returns true if a removed process with the same name may still be running on a host. The agent
+    /// identifies processes by name and would mistake the old one for the new one.
     pub fn has_retired_namesake(&self, subject: &Subject, host: &HostId) -> bool {
         subject.current && self.retired_on(host).any(|other| other.spec.id == subject.spec.id)
     }

@@ -1,7 +1,8 @@
 //! The start rule, which prevents a double mount.
 //!
-//! A resource may start on a host only if that host has no unfinished operation on it, and every other candidate host has a
-//! stopped-proof or an off-proof. `Engine::order` is the only function that sends a start, and it asserts this rule.
+//! A resource may start on a host only if that host has no unfinished operation on it, and every other
+//! candidate host has a stopped-proof or an off-proof. `Engine::order` is the only function that sends a
+//! start, and it asserts this rule.
 
 #[cfg(test)]
 mod tests;
@@ -14,23 +15,25 @@ use super::View;
 use crate::engine::parts::hosts::HostEntry;
 use crate::engine::parts::resources::{Known, SubjectId};
 
-/// What is missing for a start.
+/// A proof that a start still lacks.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Missing {
-    /// The host can be asked: a fresh look at the resource is needed.
+    /// The host is connected, and the resource must be probed there again.
     Probe(HostId, SubjectId),
-    /// The host was switched off: a fresh look at its power is needed.
+    /// The host's off-proof is too old, so its power state must be queried again.
     PowerStatus(HostId),
-    /// The host is out of reach and not known to be off.
+    /// The host is unreachable and not known to be off.
     Host(HostId),
-    /// Its agent says that it does not run there, but it was started there and not stopped since.
+    /// Probes report the resource as not running, but it was started on the host and has not been stopped
+    /// since.
     Stop(HostId),
-    /// Something is under way there.
+    /// An operation on the resource is in progress on the host.
     Busy(HostId, SubjectId),
-    /// It is active there, or may be: its agent reports an error.
+    /// The resource is active on the host, or may be because its probe failed.
     Active(HostId, SubjectId),
-    /// After a takeover this host has not told yet what the other manager started there. It is waited for, but not for ever:
-    /// one dead host must not keep the groups of all others down.
+    /// After a takeover or leader change, the host has not yet reported which resources the previous manager
+    /// started there. This wait has a timeout, because one dead host must not keep the groups of all other
+    /// hosts down.
     Seal(HostId),
 }
 
@@ -53,13 +56,14 @@ pub enum OffProofState {
 }
 
 impl View<'_> {
-    /// The proofs that a start of `subject` on `target` lacks. If there are none, it may start now.
+    /// Returns the proofs that a start of `subject` on `target` lacks. If there are none, the resource may
+    /// start now.
     pub fn missing_for_start(&self, subject: SubjectId, target: &HostId, now: Mono) -> Vec<Missing> {
         let wanted_since = self.resources.get(&subject).and_then(|wanted| wanted.wanted_since);
         self.missing_proofs(subject, target, ProofWindow { since: wanted_since.unwrap_or(now), now })
     }
 
-    /// As [`Self::missing_for_start`], for a job that has its own window.
+    /// Like [`Self::missing_for_start`], for a job that has its own proof window.
     pub fn missing_proofs(&self, subject: SubjectId, target: &HostId, window: ProofWindow) -> Vec<Missing> {
         let mut missing = Vec::new();
         let Some(wanted) = self.resources.get(&subject) else { return missing };
@@ -85,8 +89,8 @@ impl View<'_> {
         missing
     }
 
-    /// Stopped-proof: the host is sealed on a live connection, no operation on the resource is unfinished, a probe within the
-    /// window found it stopped, and a stop has succeeded since it was last started there.
+    /// Checks the stopped-proof of a connected host: no operation on the resource is unfinished, a probe
+    /// within the window found it stopped, and a stop has succeeded since it was last started there.
     fn missing_stopped_proof(
         &self,
         subject: SubjectId,

@@ -11,26 +11,29 @@ use super::View;
 use super::placement::{NAMED, Obstacle};
 
 impl View<'_> {
-    /// The NIDs of targets and hosts, as far as they were read.
+    /// Returns the NIDs of targets and hosts that have been read so far.
     pub fn service_nodes(&self) -> ServiceNodes {
         ServiceNodes { targets: self.state.service_nodes.clone(), hosts: self.nids.of_hosts().clone() }
     }
 
-    /// Why a group must not be started on a host, if clients would not find one of its targets there.
+    /// Returns an obstacle if clients would not find one of a group's targets on a host.
     pub fn is_no_service_node(&self, group: &Group, host: &HostId) -> Option<Obstacle> {
         let target = self.nids.unreachable_target(&group.id, host)?;
-        Some(Obstacle::Other(format!("clients do not look for {target} on {host}")))
+        Some(Obstacle::Other(format!(
+            "{host} is not a service node of {target}, so clients would not find the target there"
+        )))
     }
 
-    /// A critical alert for each target that runs where clients do not look for it, and a warning for each host that is configured
-    /// for targets of a file system in vain.
+    /// Returns a critical alert for each target that is running on a host that is not one of its service
+    /// nodes. Returns a warning for each other host that is configured for a target without being its service
+    /// node.
     pub fn service_node_alerts(&self) -> Vec<Alert> {
         let nodes = self.service_nodes();
         let mut alerts = Vec::new();
         for (name, system) in &self.config.file_systems {
             let alert = |kind, object: &str, text: String| {
                 Alert::new(kind, object, text, self.leadership.begun_at())
-                    .with_command(format!("coordinatool-client fs nids {name}"))
+                    .with_command(format!("ctool fs nids {name}"))
             };
             let mut idle: BTreeMap<&HostId, Vec<&str>> = BTreeMap::new();
             for target in &system.targets {
@@ -42,7 +45,9 @@ impl View<'_> {
                     let nids =
                         nodes.targets.get(&target.name).map(|nids| nids.join(", ")).unwrap_or_default();
                     let text = format!(
-                        "it runs on {host}, which is not one of its service nodes: clients look for it only at {nids}; move it, or register the NIDs of {host}"
+                        "the target is running on {host}, which is not one of its service nodes, \
+                             so clients try to reach it only at {nids}; move the target, or register \
+                             the NIDs of {host}"
                     );
                     alerts.push(alert(AlertKind::TargetUnreachable, &target.name, text));
                 }
@@ -53,7 +58,9 @@ impl View<'_> {
                     names.push_str(&format!(" and {} more", targets.len() - NAMED));
                 }
                 let text = format!(
-                    "it is not a service node of {names}, so clients would not find them after a failover to it; remove it from their hosts, or register its NIDs"
+                    "the host is not a service node of {names}, so clients would not find these \
+                         targets after a failover to it; remove the host from their `hosts`, or \
+                         register its NIDs"
                 );
                 alerts.push(alert(AlertKind::NotServiceNode, host.as_str(), text));
             }

@@ -1,4 +1,4 @@
-//! Everything as it is now, for people and programs.
+//! Builds the cluster status.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use super::View;
 use crate::engine::parts::resources::{Known, KnownState};
 
 impl View<'_> {
-    /// Everything as it is now.
+    /// Returns the current status of all hosts, groups, alerts and recent commands.
     pub fn status(&self, now: Now) -> Status {
         let mut hosts: Vec<(usize, HostStatus)> =
             self.hosts.keys().filter_map(|id| self.host_status(id)).collect();
@@ -54,7 +54,7 @@ impl View<'_> {
         }
     }
 
-    /// A command of an operator, as long as it is remembered: longer than the list in [`Status`] is.
+    /// Returns the status of an operator command. Commands are kept for longer than [`Status`] lists them.
     pub fn command_status(&self, id: CommandId) -> Option<CommandStatus> {
         self.state.commands.get(&id).map(|command| CommandStatus {
             id,
@@ -71,14 +71,14 @@ impl View<'_> {
     }
 
     pub fn doing(&self, group: &GroupId) -> String {
-        let Some(entry) = self.groups.get(group) else { return format!("{group} is gone") };
+        let Some(entry) = self.groups.get(group) else { return format!("{group} no longer exists") };
         let phase = match entry.phase {
-            Phase::Unknown => "is being looked for",
+            Phase::Unknown => "is in an unknown state",
             Phase::Stopped => "is stopped",
-            Phase::Planned => "waits for proofs",
+            Phase::Planned => "is waiting to start",
             Phase::Starting => "is starting",
-            Phase::Running => "runs",
-            Phase::Partial => "runs in part",
+            Phase::Running => "is running",
+            Phase::Partial => "is partially running",
             Phase::Stopping => "is stopping",
             Phase::Failed => "has failed",
             Phase::Frozen => "is frozen",
@@ -106,7 +106,7 @@ impl View<'_> {
                             .join(" + ")
                     })
                     .collect();
-                levels.join(", else ")
+                levels.join(", fallback ")
             }
         };
         let position = host.config.as_ref().map_or(usize::MAX, |config| config.position);
@@ -192,7 +192,7 @@ impl View<'_> {
             (_, KnownState::Stopped | KnownState::NotInstalled) => SeenState::Stopped,
             (_, KnownState::Failed(_)) => SeenState::Error,
             (_, KnownState::Unknown) => match self.hosts.get(host) {
-                // What is off runs nothing.
+                // No resource can be running on a host that is off.
                 Some(host) if host.off.is_some() => SeenState::Stopped,
                 _ => SeenState::Unknown,
             },

@@ -1,3 +1,5 @@
+//! Tests of power changes, and their shared helpers.
+
 mod paths;
 mod properties;
 
@@ -26,7 +28,7 @@ fn level(devices: impl IntoIterator<Item = FenceDevice>) -> FenceLevel {
     FenceLevel { devices: devices.into_iter().map(Arc::new).collect() }
 }
 
-/// Levels of devices a, b, c, ... with these attempts.
+/// Returns fence levels whose devices are named a, b, c, ... and have these `attempts`.
 fn levels(attempts: &[&[u32]]) -> Vec<FenceLevel> {
     let mut names = 'a'..='z';
     let mut named = |attempts: u32| {

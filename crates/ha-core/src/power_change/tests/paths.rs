@@ -1,9 +1,10 @@
-//! Each path through a change of power.
+//! Scripted tests of each path through a power change.
 
 use super::*;
 
-/// Plays a script against a change. The script names each expected step and gives its answer: `status a: on`,
-/// `off b: failed why`, `wait 2` (seconds), and ends with the verdict: `= off acted`, `= off`, `= on`, `= failed TEXT`.
+/// Runs a script against a power change. Each line is an expected step with its answer: `status a: on`, `off
+/// b: failed why`, or `wait 2` (seconds). The last line is the verdict: `= off acted`, `= off`, `= on` or `=
+/// failed TEXT`.
 fn play(levels: &[FenceLevel], goal: Goal, script: &str) {
     let mut change = PowerChange::new(levels.to_vec(), goal);
     let mut now = Mono(1_000);
@@ -18,19 +19,23 @@ fn play(levels: &[FenceLevel], goal: Goal, script: &str) {
                 _ => Verdict::Failed(verdict.strip_prefix("failed ").unwrap().to_owned()),
             };
             assert_eq!(step, Step::Over(expected.clone()), "{line} of {script}");
-            assert_eq!(change.step(now + 1000 * SECOND, None), Step::Over(expected), "over is over");
+            assert_eq!(
+                change.step(now + 1000 * SECOND, None),
+                Step::Over(expected),
+                "the verdict must not change"
+            );
             return;
         }
         if let Some(seconds) = line.strip_prefix("wait ") {
             let until = now + seconds.parse::<u32>().unwrap() * SECOND;
             assert_eq!(step, Step::Wait(until), "{line} of {script}");
-            assert_eq!(change.step(now, None), Step::Wait(until), "too early");
+            assert_eq!(change.step(now, None), Step::Wait(until), "an early return must repeat the wait");
             now = until;
             continue;
         }
         let (call, says) = line.split_once(": ").unwrap();
         let Step::Call { level, device, action } = step else {
-            panic!("{line} expected, but {step:?}, in {script}")
+            panic!("expected {line} but got {step:?} in {script}")
         };
         let name = &levels[level].devices[device].name;
         assert_eq!(change.called_device(level, device), Some(&levels[level].devices[device]));
@@ -47,7 +52,7 @@ fn play(levels: &[FenceLevel], goal: Goal, script: &str) {
     panic!("the script has no verdict: {script}");
 }
 
-/// Plays a script in which levels of devices with these attempts are to power a host off.
+/// Runs a power-off script with fence levels whose devices have these `attempts`.
 fn off(attempts: &[&[u32]], script: &str) {
     play(&levels(attempts), Goal::Off, script);
 }
@@ -61,19 +66,19 @@ fn what_is_off_already_is_not_touched() {
 #[test]
 fn off_is_believed_when_status_says_so() {
     off(&[&[1]], "status a: on\n off a: done\n status a: off\n = off acted");
-    // Only what is not off is switched, and all are asked again.
+    // Only devices that are not off are switched, but all devices are queried again.
     off(
         &[&[1, 1]],
         "status a: off\n status b: on\n off b: done\n status a: off\n status b: off\n = off acted",
     );
-    // A status that fails proves nothing, so the device is switched.
+    // A failed `status` proves nothing, so the device is switched.
     off(
         &[&[1, 1]],
         "status a: nothing\n status b: failed x\n off a: done\n off b: done\n status a: off\n status b: off\n = off acted",
     );
 }
 
-/// As `fence_heuristics_ping` beside a BMC, and `fence_kdump` before one.
+/// This models `fence_heuristics_ping` in the same level as a BMC, and `fence_kdump` in the level before one.
 #[test]
 fn who_cannot_tell_goes_first_and_proves_nothing() {
     let beside = levels(&[&[1, 1], &[1]]);
@@ -92,9 +97,9 @@ fn who_cannot_tell_goes_first_and_proves_nothing() {
     let next = "status b: on\n off b: done\n status b: off\n = off acted";
     play(&alone, Goal::Off, &format!("status a: blind\n off a: done\n {next}"));
     play(&alone, Goal::Off, &format!("status a: blind\n off a: nothing\n {next}"));
-    off(&[&[1]], "status a: blind\n off a: done\n = failed a: off: done, status: cannot tell");
-    play(&levels(&[&[1]]), Goal::Status, "status a: blind\n = failed a: status: cannot tell");
-    // A host that writes its dump has as much time for it as the device may take.
+    off(&[&[1]], "status a: blind\n off a: done\n = failed a: off: done, status: not supported");
+    play(&levels(&[&[1]]), Goal::Status, "status a: blind\n = failed a: status: not supported");
+    // A host that is writing a crash dump is spared for the device's timeout.
     let kdump = FenceDevice { agent: "fence_kdump".to_owned(), ..device("a") };
     let before = [level([kdump]), level([device("b")])];
     play(&before, Goal::Off, &format!("status a: blind\n off a: done\n wait 10\n {next}"));
@@ -107,7 +112,7 @@ fn a_slow_device_is_asked_again_until_verify_is_over() {
         "status a: on\n off a: done\n status a: on\n wait 1\n status a: failed x\n wait 2\n status a: on\n wait 4\n
          status a: off\n = off acted",
     );
-    // A liar: 20 s, and never off.
+    // The device reports success, but still reports the host as on after 20 s.
     off(&[&[1]],
         "status a: on\n off a: done\n status a: on\n wait 1\n status a: on\n wait 2\n status a: on\n wait 4\n
          status a: on\n wait 4\n status a: on\n wait 4\n status a: on\n wait 4\n status a: on\n wait 1\n status a: on\n
@@ -120,7 +125,7 @@ fn an_off_that_failed_may_have_worked() {
     for answer in ["nothing", "failed x"] {
         off(&[&[1]], &format!("status a: on\n off a: {answer}\n status a: off\n = off acted"));
     }
-    // Or it works while nobody looks.
+    // The `off` may also take effect between two queries.
     off(&[&[2]], "status a: on\n off a: nothing\n status a: nothing\n wait 1\n status a: off\n = off acted");
 }
 
@@ -130,13 +135,13 @@ fn off_is_tried_as_often_as_configured_with_backoff() {
         "status a: on\n off a: failed x\n status a: on\n wait 1\n status a: on\n off a: nothing\n status a: on\n
          wait 2\n status a: on\n off a: failed y\n status a: on\n = failed a: off: failed (y), status: on",
     );
-    // No attempts configured are one.
+    // `attempts: 0` counts as one attempt.
     off(
         &[&[0]],
         "status a: on\n off a: failed x\n status a: nothing\n
-         = failed a: off: failed (x), status: no answer in time",
+         = failed a: off: failed (x), status: timed out",
     );
-    // Only devices with attempts left that are not off are tried again.
+    // Only devices that are not off and have attempts left are retried.
     off(&[&[2, 2]],
         "status a: on\n status b: on\n off a: done\n off b: failed x\n status a: off\n status b: on\n wait 1\n
          status a: off\n status b: on\n off b: done\n status a: off\n status b: off\n = off acted",
@@ -155,7 +160,7 @@ fn the_next_level_decides_when_one_fails() {
         "status a: failed x\n off a: failed y\n status a: failed z\n status b: on\n status c: on\n off b: done\n
          off c: done\n status b: off\n status c: off\n = off acted",
     );
-    // Acted means by any level.
+    // `acted` is set if any level switched a device.
     off(&[&[1], &[1]], "status a: on\n off a: failed y\n status a: on\n status b: off\n = off acted");
     off(
         &[&[1], &[1]],
@@ -169,18 +174,18 @@ fn half_a_level_is_no_proof() {
     off(
         &[&[1, 1]],
         "status a: off\n status b: nothing\n off b: failed x\n status a: off\n status b: nothing\n
-         = failed a: status: off; b: off: failed (x), status: no answer in time",
+         = failed a: status: off; b: off: failed (x), status: timed out",
     );
-    // What was off at the first look must be off at the last one.
+    // A device that was off in the first query must also be off in the last one.
     off(
         &[&[1, 2]],
         "status a: off\n status b: on\n off b: failed x\n status a: on\n wait 1\n status a: off\n status b: off\n = off acted",
     );
-    // A level has as many attempts as its device with the most.
+    // A level has as many attempts as the largest `attempts` of its devices.
     off(
         &[&[1, 1]],
         "status a: off\n status b: on\n off b: failed x\n status a: on\n
-         = failed a: status: on; b: off: failed (x), status: not asked",
+         = failed a: status: on; b: off: failed (x), status: not queried",
     );
 }
 
@@ -219,7 +224,7 @@ fn on_uses_the_first_level_that_answers() {
         Goal::On,
         "status a: off\n status b: off\n on a: done\n on b: failed x\n status a: on\n status b: off\n
          status c: nothing\n
-         = failed a: on: done, status: on; b: on: failed (x), status: off; c: status: no answer in time",
+         = failed a: on: done, status: on; b: on: failed (x), status: off; c: status: timed out",
     );
 }
 
@@ -253,7 +258,7 @@ fn a_missing_answer_is_none_in_time() {
     let mut change = PowerChange::new(levels(&[&[1]]), Goal::Status);
     let asked = change.step(Mono(0), Some(DeviceAnswer::Off));
     assert_eq!(asked, Step::Call { level: 0, device: 0, action: DeviceAction::Status });
-    let verdict = Verdict::Failed("a: status: no answer in time".to_owned());
+    let verdict = Verdict::Failed("a: status: timed out".to_owned());
     assert_eq!(change.step(Mono(1), None), Step::Over(verdict));
 }
 
@@ -265,7 +270,10 @@ fn a_caller_that_slept_calls_nothing_any_more() {
     assert!(matches!(change.step(Mono(0), None), Step::Call { action: DeviceAction::Status, .. }));
     let late = Mono(0) + budget - 9 * SECOND;
     let step = change.step(late, Some(DeviceAnswer::On));
-    assert_eq!(step, Step::Over(Verdict::Failed("a: status: on; a: no time is left to call off".to_owned())));
+    assert_eq!(
+        step,
+        Step::Over(Verdict::Failed("a: status: on; a: not enough time left to call off".to_owned()))
+    );
 }
 
 #[test]
@@ -275,7 +283,8 @@ fn a_late_first_step_does_not_move_the_end() {
     let end = Mono(1_000) + change.budget();
     let mut change = change.ending_by(end);
     assert_eq!(change.levels(), levels);
-    let verdict = Verdict::Failed("a: status: not asked; a: no time is left to call status".to_owned());
+    let verdict =
+        Verdict::Failed("a: status: not queried; a: not enough time left to call status".to_owned());
     assert_eq!(change.step(end - 5 * SECOND, None), Step::Over(verdict));
 }
 

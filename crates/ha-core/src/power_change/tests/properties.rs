@@ -1,4 +1,4 @@
-//! Whatever the devices say, and whoever sleeps.
+//! Property tests with arbitrary device answers and a caller that stalls.
 
 use proptest::prelude::*;
 
@@ -42,7 +42,7 @@ proptest! {
         let budget = change.budget();
         let begin = Mono(1_000_000_000_000);
         let mut now = begin;
-        // What each device said last to status, void once it is switched.
+        // Each device's last answer to `status`. Switching the device clears it.
         let mut said: Vec<Vec<Option<DeviceAnswer>>> =
             levels.iter().map(|level| vec![None; level.devices.len()]).collect();
         let mut acted = false;
@@ -54,12 +54,12 @@ proptest! {
             match change.step(now, answer.take()) {
                 Step::Over(verdict) => break verdict,
                 Step::Wait(until) => {
-                    prop_assert!(until > now, "a wait that is no wait");
+                    prop_assert!(until > now, "a wait must end in the future");
                     now = until + sleeps.next().unwrap_or(0) * SECOND;
                 }
                 Step::Call { level, device, action } => {
                     calls += 1;
-                    prop_assert!(calls < 400, "it never ends");
+                    prop_assert!(calls < 400, "the power change does not terminate");
                     let configured = &levels[level].devices[device];
                     prop_assert!(now + configured.timeout + PowerChange::AFTERLIFE <= begin + budget, "a call outlives the budget");
                     let (given, per_cent) = answers.next().unwrap();
@@ -81,7 +81,7 @@ proptest! {
         match verdict {
             Verdict::Off { acted: told } => {
                 prop_assert_eq!(told, acted);
-                // Who cannot tell is not asked again, and counts for nothing.
+                // A device without `status` is not queried again and provides no proof.
                 let off = |level: &Vec<Option<DeviceAnswer>>| {
                     level.contains(&Some(DeviceAnswer::Off))
                         && level.iter().all(|said| matches!(said, None | Some(DeviceAnswer::Off | DeviceAnswer::Unsupported)))
@@ -109,7 +109,7 @@ proptest! {
         loop {
             match change.step(now, answer.take()) {
                 Step::Over(Verdict::Failed(words)) => {
-                    prop_assert!(!words.contains("no time is left"), "{}", words);
+                    prop_assert!(!words.contains("not enough time left"), "{}", words);
                     break;
                 }
                 Step::Over(_) => break,

@@ -46,11 +46,12 @@ pub struct Fencing {
     last_run: RunNumber,
     calls: BTreeMap<CallId, Caller>,
     last_call: u64,
-    /// By the name of the fence agent.
+    /// Whether each fence agent needs unfencing, by the agent's name.
     unfencing_needs: BTreeMap<String, Need>,
     to_power_on: BTreeSet<HostId>,
     checks: BTreeMap<HostId, DeviceCheck>,
-    /// Hosts that their devices have reported as on in this run. Such devices can distinguish on from off.
+    /// Hosts that their fence devices have reported as on since this manager process started. Such devices
+    /// can distinguish on from off.
     reported_on: BTreeSet<HostId>,
 }
 
@@ -116,7 +117,8 @@ impl Fencing {
         self.to_power_on.remove(host);
     }
 
-    /// The manager stood still until `now`, so messages that it reads next may be old.
+    /// Adjusts the verification times after the manager was stalled until `now`, because the next messages
+    /// that it reads may be old.
     pub fn manager_paused(&mut self, now: Mono) {
         self.runs.values_mut().for_each(|run| run.manager_paused(now));
         self.checks.values_mut().flat_map(|check| check.off.values_mut()).for_each(|told| *told = now);

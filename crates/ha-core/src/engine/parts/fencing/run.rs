@@ -175,7 +175,7 @@ impl PowerRun {
         matches!(self.attempt.course, Course::Verify { .. })
     }
 
-    /// Whether the run can give the host access to storage.
+    /// Returns true if the run can give the host access to storage.
     pub fn lets_in(&self) -> bool {
         matches!(self.kind(), PowerKind::On | PowerKind::Unfence)
     }
@@ -235,7 +235,7 @@ impl Fencing {
         let switches = run.attempt.intent.is_some();
         let fail = |why: &str| Some(PowerStep::Over(Verdict::Failed(why.to_owned())));
         if switches && !conditions.acts {
-            return fail("this manager does not act any more");
+            return fail("the manager stopped managing the cluster during the attempt");
         }
         let change = match &mut run.attempt.course {
             Course::Change(change) => change,
@@ -250,7 +250,7 @@ impl Fencing {
         if change.levels() != conditions.levels {
             // Answers of the old devices are no evidence about the new plugs.
             if switches {
-                return fail("its fence devices were changed meanwhile");
+                return fail("the host's fence devices were reconfigured during the attempt");
             }
             *change = PowerChange::new(conditions.levels, Goal::Status);
             answer = None;
@@ -275,7 +275,7 @@ impl Fencing {
         let intent = run.attempt.intent;
         assert!(
             intent.is_some() || action == DeviceAction::Status,
-            "power is never changed without a recorded intent"
+            "a power change requires a recorded intent"
         );
         run.activity = Activity::AwaitingDevice;
         if action == DeviceAction::Off {

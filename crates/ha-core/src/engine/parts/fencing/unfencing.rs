@@ -57,7 +57,7 @@ impl Unfencing {
             match answer {
                 DeviceAnswer::Unsupported | DeviceAnswer::Done => {}
                 DeviceAnswer::Failed(why) => self.failed.push(format!("{}: {why}", device.name)),
-                _ => self.failed.push(format!("{} does not answer", device.name)),
+                _ => self.failed.push(format!("{} is not responding", device.name)),
             }
         }
         let device = self.devices.get(self.next)?.clone();
@@ -67,7 +67,7 @@ impl Unfencing {
 }
 
 impl Fencing {
-    /// The devices whose agents need unfencing, or have not been asked yet.
+    /// Returns the devices whose fence agents need unfencing or have not been queried yet.
     pub fn devices_to_unfence(&self, levels: &[FenceLevel]) -> Vec<Arc<FenceDevice>> {
         let devices = levels.iter().flat_map(|level| &level.devices);
         devices.filter(|device| self.need_of(device) != Some(Need::No)).cloned().collect()
@@ -95,7 +95,7 @@ impl Fencing {
         self.unfencing_needs.retain(|_, need| *need != Need::Asking);
     }
 
-    /// Fence agents may have been replaced, so each must be asked again.
+    /// Discards the cached needs, because fence agents may have been replaced and must be queried again.
     pub fn forget_agent_needs(&mut self) {
         self.unfencing_needs.retain(|_, need| *need == Need::Asking);
     }

@@ -1,4 +1,4 @@
-//! Transitions of the connection to an agent: dialling, greeting, sealing, up.
+//! Transitions of the connection to an agent: connecting, handshake, epoch registration, up.
 
 use std::time::Duration;
 
@@ -71,12 +71,17 @@ impl Hosts {
                 host.refused_since = None;
             }
             ConnectError::Untrusted(why) => {
-                host.rejection = Some(Rejection::Unusable(format!("its agent cannot be trusted: {why}")));
+                host.rejection = Some(Rejection::Unusable(format!(
+                    "the agent failed authentication or sent an invalid message: {why}"
+                )));
             }
             // A problem of the manager's own machine is no evidence about the host.
             ConnectError::Local(why) => {
                 host.last_sign = host.last_sign.map(|sign| sign.max(now - settings.detection_time / 2));
-                self.explain(id, format!("cannot dial: {why}"));
+                self.explain(
+                    id,
+                    format!("cannot connect because of a problem on the manager's machine: {why}"),
+                );
             }
         }
     }
@@ -96,7 +101,7 @@ impl Hosts {
         Some(link)
     }
 
-    /// The agent answers, but cannot be used. Such a host is not silent, so it is not lost.
+    /// Records that the agent responds but cannot be used. Such a host is not silent, so it is not lost.
     pub fn reject(&mut self, id: &HostId, rejection: Rejection, now: Mono) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.rejection = Some(rejection);
@@ -104,7 +109,8 @@ impl Hosts {
         host.lost_at = None;
     }
 
-    /// The agent has named its boot, which ends any off-proof. Must precede [`Self::begin_sealing`].
+    /// Records the boot id that the agent reported, and revokes any off-proof. Must precede
+    /// [`Self::begin_sealing`].
     pub fn boot_reported(&mut self, id: &HostId, boot: &BootId) -> Option<RefutedOffProof> {
         let host = self.entries.get_mut(id)?;
         let same_boot = host.is_in_boot(boot);
@@ -120,7 +126,8 @@ impl Hosts {
 
     /// Sets the lease that the host's watchdog may be using. Must precede [`Self::begin_sealing`].
     ///
-    /// A lease that is no longer configured ends with the seal. Of two leases, the longer one counts.
+    /// A lease that is no longer configured ends with the epoch registration. If the lease has changed, the
+    /// longer one counts.
     pub fn renew_lease(
         &mut self,
         id: &HostId,

@@ -14,64 +14,66 @@ use super::Departure;
 use crate::engine::parts::fencing::PowerOutcome;
 use crate::engine::parts::resources::SubjectId;
 
-/// A host, of the configuration or still a candidate of an earlier one.
+/// A host that is configured, or that is still a candidate from an earlier configuration.
 #[derive(Debug, Default)]
 pub struct HostEntry {
-    /// `None`: no longer in the configuration.
+    /// `None` if the host is no longer in the configuration.
     pub config: Option<Arc<Host>>,
     pub address: String,
     pub port: u16,
     pub link: Option<(LinkId, Stage)>,
     pub redials: u32,
-    /// What its agent said of itself.
+    /// The facts that the agent reported in its latest handshake.
     pub agent: Option<AgentFacts>,
-    /// The last heartbeat's number.
+    /// The number of the last heartbeat.
     pub heartbeat: u64,
-    /// When anything was last heard from its agent in this run.
+    /// When this manager process last received a message from the agent.
     pub last_sign: Option<Mono>,
-    /// When a heartbeat was last acknowledged, which prolongs its lease.
+    /// When a heartbeat was last acknowledged. Each acknowledgement extends the watchdog lease.
     pub last_acknowledged: Option<Mono>,
-    /// How long its agent lets it live without an acknowledgement, for all that it was told in this boot.
+    /// How long the agent feeds the watchdog without an acknowledgement. This is the longest lease sent to it
+    /// in this boot.
     pub lease: Option<Duration>,
-    /// It was sealed in this run.
+    /// This manager process has registered its epoch with the host at least once.
     pub seen: bool,
-    /// Since when its kernel answers, but not its agent.
+    /// Since when the host has been refusing connections: its kernel is running, but its agent is not.
     pub refused_since: Option<Mono>,
-    /// It is being shut down, or was.
+    /// Set if the host is shutting down or has shut down.
     pub departure: Option<Departure>,
-    /// Nothing answers at its address, not even its kernel.
+    /// The last connection attempt got no response, not even from the host's kernel.
     pub unanswered: bool,
-    /// Since when it has been connected without a longer break.
+    /// Since when the host has been connected, ignoring brief interruptions.
     pub well_since: Option<Mono>,
-    /// Why its agent cannot be used although it answers.
+    /// Why the agent cannot be used although it responds.
     pub rejection: Option<Rejection>,
-    /// Since when it has been lost.
+    /// When the host was declared lost.
     pub lost_at: Option<Mono>,
-    /// It is proven to be off.
+    /// The proof that the host is off, if there is one.
     pub off: Option<OffProof>,
-    /// It counted as off, for this, until something answered there; its agent has not been heard since.
+    /// The evidence of a revoked off-proof. It is kept until the agent reports whether the host has rebooted.
     pub counted_as_off: Option<OffEvidence>,
-    /// Its devices said "off" while it was still connected: it must fall silent before that is believed.
+    /// Set if the fence devices reported the host as off while it was connected. The report becomes a proof
+    /// once the host goes silent.
     pub silence: Option<Silence>,
-    /// What its devices said last.
+    /// The latest power state that the fence devices reported, and its time.
     pub power: Option<(PowerOutcome, Wall)>,
-    /// When they said it.
+    /// When the last power run ended.
     pub power_read: Option<Mono>,
-    /// They did not answer: not to be asked again before this.
+    /// After a failed power query, the earliest time for the next one.
     pub ask_power_at: Option<Mono>,
-    /// It was switched on, by whomever: until then its agent need not be heard.
+    /// After the host was powered on by any means, the deadline for its agent to respond.
     pub booting: Option<Mono>,
-    /// An earlier run of the manager was about to fence it, and did not come to the end of it.
+    /// A previous manager process began to fence the host and did not finish.
     pub resumed: bool,
-    /// The boot in which its fence devices let it in.
+    /// The boot for which the host was unfenced.
     pub unfenced: Option<BootId>,
-    /// They did not: why, and when that is tried again.
+    /// The error of a failed unfencing, and the time of the next attempt.
     pub unfencing_failed: Option<(String, Mono)>,
-    /// When it was dialled last.
+    /// When the latest connection attempt began, or when it was established.
     pub dialled: Mono,
-    /// Why its fence devices are not believed.
+    /// Why the host's fence devices are not trusted.
     pub distrust: Option<String>,
-    /// Why it must be fenced although it is connected.
+    /// Why the host must be fenced although it is connected.
     pub must_fence: Option<MustFence>,
     pub state: HostState,
     pub detail: String,
@@ -87,18 +89,18 @@ impl HostEntry {
             address,
             port,
             dialled: now.mono,
-            detail: "not reached yet".to_owned(),
+            detail: "not contacted yet".to_owned(),
             since: now.wall,
             ..Self::default()
         }
     }
 
-    /// Sealed by us, on a live connection.
+    /// Returns true if the host is connected and has this manager's epoch registered.
     pub fn is_up(&self) -> bool {
         matches!(self.link, Some((_, Stage::Up)))
     }
 
-    /// It was shut down in order, and not heard since.
+    /// Returns true if the host completed an orderly shutdown and has not responded since.
     pub fn has_left(&self) -> bool {
         !self.is_up() && self.departure.is_some_and(|departure| departure.has_left())
     }
@@ -107,18 +109,18 @@ impl HostEntry {
         self.link.map(|(link, _)| link)
     }
 
-    /// Whether its agent last reported this boot.
+    /// Returns true if the agent last reported this boot id.
     pub fn is_in_boot(&self, boot: &BootId) -> bool {
         self.agent.as_ref().is_some_and(|agent| agent.boot == *boot)
     }
 
-    /// Whether there is a device to fence it with.
+    /// Returns true if the host has a configured fence device.
     pub fn can_be_fenced(&self) -> bool {
         self.config.as_ref().is_some_and(|host| !host.fencing.is_empty())
     }
 }
 
-/// How far a connection is.
+/// The stage of a connection to an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
     Dialling,
@@ -127,13 +129,13 @@ pub enum Stage {
     Up,
 }
 
-/// What an agent said of itself.
+/// The facts that an agent reports in the handshake.
 #[derive(Debug, Clone)]
 pub struct AgentFacts {
     pub boot: BootId,
     pub run: AgentRun,
     pub program: String,
-    /// Of the protocol.
+    /// The protocol version.
     pub version: u32,
     pub isolation: Isolation,
     pub system_uuid: Option<String>,
@@ -143,19 +145,20 @@ pub struct AgentFacts {
 /// Why a host must be fenced although it is connected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MustFence {
-    /// For this.
+    /// The resource definition that cannot be stopped.
     pub subject: SubjectId,
     pub why: String,
 }
 
-/// Waiting for a host to fall silent.
+/// The wait for a connected host to go silent after its fence devices reported it as off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Silence {
     pub told: Mono,
-    /// What arrives until then may have been under way.
+    /// Messages that arrive before this time are ignored, because they may have been sent before the
+    /// power-off.
     pub tolerate_until: Mono,
     pub until: Mono,
-    /// Ends with that.
+    /// The operator command that completes when the wait ends.
     pub command: Option<CommandId>,
 }
 
@@ -195,7 +198,7 @@ impl OffProof {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OffEvidence {
     FenceDevice,
-    /// `ha confirm-off`.
+    /// An operator ran `ctool ha confirm-off`.
     Operator,
     /// The host's lease and watchdog timeout have expired.
     Watchdog,
@@ -204,17 +207,17 @@ pub enum OffEvidence {
 impl fmt::Display for OffEvidence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::FenceDevice => "its fence device says so",
-            Self::Operator => "an operator confirmed it",
-            Self::Watchdog => "its own watchdog has reset it",
+            Self::FenceDevice => "reported off by its fence device",
+            Self::Operator => "confirmed off by an operator",
+            Self::Watchdog => "reset by its watchdog",
         })
     }
 }
 
-/// Why an agent that answers cannot be used.
+/// Why an agent that responds cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Rejection {
-    /// The agent is registered with another manager. `ha takeover` resolves this.
+    /// The agent is registered with another manager. `ctool ha takeover` resolves this.
     OtherManager,
     Unusable(String),
 }
@@ -222,7 +225,10 @@ pub enum Rejection {
 impl fmt::Display for Rejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::OtherManager => "its agent obeys another manager: stop that one before this one takes over",
+            Self::OtherManager => {
+                "the agent is registered with another manager; stop that manager before you let this \
+                 one take over"
+            }
             Self::Unusable(why) => why,
         })
     }

@@ -12,33 +12,33 @@ use super::{Hosts, OffEvidence, Rejection};
 /// The result of assessing a host at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Liveness {
-    /// Sealed, and its heartbeats arrive.
+    /// The epoch is registered, and heartbeats are arriving.
     Connected,
-    /// Connected, and its agent has announced a shutdown.
+    /// The host is connected, and its agent has announced a shutdown.
     ShuttingDown,
-    /// Sealed, but three heartbeats are missing.
+    /// The epoch is registered, but three heartbeats are missing.
     HeartbeatsLate,
     BeingFenced,
     ProvenOff(OffEvidence),
-    /// It completed an orderly shutdown.
+    /// The host completed an orderly shutdown.
     ShutDown,
-    /// Its agent answers, but cannot be used.
+    /// The agent responds but cannot be used.
     Rejected(Rejection),
-    /// It was switched on, and its agent has not answered yet.
+    /// The host was powered on, and its agent has not responded yet.
     Booting,
-    /// This run of the manager has not sealed it yet, and does not count it as lost.
+    /// This manager process has not registered with the host yet, and does not count it as lost.
     NotReached {
         kernel_answers: bool,
     },
-    /// The connection is gone, for less than the detection time.
+    /// The connection has been down for less than `detection_time`.
     Disconnected,
-    /// Its kernel answers without an agent, for less than the agent's grace time.
+    /// The kernel has been responding without an agent for less than `agent_grace`.
     AgentDown,
-    /// It becomes lost now, after this grace time without an agent.
+    /// The host becomes lost now, because its agent has been down for this grace period.
     GraceExpired(Duration),
-    /// It becomes lost now, after being silent for this long.
+    /// The host becomes lost now, after being silent for this long.
     DetectionExpired(Duration),
-    /// It was lost earlier, and has neither connected nor been proven off since.
+    /// The host was lost earlier, and has neither connected nor been proven off since.
     StillLost,
 }
 
@@ -60,24 +60,26 @@ impl Liveness {
 impl fmt::Display for Liveness {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Connected => f.write_str("heartbeats arrive"),
-            Self::ShuttingDown => f.write_str("it is being shut down: what runs there is stopped first"),
-            Self::HeartbeatsLate => f.write_str("heartbeats are missing"),
+            Self::Connected => f.write_str("receiving heartbeats"),
+            Self::ShuttingDown => f.write_str("shutting down; its resources are being stopped first"),
+            Self::HeartbeatsLate => f.write_str("heartbeats are late"),
             Self::BeingFenced => f.write_str("being powered off"),
             Self::ProvenOff(evidence) => write!(f, "{evidence}"),
-            Self::ShutDown => f.write_str("it was shut down"),
+            Self::ShutDown => f.write_str("shut down cleanly"),
             Self::Rejected(rejection) => write!(f, "{rejection}"),
-            Self::Booting => f.write_str("it was switched on, its agent has not been heard yet"),
-            Self::NotReached { kernel_answers: false } => f.write_str("this manager has not reached it yet"),
+            Self::Booting => f.write_str("powered on; waiting for the agent to respond"),
+            Self::NotReached { kernel_answers: false } => {
+                f.write_str("this manager has not reached the host yet")
+            }
             Self::NotReached { kernel_answers: true } | Self::AgentDown => {
-                f.write_str("its kernel answers, but no agent listens")
+                f.write_str("the host is up, but its agent is not accepting connections")
             }
             Self::Disconnected => f.write_str("not connected"),
             Self::GraceExpired(grace) => {
-                write!(f, "no agent for {} s, although its kernel answers", grace.as_secs_f64())
+                write!(f, "the host is up, but its agent has been down for {} s", grace.as_secs_f64())
             }
-            Self::DetectionExpired(silent) => write!(f, "silent for {:.1} s", silent.as_secs_f64()),
-            Self::StillLost => f.write_str("it does not answer"),
+            Self::DetectionExpired(silent) => write!(f, "no response for {:.1} s", silent.as_secs_f64()),
+            Self::StillLost => f.write_str("not responding"),
         }
     }
 }
@@ -87,7 +89,7 @@ impl Hosts {
     pub fn set_liveness(&mut self, id: &HostId, liveness: &Liveness, now: Now) -> Option<HostState> {
         let host = self.entries.get_mut(id)?;
         match liveness {
-            // Keep the detail that explains how it was lost.
+            // Keep the detail that explains how the host was lost.
             Liveness::StillLost if host.state == HostState::Lost => return None,
             Liveness::GraceExpired(_) | Liveness::DetectionExpired(_) => host.lost_at = Some(now.mono),
             _ => {}

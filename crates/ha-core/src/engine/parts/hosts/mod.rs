@@ -53,7 +53,7 @@ impl Deref for Hosts {
 
 /// Queries.
 impl Hosts {
-    /// Whether a host exists and is sealed on a live connection.
+    /// Returns true if the host is connected and has this manager's epoch registered.
     pub fn is_up(&self, id: &HostId) -> bool {
         self.entries.get(id).is_some_and(HostEntry::is_up)
     }
@@ -112,12 +112,13 @@ impl Hosts {
         Some(link)
     }
 
-    /// Too many hosts are lost at this moment, so the manager itself may be cut off.
+    /// Records that too many hosts are lost at this moment, so the manager itself may be cut off.
     pub fn note_cut_off(&mut self, now: Mono) {
         self.cut_off_at = Some(now);
     }
 
-    /// The manager stood still for `length`. That time does not count as silence of any host.
+    /// Adjusts the host timers after the manager was stalled for `length`. That time does not count as
+    /// silence of any host.
     pub fn manager_paused(&mut self, now: Mono, length: Duration, settings: &Settings) {
         for host in self.entries.values_mut() {
             for time in [&mut host.refused_since, &mut host.lost_at, &mut host.booting].into_iter().flatten()

@@ -27,7 +27,8 @@ impl Hosts {
         host.booting = None;
     }
 
-    /// The host is on, or is being switched on. It gets time to boot before it counts as lost.
+    /// Revokes the off-proof of a host that is on or is being powered on. The host gets time to boot before
+    /// it counts as lost.
     pub fn revoke_off_proof(&mut self, id: &HostId, now: Mono) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.counted_as_off = host.off.take().map(|off| off.evidence).or(host.counted_as_off);
@@ -38,12 +39,14 @@ impl Hosts {
         }
     }
 
-    /// Removes an off-proof that no fence device would be asked to confirm. Returns true if there was one.
+    /// Removes an off-proof that never expires (from an operator or a watchdog). Returns true if there was
+    /// one.
     pub fn revoke_standing_off_proof(&mut self, id: &HostId) -> bool {
         self.entries.get_mut(id).and_then(|host| host.off.take_if(|off| off.stands())).is_some()
     }
 
-    /// The devices report a connected host as off. It must fall silent before that is a proof. Returns the deadline.
+    /// Starts the wait for a connected host to go silent after its fence devices reported it as off. Returns
+    /// the deadline.
     pub fn await_silence(
         &mut self,
         id: &HostId,
@@ -109,7 +112,8 @@ impl Hosts {
         host.ask_power_at = None;
     }
 
-    /// An operator ran `ha reset`.
+    /// Handles `ctool ha reset`: trusts the fence devices again, lifts any fencing requirement and clears an
+    /// unfencing failure.
     pub fn reset(&mut self, id: &HostId) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.distrust = None;
@@ -134,7 +138,8 @@ impl Hosts {
         self.entries.get_mut(id)?.must_fence.take_if(|cause| cause.subject == subject)
     }
 
-    /// An earlier run began to fence this host and did not finish. Unless it is connected, this run may repeat the attempt.
+    /// Records that a previous manager process began to fence this host and did not finish. Unless the host
+    /// is connected, this process may repeat the attempt.
     pub fn resume_fencing(&mut self, id: &HostId) {
         let Some(host) = self.entries.get_mut(id).filter(|host| !host.is_up()) else { return };
         host.resumed = true;

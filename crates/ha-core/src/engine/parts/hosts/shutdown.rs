@@ -21,7 +21,7 @@ pub enum DepartureStage {
     Released,
     /// The agent has promised to start nothing more.
     Left,
-    /// It has left and its kernel is silent, so the next answer comes from another boot.
+    /// The agent has exited and the kernel has gone silent, so the next response comes from a new boot.
     Silent,
 }
 
@@ -42,7 +42,8 @@ impl Hosts {
         self.advance_departure(id, DepartureStage::Leaving, DepartureStage::Released);
     }
 
-    /// The agent confirms that it leaves. Returns when the shutdown began, or `None` if the host was not released.
+    /// Records the agent's final shutdown confirmation. Returns when the shutdown began, or `None` if the
+    /// host was not released.
     pub fn complete_departure(&mut self, id: &HostId) -> Option<Mono> {
         self.advance_departure(id, DepartureStage::Released, DepartureStage::Left)
     }

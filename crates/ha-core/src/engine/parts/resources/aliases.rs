@@ -1,7 +1,8 @@
-//! Resources that are one by the meta-data of their agent: they agree in all parameters that it marks `unique` (OCF RA API
-//! 1.1, "Resource Agent Meta-Data").
+//! Detects duplicate resources. Two resources are aliases if they agree in all parameters that their resource
+//! agent marks as `unique` (OCF RA API 1.1, "Resource Agent Meta-Data").
 //!
-//! Only servers have the meta-data. It comes with the result of each probe, and so before any start.
+//! Only the servers have the metadata. It arrives with the result of each probe, and therefore before any
+//! start.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,7 @@ impl Resources {
         self.unique.entry(entry.spec.kind.clone()).or_default().insert(names.to_vec())
     }
 
-    /// Brings [`Subject::aliases`] up to date.
+    /// Recomputes [`Subject::aliases`].
     pub fn find_aliases(&mut self) {
         let mut alike: BTreeMap<_, Vec<(SubjectId, &Subject)>> = BTreeMap::new();
         for (id, subject) in self.subjects.iter().filter(|(_, subject)| Resource::is_unnamed(&subject.spec)) {
@@ -45,8 +46,9 @@ impl Resources {
     }
 }
 
-/// Agents also call unique what is so on each host, as a port or a pid file: two resources of the configuration that have no
-/// host in common stay two.
+/// Returns true if two definitions with equal unique parameters are the same resource. Resource agents also
+/// mark parameters that are unique only per host, such as a port or a pid file. Two configured resources
+/// without a common host are therefore not aliases.
 fn are_aliases(one: &Subject, other: &Subject) -> bool {
     let apart = one.current && other.current && !one.on.keys().any(|host| other.on.contains_key(host));
     one.identity != other.identity && one.spec.id != other.spec.id && !apart

@@ -40,7 +40,7 @@ impl Resources {
         }
     }
 
-    /// A definition may be active on a host, whether or not the configuration lists that host.
+    /// Adds a host on which a definition may be active, whether or not the configuration lists that host.
     pub fn add_former(&mut self, spec: &Arc<ResourceSpec>, identity: &Identity, host: HostId) {
         let id = self.define(spec, identity);
         if let Some(subject) = self.subjects.get_mut(&id) {
@@ -84,7 +84,7 @@ impl Resources {
 
     /// Updates [`Self::retired_processes`].
     pub fn find_retired_processes(&mut self) {
-        // A root with another level `stop` is the same root.
+        // A group's root is not retired just because its commands for the level `stop` have changed.
         let goes_on = |subject: &Subject| {
             subject.current || (subject.is_process_root() && self.current.contains_key(&subject.spec.id))
         };

@@ -1,4 +1,4 @@
-//! What is known of each resource on each host, and how fresh that is.
+//! The last known state of each resource definition on each host, and the age of that information.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,72 +9,76 @@ use coordinatool_ha_model::ocf::{Monitored, Recovery};
 use coordinatool_ha_model::process::group_of;
 use coordinatool_ha_model::protocol::{Action, ResourceSpec};
 
-/// One definition of a resource. A resource whose parameters change is another subject; the old one is kept until it is
-/// proven stopped wherever it may be active.
+/// Identifies one definition of a resource. Changing a resource's parameters creates a new definition. The
+/// old one is kept until it is proven stopped on every host where it may be active.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SubjectId(pub u32);
 
-/// What is known of one definition of a resource.
+/// One definition of a resource, with its state on each candidate host.
 #[derive(Debug, Clone)]
 pub struct Subject {
     pub spec: Arc<ResourceSpec>,
     pub identity: Identity,
-    /// Others that are the same thing by what their agent calls unique .
+    /// Other definitions that are the same resource according to the resource agent's `unique` parameters.
     pub aliases: BTreeSet<SubjectId>,
     pub storage: Option<StorageName>,
     /// Definitions that may use the same storage, one of the two being removed ([`crate::engine::same_storage`]).
     pub same_storage: BTreeSet<SubjectId>,
-    /// Its storage name means different devices on different hosts, so an equal identity alone does not link it to another.
+    /// The storage name means different devices on different hosts, so an equal identity alone does not link
+    /// this definition to another.
     pub scoped: bool,
-    /// It is defined like this in the present configuration.
+    /// The active configuration contains this definition.
     pub current: bool,
-    /// Hosts on which it may be active: of the configuration, or of an earlier one.
-    /// Boxed, since a map has room for eleven where there are two.
+    /// The candidate hosts, from the active configuration or an earlier one. The values are boxed because a
+    /// `BTreeMap` node has space for eleven entries, and most resources have two.
     pub on: BTreeMap<HostId, Box<Known>>,
-    /// Since when proofs are wanted: only what was asked later counts.
+    /// When a start first needed proofs. Only probes sent at this time or later count.
     pub wanted_since: Option<Mono>,
 }
 
-/// What is known on one host.
+/// The last known state of a definition on one host.
 #[derive(Debug, Clone, Default)]
 pub struct Known {
     pub state: KnownState,
-    /// When the order was given that told this.
+    /// When the operation that reported `state` was sent.
     pub asked: Mono,
-    /// When its result came.
+    /// When the result of that operation arrived.
     pub told: Mono,
-    /// What the resource agent said.
+    /// The resource agent's message, shown in the status.
     pub comment: Option<Arc<str>>,
-    /// Since when it is in this state.
+    /// When the resource entered this state.
     pub since: Wall,
-    /// An order on it that has no result yet. There is at most one.
+    /// The operation that is awaiting its result. There is at most one.
     pub pending: Option<(OrderId, Action)>,
-    /// Operations whose processes are not all gone, whoever ordered them, and how long that is waited for.
+    /// Operations from any manager that still have processes, each with its deadline.
     pub unfinished: BTreeMap<OrderId, Mono>,
-    /// It was seen stopped when its host was shut down, and nothing is started there before that is heard again.
+    /// The resource was seen stopped during the host's shutdown. It cannot start there before the host
+    /// responds again.
     pub left_stopped: bool,
-    /// It was active there when something was last known. Kept when the host is lost.
+    /// The resource was active according to the latest information. This is kept when the host is lost.
     pub last_active: bool,
-    /// It was started or seen running there, and no stop of it has succeeded since: that its agent says "not running" is no
-    /// proof. `lustre/Lustre` and `heartbeat/ZFS` say so of what is active (a device under another name, a faulted pool).
+    /// The resource was started or seen running, and no stop has succeeded since. A "not running" result is
+    /// then no proof: `lustre/Lustre` and `heartbeat/ZFS` also return it for some active resources (a device
+    /// under another name, a faulted pool).
     pub unstopped: bool,
-    /// How many looks since it ran said that it does not. One alone may be a mistake.
+    /// How many probes have reported "not running" since the resource last ran. A single report may be wrong.
     pub denials: u32,
-    /// How many looks in a row found something wrong with it while it counts as running.
+    /// How many consecutive monitors have failed while the resource still counts as running.
     pub doubts: u32,
-    /// Its agent refuses to stop it: why, since when, and when it is asked again.
+    /// Set while the agent refuses to stop the resource.
     pub stop_refused: Option<RefusedStop>,
-    /// A stop said that it succeeded, and it was not looked at since.
+    /// A stop reported success, and no probe has checked it yet.
     pub stop_claimed: bool,
-    /// It was asked to stop, without success so far: how often.
+    /// How many stops have failed so far.
     pub failed_stops: u32,
-    /// The interval that the agent's meta-data advises, in milliseconds.
+    /// The monitor interval that the resource agent's metadata recommends, in milliseconds.
     pub advised_interval_ms: Option<u64>,
     /// The host is a candidate of an earlier configuration only.
     pub former: bool,
 }
 
-/// An order to stop was not executed at all.
+/// A stop that the agent refused to execute: the reason, the time of the first refusal, and the time of the
+/// next attempt.
 #[derive(Debug, Clone)]
 pub struct RefusedStop {
     pub why: Arc<str>,
@@ -82,7 +86,7 @@ pub struct RefusedStop {
     pub again: Mono,
 }
 
-/// What a look at a resource told.
+/// The state of a resource on a host, as last observed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum KnownState {
     #[default]
@@ -111,7 +115,7 @@ impl Known {
         Box::new(Self { former, ..Self::default() })
     }
 
-    /// Nothing is known any more: the host is out of reach, or was switched off.
+    /// Resets the state to unknown, because the host is disconnected or powered off.
     pub(super) fn forget(&mut self, now: Wall) {
         if self.state != KnownState::Unknown {
             self.since = now;
@@ -122,7 +126,7 @@ impl Known {
         self.unfinished.clear();
         self.failed_stops = 0;
         self.stop_claimed = false;
-        // What was started there its agent remembers.
+        // The agent tracks which resources it started, and reports that with the next probe.
         self.unstopped = false;
         self.denials = 0;
         self.doubts = 0;
@@ -133,27 +137,29 @@ impl Known {
         matches!(self.state, KnownState::Running { .. })
     }
 
-    /// It is stopped, and need not be stopped once more to be sure.
+    /// Returns true if the resource is not running and needs no further stop to be certain of that.
     pub fn is_stopped(&self) -> bool {
         self.does_not_run() && !self.unstopped
     }
 
-    /// Its agent says that it does not run.
+    /// Returns true if the last probe reported "not running" or "not installed".
     pub fn does_not_run(&self) -> bool {
         matches!(self.state, KnownState::Stopped | KnownState::NotInstalled)
     }
 
-    /// Whether a probe ordered at `since` or later found it stopped, and no operation on it has begun since.
+    /// Returns true if a probe sent at `since` or later found the resource stopped, and no operation on it
+    /// has begun since.
     pub fn was_seen_stopped(&self, since: Mono) -> bool {
         self.is_quiet() && self.is_stopped() && self.asked >= since
     }
 
-    /// Something speaks for it being active here.
+    /// Returns true if there is any indication that the resource is active on this host.
     pub fn may_be_active(&self) -> bool {
         self.is_here() || self.last_active || self.is_failed() || self.unstopped
     }
 
-    /// It has died, as its agent says again and again, and must be stopped to be sure.
+    /// Returns true if a started resource was repeatedly reported as not running. It must still be stopped to
+    /// be certain.
     pub fn has_died(&self) -> bool {
         self.does_not_run() && self.unstopped && self.denials > 1
     }
@@ -162,31 +168,32 @@ impl Known {
         matches!(self.state, KnownState::Failed(_))
     }
 
-    /// A start or stop of it has no result yet.
+    /// Returns true if a start or stop is awaiting its result.
     pub fn is_changing(&self) -> bool {
         matches!(self.pending, Some((_, Action::Start | Action::Stop)))
     }
 
-    /// It is here for sure: it runs, or is being started or stopped here.
+    /// Returns true if the resource is running, starting or stopping on this host.
     pub fn is_here(&self) -> bool {
         self.is_running() || self.is_changing()
     }
 
-    /// Nothing is under way here: no order without result, no process left of one.
+    /// Returns true if no operation is awaiting its result or has remaining processes.
     pub fn is_quiet(&self) -> bool {
         self.pending.is_none() && self.unfinished.is_empty()
     }
 }
 
 impl Subject {
-    /// Whether it is the root resource of a group of processes.
+    /// Returns true if this is the root resource of a group of processes.
     pub fn is_process_root(&self) -> bool {
         group_of(&self.spec) == Some(self.spec.id.as_str())
     }
 
-    /// It was active on a host and has failed: it must be stopped before it is started anywhere.
+    /// Returns true if the resource was active on a host and has failed. It must be stopped there before it
+    /// starts anywhere.
     pub fn is_broken_on(&self, host: &HostId) -> bool {
-        // It may have been moved by hand.
+        // Wait for the probes on other hosts, because the resource may have been moved manually.
         let is_looked_for =
             || self.on.values().any(|known| known.state == KnownState::Unknown && known.pending.is_some());
         self.on.get(host).is_some_and(|known| {
@@ -194,7 +201,7 @@ impl Subject {
         })
     }
 
-    /// The hosts where it is for sure.
+    /// Returns the hosts on which the resource is running, starting or stopping.
     pub fn here(&self) -> BTreeSet<&HostId> {
         self.on.iter().filter(|(_, known)| known.is_here()).map(|(host, _)| host).collect()
     }

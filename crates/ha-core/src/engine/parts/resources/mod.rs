@@ -80,7 +80,8 @@ impl Resources {
         self.retired_processes.iter().filter_map(|id| self.subjects.get_key_value(id))
     }
 
-    /// All definitions that may be the same thing: of one device, or an old one of the same name.
+    /// Returns all definitions that may refer to the same resource: those for the same device, and older ones
+    /// with the same name.
     pub fn same_resource(&self, subject: SubjectId) -> impl Iterator<Item = (&SubjectId, &Subject)> {
         let wanted = self.subjects.get(&subject);
         let named = wanted.and_then(|wanted| self.by_name.get(&wanted.spec.id));

@@ -15,12 +15,12 @@ use crate::engine::parts::operations::Given;
 #[derive(Debug, Clone, Copy)]
 pub struct Observation<'a> {
     pub state: KnownState,
-    /// When the operation was ordered.
+    /// When the operation was sent.
     pub asked: Mono,
     pub comment: Option<&'a str>,
 }
 
-/// Orders and their results.
+/// Operations and their results.
 impl Resources {
     pub fn order_sent(&mut self, order: OrderId, given: &Given, now: Wall) {
         let Some(subject) = self.subjects.get_mut(&given.subject) else { return };
@@ -30,13 +30,13 @@ impl Resources {
             known.since = now;
         }
         if given.action == Action::Start {
-            // It may be active here from now on, whatever the result is.
+            // The resource may be active on this host from now on, whatever the result of the start.
             known.last_active = true;
             subject.wanted_since = None;
         }
     }
 
-    /// If the operation left processes, they may run until `deadline`.
+    /// Records that an operation has a result. Any processes that it left may run until `deadline`.
     pub fn order_finished(&mut self, given: &Given, finished: &Finished, deadline: Mono) {
         let Some(known) = self.known_mut(given.subject, &given.host) else { return };
         known.pending = None;
@@ -170,7 +170,8 @@ impl Resources {
 
 /// Unfinished operations. Each blocks the stopped-proof of its host.
 impl Resources {
-    /// An agent that is being sealed has reported an operation, which may have started the resource.
+    /// Records an unfinished operation that an agent reported during the epoch registration. It may have
+    /// started the resource.
     pub fn adopt_unfinished(&mut self, subject: SubjectId, host: &HostId, order: OrderId, deadline: Mono) {
         let Some(known) = self.known_mut(subject, host) else { return };
         known.unfinished.insert(order, deadline);
@@ -178,7 +179,7 @@ impl Resources {
         self.unfinished.entry(host.clone()).or_default().insert(order);
     }
 
-    /// The agent refused an order because the operation `other` is still running.
+    /// Records that the agent refused an operation because the operation `other` is still running.
     pub fn blocked_by(&mut self, given: &Given, other: OrderId, deadline: Mono) {
         let Some(known) = self.known_mut(given.subject, &given.host) else { return };
         known.unfinished.entry(other).or_insert(deadline);
@@ -211,7 +212,8 @@ impl Resources {
 
 /// The freshness of proofs.
 impl Resources {
-    /// A start is wanted. Only probes that are ordered after the first such request count as proofs.
+    /// Opens the proof window for a start. Only probes that are sent after the first such call count as
+    /// proofs.
     pub fn request_proofs(&mut self, subject: SubjectId, now: Mono) {
         let Some(subject) = self.subjects.get_mut(&subject) else { return };
         subject.wanted_since.get_or_insert(now);
@@ -223,7 +225,8 @@ impl Resources {
         subject.wanted_since = None;
     }
 
-    /// The resource may have been changed by hand, so its state is unknown on every host that has no pending order.
+    /// Resets the state to unknown on every host without a pending operation, because the resource may have
+    /// been changed manually.
     pub fn invalidate(&mut self, subject: SubjectId, now: Now) {
         let Some(subject) = self.subjects.get_mut(&subject) else { return };
         subject.wanted_since = Some(now.mono);
@@ -233,7 +236,8 @@ impl Resources {
         }
     }
 
-    /// The manager stood still for `length`, so results that arrived meanwhile are older than they appear.
+    /// Restarts the proof windows and extends deadlines after the manager was stalled for `length`. Results
+    /// that arrived during the stall are older than they appear.
     pub fn manager_paused(&mut self, now: Mono, length: Duration) {
         for subject in self.subjects.values_mut() {
             if subject.wanted_since.is_some() {
@@ -254,7 +258,7 @@ impl Resources {
         self.all_on(host).for_each(|known| known.forget(now));
     }
 
-    /// The host is no candidate of any definition, and has been removed.
+    /// Cleans up after the removal of a host that is no longer a candidate of any definition.
     pub fn host_removed(&mut self, host: &HostId) {
         self.unfinished.remove(host);
     }

@@ -1,4 +1,4 @@
-//! Tables of the start rule. They build the state through its transitions, without an engine.
+//! Table-driven tests of the start rule. They build the state through its transitions, without an engine.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ const WANTED: u64 = 100;
 /// The time at which the rule is evaluated. `proof_age` is 5 s.
 const DECIDED: u64 = 110;
 const FRESH: u64 = 108;
-/// After the start was wanted, but older than `proof_age`.
+/// A time after the start was wanted, but more than `proof_age` before the decision.
 const AGED: u64 = 104;
 
 const RUNNING: KnownState = KnownState::Running { degraded: false };
@@ -123,7 +123,7 @@ impl Fixture {
         self.hosts.prove_off(host, evidence, at(read).mono);
     }
 
-    /// Shuts the peer down in order, after a last probe with this result.
+    /// Performs an orderly shutdown of the peer, in which the last probe reports `state`.
     fn shut_down_peer(&mut self, state: KnownState) {
         self.hosts.begin_departure(&peer(), at(10).mono);
         self.observe(&peer(), state, 11, 11);
@@ -188,13 +188,17 @@ fn a_connected_peer_needs_a_stopped_proof() {
         ("not installed", |f| f.probe_peer(&[NotInstalled]), None),
         ("running", |f| f.probe_peer(&[RUNNING]), active()),
         ("the probe failed", |f| f.probe_peer(&[Failed(Recovery::Soft)]), active()),
-        ("probe ordered before the need", |f| f.observe(&peer(), Stopped, WANTED - 1, FRESH), probe()),
-        ("probe ordered with the need", |f| f.observe(&peer(), Stopped, WANTED, FRESH), None),
+        (
+            "probe sent before the start was wanted",
+            |f| f.observe(&peer(), Stopped, WANTED - 1, FRESH),
+            probe(),
+        ),
+        ("probe sent when the start was wanted", |f| f.observe(&peer(), Stopped, WANTED, FRESH), None),
         ("result older than proof_age", |f| f.observe(&peer(), Stopped, AGED, AGED), probe()),
         ("result exactly proof_age old", |f| f.observe(&peer(), Stopped, AGED, AGED + 1), None),
-        ("ran, then one probe says stopped", |f| f.probe_peer(&[RUNNING, Stopped]), probe()),
+        ("was running, then one probe reports stopped", |f| f.probe_peer(&[RUNNING, Stopped]), probe()),
         (
-            "ran, then two probes say stopped",
+            "was running, then two probes report stopped",
             |f| f.probe_peer(&[RUNNING, Stopped, Stopped]),
             Some(Missing::Stop(peer())),
         ),
@@ -245,7 +249,7 @@ fn an_off_proof_can_be_lost() {
     let cases: &[Case] = &[
         ("powered on", |f| f.hosts.revoke_off_proof(&peer(), at(FRESH).mono), unknown()),
         (
-            "its agent answers",
+            "the peer's agent responds",
             |f| assert!(f.hosts.boot_reported(&peer(), &"boot".into()).is_some()),
             unknown(),
         ),
@@ -268,7 +272,7 @@ fn a_stopped_peer_is_not_always_enough() {
     let second = || Some(Missing::Probe(peer(), SECOND));
     let cases: &[Case] = &[
         (
-            "pending order",
+            "pending operation",
             |f| {
                 let (id, given) = order_on_peer(Action::Probe);
                 f.resources.order_sent(id, &given, Wall(0));
@@ -287,7 +291,7 @@ fn a_stopped_peer_is_not_always_enough() {
             Some(Missing::Host(target())),
         ),
         (
-            "the target is no candidate",
+            "the target is not a candidate",
             |f| f.resources.remove_candidate(OST, &target()),
             Some(Missing::Host(target())),
         ),
@@ -305,14 +309,14 @@ fn a_takeover_blocks_starts_until_all_hosts_are_sealed_or_it_times_out() {
         f.leadership.begin_takeover(["a".into(), "b".into()].into());
     };
     let cases: &[Case] = &[
-        ("no host sealed", |_| {}, Some(Missing::Seal("a".into()))),
+        ("no host registered", |_| {}, Some(Missing::Seal("a".into()))),
         (
-            "one sealed",
+            "one host registered",
             |f| assert!(!f.leadership.take_over_host(&"a".into())),
             Some(Missing::Seal("b".into())),
         ),
         (
-            "both sealed",
+            "both hosts registered",
             |f| {
                 f.leadership.take_over_host(&"a".into());
                 assert!(f.leadership.take_over_host(&"b".into()));
