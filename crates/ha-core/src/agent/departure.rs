@@ -12,13 +12,13 @@ use super::event::Effect;
 use super::machine::Agent;
 
 /// How long the agent waits for a manager during a shutdown. An absent manager must not block the shutdown.
-const ALONE: Duration = Duration::from_secs(5);
+const SHUTDOWN_MANAGER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The progress of a host shutdown.
 #[derive(Debug, Default)]
 pub(super) struct Departure {
     /// The agent has confirmed to the manager that it will not start any more resources.
-    farewell: bool,
+    confirmed: bool,
     /// When the agent exits if no manager is connected.
     until: Option<Mono>,
 }
@@ -27,7 +27,7 @@ impl Agent {
     /// Handles the start of a host shutdown.
     pub(super) fn leave(&mut self) {
         self.departure.get_or_insert_with(Departure::default);
-        if let Some(link) = self.obeyed {
+        if let Some(link) = self.active_link {
             self.announce_departure(link);
         }
     }
@@ -48,9 +48,11 @@ impl Agent {
     /// Handles the manager's message that it has stopped the local resources.
     pub(super) fn released(&mut self, link: LinkId) {
         let idle = !self.is_changing_anything();
-        let Some(departure) = self.departure.as_mut().filter(|_| self.obeyed == Some(link)) else { return };
+        let Some(departure) = self.departure.as_mut().filter(|_| self.active_link == Some(link)) else {
+            return;
+        };
         if idle {
-            departure.farewell = true;
+            departure.confirmed = true;
             self.send(link, FromAgent::Left);
             self.out.push(Effect::ReleaseWatchdog);
         } else {
@@ -62,12 +64,12 @@ impl Agent {
     /// its disconnect.
     pub(super) fn depart(&mut self, now: Now) {
         let Some(departure) = &mut self.departure else { return };
-        if self.obeyed.is_some() && !departure.farewell {
+        if self.active_link.is_some() && !departure.confirmed {
             departure.until = None;
             return;
         }
-        let until = *departure.until.get_or_insert(now.mono + ALONE);
-        if now.mono >= until || (departure.farewell && self.obeyed.is_none()) {
+        let until = *departure.until.get_or_insert(now.mono + SHUTDOWN_MANAGER_TIMEOUT);
+        if now.mono >= until || (departure.confirmed && self.active_link.is_none()) {
             self.out.push(Effect::Exit);
         }
     }

@@ -20,7 +20,7 @@ pub struct Agent {
     pub(super) seal: Option<Seal>,
     /// The connection that registered its epoch most recently. The agent accepts operations only from this
     /// connection.
-    pub(super) obeyed: Option<LinkId>,
+    pub(super) active_link: Option<LinkId>,
     pub(super) sessions: BTreeMap<LinkId, Session>,
     /// All unfinished operations.
     pub(super) operations: BTreeMap<OrderId, Operation>,
@@ -33,7 +33,7 @@ pub struct Agent {
     /// Results of starts and stops that no manager has acknowledged yet, at most one per resource.
     pub(super) results: BTreeMap<ResourceId, coordinatool_ha_model::protocol::Finished>,
     /// The follow-up action for each record that is being stored, oldest first.
-    pub(super) storing: VecDeque<Storing>,
+    pub(super) pending_stores: VecDeque<AfterStore>,
     pub(super) stored: u64,
     pub(super) heartbeats: Heartbeats,
     /// Set while the host is shutting down.
@@ -62,7 +62,7 @@ impl Seal {
 
 /// The action to take once a record is stored.
 #[derive(Debug)]
-pub(super) enum Storing {
+pub(super) enum AfterStore {
     /// Complete the epoch registration that this connection requested.
     Seal(LinkId, Seal),
     /// Execute the operation whose intent was stored.
@@ -81,12 +81,12 @@ pub(super) struct Heartbeats {
 
 impl Heartbeats {
     /// How many heartbeats are kept. This covers more time than the maximum age of a quoted heartbeat.
-    const KEPT: usize = 1024;
+    const MAX_HISTORY: usize = 1024;
 
     pub(super) fn send(&mut self, now: Mono) -> u64 {
         self.last += 1;
         self.sent.push_back((self.last, now));
-        if self.sent.len() > Self::KEPT {
+        if self.sent.len() > Self::MAX_HISTORY {
             self.sent.pop_front();
         }
         self.last
@@ -104,13 +104,13 @@ impl Agent {
         Self {
             identity,
             seal: None,
-            obeyed: None,
+            active_link: None,
             sessions: BTreeMap::new(),
             operations: BTreeMap::new(),
             started: BTreeMap::new(),
             unstopped: BTreeMap::new(),
             results: BTreeMap::new(),
-            storing: VecDeque::new(),
+            pending_stores: VecDeque::new(),
             stored: 0,
             heartbeats: Heartbeats::default(),
             departure: None,
@@ -139,7 +139,7 @@ impl Agent {
             Event::Tick => {}
         }
         self.depart(now);
-        self.beat(now);
+        self.send_due_heartbeats(now);
         effects.append(&mut self.out);
     }
 
@@ -154,21 +154,21 @@ impl Agent {
         self.seal.as_ref().map(|seal| seal.epoch).unwrap_or_default()
     }
 
-    pub(super) fn store(&mut self, record: IntentRecord, then: Storing) {
-        self.storing.push_back(then);
+    pub(super) fn store(&mut self, record: IntentRecord, then: AfterStore) {
+        self.pending_stores.push_back(then);
         self.out.push(Effect::Store(record));
     }
 
     fn stored(&mut self, now: Now, count: u64, error: Option<&str>) {
         while self.stored < count {
-            let Some(waiting) = self.storing.pop_front() else { return };
+            let Some(waiting) = self.pending_stores.pop_front() else { return };
             self.stored += 1;
             // The error applies only to the last record that the event covers.
             let error = error.filter(|_| self.stored == count);
             match waiting {
-                Storing::Seal(link, seal) => self.seal_stored(now, link, seal, error),
-                Storing::Intent(order) => self.intent_stored(now, order, error),
-                Storing::Other => {}
+                AfterStore::Seal(link, seal) => self.seal_stored(now, link, seal, error),
+                AfterStore::Intent(order) => self.intent_stored(now, order, error),
+                AfterStore::Other => {}
             }
         }
     }

@@ -12,7 +12,7 @@ use coordinatool_ha_model::protocol;
 use coordinatool_ha_model::protocol::{Action, Finished, FromAgent, Order, Refusal, Unfinished};
 
 use super::event::{Effect, Intent, IntentRecord};
-use super::machine::{Agent, Storing};
+use super::machine::{AfterStore, Agent};
 
 /// The maximum number of concurrent operations.
 const MAX_OPERATIONS: usize = 256;
@@ -23,20 +23,20 @@ const MAX_TASKS: usize = 64;
 /// An unfinished operation.
 #[derive(Debug)]
 pub(super) struct Operation {
-    pub(super) what: protocol::Operation,
+    pub(super) spec: protocol::Operation,
     stage: OperationStage,
     /// The operation has no processes left.
     empty: bool,
 }
 
 impl Operation {
-    fn new(what: protocol::Operation, stage: OperationStage) -> Self {
-        Self { what, stage, empty: false }
+    fn new(spec: protocol::Operation, stage: OperationStage) -> Self {
+        Self { spec, stage, empty: false }
     }
 
     /// Returns true for a start that a previous agent process began and whose completion was not observed.
-    fn is_found_start(&self) -> bool {
-        self.stage == OperationStage::Found && self.what.action == Action::Start
+    fn is_inherited_start(&self) -> bool {
+        self.stage == OperationStage::Inherited && self.spec.action == Action::Start
     }
 }
 
@@ -47,22 +47,22 @@ enum OperationStage {
     /// The main process is running.
     Running,
     /// A previous agent process began the operation, and it may still have processes.
-    Found,
+    Inherited,
     /// The main process has exited, but other processes remain.
     Lingering(Outcome),
 }
 
 impl Agent {
     /// Handles a manager's request to execute an operation.
-    pub(super) fn ordered(&mut self, now: Now, link: LinkId, order: Order) {
+    pub(super) fn handle_order(&mut self, now: Now, link: LinkId, order: Order) {
         if let Err(reason) = self.may_execute(now, link, &order) {
             return self.refuse(link, order.id, reason);
         }
         let busy = self
             .operations
             .iter()
-            .filter(|(_, operation)| operation.what.resource.id == order.operation.resource.id)
-            .find(|(_, operation)| order.operation.action.changes() || !operation.is_found_start())
+            .filter(|(_, operation)| operation.spec.resource.id == order.operation.resource.id)
+            .find(|(_, operation)| order.operation.action.changes() || !operation.is_inherited_start())
             .map(|(id, _)| *id);
         if let Some(busy) = busy {
             return self.refuse(link, order.id, Refusal::Busy(busy));
@@ -71,20 +71,20 @@ impl Agent {
             let reason = format!("the agent has reached its limit of {MAX_OPERATIONS} concurrent operations");
             return self.refuse(link, order.id, Refusal::Unacceptable(reason));
         }
-        let is_task = |what: &protocol::Operation| what.resource.kind == task::KIND;
-        if is_task(&order.operation) && self.orders_where(|other| is_task(&other.what)).len() >= MAX_TASKS {
+        let is_task = |spec: &protocol::Operation| spec.resource.kind == task::KIND;
+        if is_task(&order.operation) && self.orders_where(|other| is_task(&other.spec)).len() >= MAX_TASKS {
             let reason = format!("the agent has reached its limit of {MAX_TASKS} concurrent tasks");
             return self.refuse(link, order.id, Refusal::Unacceptable(reason));
         }
         let id = order.id;
-        let what = task::without_secrets(&order.operation);
-        if what.action.changes() {
-            let intent = Intent { order: id, boot: self.identity.boot.clone(), operation: what.clone() };
-            self.operations.insert(id, Operation::new(what, OperationStage::Intended(link, Box::new(order))));
-            self.store(IntentRecord::Intent(intent), Storing::Intent(id));
+        let spec = task::without_secrets(&order.operation);
+        if spec.action.changes() {
+            let intent = Intent { order: id, boot: self.identity.boot.clone(), operation: spec.clone() };
+            self.operations.insert(id, Operation::new(spec, OperationStage::Intended(link, Box::new(order))));
+            self.store(IntentRecord::Intent(intent), AfterStore::Intent(id));
         } else {
-            self.operations.insert(id, Operation::new(what.clone(), OperationStage::Running));
-            self.out.push(Effect::Run { order: id, operation: what });
+            self.operations.insert(id, Operation::new(spec.clone(), OperationStage::Running));
+            self.out.push(Effect::Run { order: id, operation: spec });
         }
     }
 
@@ -94,7 +94,7 @@ impl Agent {
         if seal.excludes(order.id.epoch, order.id.run) {
             return Err(Refusal::Sealed(seal.epoch));
         }
-        if self.obeyed != Some(link) || order.id.epoch != seal.epoch {
+        if self.active_link != Some(link) || order.id.epoch != seal.epoch {
             return Err(Refusal::NotSealed);
         }
         if order.boot != self.identity.boot || order.agent != self.identity.run {
@@ -105,9 +105,10 @@ impl Agent {
             return Err(Refusal::OtherRun);
         }
         if needs_proofs {
-            let fresh = self.sessions.get(&link).map(super::sessions::Session::fresh).unwrap_or_default();
+            let max_heartbeat_age =
+                self.sessions.get(&link).map(super::sessions::Session::max_heartbeat_age).unwrap_or_default();
             let age = self.heartbeats.sent_at(order.heartbeat).map(|sent| now.mono.since(sent));
-            if age.is_none_or(|age| age > fresh) {
+            if age.is_none_or(|age| age > max_heartbeat_age) {
                 let age = age.map_or(u64::MAX, |age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
                 return Err(Refusal::StaleHeartbeat(age));
             }
@@ -130,16 +131,16 @@ impl Agent {
         if let Err(reason) = verdict {
             self.operations.remove(&id);
             if error.is_none() {
-                self.store(IntentRecord::Over { order: id, outcome: None }, Storing::Other);
-                self.store(IntentRecord::Forgotten { order: id }, Storing::Other);
+                self.store(IntentRecord::Over { order: id, outcome: None }, AfterStore::Other);
+                self.store(IntentRecord::Forgotten { order: id }, AfterStore::Other);
             }
             if self.sessions.contains_key(&link) {
                 self.refuse(link, id, reason);
             }
             // A manager that registered in the meantime received this operation as unfinished, so report its
             // completion.
-            if self.obeyed != Some(link) {
-                self.tell_emptied(id, &order.operation.resource.id);
+            if self.active_link != Some(link) {
+                self.report_emptied(id, &order.operation.resource.id);
             }
             return;
         }
@@ -161,12 +162,12 @@ impl Agent {
         (advised_interval_ms, unique): (Option<u64>, Vec<String>),
     ) {
         let Some(operation) = self.operations.get_mut(&id) else { return };
-        let what = operation.what.clone();
-        let action = what.action;
-        let resource = what.resource.id.clone();
+        let spec = operation.spec.clone();
+        let action = spec.action;
+        let resource = spec.resource.id.clone();
         // If the exit code of a start is unknown, its remaining processes may be the running resource. The
         // next probe decides: if it finds the resource stopped, they are killed.
-        let lost = operation.is_found_start() && outcome == Outcome::Lost;
+        let lost = operation.is_inherited_start() && outcome == Outcome::Lost;
         let started = lost || (outcome.succeeded() && action == Action::Start);
         let mut lingering = Vec::new();
         // Processes left by a successful start are the resource itself. All other leftover processes are
@@ -186,8 +187,8 @@ impl Agent {
             // start that reported success may have a child process that acts later.
             lingering.extend(self.started.remove(&resource).unwrap_or_default());
         }
-        let looks = matches!(action, Action::Probe | Action::Monitor { .. });
-        let running = looks && matches!(outcome.monitored(), Monitored::Running { .. });
+        let is_probe = matches!(action, Action::Probe | Action::Monitor { .. });
+        let running = is_probe && matches!(outcome.monitored(), Monitored::Running { .. });
         operation.empty = !left_behind;
         let unfinished = !lingering.is_empty();
         if unfinished {
@@ -196,26 +197,26 @@ impl Agent {
             self.operations.remove(&id);
         }
         if running {
-            self.adopt(&resource, &owner(&what.resource));
+            self.adopt(&resource, &owner(&spec.resource));
         }
         for order in lingering {
             if order != id {
-                let what = protocol::Operation { action: Action::Start, ..what.clone() };
+                let spec = protocol::Operation { action: Action::Start, ..spec.clone() };
                 let stage = OperationStage::Lingering(Outcome::Exited(0));
-                self.operations.insert(order, Operation::new(what, stage));
+                self.operations.insert(order, Operation::new(spec, stage));
             }
             self.out.push(Effect::Kill { order });
         }
         if action.changes() {
-            self.store(IntentRecord::Over { order: id, outcome: Some(outcome.clone()) }, Storing::Other);
+            self.store(IntentRecord::Over { order: id, outcome: Some(outcome.clone()) }, AfterStore::Other);
         }
         if started && left_behind {
-            self.started.entry(owner(&what.resource)).or_default().push(id);
+            self.started.entry(owner(&spec.resource)).or_default().push(id);
         }
-        if let Some(before) = self.note_change(id, &what, Some(&outcome)) {
+        if let Some(before) = self.track_unstopped(id, &spec, Some(&outcome)) {
             self.forget_start(before);
         }
-        let unstopped = looks && self.unstopped.contains_key(&Resource::identify(&what.resource));
+        let unstopped = is_probe && self.unstopped.contains_key(&Resource::identify(&spec.resource));
         let finished = Finished {
             order: id,
             resource: resource.clone(),
@@ -231,12 +232,12 @@ impl Agent {
         if action.changes() {
             self.results.insert(resource, finished.clone());
         }
-        self.tell(FromAgent::Finished(finished));
+        self.send_to_manager(FromAgent::Finished(finished));
     }
 
     /// Updates the set of resources that were started and not stopped. Returns the earlier start that this
     /// removes from the set.
-    fn note_change(
+    fn track_unstopped(
         &mut self,
         id: OrderId,
         operation: &protocol::Operation,
@@ -257,13 +258,13 @@ impl Agent {
 
     /// Returns the resources that are starting, or were started and not stopped.
     pub(super) fn started_resources(&self) -> Vec<protocol::ResourceSpec> {
-        let starts = self.operations.values().map(|operation| &operation.what);
-        let starts = starts.filter(|what| what.action == Action::Start).map(|what| &what.resource);
+        let starts = self.operations.values().map(|operation| &operation.spec);
+        let starts = starts.filter(|spec| spec.action == Action::Start).map(|spec| &spec.resource);
         self.unstopped.values().map(|(_, spec)| spec).chain(starts).cloned().collect()
     }
 
     /// Returns true if the processes of this start count as the running resource.
-    fn has_left_resource(&self, order: OrderId) -> bool {
+    fn start_owns_processes(&self, order: OrderId) -> bool {
         self.started.values().flatten().any(|start| *start == order)
     }
 
@@ -274,35 +275,39 @@ impl Agent {
     /// Records that a start can be forgotten, unless its processes, its result or its execution are still
     /// tracked.
     fn forget_start(&mut self, order: OrderId) {
-        let needed = self.has_left_resource(order)
+        let needed = self.start_owns_processes(order)
             || self.results.values().any(|result| result.order == order)
             || self.operations.contains_key(&order);
         if !needed {
-            self.store(IntentRecord::Forgotten { order }, Storing::Other);
+            self.store(IntentRecord::Forgotten { order }, AfterStore::Other);
         }
     }
 
     /// Completes the starts that a previous agent process began, after a probe found the resource running.
     /// Their remaining processes now count as the resource.
     fn adopt(&mut self, resource: &ResourceId, owner: &ResourceId) {
-        for id in self.orders_where(|found| found.what.resource.id == *resource && found.is_found_start()) {
+        for id in self.orders_where(|found| found.spec.resource.id == *resource && found.is_inherited_start())
+        {
             self.operations.remove(&id);
-            self.store(IntentRecord::Over { order: id, outcome: Some(Outcome::Exited(0)) }, Storing::Other);
+            self.store(
+                IntentRecord::Over { order: id, outcome: Some(Outcome::Exited(0)) },
+                AfterStore::Other,
+            );
             self.started.entry(owner.clone()).or_default().push(id);
-            self.tell_emptied(id, resource);
+            self.report_emptied(id, resource);
         }
     }
 
     /// Handles the exit of an operation's last process.
     pub(super) fn emptied(&mut self, id: OrderId) {
         let Some(operation) = self.operations.get_mut(&id) else { return };
-        let resource = operation.what.resource.id.clone();
-        let action = operation.what.action;
+        let resource = operation.spec.resource.id.clone();
+        let action = operation.spec.action;
         operation.empty = true;
         match operation.stage.clone() {
-            OperationStage::Found => {
+            OperationStage::Inherited => {
                 self.operations.remove(&id);
-                self.store(IntentRecord::Over { order: id, outcome: Some(Outcome::Lost) }, Storing::Other);
+                self.store(IntentRecord::Over { order: id, outcome: Some(Outcome::Lost) }, AfterStore::Other);
                 let finished = Finished {
                     order: id,
                     resource: resource.clone(),
@@ -316,13 +321,13 @@ impl Agent {
                     unstopped: false,
                 };
                 self.results.insert(resource.clone(), finished.clone());
-                self.tell(FromAgent::Finished(finished));
-                self.tell_emptied(id, &resource);
+                self.send_to_manager(FromAgent::Finished(finished));
+                self.report_emptied(id, &resource);
             }
             OperationStage::Lingering(_) => {
                 if action == Action::Start {
                     self.operations.remove(&id);
-                    self.tell_emptied(id, &resource);
+                    self.report_emptied(id, &resource);
                 }
                 self.release(&resource);
             }
@@ -332,30 +337,30 @@ impl Agent {
     }
 
     /// Sends a message to the registered manager, if it is connected.
-    fn tell(&mut self, message: FromAgent) {
-        if let Some(link) = self.obeyed {
+    fn send_to_manager(&mut self, message: FromAgent) {
+        if let Some(link) = self.active_link {
             self.send(link, message);
         }
     }
 
-    fn tell_emptied(&mut self, order: OrderId, resource: &ResourceId) {
+    fn report_emptied(&mut self, order: OrderId, resource: &ResourceId) {
         if let Some(result) = self.results.get_mut(resource).filter(|result| result.order == order) {
             result.unfinished = false;
         }
-        self.tell(FromAgent::Emptied { order, resource: resource.clone() });
+        self.send_to_manager(FromAgent::Emptied { order, resource: resource.clone() });
     }
 
     /// Completes the lingering operations on a resource that have no processes left. A stop or probe that
     /// serves as proof also waits until the processes of earlier starts are gone.
     fn release(&mut self, resource: &ResourceId) {
         let lingering = |operation: &Operation| {
-            operation.what.resource.id == *resource && matches!(operation.stage, OperationStage::Lingering(_))
+            operation.spec.resource.id == *resource && matches!(operation.stage, OperationStage::Lingering(_))
         };
-        let is_start = |operation: &Operation| operation.what.action == Action::Start;
+        let is_start = |operation: &Operation| operation.spec.action == Action::Start;
         let starts = self.operations.values().any(|operation| lingering(operation) && is_start(operation));
         for id in self.orders_where(|one| lingering(one) && one.empty && (!starts || is_start(one))) {
             self.operations.remove(&id);
-            self.tell_emptied(id, resource);
+            self.report_emptied(id, resource);
         }
     }
 
@@ -363,7 +368,7 @@ impl Agent {
     pub(super) fn is_changing_anything(&self) -> bool {
         self.operations
             .values()
-            .any(|operation| matches!(operation.what.action, Action::Start | Action::Stop))
+            .any(|operation| matches!(operation.spec.action, Action::Start | Action::Stop))
     }
 
     /// Lists all unfinished operations, for a manager that registers its epoch.
@@ -372,8 +377,8 @@ impl Agent {
             .iter()
             .map(|(order, operation)| Unfinished {
                 order: *order,
-                resource: operation.what.resource.clone(),
-                action: operation.what.action,
+                resource: operation.spec.resource.clone(),
+                action: operation.spec.action,
                 outcome: match &operation.stage {
                     OperationStage::Lingering(outcome) => Some(outcome.clone()),
                     _ => None,
@@ -391,9 +396,9 @@ impl Agent {
 
     pub(super) fn abandon(&mut self, order: OrderId) {
         let running = |operation: &Operation| {
-            let is_found_task =
-                operation.stage == OperationStage::Found && operation.what.action == Action::Change;
-            operation.stage == OperationStage::Running || is_found_task
+            let is_inherited_task =
+                operation.stage == OperationStage::Inherited && operation.spec.action == Action::Change;
+            operation.stage == OperationStage::Running || is_inherited_task
         };
         if self.operations.get(&order).is_some_and(running) {
             self.out.push(Effect::Kill { order });
@@ -407,9 +412,9 @@ impl Agent {
             // Keep the record of a start while its processes are the resource or the resource has not been
             // stopped.
             let started =
-                self.has_left_resource(*order) || self.unstopped.values().any(|(start, _)| start == order);
+                self.start_owns_processes(*order) || self.unstopped.values().any(|(start, _)| start == order);
             if had && !started && !self.operations.contains_key(order) {
-                self.store(IntentRecord::Forgotten { order: *order }, Storing::Other);
+                self.store(IntentRecord::Forgotten { order: *order }, AfterStore::Other);
             }
         }
     }

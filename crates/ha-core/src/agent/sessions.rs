@@ -10,7 +10,7 @@ use coordinatool_ha_model::protocol::{
 };
 
 use super::event::{Effect, IntentRecord};
-use super::machine::{Agent, Seal, Storing};
+use super::machine::{AfterStore, Agent, Seal};
 
 /// The state of one manager connection.
 #[derive(Debug, Default)]
@@ -36,11 +36,11 @@ impl Session {
 
     /// Overrides the manager's protocol version.
     #[cfg(test)]
-    pub(super) fn speaks(&mut self, version: u32) {
+    pub(super) fn set_version(&mut self, version: u32) {
         self.hello.iter_mut().for_each(|hello| hello.version = version);
     }
 
-    pub(super) fn fresh(&self) -> Duration {
+    pub(super) fn max_heartbeat_age(&self) -> Duration {
         self.hello.as_ref().map_or(Duration::ZERO, |hello| Duration::from_millis(hello.fresh_ms))
     }
 }
@@ -52,8 +52,8 @@ impl Agent {
 
     pub(super) fn disconnected(&mut self, link: LinkId) {
         self.sessions.remove(&link);
-        if self.obeyed == Some(link) {
-            self.obeyed = None;
+        if self.active_link == Some(link) {
+            self.active_link = None;
         }
     }
 
@@ -88,22 +88,22 @@ impl Agent {
     pub(super) fn received(&mut self, now: Now, link: LinkId, message: ToAgent) {
         let Some(session) = self.sessions.get_mut(&link) else { return };
         match message {
-            ToAgent::Hello(hello) if session.hello.is_none() => self.greeted(link, hello),
+            ToAgent::Hello(hello) if session.hello.is_none() => self.handle_hello(link, hello),
             // `Hello` must be the first message and must be sent only once.
             ToAgent::Hello(_) => self.close(link),
             _ if session.hello.is_none() => self.close(link),
-            ToAgent::Seal(seal) => self.seal_wanted(link, &seal, None),
-            ToAgent::SealWithBatch { seal, batch } => self.seal_wanted(link, &seal, batch),
+            ToAgent::Seal(seal) => self.handle_seal_request(link, &seal, None),
+            ToAgent::SealWithBatch { seal, batch } => self.handle_seal_request(link, &seal, batch),
             ToAgent::Acknowledge { number } => self.acknowledged(now, link, number),
-            ToAgent::Order(order) => self.ordered(now, link, order),
-            ToAgent::Abandon { order } if self.obeyed == Some(link) => self.abandon(order),
-            ToAgent::Forget { orders } if self.obeyed == Some(link) => self.forget(&orders),
+            ToAgent::Order(order) => self.handle_order(now, link, order),
+            ToAgent::Abandon { order } if self.active_link == Some(link) => self.abandon(order),
+            ToAgent::Forget { orders } if self.active_link == Some(link) => self.forget(&orders),
             ToAgent::Leave => self.released(link),
             ToAgent::Abandon { .. } | ToAgent::Forget { .. } => {}
         }
     }
 
-    fn greeted(&mut self, link: LinkId, hello: Hello) {
+    fn handle_hello(&mut self, link: LinkId, hello: Hello) {
         if hello.version < OLDEST_VERSION {
             return self.reject(link, Rejected::Version { agent: VERSION });
         }
@@ -137,7 +137,7 @@ impl Agent {
         self.send(link, FromAgent::Welcome(welcome));
     }
 
-    fn seal_wanted(&mut self, link: LinkId, wanted: &protocol::Seal, batch: Option<u64>) {
+    fn handle_seal_request(&mut self, link: LinkId, wanted: &protocol::Seal, batch: Option<u64>) {
         let Some(session) = self.sessions.get_mut(&link) else { return };
         let Some(hello) = &session.hello else { return };
         if session.sealing {
@@ -157,7 +157,10 @@ impl Agent {
             session.sealing = true;
         }
         let Seal { epoch, manager, run, cluster, batch } = seal.clone();
-        self.store(IntentRecord::Sealed { epoch, manager, run, cluster, batch }, Storing::Seal(link, seal));
+        self.store(
+            IntentRecord::Sealed { epoch, manager, run, cluster, batch },
+            AfterStore::Seal(link, seal),
+        );
     }
 
     /// Checks whether a manager may register its epoch. A lower epoch is always rejected. The current epoch
@@ -166,8 +169,8 @@ impl Agent {
     fn may_seal(&self, wanted: &Seal, takeover: bool) -> Result<(), Rejected> {
         // A registration that is still being stored also counts. Otherwise conflicting registrations could
         // reach the disk.
-        let pending = self.storing.iter().rev().find_map(|waiting| match waiting {
-            Storing::Seal(_, seal) => Some(seal),
+        let pending = self.pending_stores.iter().rev().find_map(|waiting| match waiting {
+            AfterStore::Seal(_, seal) => Some(seal),
             _ => None,
         });
         let Some(seal) = pending.or(self.seal.as_ref()) else { return Ok(()) };
@@ -197,7 +200,7 @@ impl Agent {
         let epoch = seal.epoch;
         self.seal = Some(seal);
         // From now on, reject all other connections, even if this one has already closed.
-        self.obeyed = None;
+        self.active_link = None;
         let others: Vec<LinkId> = self
             .sessions
             .iter()
@@ -211,7 +214,7 @@ impl Agent {
         session.sealed = true;
         session.next_heartbeat = Some(now.mono);
         let lease = session.hello.as_ref().and_then(|hello| hello.lease_ms);
-        self.obeyed = Some(link);
+        self.active_link = Some(link);
         let unfinished = self.unfinished();
         self.send(link, FromAgent::Sealed { epoch, unfinished, started: self.started_resources() });
         self.send_results(link);
@@ -242,7 +245,7 @@ impl Agent {
     }
 
     /// Sends the heartbeats that are due.
-    pub(super) fn beat(&mut self, now: Now) {
+    pub(super) fn send_due_heartbeats(&mut self, now: Now) {
         for (link, session) in &mut self.sessions {
             if session.next_heartbeat.is_none_or(|at| at > now.mono) {
                 continue;

@@ -78,17 +78,17 @@ struct Pair {
 /// # Errors
 /// Fails if etcd returned an error, or if the body is not an etcd response.
 pub fn decode(prefix: &str, bytes: &[u8]) -> Result<Answer, Error> {
-    let strange = || {
+    let unexpected = || {
         Error::Unavailable(format!(
             "unexpected response: {:.120}",
             String::from_utf8_lossy(bytes).trim().escape_debug().to_string()
         ))
     };
-    let mut body: Body = serde_json::from_slice(bytes).map_err(|_| strange())?;
+    let mut body: Body = serde_json::from_slice(bytes).map_err(|_| unexpected())?;
     let body = body.result.take().map_or(body, |first| *first);
     match body.message.as_deref() {
         None if body.header.is_some() => {}
-        None => return Err(strange()),
+        None => return Err(unexpected()),
         Some("etcdserver: lease already exists") => {
             return Ok(Answer { succeeded: true, ..Answer::default() });
         }
@@ -104,7 +104,7 @@ pub fn decode(prefix: &str, bytes: &[u8]) -> Result<Answer, Error> {
     let has_lease = body.ttl.and_then(|seconds| seconds.parse::<u64>().ok()) > Some(0);
     Ok(Answer {
         succeeded: body.succeeded || has_lease,
-        values: values.collect::<Option<_>>().ok_or_else(strange)?,
+        values: values.collect::<Option<_>>().ok_or_else(unexpected)?,
     })
 }
 
@@ -125,7 +125,7 @@ mod tests {
 
     /// The bodies are responses of etcd 3.4.23, with shortened headers.
     #[test]
-    fn answers_of_etcd() {
+    fn etcd_responses_are_decoded() {
         for (body, expected) in [
             (r#"{"header":{},"ID":"77","TTL":"2"}"#, Ok(true)),
             (r#"{"message":"etcdserver: lease already exists","code":9}"#, Ok(true)),
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_from_etcd_ends_no_lease() {
+    fn a_foreign_response_does_not_end_the_lease() {
         for body in ["{}", "<html>", r#"{"error":{"grpc_code":14}}"#] {
             assert!(matches!(decode("", body.as_bytes()), Err(Error::Unavailable(_))), "{body}");
         }

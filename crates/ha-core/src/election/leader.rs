@@ -20,14 +20,14 @@ use crate::engine::{Effect, Released};
 
 /// The maximum size of a batch or a snapshot part. etcd accepts requests of up to 1.5 MiB
 /// (`--max-request-bytes`).
-const VALUE: usize = 512 << 10;
+const MAX_VALUE_BYTES: usize = 512 << 10;
 /// Space reserved for the line that terminates a batch.
-const LAST_LINE: usize = 256;
+const BATCH_TRAILER_BYTES: usize = 256;
 /// When the log would exceed this size, a snapshot replaces it.
-const LONGEST_LOG: usize = 1 << 20;
+const MAX_LOG_BYTES: usize = 1 << 20;
 /// The minimum time between two leadership confirmations, however many heartbeats are waiting. Also the delay
 /// after a failed write.
-const PAUSE: Duration = Duration::from_millis(50);
+const MIN_REQUEST_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A batch or snapshot that is being written. Its content stays the same across retries.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ struct Write {
 
 /// The etcd request that is in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Asked {
+enum PendingRequest {
     Lease,
     Write,
     /// A check that this manager still leads, sent after the commit with this number.
@@ -69,9 +69,9 @@ pub struct Leader {
     self_protected: BTreeSet<LinkId>,
     /// The latest heartbeat of each connection that arrived after the current request was sent. `confirming`
     /// holds those that arrived before it.
-    heard: BTreeMap<LinkId, u64>,
+    unconfirmed: BTreeMap<LinkId, u64>,
     confirming: BTreeMap<LinkId, u64>,
-    asked: Option<Asked>,
+    pending: Option<PendingRequest>,
     renewed_last: bool,
     /// When the last transaction completed. `write_due` is the earliest time to retry a write.
     answered: Mono,
@@ -95,9 +95,9 @@ impl Leader {
             commit: 0,
             stored: 0,
             self_protected: BTreeSet::new(),
-            heard: BTreeMap::new(),
+            unconfirmed: BTreeMap::new(),
             confirming: BTreeMap::new(),
-            asked: None,
+            pending: None,
             renewed_last: false,
             answered: Mono(0),
             write_due: Mono(0),
@@ -112,7 +112,8 @@ impl Leader {
         self.overtaken |= records.iter().any(|record| matches!(record, Record::WentBack { .. }));
         self.unwritten = self.unwritten.take().and_then(|mut lines| {
             lines.extend(log::lines(records).ok()?);
-            (lines.len() + LAST_LINE <= VALUE && self.log_length + lines.len() <= LONGEST_LOG)
+            (lines.len() + BATCH_TRAILER_BYTES <= MAX_VALUE_BYTES
+                && self.log_length + lines.len() <= MAX_LOG_BYTES)
                 .then_some(lines)
         });
     }
@@ -133,7 +134,7 @@ impl Leader {
             Effect::Send { link, message: ToAgent::Acknowledge { number } }
                 if self.self_protected.contains(link) =>
             {
-                self.heard.insert(*link, *number);
+                self.unconfirmed.insert(*link, *number);
                 return None;
             }
             Effect::Close { link } => self.disconnected(*link),
@@ -154,7 +155,7 @@ impl Leader {
     /// Drops the state of a closed agent connection.
     pub fn disconnected(&mut self, link: LinkId) {
         self.self_protected.remove(&link);
-        self.heard.remove(&link);
+        self.unconfirmed.remove(&link);
     }
 
     /// Returns true if another manager is registered and could take over.
@@ -173,7 +174,7 @@ impl Leader {
 
     /// Returns the time by which [`Self::request`] must be called again.
     pub fn next_deadline(&self) -> Mono {
-        if self.asked.is_some() { Mono::MAX } else { self.lease.due().min(self.transaction_due()) }
+        if self.pending.is_some() { Mono::MAX } else { self.lease.due().min(self.transaction_due()) }
     }
 
     fn has_records(&self) -> bool {
@@ -181,8 +182,9 @@ impl Leader {
     }
 
     fn transaction_due(&self) -> Mono {
-        let is_awaited = !self.heard.is_empty() || (self.commit > self.stored && !self.has_records());
-        let confirmation = self.answered + if is_awaited { PAUSE } else { self.lease.interval() };
+        let is_awaited = !self.unconfirmed.is_empty() || (self.commit > self.stored && !self.has_records());
+        let confirmation =
+            self.answered + if is_awaited { MIN_REQUEST_INTERVAL } else { self.lease.interval() };
         if self.has_records() { confirmation.min(self.write_due) } else { confirmation }
     }
 
@@ -194,7 +196,7 @@ impl Leader {
         // Alternate between lease renewals and transactions, so that a slow etcd starves neither.
         self.renewed_last = now >= self.lease.due() && !(self.renewed_last && now >= self.transaction_due());
         if self.renewed_last {
-            self.asked = Some(Asked::Lease);
+            self.pending = Some(PendingRequest::Lease);
             return Some(self.lease.renew(now));
         }
         if self.write.is_none() && self.has_records() {
@@ -202,14 +204,14 @@ impl Leader {
         }
         let reads = vec![keys::only(REIGN), keys::only(HEAD), keys::below(MANAGERS)];
         let mut transaction = Transaction { reads, ..Transaction::default() };
-        self.asked = Some(Asked::Confirmation(self.commit));
+        self.pending = Some(PendingRequest::Confirmation(self.commit));
         if let Some(write) = self.write.as_ref().filter(|_| now >= self.write_due) {
             transaction.conditions =
                 vec![keys::unchanged(REIGN, Some(&self.reign)), keys::unchanged(HEAD, self.head.as_ref())];
             write.add_to(&mut transaction);
-            self.asked = Some(Asked::Write);
+            self.pending = Some(PendingRequest::Write);
         }
-        self.confirming.append(&mut self.heard);
+        self.confirming.append(&mut self.unconfirmed);
         Some(Request::Transaction(transaction))
     }
 
@@ -220,37 +222,41 @@ impl Leader {
         let mut lines = self.unwritten.take().or_else(|| log::file(state).ok())?;
         lines.extend(last_line);
         self.unwritten = Some(Vec::new());
-        self.log_length = if is_snapshot { 0 } else { (self.log_length + lines.len()).min(LONGEST_LOG) };
-        let base = || Base { position, parts: lines.len().div_ceil(VALUE), lineage: state.lineage.clone() };
+        self.log_length = if is_snapshot { 0 } else { (self.log_length + lines.len()).min(MAX_LOG_BYTES) };
+        let base = || Base {
+            position,
+            parts: lines.len().div_ceil(MAX_VALUE_BYTES),
+            lineage: state.lineage.clone(),
+        };
         let snapshot = is_snapshot.then(|| (base(), 0));
         Some(Write { commit: self.commit, head: Head { position, epoch: state.epoch }, lines, snapshot })
     }
 
     /// Processes the result of the request in flight.
     pub fn answered(&mut self, now: Mono, answer: Result<Answer, Error>) -> Vec<Output> {
-        let Some(asked) = self.asked.take() else { return Vec::new() };
-        if asked != Asked::Lease {
+        let Some(pending) = self.pending.take() else { return Vec::new() };
+        if pending != PendingRequest::Lease {
             self.answered = now;
         }
-        match (asked, answer) {
+        match (pending, answer) {
             (_, Err(error)) => self.failed(now, &error).into_iter().collect(),
-            (Asked::Lease, Ok(Answer { succeeded: false, .. })) => {
+            (PendingRequest::Lease, Ok(Answer { succeeded: false, .. })) => {
                 vec![Output::Deposed("the leader's etcd lease has expired")]
             }
-            (Asked::Lease, Ok(_)) => {
+            (PendingRequest::Lease, Ok(_)) => {
                 self.lease.answered(true);
                 Vec::new()
             }
-            (_, Ok(answer)) => self.read(asked, &answer).unwrap_or_else(|why| vec![Output::Deposed(why)]),
+            (_, Ok(answer)) => self.read(pending, &answer).unwrap_or_else(|why| vec![Output::Deposed(why)]),
         }
     }
 
     fn failed(&mut self, now: Mono, error: &Error) -> Option<Output> {
-        self.confirming.append(&mut self.heard);
-        self.heard = std::mem::take(&mut self.confirming);
+        self.confirming.append(&mut self.unconfirmed);
+        self.unconfirmed = std::mem::take(&mut self.confirming);
         let is_full = *error == Error::Full;
         let lapsed = !self.lease.holds(now);
-        self.write_due = now + if is_full { self.lease.interval() } else { PAUSE };
+        self.write_due = now + if is_full { self.lease.interval() } else { MIN_REQUEST_INTERVAL };
         if lapsed && self.overtaken {
             return Some(Output::Deposed(
                 "etcd is unreachable, and another manager has registered with the agents",
@@ -261,7 +267,7 @@ impl Leader {
 
     /// Evaluates a transaction response. It relies on the values read, not on whether the conditions held,
     /// because an earlier attempt may have been stored although its response was lost.
-    fn read(&mut self, asked: Asked, answer: &Answer) -> Result<Vec<Output>, &'static str> {
+    fn read(&mut self, pending: PendingRequest, answer: &Answer) -> Result<Vec<Output>, &'static str> {
         if answer.values.get(REIGN) != Some(&self.reign) {
             return Err("etcd no longer lists this manager as the leader");
         }
@@ -283,10 +289,10 @@ impl Leader {
             (self.head, self.last, self.stored) = (head.cloned(), write.head.position, write.commit);
             let copy = if write.snapshot.is_some() { Output::ReplaceCopy } else { Output::ExtendCopy };
             outputs.extend([copy(write.lines), Output::Stored(write.commit)]);
-        } else if let (Asked::Confirmation(commit), false) = (asked, self.has_records()) {
+        } else if let (PendingRequest::Confirmation(commit), false) = (pending, self.has_records()) {
             self.stored = commit;
             outputs.push(Output::Stored(commit));
-        } else if asked == Asked::Write {
+        } else if pending == PendingRequest::Write {
             let snapshot = self.write.as_mut().and_then(|write| write.snapshot.as_mut());
             let (_, parts) = snapshot
                 .filter(|_| answer.succeeded)
@@ -308,7 +314,7 @@ impl Write {
                 .extend(part.checked_sub(1).map(|before| Condition::Present(keys::part(position, before))));
             changes.extend(
                 self.lines
-                    .chunks(VALUE)
+                    .chunks(MAX_VALUE_BYTES)
                     .nth(*part)
                     .map(|bytes| put(&keys::part(position, *part), bytes.to_vec())),
             );

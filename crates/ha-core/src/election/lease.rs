@@ -25,13 +25,13 @@ pub(super) struct Lease {
     granted: bool,
     /// When the latest grant or renewal was sent. etcd starts counting later, so the local deadline is
     /// conservative.
-    asked: Option<Mono>,
+    requested_at: Option<Mono>,
     until: Mono,
 }
 
 impl Lease {
     pub fn new(run: ManagerRun, length: Duration) -> Self {
-        Self { id: id(run), length, granted: false, asked: None, until: Mono(0) }
+        Self { id: id(run), length, granted: false, requested_at: None, until: Mono(0) }
     }
 
     pub fn id(&self) -> u64 {
@@ -56,20 +56,20 @@ impl Lease {
     }
 
     pub fn due(&self) -> Mono {
-        self.asked.map_or(Mono(0), |asked| asked + self.interval())
+        self.requested_at.map_or(Mono(0), |requested_at| requested_at + self.interval())
     }
 
     pub fn renew(&mut self, now: Mono) -> Request {
-        self.asked = Some(now);
+        self.requested_at = Some(now);
         if self.granted { Request::KeepAlive(self.id) } else { Request::Grant(self.id, self.length) }
     }
 
-    pub fn answered(&mut self, is_there: bool) {
-        match (is_there, self.granted, self.asked) {
-            (true, true, Some(asked)) => self.until = asked + self.length,
+    pub fn answered(&mut self, exists: bool) {
+        match (exists, self.granted, self.requested_at) {
+            (true, true, Some(requested_at)) => self.until = requested_at + self.length,
             // A grant may have found a lease from an earlier request, so only a renewal establishes the
             // expiry time.
-            _ => (self.granted, self.asked, self.until) = (is_there, None, Mono(0)),
+            _ => (self.granted, self.requested_at, self.until) = (exists, None, Mono(0)),
         }
     }
 }

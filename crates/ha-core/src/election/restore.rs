@@ -27,11 +27,11 @@ pub fn restore(stored: &[u8], copy: State, host: &str) -> Result<State, String> 
         return Ok(if stored.is_empty() { copy } else { state });
     }
     // A manager that previously ran without etcd imports its own state. In that case etcd has lost nothing.
-    let moves_in = copy.detached || (local == LocalCopy::Unshared && state.seen.is_empty());
+    let is_import = copy.detached || (local == LocalCopy::Unshared && state.seen.is_empty());
     let ours = copy.lineage.highest();
     let theirs = state.lineage.highest();
-    let mut state = if moves_in || ours > theirs { join(copy, state) } else { join(state, copy) };
-    if !moves_in {
+    let mut state = if is_import || ours > theirs { join(copy, state) } else { join(state, copy) };
+    if !is_import {
         let why = format!(
             "the manager on {host} has records that etcd lacks (batch {ours} on that host, batch \
                  {theirs} in etcd)"

@@ -48,7 +48,7 @@ impl LocalCopy {
 /// The next etcd transaction of a standby.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
-    Look,
+    Poll,
     Register,
     Claim,
     /// Fetch this part of the snapshot.
@@ -97,7 +97,7 @@ impl Standby {
             copied: false,
             view: View::default(),
             led_since: Mono(0),
-            step: Step::Look,
+            step: Step::Poll,
             due: Mono(0),
             renews: false,
             fetched: Vec::new(),
@@ -136,14 +136,14 @@ impl Standby {
         let leased = |key: &str, value| Change::Put(key.to_owned(), value, Some(self.lease.id()));
         let own = keys::manager(self.me.run);
         let register = || leased(&own, keys::encode(&self.me));
-        let look = || [REIGN, HEAD, BASE, &own].map(keys::only).into();
+        let poll_keys = || [REIGN, HEAD, BASE, &own].map(keys::only).into();
         let (conditions, changes, reads) = match self.step {
-            Step::Look => (vec![], vec![], look()),
-            Step::Register => (vec![], vec![register()], look()),
+            Step::Poll => (vec![], vec![], poll_keys()),
+            Step::Register => (vec![], vec![register()], poll_keys()),
             Step::Claim => {
                 let epoch = Epoch(head.epoch.0.saturating_add(1));
                 let reign = Reign { leader: self.me.clone(), epoch, restores: self.is_ahead() };
-                (unchanged(REIGN), vec![leased(REIGN, keys::encode(&reign)), register()], look())
+                (unchanged(REIGN), vec![leased(REIGN, keys::encode(&reign)), register()], poll_keys())
             }
             Step::Part(part) => (unchanged(BASE), vec![], vec![keys::only(&keys::part(base.position, part))]),
             Step::Log { whole } => {
@@ -172,9 +172,9 @@ impl Standby {
             }
             return None;
         }
-        let step = std::mem::replace(&mut self.step, Step::Look);
+        let step = std::mem::replace(&mut self.step, Step::Poll);
         let output = answer.and_then(|answer| match step {
-            Step::Look | Step::Register | Step::Claim => self.looked(now, answer).map(|()| None),
+            Step::Poll | Step::Register | Step::Claim => self.handle_poll(now, answer).map(|()| None),
             // The snapshot was replaced during the fetch, so poll again.
             _ if !answer.succeeded => Ok(None),
             Step::Part(part) => self.keep(answer, 1).map(|()| {
@@ -191,7 +191,7 @@ impl Standby {
         })
     }
 
-    fn looked(&mut self, now: Mono, read: Answer) -> Result<(), String> {
+    fn handle_poll(&mut self, now: Mono, read: Answer) -> Result<(), String> {
         let reign = keys::decode(&read, REIGN)?;
         let head: Head = keys::decode(&read, HEAD)?.unwrap_or_default();
         let mut base: Base = keys::decode(&read, BASE)?.unwrap_or_default();
@@ -202,7 +202,7 @@ impl Standby {
         self.view = View { read, reign, head, base };
         self.fetched = Vec::new();
         self.step = self.next_step(now);
-        if self.step == Step::Look {
+        if self.step == Step::Poll {
             self.due = now + self.lease.interval() / 2;
             self.trouble.take_if(|_| self.lease.holds(now));
         }
@@ -228,11 +228,11 @@ impl Standby {
         // A leader that is also restoring its own copy gets one lease duration to store it.
         let yields = |reign: &Reign| !reign.restores || now.since(self.led_since) > self.lease.length();
         if !self.lease.holds(now) {
-            Step::Look
+            Step::Poll
         } else if reign.as_ref().is_none_or(|reign| is_ahead && yields(reign)) {
             Step::Claim
         } else if read.values.contains_key(&keys::manager(self.me.run)) {
-            Step::Look
+            Step::Poll
         } else {
             Step::Register
         }

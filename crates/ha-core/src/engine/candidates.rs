@@ -13,14 +13,14 @@ use coordinatool_ha_model::state::record::CandidateHost;
 
 use super::machine::Engine;
 use super::parts::hosts::Configured;
-use super::parts::resources::{Known, SubjectId};
+use super::parts::resources::{DefinitionId, StateOnHost};
 use super::timers::Timer;
 
 impl Engine {
     /// Updates hosts, resource definitions and candidates from the configuration and the stored state.
     /// Observed resource states are kept.
-    pub(super) fn take_configuration(&mut self, now: Now) {
-        self.take_hosts(now);
+    pub(super) fn apply_configuration(&mut self, now: Now) {
+        self.configure_hosts(now);
         self.resources.begin_reconfiguration(self.config.reused_storage_names());
         self.record_scopes_of_reused_names();
         for resource in self.config.resources.values().cloned().collect::<Vec<_>>() {
@@ -38,16 +38,16 @@ impl Engine {
         }
         self.resources.end_reconfiguration();
         self.index_groups();
-        let all: Vec<(SubjectId, HostId)> = self
+        let all: Vec<(DefinitionId, HostId)> = self
             .resources
             .iter()
-            .flat_map(|(id, subject)| subject.on.keys().map(move |host| (*id, host.clone())))
+            .flat_map(|(id, definition)| definition.on.keys().map(move |host| (*id, host.clone())))
             .collect();
-        for (subject, host) in all {
-            self.schedule_first_look(now, subject, &host);
+        for (definition, host) in all {
+            self.schedule_first_probe(now, definition, &host);
         }
-        self.take_file_systems(now);
-        self.take_service_nodes(now);
+        self.configure_file_systems(now);
+        self.configure_service_nodes(now);
         self.groups.touch_all();
     }
 
@@ -73,7 +73,7 @@ impl Engine {
         stored.collect()
     }
 
-    fn take_hosts(&mut self, now: Now) {
+    fn configure_hosts(&mut self, now: Now) {
         self.hosts.begin_reconfiguration();
         let configured: Vec<_> = self.config.hosts.values().cloned().collect();
         for host in configured {
@@ -115,39 +115,39 @@ impl Engine {
     /// Adds a host as a candidate for the resources that its agent reports as started. Another manager may
     /// have started them with a configuration that this manager never had.
     pub(super) fn add_started(&mut self, host: &HostId, started: &[ResourceSpec]) {
-        let mut is_news = false;
+        let mut is_new = false;
         for spec in started {
             let identity = Resource::identify(spec);
             if self.state.candidates.get(&identity).is_some_and(|hosts| hosts.contains_key(host)) {
                 continue;
             }
-            is_news = true;
+            is_new = true;
             let spec = &Arc::new(spec.clone());
             self.add_candidate(spec, &identity, host);
             self.resources.add_former(spec, &identity, host.clone());
         }
-        if is_news {
+        if is_new {
             self.index_groups();
         }
     }
 
     /// Drops a former candidate host once the definition is proven stopped there.
-    pub(super) fn settle_former(&mut self, now: Now, subject: SubjectId, host: &HostId) {
-        self.stop_what_died(now, subject, host);
-        let Some(entry) = self.resources.get(&subject) else { return };
+    pub(super) fn settle_former(&mut self, now: Now, definition: DefinitionId, host: &HostId) {
+        self.stop_dead_former_resource(now, definition, host);
+        let Some(entry) = self.resources.get(&definition) else { return };
         let former =
             entry.on.get(host).is_some_and(|known| known.former && known.is_stopped() && known.is_quiet());
         if former && !self.is_being_changed(entry, host) {
-            self.drop_candidate(subject, host);
+            self.drop_candidate(definition, host);
         }
     }
 
-    pub(super) fn drop_candidate(&mut self, subject: SubjectId, host: &HostId) {
-        let Some(entry) = self.resources.get(&subject) else { return };
+    pub(super) fn drop_candidate(&mut self, definition: DefinitionId, host: &HostId) {
+        let Some(entry) = self.resources.get(&definition) else { return };
         let identity = entry.identity.clone();
         let spec = entry.spec.clone();
-        self.resources.remove_candidate(subject, host);
-        self.timers.cancel(&Timer::Monitor(subject, host.clone()));
+        self.resources.remove_candidate(definition, host);
+        self.timers.cancel(&Timer::Monitor(definition, host.clone()));
         let stored = self.state.candidates.get(&identity).and_then(|hosts| hosts.get(host));
         if stored.is_some_and(|stored| stored.spec == spec) {
             self.state.record(Record::NoCandidate { identity: identity.clone(), host: host.clone() });
@@ -168,15 +168,15 @@ impl Engine {
 
     /// Stops a resource that was removed from the configuration, was left running, and has since died. It
     /// belongs to no group, so no other code would run the stop that its stopped-proof requires.
-    fn stop_what_died(&mut self, now: Now, subject: SubjectId, host: &HostId) {
-        let dead = |known: &Known| known.is_quiet() && known.does_not_run() && known.unstopped;
-        let known = self.resources.known_on(subject, host);
+    fn stop_dead_former_resource(&mut self, now: Now, definition: DefinitionId, host: &HostId) {
+        let dead = |known: &StateOnHost| known.is_quiet() && known.does_not_run() && known.unstopped;
+        let known = self.resources.known_on(definition, host);
         let tries = known.filter(|known| dead(known)).map_or(2, |known| known.failed_stops);
         if tries < 2
             && self.view().acts()
-            && self.resources.same_resource(subject).all(|(_, other)| !other.current)
+            && self.resources.same_resource(definition).all(|(_, other)| !other.current)
         {
-            self.order(now, subject, host, Action::Stop);
+            self.order(now, definition, host, Action::Stop);
         }
     }
 
@@ -187,7 +187,7 @@ impl Engine {
             .candidates
             .values()
             .flat_map(|hosts| hosts.keys().cloned())
-            .chain(self.resources.values().flat_map(|subject| subject.on.keys().cloned()))
+            .chain(self.resources.values().flat_map(|definition| definition.on.keys().cloned()))
             .collect();
         let gone: Vec<HostId> = self
             .hosts

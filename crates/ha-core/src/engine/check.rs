@@ -11,7 +11,7 @@ use coordinatool_ha_model::status::Phase;
 use super::machine::Engine;
 use super::parts::fencing::PowerKind;
 use super::parts::hosts::Stage;
-use super::parts::resources::SubjectId;
+use super::parts::resources::DefinitionId;
 
 impl Engine {
     /// Checks the engine's internal invariants. A violation is always a bug in the engine; no input should be
@@ -31,27 +31,27 @@ impl Engine {
     /// Checks that each resource has a pending start on at most one host, and that this host is a recorded
     /// candidate.
     fn check_starts(&self) {
-        let mut starting: BTreeMap<(&Identity, Option<SubjectId>), &HostId> = BTreeMap::new();
-        for (id, subject) in self.resources.iter() {
-            for (host, known) in &subject.on {
+        let mut starting: BTreeMap<(&Identity, Option<DefinitionId>), &HostId> = BTreeMap::new();
+        for (id, definition) in self.resources.iter() {
+            for (host, known) in &definition.on {
                 if !matches!(known.pending, Some((_, Action::Start))) {
                     continue;
                 }
-                let other = starting.insert((&subject.identity, subject.scoped.then_some(*id)), host);
+                let other = starting.insert((&definition.identity, definition.scoped.then_some(*id)), host);
                 assert!(
                     other.is_none_or(|other| other == host),
                     "{} has pending starts on both {host} and {other:?}",
-                    subject.spec.id
+                    definition.spec.id
                 );
                 let recorded = self
                     .state
                     .candidates
-                    .get(&subject.identity)
+                    .get(&definition.identity)
                     .is_some_and(|hosts| hosts.contains_key(host));
                 assert!(
                     recorded,
                     "{} is starting on {host}, which is not a recorded candidate",
-                    subject.spec.id
+                    definition.spec.id
                 );
             }
         }
@@ -60,8 +60,8 @@ impl Engine {
     /// Checks that `operations` and `resources` agree on the pending operations, and that each is on a
     /// connected host.
     fn check_orders(&self) {
-        for (id, given) in self.operations.orders() {
-            let known = self.resources.known_on(given.subject, &given.host);
+        for (id, sent) in self.operations.orders() {
+            let known = self.resources.known_on(sent.definition, &sent.host);
             if let Some(known) = known {
                 assert_eq!(
                     known.pending.map(|(id, _)| id),
@@ -69,13 +69,13 @@ impl Engine {
                     "a pending operation is not recorded on its resource"
                 );
             }
-            let up = self.hosts.is_up(&given.host);
-            assert!(up, "an operation is pending on {}, which is not connected", given.host);
+            let up = self.hosts.is_up(&sent.host);
+            assert!(up, "an operation is pending on {}, which is not connected", sent.host);
         }
-        for subject in self.resources.values() {
-            for (host, known) in &subject.on {
+        for definition in self.resources.values() {
+            for (host, known) in &definition.on {
                 if let Some((id, _)) = known.pending {
-                    let name = &subject.spec.id;
+                    let name = &definition.spec.id;
                     assert!(
                         self.operations.orders().contains_key(&id),
                         "{name} on {host} refers to an unknown pending operation"
@@ -114,7 +114,7 @@ impl Engine {
         for (host, run) in self.fencing.runs() {
             let Some(id) = run.attempt().intent else {
                 assert!(
-                    matches!(run.kind(), PowerKind::Look | PowerKind::WaitOut),
+                    matches!(run.kind(), PowerKind::Query | PowerKind::WaitOut),
                     "power run {:?} has no intent",
                     run.kind()
                 );

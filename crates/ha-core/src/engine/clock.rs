@@ -16,27 +16,27 @@ use super::timers::Timer;
 
 /// How often the clock is recorded while a stored deadline is pending. A successor overshoots a deadline by
 /// at most this time.
-const RECORDED_EVERY: Duration = Duration::from_secs(60);
+const RECORD_INTERVAL: Duration = Duration::from_secs(60);
 /// A smaller deviation of the wall clock does not count as a clock step.
-const TOLERANCE: Duration = Duration::from_millis(500);
+const CLOCK_STEP_TOLERANCE: Duration = Duration::from_millis(500);
 
 impl Engine {
     /// Resumes from the last recorded time, because the time elapsed since then is unknown.
     pub(super) fn resume_clock(&mut self, now: Now) {
         self.record_clock(now, self.state.clock.map_or(now.wall, Wall));
-        self.timers.set(Timer::Clock, now.mono + RECORDED_EVERY);
+        self.timers.set(Timer::Clock, now.mono + RECORD_INTERVAL);
     }
 
     /// Detects a step of the wall clock. Must be called before an event is processed.
     pub(super) fn notice_clock_step(&mut self, now: Now) {
         let expected = self.leadership.clock().wall_at(now.mono);
-        if Duration::from_nanos(now.wall.0.abs_diff(expected.0)) > TOLERANCE {
+        if Duration::from_nanos(now.wall.0.abs_diff(expected.0)) > CLOCK_STEP_TOLERANCE {
             self.record_clock(now, expected);
         }
     }
 
-    pub(super) fn keep_time(&mut self, now: Now) {
-        self.timers.set(Timer::Clock, now.mono + RECORDED_EVERY);
+    pub(super) fn record_clock_if_needed(&mut self, now: Now) {
+        self.timers.set(Timer::Clock, now.mono + RECORD_INTERVAL);
         let then = Now { wall: self.state.clock.map_or(now.wall, Wall), ..now };
         let view = self.view();
         let mut failures = self.state.failures.keys().flat_map(|id| view.counting_failures(then, id));

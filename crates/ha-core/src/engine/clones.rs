@@ -29,7 +29,7 @@ impl Engine {
             "{} is waiting for {} to start; it will start regardless in {seconds:.0} s",
             group.id, instance.id
         ));
-        self.timers.by(Timer::Group(group.id.clone()), until);
+        self.timers.set_if_earlier(Timer::Group(group.id.clone()), until);
         true
     }
 
@@ -37,8 +37,10 @@ impl Engine {
     /// group may have to move at any time.
     pub(super) fn watch_health(&mut self, now: Now, group: &Group, location: &HostId) {
         if self.view().down_on(now, group, location).is_some() {
-            self.timers
-                .by(Timer::Group(group.id.clone()), now.mono + self.config.settings.heartbeat_interval);
+            self.timers.set_if_earlier(
+                Timer::Group(group.id.clone()),
+                now.mono + self.config.settings.heartbeat_interval,
+            );
         }
     }
 

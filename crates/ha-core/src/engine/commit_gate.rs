@@ -23,7 +23,7 @@ pub struct CommitGate {
     before_seals: u64,
     connections: Vec<Effect>,
     /// Since when the gate has been waiting for the disk.
-    asked: Option<Now>,
+    waiting_since: Option<Now>,
     /// The storage error, and the wall-clock time at which it first occurred.
     failing: Option<(String, i64)>,
 }
@@ -41,7 +41,7 @@ pub enum Released {
 impl CommitGate {
     /// Begins a commit whose records are now being written to the journal, and returns its number.
     pub fn begin(&mut self, now: Now) -> u64 {
-        self.asked.get_or_insert(now);
+        self.waiting_since.get_or_insert(now);
         self.gate.begin()
     }
 
@@ -78,7 +78,7 @@ impl CommitGate {
         // Connection handling, heartbeat acknowledgements and read-only operations bypass a slow disk.
         // Otherwise agents would consider themselves cut off, and the engine would consider hosts or
         // operations hung.
-        let mut at_once = Vec::new();
+        let mut immediate = Vec::new();
         let mut later = Vec::new();
         for effect in effects {
             let connects = match &effect {
@@ -96,7 +96,7 @@ impl CommitGate {
             if connects && self.holds_connections() {
                 self.connections.push(effect);
             } else if connects || overtakes {
-                at_once.push(effect);
+                immediate.push(effect);
             } else {
                 later.push(effect);
             }
@@ -104,7 +104,7 @@ impl CommitGate {
         if !later.is_empty() {
             self.gate.hold(self.gate.last(), (now.mono, later));
         }
-        at_once
+        immediate
     }
 
     /// Marks all commits up to and including `upto` as durable.
@@ -113,7 +113,7 @@ impl CommitGate {
             tracing::warn!("storing the manager state works again");
         }
         self.gate.stored(upto);
-        self.asked = self.unstored().map(|_| now);
+        self.waiting_since = self.unstored().map(|_| now);
     }
 
     /// Returns the effects of the next step whose records are durable.
@@ -122,7 +122,7 @@ impl CommitGate {
             return Some(self.connections.drain(..).map(Released::InTime).collect());
         }
         let (decided, effects) = self.gate.release(|_| true)?;
-        Some(effects.into_iter().map(|effect| after(now.mono.since(decided), effect)).collect())
+        Some(effects.into_iter().map(|effect| release_after(now.mono.since(decided), effect)).collect())
     }
 
     /// Records that a journal write has failed and is being retried.
@@ -149,10 +149,10 @@ impl CommitGate {
     /// Returns an alert while storing fails or hangs. Operator commands are refused with its text.
     pub fn alert(&self, now: Now) -> Option<Alert> {
         let hangs = || {
-            let asked = self.asked?;
-            let waited = now.mono.since(asked.mono);
+            let waiting_since = self.waiting_since?;
+            let waited = now.mono.since(waiting_since.mono);
             let why = || format!("the write has been pending for {} s", waited.as_secs());
-            (waited > LATE).then(|| (why(), asked.wall.0))
+            (waited > LATE).then(|| (why(), waiting_since.wall.0))
         };
         let (why, since) = self.failing.clone().or_else(hangs)?;
         let text = format!("cannot store the manager state: {why}; starts, stops and fencing are suspended");
@@ -160,7 +160,7 @@ impl CommitGate {
     }
 }
 
-fn after(waited: Duration, mut effect: Effect) -> Released {
+fn release_after(waited: Duration, mut effect: Effect) -> Released {
     if let Some(instead) = effect.too_late(waited) {
         return Released::TooLate(effect, instead);
     }
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_slow_disk_nobody_is_fenced_and_nothing_is_ordered() {
+    fn a_slow_disk_drops_held_fence_calls_and_operations() {
         let at = |second: u64| Now { mono: Mono(second * 1_000_000_000), wall: Default::default() };
         let beat = || Effect::Send { link: LinkId(1), message: ToAgent::Acknowledge { number: 1 } };
         let mut gate = CommitGate::default();

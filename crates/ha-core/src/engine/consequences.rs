@@ -63,7 +63,7 @@ impl View<'_> {
         if let Some(epoch) = self.leadership.superseded() {
             scratch.leadership.supersede(epoch);
         }
-        scratch.take_configuration(now);
+        scratch.apply_configuration(now);
         scratch
     }
 
@@ -83,9 +83,9 @@ impl View<'_> {
                 .is_some_and(|resource| after.config.groups.contains_key(&resource.group))
         };
         let is_forgotten = |member: &&ResourceId| {
-            let subject = self.resources.subject_of(member).into_iter();
-            subject
-                .flat_map(|(subject, _)| after.resources.same_resource(subject))
+            let definition = self.resources.definition_of(member).into_iter();
+            definition
+                .flat_map(|(definition, _)| after.resources.same_resource(definition))
                 .all(|(_, other)| !is_in_a_group(&other.spec.id))
         };
         let forgotten: Vec<&ResourceId> = group.members.iter().filter(is_forgotten).collect();
@@ -109,9 +109,9 @@ impl View<'_> {
         let old = self.config.groups.get(id);
         let is_managed = after.acts() && after.is_managed(id);
         let is_stopped = after.is_stopped_by_operator(group);
-        let places = after.whereabouts(group);
+        let places = after.members_by_host(group);
         if places.len() > 1 && !after.is_shared(group) {
-            if old.is_some_and(|old| self.whereabouts(old).len() > 1) {
+            if old.is_some_and(|old| self.members_by_host(old).len() > 1) {
                 return Vec::new();
             }
             let hosts: Vec<&str> = places.keys().map(HostId::as_str).collect();
@@ -173,10 +173,10 @@ impl View<'_> {
 
     /// Returns the other name under which a configured resource is active on a host, if there is one.
     fn active_under_other_name(&self, resource: &ResourceId, host: &HostId) -> Option<&ResourceId> {
-        let (subject, _) = self.resources.subject_of(resource)?;
+        let (definition, _) = self.resources.definition_of(resource)?;
         let active = self
             .resources
-            .same_resource(subject)
+            .same_resource(definition)
             .filter(|(_, other)| other.on.get(host).is_some_and(|known| known.is_here()));
         active.map(|(_, other)| &other.spec.id).find(|name| *name != resource)
     }

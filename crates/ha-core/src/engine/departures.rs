@@ -10,7 +10,7 @@ use coordinatool_ha_model::protocol::ToAgent;
 use super::event::Effect;
 use super::machine::Engine;
 use super::parts::hosts::DepartureStage;
-use super::parts::resources::SubjectId;
+use super::parts::resources::DefinitionId;
 use super::timers::Timer;
 
 impl Engine {
@@ -19,8 +19,8 @@ impl Engine {
         self.hosts.begin_departure(id, now.mono);
         self.record_joined(id, None);
         let comment = "the host is shutting down; its resources are being stopped first".to_owned();
-        self.note(now, "leaving", id.as_str(), None, Some(comment));
-        self.judge_host(now, id);
+        self.record_event(now, "leaving", id.as_str(), None, Some(comment));
+        self.assess_host(now, id);
         self.groups.touch_host(id);
     }
 
@@ -36,23 +36,27 @@ impl Engine {
                 continue;
             };
             let (Some(link), true) = (host.link(), host.is_up()) else { continue };
-            let ours = |subject: SubjectId| {
+            let ours = |definition: DefinitionId| {
                 self.view().acts()
-                    && self.view().group_of(subject).is_some_and(|group| self.view().is_managed(&group))
+                    && self.view().group_of(definition).is_some_and(|group| self.view().is_managed(&group))
             };
-            let there =
-                self.resources.iter().filter_map(|(subject, entry)| Some((*subject, entry.on.get(&id)?)));
-            let left: Vec<(SubjectId, bool)> = there
-                .filter(|(subject, known)| !known.was_seen_stopped(departure.since) && ours(*subject))
-                .map(|(subject, known)| (subject, known.is_quiet() && known.asked < departure.since))
+            let there = self
+                .resources
+                .iter()
+                .filter_map(|(definition, entry)| Some((*definition, entry.on.get(&id)?)));
+            let left: Vec<(DefinitionId, bool)> = there
+                .filter(|(definition, known)| !known.was_seen_stopped(departure.since) && ours(*definition))
+                .map(|(definition, known)| {
+                    (definition, known.is_quiet() && known.requested_at < departure.since)
+                })
                 .collect();
             if left.is_empty() {
                 self.hosts.release(&id);
                 self.record_watchdog(&id, None);
                 self.effect(Effect::Send { link, message: ToAgent::Leave });
             }
-            for (subject, _) in left.into_iter().filter(|(_, to_look)| *to_look) {
-                self.look(now, subject, &id);
+            for (definition, _) in left.into_iter().filter(|(_, needs_probe)| *needs_probe) {
+                self.probe(now, definition, &id);
             }
         }
     }
@@ -62,9 +66,9 @@ impl Engine {
         let Some(since) = self.hosts.complete_departure(id) else { return };
         self.resources.host_left(id, since);
         let comment = "the host has shut down after its managed resources were stopped".to_owned();
-        self.note(now, "left", id.as_str(), None, Some(comment));
+        self.record_event(now, "left", id.as_str(), None, Some(comment));
         self.lose_link(now, id, "the host was shut down");
-        self.judge_host(now, id);
+        self.assess_host(now, id);
     }
 
     /// Clears the shutdown state of a host that responds again.
@@ -94,7 +98,7 @@ impl Engine {
         }
         let seconds = until.since(now.mono).as_secs_f64().ceil();
         waits.push(format!("waiting another {seconds:.0} s for {host} to return from its shutdown"));
-        self.timers.by(Timer::Group(group.id.clone()), until);
+        self.timers.set_if_earlier(Timer::Group(group.id.clone()), until);
         true
     }
 }

@@ -36,8 +36,8 @@ impl Engine {
         if self.fencing.runs().contains_key(host) {
             return;
         }
-        let lives = self.hosts.is_up(host);
-        let action = if lives { DeviceAction::Status } else { DeviceAction::Monitor };
+        let is_alive = self.hosts.is_up(host);
+        let action = if is_alive { DeviceAction::Status } else { DeviceAction::Monitor };
         self.call_each(host, action, Caller::Check);
     }
 
@@ -67,7 +67,7 @@ impl Engine {
             let device = Some(device.name.clone());
             let comment = Some(why.clone());
             self.state.record(Record::Distrusted { host: host.clone(), device, why: why.clone() });
-            self.note(now, "fence_device", host.as_str(), None, comment);
+            self.record_event(now, "fence_device", host.as_str(), None, comment);
             if self.view().levels(host).is_empty() {
                 self.distrust(now, host, why);
             }
@@ -120,7 +120,7 @@ impl Engine {
         };
         if self.fencing.device_checked(host, slot, problem.clone()) {
             let text = problem.unwrap_or_else(|| format!("fence device {name} is working again"));
-            self.note(now, "fence_device", host.as_str(), None, Some(text));
+            self.record_event(now, "fence_device", host.as_str(), None, Some(text));
         }
         if self.hosts.is_up(host) {
             match answer {

@@ -13,7 +13,7 @@ use super::machine::Engine;
 use super::timers::Timer;
 
 /// How long a passed test permits a start. Also the retry delay for a failed test that has no interval.
-const VALID: Duration = Duration::from_secs(60);
+const TEST_VALIDITY: Duration = Duration::from_secs(60);
 
 impl Engine {
     /// Returns true if the group has no test or recently passed it on the host. Starts the test if there is
@@ -21,7 +21,7 @@ impl Engine {
     pub(super) fn passes_test(&mut self, now: Now, group: &Group, host: &HostId) -> bool {
         let verdict = self.eligibility.result(&group.id, host);
         let passed = verdict.is_some_and(|verdict| {
-            verdict.failure.is_none() && !verdict.used && now.mono < verdict.at + VALID
+            verdict.failure.is_none() && !verdict.used && now.mono < verdict.at + TEST_VALIDITY
         });
         if !passed {
             self.run_test(group, host, self.view().location(group).is_none());
@@ -38,7 +38,7 @@ impl Engine {
         if let Some(host) = location {
             self.eligibility.use_result(&group.id, host, now.mono);
         }
-        let interval = if test.interval.is_zero() { VALID } else { test.interval };
+        let interval = if test.interval.is_zero() { TEST_VALIDITY } else { test.interval };
         let mut due = Vec::new();
         for (host, verdict) in self.eligibility.results(&group.id) {
             if verdict.failure.is_none() && (test.interval.is_zero() || Some(host) != location) {
@@ -46,7 +46,7 @@ impl Engine {
             }
             match verdict.at + interval {
                 at if at <= now.mono => due.push(host.clone()),
-                at => self.timers.by(Timer::Group(group.id.clone()), at),
+                at => self.timers.set_if_earlier(Timer::Group(group.id.clone()), at),
             }
         }
         due.iter().for_each(|host| self.run_test(group, host, false));
@@ -81,7 +81,7 @@ impl Engine {
         let failure = failure();
         if failure.is_some() != self.eligibility.failure(&group, &host).is_some() {
             let event = if failure.is_some() { "test_failed" } else { "test_passed" };
-            self.note(now, event, group.as_str(), Some(&host), failure.clone());
+            self.record_event(now, event, group.as_str(), Some(&host), failure.clone());
         }
         self.eligibility.test_ended(order, failure, now.mono);
         self.groups.touch(group);

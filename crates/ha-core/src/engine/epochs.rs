@@ -47,7 +47,7 @@ impl Engine {
                  has epoch {}",
                 self.state.epoch
             );
-            self.note(now, "superseded", "cluster", Some(host), Some(text));
+            self.record_event(now, "superseded", "cluster", Some(host), Some(text));
             self.groups.touch_all();
         }
     }

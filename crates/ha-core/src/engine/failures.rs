@@ -10,7 +10,7 @@ use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::status::Failure;
 
 use super::machine::Engine;
-use super::parts::operations::Given;
+use super::parts::operations::PendingOperation;
 use super::steps::Pass;
 use super::timers::Timer;
 
@@ -35,14 +35,14 @@ impl Fault {
 
 impl Engine {
     /// Records a failure, and delays the next start on that host.
-    pub(super) fn failed(&mut self, now: Now, given: &Given, fault: Fault) {
-        let subject = given.subject;
-        let host = &given.host;
+    pub(super) fn failed(&mut self, now: Now, sent: &PendingOperation, fault: Fault) {
+        let definition = sent.definition;
+        let host = &sent.host;
         let Fault { action, what, recovery } = fault;
-        let Some(entry) = self.resources.get(&subject) else { return };
+        let Some(entry) = self.resources.get(&definition) else { return };
         let name = entry.spec.id.clone();
-        self.note(now, "failed", name.as_str(), Some(host), Some(format!("{action}: {what}")));
-        if !self.view().is_subject_managed(subject) {
+        self.record_event(now, "failed", name.as_str(), Some(host), Some(format!("{action}: {what}")));
+        if !self.view().is_definition_managed(definition) {
             return;
         }
         let failure = Failure {
@@ -55,23 +55,23 @@ impl Engine {
         };
         self.state.record(Record::Failed { resource: name.clone(), failure });
         let count = self.view().failures_on(now, &name, host);
-        self.groups.delay_retry(name, host.clone(), now.mono + pause_after(count));
+        self.groups.delay_retry(name, host.clone(), now.mono + retry_delay(count));
     }
 
     /// Records a failed stop. This does not restrict where the resource may run, but repeated failures lead
     /// to fencing.
-    pub(super) fn stop_failed(&mut self, now: Now, given: &Given, outcome: &Outcome, reason: &str) {
+    pub(super) fn stop_failed(&mut self, now: Now, sent: &PendingOperation, outcome: &Outcome, reason: &str) {
         self.failed(
             now,
-            given,
+            sent,
             Fault { action: "stop", what: outcome.with_reason(reason), recovery: Recovery::Soft },
         );
-        self.resources.stop_failed(given);
+        self.resources.stop_failed(sent);
     }
 
     /// Returns true while the retry delay of a failed resource on a host is running. Adds the failure and the
     /// next attempt to the status.
-    pub(super) fn pauses(&mut self, pass: &mut Pass<'_>, resource: &ResourceId, host: &HostId) -> bool {
+    pub(super) fn delays_retry(&mut self, pass: &mut Pass<'_>, resource: &ResourceId, host: &HostId) -> bool {
         let Pass { now, group, .. } = *pass;
         let at = self.groups.retry_at(resource, host).filter(|at| *at > now.mono);
         let everywhere = self.view().has_failed_everywhere(now, group, resource);
@@ -92,7 +92,7 @@ impl Engine {
                  run `ctool ha clear {resource}`"
         ));
         if let Some(at) = at {
-            self.timers.by(Timer::Group(group.id.clone()), at);
+            self.timers.set_if_earlier(Timer::Group(group.id.clone()), at);
         }
         at.is_some()
     }
@@ -108,16 +108,16 @@ impl Engine {
             self.groups.forget_place(&group);
             self.eligibility.forget_group(&group);
         }
-        let Some((subject, _)) = self.resources.subject_of(resource) else { return };
-        self.resources.clear_failed_stops(subject);
-        for host in self.resources.candidates(subject) {
-            self.relieve_at_once(now, subject, &host);
+        let Some((definition, _)) = self.resources.definition_of(resource) else { return };
+        self.resources.clear_failed_stops(definition);
+        for host in self.resources.candidates(definition) {
+            self.cancel_required_fencing(now, definition, &host);
         }
     }
 }
 
 /// Returns the retry delay for a resource after the given number of failures on one host.
-fn pause_after(failures: usize) -> Duration {
+fn retry_delay(failures: usize) -> Duration {
     match failures {
         0..=2 => Duration::ZERO,
         more => Duration::from_secs(1 << (more - 3).min(8)),

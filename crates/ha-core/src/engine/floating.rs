@@ -7,22 +7,22 @@ use coordinatool_ha_model::config::Group;
 use coordinatool_ha_model::ids::HostId;
 
 use super::machine::Engine;
-use super::parts::resources::SubjectId;
+use super::parts::resources::DefinitionId;
 
 impl Engine {
     /// Makes `chosen` a candidate host of a floating group. Other candidates remain until the group is proven
     /// stopped on them.
     pub(super) fn float_to(&mut self, now: Now, group: &Group, chosen: Option<&HostId>) {
         for member in group.members.iter().filter(|_| group.rules.floats) {
-            let Some((id, subject)) = self.resources.subject_of(member) else { continue };
+            let Some((id, definition)) = self.resources.definition_of(member) else { continue };
             let others: Vec<HostId> =
-                subject.on.keys().filter(|host| Some(*host) != chosen).cloned().collect();
-            if let Some((subject, host)) = self.resources.float_to(id, chosen).zip(chosen) {
-                let spec = subject.spec.clone();
-                let identity = subject.identity.clone();
+                definition.on.keys().filter(|host| Some(*host) != chosen).cloned().collect();
+            if let Some((definition, host)) = self.resources.float_to(id, chosen).zip(chosen) {
+                let spec = definition.spec.clone();
+                let identity = definition.identity.clone();
                 self.add_candidate(&spec, &identity, host);
                 self.groups.add_host(&group.id, host);
-                self.look(now, id, host);
+                self.probe(now, id, host);
             }
             others.iter().for_each(|host| self.settle_former(now, id, host));
         }
@@ -30,10 +30,10 @@ impl Engine {
 
     /// Drops the former candidates other than `target`. Call this only when the start on `target` has all its
     /// proofs, so that later starts need no proof from hosts that are off.
-    pub(super) fn drop_other_candidates(&mut self, subject: SubjectId, target: &HostId) {
+    pub(super) fn drop_other_candidates(&mut self, definition: DefinitionId, target: &HostId) {
         let all = self
             .resources
-            .same_resource(subject)
+            .same_resource(definition)
             .flat_map(|(id, entry)| entry.on.iter().map(move |on| (*id, on)));
         let others = all.filter(|(_, (host, known))| *host != target && known.former && known.is_quiet());
         for (id, host) in others.map(|(id, (host, _))| (id, host.clone())).collect::<Vec<_>>() {

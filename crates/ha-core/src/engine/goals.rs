@@ -84,7 +84,7 @@ impl Engine {
                             reason: format!("{id}: {}", self.view().waits_of(id)),
                         });
                     }
-                    waiting.push(self.view().doing(id));
+                    waiting.push(self.view().describe_group(id));
                 }
                 if waiting.is_empty() {
                     done("done")
@@ -105,7 +105,7 @@ impl Engine {
                     .config
                     .groups
                     .values()
-                    .filter(|group| group.clone_of.is_none() || self.view().is_told_to_leave(host))
+                    .filter(|group| group.clone_of.is_none() || self.view().must_be_vacated(host))
                     .filter(|group| self.view().is_managed(&group.id) && self.view().may_be_on(group, host))
                     .map(|group| group.id.clone())
                     .collect();
@@ -117,8 +117,9 @@ impl Engine {
                             matches!(entry.phase, Phase::Planned | Phase::Starting | Phase::Stopping)
                         })
                 });
-                let mut doing: Vec<String> = moving.map(|group| self.view().doing(&group.id)).collect();
-                doing.extend(there.iter().map(|id| self.view().doing(id)));
+                let mut doing: Vec<String> =
+                    moving.map(|group| self.view().describe_group(&group.id)).collect();
+                doing.extend(there.iter().map(|id| self.view().describe_group(id)));
                 doing.dedup();
                 if there.is_empty() && doing.is_empty() {
                     done("done")
@@ -150,14 +151,15 @@ impl Engine {
                 if !self.view().is_managed(group) {
                     return Some(Progress::Failed { reason: format!("{group} is not managed") });
                 }
-                Some(Progress::Running { doing: self.view().doing(group) })
+                Some(Progress::Running { doing: self.view().describe_group(group) })
             }
             Goal::Down { group, resource } => {
-                let Some((id, subject)) = self.resources.subject_of(resource) else {
+                let Some((id, definition)) = self.resources.definition_of(resource) else {
                     return gone(resource.as_str());
                 };
-                let hosts: Vec<HostId> = subject.on.keys().cloned().collect();
-                let running = subject.on.values().any(|known| !known.is_stopped() && known.may_be_active());
+                let hosts: Vec<HostId> = definition.on.keys().cloned().collect();
+                let running =
+                    definition.on.values().any(|known| !known.is_stopped() && known.may_be_active());
                 let children = hosts
                     .iter()
                     .all(|host| self.view().children_are_down(resource, host) || !self.hosts.is_up(host));
@@ -180,7 +182,7 @@ impl Engine {
                     Some(Phase::Starting | Phase::Running | Phase::Partial) if part => {
                         format!("{resource} is stopping")
                     }
-                    _ => self.view().doing(group),
+                    _ => self.view().describe_group(group),
                 };
                 Some(Progress::Running { doing })
             }
@@ -206,28 +208,28 @@ impl Engine {
         host: &HostId,
         command: CommandId,
         kind: PowerKind,
-        said: &PowerOutcome,
+        outcome: &PowerOutcome,
     ) {
         let reached = match kind {
-            PowerKind::Fence { .. } => *said == PowerOutcome::Off,
-            PowerKind::On => *said == PowerOutcome::On,
-            PowerKind::Look | PowerKind::WaitOut | PowerKind::Unfence => {
-                matches!(said, PowerOutcome::On | PowerOutcome::Off)
+            PowerKind::Fence { .. } => *outcome == PowerOutcome::Off,
+            PowerKind::On => *outcome == PowerOutcome::On,
+            PowerKind::Query | PowerKind::WaitOut | PowerKind::Unfence => {
+                matches!(outcome, PowerOutcome::On | PowerOutcome::Off)
             }
         };
-        if reached && self.fencing.check(host).is_some_and(|check| !check.wrong.is_empty()) {
+        if reached && self.fencing.check(host).is_some_and(|check| !check.problems.is_empty()) {
             // A failing fence device seems to work again. Check it now, so that its alert does not remain
             // until the next regular check.
-            self.timers.by(Timer::Devices(host.clone()), now.mono + Duration::from_secs(1));
+            self.timers.set_if_earlier(Timer::Devices(host.clone()), now.mono + Duration::from_secs(1));
         }
         let progress = if reached {
-            Progress::Done { result: said.to_string() }
+            Progress::Done { result: outcome.to_string() }
         } else if matches!(kind, PowerKind::Fence { .. }) {
             Progress::Failed {
-                reason: format!("Fence operation failed. The host is not powered off. ({host}: {said})"),
+                reason: format!("Fence operation failed. The host is not powered off. ({host}: {outcome})"),
             }
         } else {
-            Progress::Failed { reason: format!("{host}: {said}") }
+            Progress::Failed { reason: format!("{host}: {outcome}") }
         };
         self.set_progress(command, progress);
     }

@@ -23,7 +23,8 @@ impl Engine {
         let phase = self.next_steps(now, &group, &mut waits);
         // No event marks this group when one of its many hosts or another group stops blocking it, so poll.
         if group.rules != Default::default() && !waits.is_empty() {
-            self.timers.by(Timer::Group(id.clone()), now.mono + self.config.settings.heartbeat_interval);
+            self.timers
+                .set_if_earlier(Timer::Group(id.clone()), now.mono + self.config.settings.heartbeat_interval);
         }
         waits.sort();
         waits.dedup();
@@ -52,7 +53,7 @@ impl Engine {
             };
             let location = self.view().location(&group);
             let why = (!why.is_empty()).then_some(why);
-            self.note(now, event, id.as_str(), location.as_ref(), why);
+            self.record_event(now, event, id.as_str(), location.as_ref(), why);
         }
     }
 
@@ -62,7 +63,7 @@ impl Engine {
         if matches!(found, Place::Several) {
             let places: Vec<String> = self
                 .view()
-                .whereabouts(group)
+                .members_by_host(group)
                 .iter()
                 .map(|(host, members)| {
                     let names: Vec<&str> = members.iter().map(ResourceId::as_str).collect();

@@ -13,7 +13,7 @@ use super::view::liveness::Assessment;
 
 impl Engine {
     /// Updates the state of a host, drops a connection that has timed out, and sets the timer for the next assessment.
-    pub(super) fn judge_host(&mut self, now: Now, id: &HostId) {
+    pub(super) fn assess_host(&mut self, now: Now, id: &HostId) {
         if let Some(silent) = self.view().heartbeat_timeout(id, now.mono) {
             self.lose_link(now, id, &format!("no heartbeat for {:.1} s", silent.as_secs_f64()));
         }
@@ -50,7 +50,7 @@ impl Engine {
             _ => None,
         };
         if let Some(event) = event {
-            self.note(now, event, id.as_str(), None, Some(liveness.to_string()));
+            self.record_event(now, event, id.as_str(), None, Some(liveness.to_string()));
         }
         self.groups.touch_host(id);
     }

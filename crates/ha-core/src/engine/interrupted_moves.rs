@@ -12,7 +12,7 @@ use super::machine::Engine;
 use super::parts::commands::InterruptedMove;
 
 /// How long a newly started manager waits for a destination host that it has not reached yet.
-const NOT_SEEN: Duration = Duration::from_secs(60);
+const UNSEEN_HOST_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Engine {
     /// Abandons interrupted moves that cannot complete. Forgets those that have completed or that a newer
@@ -44,7 +44,7 @@ impl Engine {
                     self.forget_destination(&id, &host);
                     let comment =
                         format!("the move was interrupted by a manager restart and cannot continue: {why}");
-                    self.note(now, "move_given_up", id.as_str(), Some(&host), Some(comment));
+                    self.record_event(now, "move_given_up", id.as_str(), Some(&host), Some(comment));
                     self.commands.give_up_move(id, host, why.to_string(), now.wall);
                 }
                 InterruptedMove::GivenUp { destination: host, .. }
@@ -61,9 +61,9 @@ impl Engine {
     fn may_change_soon(&self, now: Now, id: &HostId) -> bool {
         let Some(host) = self.hosts.get(id) else { return false };
         match host.state {
-            HostState::Connected => !host.is_up() || self.view().is_being_let_in(id),
+            HostState::Connected => !host.is_up() || self.view().is_being_unfenced(id),
             HostState::Suspect | HostState::AgentDown => true,
-            HostState::Unseen => now.mono.since(self.leadership.begun()) < NOT_SEEN,
+            HostState::Unseen => now.mono.since(self.leadership.begun()) < UNSEEN_HOST_TIMEOUT,
             HostState::Lost | HostState::Fencing | HostState::Off | HostState::Refused => false,
         }
     }

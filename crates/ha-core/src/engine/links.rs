@@ -17,27 +17,27 @@ use super::parts::hosts::{HostEntry, Rejection, Stage};
 use super::timers::Timer;
 
 /// The upper limit for the time to establish a connection.
-const CONNECT: Duration = Duration::from_secs(3);
-const FIRST_REDIAL: Duration = Duration::from_millis(100);
-const LAST_REDIAL: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const MIN_RECONNECT_DELAY: Duration = Duration::from_millis(100);
+const MAX_RECONNECT_DELAY: Duration = Duration::from_secs(2);
 /// How far an agent's registered epoch may plausibly exceed this manager's. Each manager start increases the
 /// epoch by one.
-const FARTHEST_EPOCH: u64 = 1 << 32;
+const MAX_EPOCH_LEAD: u64 = 1 << 32;
 
 impl Engine {
     /// Schedules a connection attempt. Unless `immediately` is set, the delay grows with the number of failed
     /// attempts.
-    pub(super) fn schedule_dial(&mut self, now: Now, id: &HostId, at_once: bool) {
+    pub(super) fn schedule_dial(&mut self, now: Now, id: &HostId, immediately: bool) {
         if !self.hosts.contains_key(id) {
             return;
         }
-        let pause = if at_once {
+        let pause = if immediately {
             self.hosts.reset_redials(id);
             // Spread the attempts, so that not all hosts are contacted at the same moment.
-            spread(id.as_str(), FIRST_REDIAL)
+            spread(id.as_str(), MIN_RECONNECT_DELAY)
         } else {
             let redials = self.hosts.count_redial(id);
-            let pause = (FIRST_REDIAL * 2_u32.saturating_pow(redials.min(8))).min(LAST_REDIAL);
+            let pause = (MIN_RECONNECT_DELAY * 2_u32.saturating_pow(redials.min(8))).min(MAX_RECONNECT_DELAY);
             pause + spread(id.as_str(), pause / 4)
         };
         self.timers.set(Timer::Dial(id.clone()), now.mono + pause);
@@ -48,9 +48,9 @@ impl Engine {
         let Some((link, host)) = self.hosts.begin_dialling(id, now.mono) else { return };
         let address = host.address.clone();
         let port = host.port;
-        let timeout = CONNECT.min(detection);
+        let timeout = CONNECT_TIMEOUT.min(detection);
         self.effect(Effect::Connect { link, host: id.clone(), address, port, timeout });
-        self.judge_host(now, id);
+        self.assess_host(now, id);
     }
 
     pub(super) fn connected(&mut self, now: Now, link: LinkId) {
@@ -60,7 +60,7 @@ impl Engine {
         let hello = self.hello(&id);
         self.hosts.begin_greeting(&id, link, now.mono);
         // Start the handshake timeout: a peer can accept a connection and then never respond.
-        self.judge_host(now, &id);
+        self.assess_host(now, &id);
         self.effect(Effect::Send { link, message: ToAgent::Hello(hello) });
     }
 
@@ -83,7 +83,7 @@ impl Engine {
         let Some(id) = self.hosts.dialling_failed(link) else { return };
         self.note_no_connection(now, &id, error);
         self.schedule_dial(now, &id, false);
-        self.judge_host(now, &id);
+        self.assess_host(now, &id);
     }
 
     pub(super) fn disconnected(&mut self, now: Now, link: LinkId, error: &ConnectError) {
@@ -94,8 +94,8 @@ impl Engine {
             self.note_no_connection(now, &id, error);
         }
         self.schedule_dial(now, &id, quick);
-        self.believe_silence(now, &id, true);
-        self.judge_host(now, &id);
+        self.accept_silence_as_off(now, &id, true);
+        self.assess_host(now, &id);
     }
 
     /// Handles a response from a host's address. This revokes an off-proof if the connection attempt began
@@ -178,7 +178,7 @@ impl Engine {
                     host.state == HostState::Connected && self.timers.is_set(&Timer::Host(id.clone()))
                 });
                 if !settled {
-                    self.judge_host(now, &id);
+                    self.assess_host(now, &id);
                 }
             }
             (Stage::Up, FromAgent::Armed) if !self.hosts.departing().contains(&id) => {
@@ -215,7 +215,7 @@ impl Engine {
             let why = format!("the agent at this address belongs to a different host, {}", welcome.host);
             return self.refuse_host(now, id, Rejection::Unusable(why));
         }
-        if welcome.sealed.0 > self.state.epoch.0.saturating_add(FARTHEST_EPOCH) {
+        if welcome.sealed.0 > self.state.epoch.0.saturating_add(MAX_EPOCH_LEAD) {
             let why = format!("the agent reports epoch {}, which is implausibly high", welcome.sealed);
             return self.refuse_host(now, id, Rejection::Unusable(why));
         }
@@ -232,7 +232,7 @@ impl Engine {
         {
             return;
         }
-        self.back_from_the_dead(now, id, &welcome);
+        self.handle_reported_boot(now, id, &welcome);
         self.host_returns(id);
         let lease = self.view().lease(id);
         let stored = self.state.watchdogs.get(id).map(|armed| armed.lease);
@@ -250,7 +250,7 @@ impl Engine {
         self.drop_link(now, id, true);
         self.schedule_dial(now, id, false);
         self.hosts.reject(id, rejection, now.mono);
-        self.judge_host(now, id);
+        self.assess_host(now, id);
         self.groups.touch_host(id);
     }
 
@@ -267,7 +267,7 @@ impl Engine {
             self.state.record(Record::HostSeen { host: id.clone() });
         }
         self.host_joined(now, id);
-        self.spare(now, id);
+        self.cancel_fence_retry(now, id);
         self.forget_knowledge(now, id);
         for left in unfinished {
             match left.action {
@@ -276,24 +276,24 @@ impl Engine {
                 _ => self.note_unfinished(now, id, &left),
             }
         }
-        self.judge_host(now, id);
+        self.assess_host(now, id);
         self.unfence_if_needed(now, id);
         self.identify_machine(id);
-        let subjects: Vec<_> = self
+        let definitions: Vec<_> = self
             .resources
             .iter()
-            .filter(|(_, subject)| subject.on.contains_key(id))
-            .map(|(subject, _)| *subject)
+            .filter(|(_, definition)| definition.on.contains_key(id))
+            .map(|(definition, _)| *definition)
             .collect();
-        for subject in subjects {
-            self.look(now, subject, id);
+        for definition in definitions {
+            self.probe(now, definition, id);
         }
         self.groups.touch_host(id);
     }
 
     /// Revokes the off-proof of a host whose agent responds. If the host has not rebooted, the proof was
     /// false, and its fence devices are distrusted.
-    fn back_from_the_dead(&mut self, now: Now, id: &HostId, welcome: &Welcome) {
+    fn handle_reported_boot(&mut self, now: Now, id: &HostId, welcome: &Welcome) {
         if let Some(refuted) = self.hosts.boot_reported(id, &welcome.boot) {
             if refuted.same_boot {
                 let text = format!(
@@ -304,7 +304,7 @@ impl Engine {
             }
             self.groups.touch_host(id);
         }
-        self.heard_again(id);
+        self.clear_confirmation(id);
     }
 
     /// Removes a host that is no longer configured and on which no resource can be active.

@@ -54,10 +54,10 @@ impl Engine {
         engine.begin_epoch(epoch);
         engine.resume_clock(now);
         let mode = if engine.leadership.manages() { "manage mode" } else { "observe mode" };
-        engine.note(now, "manager_started", "cluster", None, Some(format!("epoch {epoch}, {mode}")));
+        engine.record_event(now, "manager_started", "cluster", None, Some(format!("epoch {epoch}, {mode}")));
         engine.groups.configure(&engine.config, now);
         engine.identify_candidates();
-        engine.take_configuration(now);
+        engine.apply_configuration(now);
         engine.begin_succession(now);
         engine.recover_intents(now);
         engine.end_interrupted_commands();
@@ -65,7 +65,7 @@ impl Engine {
         engine.commands.resume_moves(&engine.state);
         engine.schedule_maintenance(now);
         engine.settle(now);
-        engine.hand_out(effects);
+        engine.drain_effects(effects);
         engine
     }
 
@@ -121,14 +121,14 @@ impl Engine {
             Event::Received { link, message } => self.received(now, link, message),
             Event::Fenced { call, answer } => self.device_answered(now, call, answer),
             Event::Request(request) => self.requested(now, request),
-            Event::Query { token, host, query } => self.pass_on(token, &host, &query),
+            Event::Query { token, host, query } => self.forward_query(token, &host, &query),
             Event::Tick => {}
         }
         while time && let Some(timer) = self.timers.due(now.mono) {
             self.timer_fired(now, timer);
         }
         self.settle(now);
-        self.hand_out(effects);
+        self.drain_effects(effects);
     }
 
     /// Returns the time by which the caller must deliver the next [`Event::Tick`].
@@ -150,12 +150,12 @@ impl Engine {
         match timer {
             Timer::Dial(host) => self.dial(now, &host),
             Timer::Host(host) => {
-                self.believe_silence(now, &host, false);
-                self.judge_host(now, &host);
+                self.accept_silence_as_off(now, &host, false);
+                self.assess_host(now, &host);
                 self.unfence_if_needed(now, &host);
                 self.groups.touch_unsteady(&host);
             }
-            Timer::Monitor(subject, host) => self.monitor_due(now, subject, &host),
+            Timer::Monitor(definition, host) => self.monitor_due(now, definition, &host),
             Timer::Group(group) => self.groups.touch(group),
             Timer::Power(host) => self.drive_power(now, &host, None),
             Timer::Devices(host) => self.check_devices(now, &host),
@@ -166,7 +166,7 @@ impl Engine {
             Timer::Succession => self.end_succession(),
             Timer::Jobs => self.follow_jobs(now),
             Timer::ServiceNodes => self.poll_service_nodes(now),
-            Timer::Clock => self.keep_time(now),
+            Timer::Clock => self.record_clock_if_needed(now),
             Timer::Maintenance => self.end_maintenance(now),
         }
     }
@@ -200,7 +200,7 @@ impl Engine {
         self.follow_interrupted_moves(now);
     }
 
-    fn hand_out(&mut self, effects: &mut Effects) {
+    fn drain_effects(&mut self, effects: &mut Effects) {
         let out = Effects { records: self.state.take_records(), effects: std::mem::take(&mut self.effects) };
         if *effects == Effects::default() {
             *effects = out;
@@ -215,7 +215,7 @@ impl Engine {
     }
 
     /// Adds an event that the manager caused or observed to the history.
-    pub(super) fn note(
+    pub(super) fn record_event(
         &mut self,
         now: Now,
         event: &str,
@@ -223,11 +223,11 @@ impl Engine {
         host: Option<&HostId>,
         comment: Option<String>,
     ) {
-        self.note_by(now, event, object, host, "manager", comment);
+        self.record_event_by(now, event, object, host, "manager", comment);
     }
 
     /// Adds an event to the history, attributed to `by`.
-    pub(super) fn note_by(
+    pub(super) fn record_event_by(
         &mut self,
         now: Now,
         event: &str,
@@ -248,7 +248,7 @@ impl Engine {
 
     /// Marks the groups of all disconnected hosts, because the state of one such host can affect the fencing
     /// decision for the others.
-    pub(super) fn touch_groups_of_the_lost(&mut self) {
+    pub(super) fn touch_disconnected_hosts(&mut self) {
         for (id, _) in self.hosts.iter().filter(|(_, host)| !host.is_up()) {
             self.groups.touch_host(id);
         }

@@ -7,22 +7,22 @@ use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
 use coordinatool_ha_model::protocol::{Action, Finished};
 
 use super::machine::Engine;
-use super::parts::operations::Given;
-use super::parts::resources::SubjectId;
+use super::parts::operations::PendingOperation;
+use super::parts::resources::DefinitionId;
 use super::timers::Timer;
 
 /// While a managed resource is running, the probe interval on its other hosts is multiplied by this factor.
-const ELSEWHERE: u32 = 6;
+const IDLE_HOST_INTERVAL_FACTOR: u32 = 6;
 /// The number of time slots in a monitor cycle. Groups share slots, because a separate wake-up per group
 /// would cost more than its monitors.
-const SLOTS: u32 = 100;
+const MONITOR_SLOTS: u32 = 100;
 
 /// Maps a name to a fixed offset within `interval`, so that periodic work is spread over time.
 pub(super) fn spread(name: &str, interval: Duration) -> Duration {
-    part(name.bytes(), interval)
+    hash_offset(name.bytes(), interval)
 }
 
-fn part(name: impl Iterator<Item = u8>, interval: Duration) -> Duration {
+fn hash_offset(name: impl Iterator<Item = u8>, interval: Duration) -> Duration {
     // FNV-1a with a MurmurHash3 finalizer, so that names that differ in one digit get distant offsets.
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
     for byte in name {
@@ -47,30 +47,30 @@ pub(super) fn next_in_cycle(now: Mono, interval: Duration, place: Duration) -> M
 impl Engine {
     /// Probes a resource on a host now, unless an operation on it is in progress there. Also schedules the
     /// next probe.
-    pub(super) fn look(&mut self, now: Now, subject: SubjectId, host: &HostId) {
+    pub(super) fn probe(&mut self, now: Now, definition: DefinitionId, host: &HostId) {
         let busy = self
             .resources
-            .known_on(subject, host)
+            .known_on(definition, host)
             .is_none_or(|known| known.pending.is_some() || !known.unfinished.is_empty());
         if !busy {
-            self.order(now, subject, host, Action::Probe);
+            self.order(now, definition, host, Action::Probe);
         }
-        self.schedule_look(now, subject, host);
+        self.schedule_probe(now, definition, host);
     }
 
     /// Probes all definitions with this name on a host.
-    pub(super) fn look_again(&mut self, now: Now, host: &HostId, resource: &ResourceId) {
-        let subjects: Vec<SubjectId> = self.resources.named(resource).collect();
-        for subject in subjects {
-            self.look(now, subject, host);
+    pub(super) fn probe_by_name(&mut self, now: Now, host: &HostId, resource: &ResourceId) {
+        let definitions: Vec<DefinitionId> = self.resources.named(resource).collect();
+        for definition in definitions {
+            self.probe(now, definition, host);
         }
     }
 
-    pub(super) fn monitor_due(&mut self, now: Now, subject: SubjectId, host: &HostId) {
-        if self.is_overdue(now, subject, host) {
+    pub(super) fn monitor_due(&mut self, now: Now, definition: DefinitionId, host: &HostId) {
+        if self.is_overdue(now, definition, host) {
             self.lose_link(now, host, "reconnecting because the result of an operation is overdue");
         }
-        let Some(entry) = self.resources.get(&subject) else { return };
+        let Some(entry) = self.resources.get(&definition) else { return };
         let Some(known) = entry.on.get(host) else { return };
         // Probe even if an operation is unfinished: an agent that restarted during a start needs a probe to
         // adopt the remaining processes as the resource.
@@ -79,31 +79,36 @@ impl Engine {
                 Some(resource) if entry.current && known.is_running() && known.is_quiet() => {
                     Action::Monitor {
                         depth: resource.monitor_depth,
-                        interval_ms: u64::try_from(self.interval(subject, host).as_millis()).unwrap_or(0),
+                        interval_ms: u64::try_from(self.interval(definition, host).as_millis()).unwrap_or(0),
                     }
                 }
                 _ => Action::Probe,
             };
-            self.order(now, subject, host, action);
+            self.order(now, definition, host, action);
         }
-        self.schedule_look(now, subject, host);
+        self.schedule_probe(now, definition, host);
     }
 
     /// Fast path for the common case: accepts a monitor result that changes only timestamps, and returns
     /// true. The next monitor is already scheduled.
-    pub(super) fn is_as_before(&mut self, now: Now, given: &Given, finished: &Finished) -> bool {
-        let is_well = matches!(given.action, Action::Monitor { .. })
+    pub(super) fn accept_unchanged_monitor(
+        &mut self,
+        now: Now,
+        sent: &PendingOperation,
+        finished: &Finished,
+    ) -> bool {
+        let succeeded = matches!(sent.action, Action::Monitor { .. })
             && finished.outcome.succeeded()
             && !finished.unfinished;
         let is_alone = self.resources.named(&finished.resource).count() == 1;
         let Some(group) = self
             .view()
-            .group_of(given.subject)
-            .filter(|group| is_well && is_alone && self.groups.is_steady(group))
+            .group_of(sent.definition)
+            .filter(|group| succeeded && is_alone && self.groups.is_steady(group))
         else {
             return false;
         };
-        if !self.resources.confirm_running(given, finished, now.mono) {
+        if !self.resources.confirm_running(sent, finished, now.mono) {
             return false;
         }
         if group.as_str() == finished.resource.as_str() {
@@ -114,63 +119,71 @@ impl Engine {
 
     /// Probes the other definitions with the same name that are due. They had to wait, because an agent runs
     /// one operation per name at a time.
-    pub(super) fn look_at_namesakes(&mut self, now: Now, subject: SubjectId, host: &HostId) {
-        let Some(name) = self.resources.get(&subject).map(|subject| &subject.spec.id) else { return };
-        let named = self.resources.named(name);
-        let due = |other: &SubjectId| {
-            let known = self.resources.known_on(*other, host);
-            *other != subject
-                && known.is_some_and(|known| now.mono.since(known.told) >= self.interval(*other, host))
+    pub(super) fn probe_same_name(&mut self, now: Now, definition: DefinitionId, host: &HostId) {
+        let Some(name) = self.resources.get(&definition).map(|definition| &definition.spec.id) else {
+            return;
         };
-        let due: Vec<SubjectId> = named.filter(due).collect();
+        let named = self.resources.named(name);
+        let due = |other: &DefinitionId| {
+            let known = self.resources.known_on(*other, host);
+            *other != definition
+                && known.is_some_and(|known| now.mono.since(known.received_at) >= self.interval(*other, host))
+        };
+        let due: Vec<DefinitionId> = named.filter(due).collect();
         for other in due {
             self.monitor_due(now, other, host);
         }
     }
 
     /// Returns the probe or monitor interval of a definition on a host.
-    fn interval(&self, subject: SubjectId, host: &HostId) -> Duration {
+    fn interval(&self, definition: DefinitionId, host: &HostId) -> Duration {
         let settings = &self.config.settings;
-        let Some(entry) = self.resources.get(&subject) else { return settings.monitor_interval };
+        let Some(entry) = self.resources.get(&definition) else { return settings.monitor_interval };
         let resource = self.config.resources.get(&entry.spec.id).filter(|_| entry.current);
         let advised =
             entry.on.get(host).and_then(|known| known.advised_interval_ms).map(Duration::from_millis);
         let own = resource.and_then(|resource| resource.monitor_interval).or(advised);
         let interval = own.unwrap_or(settings.monitor_interval).max(Duration::from_millis(10));
         let elsewhere = entry.on.iter().any(|(other, known)| known.is_here() && other != host);
-        let managed = || self.view().group_of(subject).is_some_and(|group| self.view().is_managed(&group));
-        if elsewhere && managed() && self.view().acts() { interval * ELSEWHERE } else { interval }
+        let managed = || self.view().group_of(definition).is_some_and(|group| self.view().is_managed(&group));
+        if elsewhere && managed() && self.view().acts() {
+            interval * IDLE_HOST_INTERVAL_FACTOR
+        } else {
+            interval
+        }
     }
 
     /// Schedules the next probe or monitor at the group's slot in the cycle, at most one interval from now.
     /// All members of a group share the slot, so that a child is not restarted on top of a parent that has
     /// also failed.
-    pub(super) fn schedule_look(&mut self, now: Now, subject: SubjectId, host: &HostId) {
-        let Some(entry) = self.resources.get(&subject) else { return };
+    pub(super) fn schedule_probe(&mut self, now: Now, definition: DefinitionId, host: &HostId) {
+        let Some(entry) = self.resources.get(&definition) else { return };
         let resource = self.config.resources.get(&entry.spec.id);
         let name = resource.map_or(entry.spec.id.as_str(), |resource| resource.group.as_str());
-        let interval = self.interval(subject, host);
-        let slot =
-            part(name.bytes().chain([b' ']).chain(host.as_str().bytes()), Duration::from_nanos(SLOTS.into()));
-        let place = interval / SLOTS * slot.subsec_nanos();
-        self.timers.set(Timer::Monitor(subject, host.clone()), next_in_cycle(now.mono, interval, place));
+        let interval = self.interval(definition, host);
+        let slot = hash_offset(
+            name.bytes().chain([b' ']).chain(host.as_str().bytes()),
+            Duration::from_nanos(MONITOR_SLOTS.into()),
+        );
+        let place = interval / MONITOR_SLOTS * slot.subsec_nanos();
+        self.timers.set(Timer::Monitor(definition, host.clone()), next_in_cycle(now.mono, interval, place));
     }
 
     /// Schedules the first periodic probe, unless one is already scheduled.
-    pub(super) fn schedule_first_look(&mut self, now: Now, subject: SubjectId, host: &HostId) {
-        if !self.timers.is_set(&Timer::Monitor(subject, host.clone())) {
-            self.schedule_look(now, subject, host);
+    pub(super) fn schedule_first_probe(&mut self, now: Now, definition: DefinitionId, host: &HostId) {
+        if !self.timers.is_set(&Timer::Monitor(definition, host.clone())) {
+            self.schedule_probe(now, definition, host);
         }
     }
 
-    pub(super) fn touch_subject(&mut self, subject: SubjectId) {
-        if let Some(group) = self.view().group_of(subject) {
+    pub(super) fn touch_definition(&mut self, definition: DefinitionId) {
+        if let Some(group) = self.view().group_of(definition) {
             self.groups.touch(group);
         }
         // Another definition of the same device may be waiting for this one.
         let groups: Vec<GroupId> = self
             .resources
-            .same_resource(subject)
+            .same_resource(definition)
             .filter_map(|(other, _)| self.view().group_of(*other))
             .collect();
         groups.into_iter().for_each(|group| self.groups.touch(group));
@@ -194,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_has_its_place_in_the_cycle() {
+    fn next_in_cycle_keeps_the_offset() {
         let ms = Duration::from_millis;
         // Columns, in milliseconds: now, interval, offset, expected result.
         let table = [

@@ -11,8 +11,8 @@ use coordinatool_ha_model::protocol::{Action, Finished, Operation, Order, Refusa
 use super::event::Effect;
 use super::failures::Fault;
 use super::machine::Engine;
-use super::parts::operations::Given;
-use super::parts::resources::{Known, KnownState, Observation, SubjectId};
+use super::parts::operations::PendingOperation;
+use super::parts::resources::{DefinitionId, KnownState, Observation, StateOnHost};
 use super::timers::Timer;
 
 /// The timeout that is assumed for an operation whose real timeout is only in the resource agent's metadata
@@ -20,12 +20,18 @@ use super::timers::Timer;
 const UNKNOWN_TIMEOUT: Duration = Duration::from_secs(600);
 /// The time that an agent needs to end a timed-out operation: it requests termination, kills the operation
 /// two seconds later, and reports the result.
-const KILLED: Duration = Duration::from_secs(5);
+const KILL_TIME: Duration = Duration::from_secs(5);
 
 impl Engine {
     /// Sends an operation to a host's agent. Returns false if it cannot be sent now. Panics if a start lacks
     /// a required proof.
-    pub(super) fn order(&mut self, now: Now, subject: SubjectId, host: &HostId, action: Action) -> bool {
+    pub(super) fn order(
+        &mut self,
+        now: Now,
+        definition: DefinitionId,
+        host: &HostId,
+        action: Action,
+    ) -> bool {
         let changes = matches!(action, Action::Start | Action::Stop);
         if self.leadership.superseded().is_some() {
             return false;
@@ -35,28 +41,26 @@ impl Engine {
             "a manager that only observes must not start or stop resources"
         );
         if action == Action::Start {
-            let missing = self.view().missing_for_start(subject, host, now.mono);
+            let missing = self.view().missing_for_start(definition, host, now.mono);
             assert!(missing.is_empty(), "attempted a start with missing proofs: {missing:?}");
         }
-        if self.is_busy(subject, host) {
+        if self.is_busy(definition, host) {
             return false;
         }
-        let Some(entry) = self
-            .resources
-            .get(&subject)
-            .filter(|entry| entry.on.contains_key(host) && !self.view().has_retired_namesake(entry, host))
-        else {
+        let Some(entry) = self.resources.get(&definition).filter(|entry| {
+            entry.on.contains_key(host) && !self.view().has_retired_with_same_name(entry, host)
+        }) else {
             return false;
         };
         let operation = Operation {
             resource: (*entry.spec).clone(),
             action,
-            timeout_ms: self.timeout_of(subject, action),
+            timeout_ms: self.timeout_of(definition, action),
         };
         let Some(id) = self.send_order(host, operation) else { return false };
-        let given = Given { host: host.clone(), subject, action, at: now.mono };
-        self.resources.order_sent(id, &given, now.wall);
-        self.operations.order_sent(id, given);
+        let sent = PendingOperation { host: host.clone(), definition, action, at: now.mono };
+        self.resources.order_sent(id, &sent, now.wall);
+        self.operations.order_sent(id, sent);
         true
     }
 
@@ -76,15 +80,15 @@ impl Engine {
 
     /// Returns true if any definition with the same name has a pending operation on the host. An agent runs
     /// one operation per name at a time and would refuse another.
-    fn is_busy(&self, subject: SubjectId, host: &HostId) -> bool {
-        let Some(entry) = self.resources.get(&subject) else { return false };
+    fn is_busy(&self, definition: DefinitionId, host: &HostId) -> bool {
+        let Some(entry) = self.resources.get(&definition) else { return false };
         let mut known =
             self.resources.named(&entry.spec.id).filter_map(|id| self.resources.known_on(id, host));
         known.any(|known| known.pending.is_some())
     }
 
-    fn timeout_of(&self, subject: SubjectId, action: Action) -> Option<u64> {
-        let name = &self.resources.get(&subject)?.spec.id;
+    fn timeout_of(&self, definition: DefinitionId, action: Action) -> Option<u64> {
+        let name = &self.resources.get(&definition)?.spec.id;
         let resource = self.config.resources.get(name)?;
         let timeout = match action {
             Action::Start => resource.start_timeout,
@@ -106,70 +110,75 @@ impl Engine {
         if matches!(finished.action, Action::Start | Action::Stop) {
             self.effect(Effect::Send { link, message: ToAgent::Forget { orders: vec![finished.order] } });
         }
-        let given = self.operations.end_order(finished.order, host);
+        let sent = self.operations.end_order(finished.order, host);
         if !finished.unfinished {
             // Another definition with the same name may have waited for this operation.
             self.emptied(now, host, finished.order);
         }
-        let deadline = self.patience(now);
-        let Some(given) = given else {
+        let deadline = self.unfinished_deadline(now);
+        let Some(sent) = sent else {
             // The engine no longer tracks this operation, so only a new probe shows its effect.
             if finished.unfinished {
                 self.resources.limit_unfinished(host, finished.order, deadline);
             }
-            return self.look_again(now, host, &finished.resource);
+            return self.probe_by_name(now, host, &finished.resource);
         };
-        if self.is_as_before(now, &given, &finished) {
+        if self.accept_unchanged_monitor(now, &sent, &finished) {
             return;
         }
-        let subject = self.resources.get(&given.subject).filter(|subject| subject.on.contains_key(host));
-        let Some(name) = subject.map(|subject| subject.spec.id.clone()) else { return };
-        self.resources.order_finished(&given, &finished, deadline);
-        match given.action {
-            Action::Probe | Action::Monitor { .. } => self.monitored(now, &given, &finished),
-            Action::Start => self.start_finished(now, &given, &name, &finished),
-            Action::Stop => self.stop_finished(now, &given, &name, &finished),
+        let definition =
+            self.resources.get(&sent.definition).filter(|definition| definition.on.contains_key(host));
+        let Some(name) = definition.map(|definition| definition.spec.id.clone()) else { return };
+        self.resources.order_finished(&sent, &finished, deadline);
+        match sent.action {
+            Action::Probe | Action::Monitor { .. } => self.monitored(now, &sent, &finished),
+            Action::Start => self.start_finished(now, &sent, &name, &finished),
+            Action::Stop => self.stop_finished(now, &sent, &name, &finished),
             Action::Query | Action::Change => {}
         }
-        self.touch_subject(given.subject);
+        self.touch_definition(sent.definition);
     }
 
-    fn start_finished(&mut self, now: Now, given: &Given, name: &ResourceId, finished: &Finished) {
+    fn start_finished(&mut self, now: Now, sent: &PendingOperation, name: &ResourceId, finished: &Finished) {
         if !finished.outcome.succeeded() {
-            self.failed(now, given, Fault::of_start(&finished.outcome, &finished.reason));
-            self.resources.await_probe(given, &finished.reason, now.wall);
-            return self.look(now, given.subject, &given.host);
+            self.failed(now, sent, Fault::of_start(&finished.outcome, &finished.reason));
+            self.resources.await_probe(sent, &finished.reason, now.wall);
+            return self.probe(now, sent.definition, &sent.host);
         }
         let text = format!("took {:.1} s", finished.took_ms as f64 / 1000.0);
-        self.note(now, "start", name.as_str(), Some(&given.host), Some(text));
+        self.record_event(now, "start", name.as_str(), Some(&sent.host), Some(text));
         self.groups.forget_retry_delays(name);
         self.groups.touch_held_back();
-        let running =
-            Observation { state: KnownState::Running { degraded: false }, asked: given.at, comment: None };
-        self.resources.observe(given.subject, &given.host, running, now);
-        self.schedule_look(now, given.subject, &given.host);
+        let running = Observation {
+            state: KnownState::Running { degraded: false },
+            requested_at: sent.at,
+            comment: None,
+        };
+        self.resources.observe(sent.definition, &sent.host, running, now);
+        self.schedule_probe(now, sent.definition, &sent.host);
     }
 
-    fn stop_finished(&mut self, now: Now, given: &Given, name: &ResourceId, finished: &Finished) {
+    fn stop_finished(&mut self, now: Now, sent: &PendingOperation, name: &ResourceId, finished: &Finished) {
         if finished.outcome.succeeded() {
-            self.note(now, "stop", name.as_str(), Some(&given.host), None);
-            self.resources.stop_succeeded(given);
+            self.record_event(now, "stop", name.as_str(), Some(&sent.host), None);
+            self.resources.stop_succeeded(sent);
         } else {
-            self.stop_failed(now, given, &finished.outcome, &finished.reason);
+            self.stop_failed(now, sent, &finished.outcome, &finished.reason);
         }
         // The exit code of a stop is never a proof. Only a probe is.
-        self.resources.await_probe(given, &finished.reason, now.wall);
-        self.look(now, given.subject, &given.host);
+        self.resources.await_probe(sent, &finished.reason, now.wall);
+        self.probe(now, sent.definition, &sent.host);
     }
 
-    fn monitored(&mut self, now: Now, given: &Given, finished: &Finished) {
-        let host = &given.host;
-        if self.resources.learn_unique(given.subject, &finished.unique) {
+    fn monitored(&mut self, now: Now, sent: &PendingOperation, finished: &Finished) {
+        let host = &sent.host;
+        if self.resources.learn_unique(sent.definition, &finished.unique) {
             self.index_groups();
             self.groups.touch_all();
         }
         let was_not_run = matches!(finished.outcome, Outcome::NotRun(_));
-        let state = if was_not_run && !finished.unstopped && self.view().is_only_chosen(given.subject, host) {
+        let state = if was_not_run && !finished.unstopped && self.view().is_only_chosen(sent.definition, host)
+        {
             // The host probably lacks the resource agent. The start will fail there, and another host will be
             // chosen.
             KnownState::NotInstalled
@@ -184,67 +193,75 @@ impl Engine {
             KnownState::Running { degraded: true } => Some(finished.reason.clone()),
             _ => None,
         };
-        let was_running = self.resources.known_on(given.subject, host).is_some_and(Known::is_running);
-        let claimed = self.resources.probe_finished(given, finished);
+        let was_running = self.resources.known_on(sent.definition, host).is_some_and(StateOnHost::is_running);
+        let claimed = self.resources.probe_finished(sent, finished);
         if claimed && matches!(state, KnownState::Running { .. } | KnownState::Failed(_)) {
             let reason =
                 format!("the stop reported success, but the following probe returned {}", finished.outcome);
-            self.stop_failed(now, given, &Outcome::Exited(1), &reason);
+            self.stop_failed(now, sent, &Outcome::Exited(1), &reason);
         }
-        let wrong = was_running && !matches!(state, KnownState::Running { .. });
-        if wrong && self.view().should_run(given.subject, host) {
-            if self.looks_again(now, given, state, finished) {
+        let has_failed = was_running && !matches!(state, KnownState::Running { .. });
+        if has_failed && self.view().should_run(sent.definition, host) {
+            if self.recheck_before_failing(now, sent, state, finished) {
                 return;
             }
-            self.failed(now, given, Fault::of_monitor(&finished.outcome, &finished.reason));
+            self.failed(now, sent, Fault::of_monitor(&finished.outcome, &finished.reason));
         }
-        let observation = Observation { state, asked: given.at, comment: comment.as_deref() };
-        self.resources.observe(given.subject, host, observation, now);
-        self.schedule_look(now, given.subject, host);
-        self.relieve(now, given.subject, host);
-        self.settle_former(now, given.subject, host);
-        self.look_at_namesakes(now, given.subject, host);
+        let observation = Observation { state, requested_at: sent.at, comment: comment.as_deref() };
+        self.resources.observe(sent.definition, host, observation, now);
+        self.schedule_probe(now, sent.definition, host);
+        self.cancel_required_fencing_if_resolved(now, sent.definition, host);
+        self.settle_former(now, sent.definition, host);
+        self.probe_same_name(now, sent.definition, host);
     }
 
     /// Returns true if a failed monitor of a running resource is tolerated for now, and schedules another
     /// one. A single failure may be spurious, so it is confirmed before the resource is stopped.
-    fn looks_again(&mut self, now: Now, given: &Given, state: KnownState, finished: &Finished) -> bool {
-        let Some(name) = self.resources.get(&given.subject).map(|subject| subject.spec.id.clone()) else {
+    fn recheck_before_failing(
+        &mut self,
+        now: Now,
+        sent: &PendingOperation,
+        state: KnownState,
+        finished: &Finished,
+    ) -> bool {
+        let Some(name) = self.resources.get(&sent.definition).map(|definition| definition.spec.id.clone())
+        else {
             return false;
         };
         let limit = self.config.resources.get(&name).and_then(|resource| resource.monitor_failures);
-        if !self.resources.count_doubt(given, limit.unwrap_or(self.config.settings.monitor_failures)) {
+        if !self.resources.count_failed_monitor(sent, limit.unwrap_or(self.config.settings.monitor_failures))
+        {
             return false;
         }
         let outcome = &finished.outcome;
         let reason = &finished.reason;
         let reason = if reason.is_empty() { String::new() } else { format!(": {reason}") };
         let text = format!("monitor failed: {outcome}{reason}; checking again before taking action");
-        self.resources.tolerate_doubt(given, state, &text, now.wall);
-        self.note(now, "doubted", name.as_str(), Some(&given.host), Some(text));
+        self.resources.tolerate_failed_monitor(sent, state, &text, now.wall);
+        self.record_event(now, "doubted", name.as_str(), Some(&sent.host), Some(text));
         let again = now.mono + self.config.settings.heartbeat_interval;
-        self.timers.set(Timer::Monitor(given.subject, given.host.clone()), again);
+        self.timers.set(Timer::Monitor(sent.definition, sent.host.clone()), again);
         true
     }
 
     /// Handles the exit of an operation's last process, and probes the affected resources to find its effect.
     pub(super) fn emptied(&mut self, now: Now, host: &HostId, order: OrderId) {
-        for subject in self.resources.end_unfinished(host, order) {
-            self.look(now, subject, host);
-            self.touch_subject(subject);
+        for definition in self.resources.end_unfinished(host, order) {
+            self.probe(now, definition, host);
+            self.touch_definition(definition);
         }
     }
 
     /// Returns the deadline for the remaining processes of an operation whose main process has just exited.
-    fn patience(&self, now: Now) -> Mono {
+    fn unfinished_deadline(&self, now: Now) -> Mono {
         now.mono + self.config.settings.unfinished_limit
     }
 
     /// Returns the longest time that an operation may take before its host is fenced: its timeout, the time
     /// to kill it, and `unfinished_limit`.
-    fn longest(&self, subject: SubjectId, action: Action) -> Duration {
-        let timeout = self.timeout_of(subject, action).map_or(UNKNOWN_TIMEOUT, Duration::from_millis);
-        timeout.saturating_add(KILLED).saturating_add(self.config.settings.unfinished_limit)
+    fn max_duration(&self, definition: DefinitionId, action: Action) -> Duration {
+        let timeout = self.timeout_of(definition, action).map_or(UNKNOWN_TIMEOUT, Duration::from_millis);
+        timeout.saturating_add(KILL_TIME).saturating_add(self.config.settings.unfinished_limit)
     }
 
     /// Records an unfinished operation that an agent reports, whichever manager requested it. The resource
@@ -252,39 +269,41 @@ impl Engine {
     /// overdue, because the request may have been delayed in transit.
     pub(super) fn note_unfinished(&mut self, now: Now, host: &HostId, left: &Unfinished) {
         let identity = Resource::identify(&left.resource);
-        let same: Vec<SubjectId> = self
+        let same: Vec<DefinitionId> = self
             .resources
             .iter()
-            .filter(|(_, subject)| subject.spec.id == left.resource.id || subject.identity == identity)
-            .filter(|(_, subject)| subject.on.contains_key(host))
+            .filter(|(_, definition)| {
+                definition.spec.id == left.resource.id || definition.identity == identity
+            })
+            .filter(|(_, definition)| definition.on.contains_key(host))
             .map(|(id, _)| *id)
             .collect();
-        for subject in same {
+        for definition in same {
             let until = match left.outcome {
-                Some(_) => self.patience(now),
-                None => now.mono + self.longest(subject, left.action),
+                Some(_) => self.unfinished_deadline(now),
+                None => now.mono + self.max_duration(definition, left.action),
             };
-            self.resources.adopt_unfinished(subject, host, left.order, until);
+            self.resources.adopt_unfinished(definition, host, left.order, until);
         }
     }
 
     /// Returns true if an operation has no result after its maximum duration. The manager then reconnects,
     /// because the agent reports its unfinished operations during registration.
-    pub(super) fn is_overdue(&self, now: Now, subject: SubjectId, host: &HostId) -> bool {
-        let known = self.resources.known_on(subject, host);
-        let given = known.and_then(|known| self.operations.orders().get(&known.pending?.0));
-        given.is_some_and(|given| now.mono >= given.at + self.longest(subject, given.action))
+    pub(super) fn is_overdue(&self, now: Now, definition: DefinitionId, host: &HostId) -> bool {
+        let known = self.resources.known_on(definition, host);
+        let sent = known.and_then(|known| self.operations.orders().get(&known.pending?.0));
+        sent.is_some_and(|sent| now.mono >= sent.at + self.max_duration(definition, sent.action))
     }
 
     pub(super) fn order_refused(&mut self, now: Now, host: &HostId, order: OrderId, reason: &Refusal) {
         if self.test_refused(now, order, reason) {
             return;
         }
-        let Some(given) = self.operations.end_order(order, host) else { return };
-        let Some(subject) = self.resources.get(&given.subject) else { return };
-        let name = subject.spec.id.clone();
-        let Some(running) = subject.on.get(host).map(|known| known.is_running()) else { return };
-        self.resources.order_refused(&given);
+        let Some(sent) = self.operations.end_order(order, host) else { return };
+        let Some(definition) = self.resources.get(&sent.definition) else { return };
+        let name = definition.spec.id.clone();
+        let Some(running) = definition.on.get(host).map(|known| known.is_running()) else { return };
+        self.resources.order_refused(&sent);
         let refused = match reason {
             Refusal::Unacceptable(why) => Some((why.clone(), Recovery::Hard)),
             // The agent's disk may be full. That is not the fault of the resource.
@@ -292,7 +311,7 @@ impl Engine {
             // An operation that this manager did not know about is running. The agent will report its
             // completion.
             Refusal::Busy(other) => {
-                self.resources.blocked_by(&given, *other, now.mono + UNKNOWN_TIMEOUT);
+                self.resources.blocked_by(&sent, *other, now.mono + UNKNOWN_TIMEOUT);
                 None
             }
             Refusal::Sealed(epoch) => {
@@ -302,21 +321,21 @@ impl Engine {
             }
             Refusal::NotSealed | Refusal::StaleHeartbeat(_) | Refusal::OtherRun => None,
         };
-        if matches!(given.action, Action::Start | Action::Stop) {
+        if matches!(sent.action, Action::Start | Action::Stop) {
             let text = format!("the agent refused the operation: {reason:?}");
-            self.note(now, "refused", name.as_str(), Some(host), Some(text));
+            self.record_event(now, "refused", name.as_str(), Some(host), Some(text));
         }
         if let Some((why, recovery)) = refused {
             let outcome = Outcome::NotRun(why.clone());
-            match given.action {
+            match sent.action {
                 Action::Start => {
-                    self.failed(now, &given, Fault { action: "start", what: outcome.to_string(), recovery })
+                    self.failed(now, &sent, Fault { action: "start", what: outcome.to_string(), recovery })
                 }
                 Action::Stop => {
                     // The stop was not attempted, so this is not a failed stop. The resource may still be
                     // running normally.
                     let again = now.mono + self.config.settings.heartbeat_interval * 5;
-                    self.resources.stop_refused(&given, &why, now.mono, again);
+                    self.resources.stop_refused(&sent, &why, now.mono, again);
                 }
                 Action::Query | Action::Change => {}
                 // A running resource has not failed just because the agent is too busy to monitor it.
@@ -325,17 +344,18 @@ impl Engine {
                     let comment = outcome.to_string();
                     let failed = Observation {
                         state: KnownState::Failed(recovery),
-                        asked: given.at,
+                        requested_at: sent.at,
                         comment: Some(&comment),
                     };
-                    self.resources.observe(given.subject, host, failed, now);
+                    self.resources.observe(sent.definition, host, failed, now);
                 }
             }
         }
         // After any refusal, probe and reconcile again a little later.
-        self.schedule_look(now, given.subject, host);
-        if let Some(group) = self.view().group_of(given.subject) {
-            self.timers.by(Timer::Group(group), now.mono + self.config.settings.heartbeat_interval);
+        self.schedule_probe(now, sent.definition, host);
+        if let Some(group) = self.view().group_of(sent.definition) {
+            self.timers
+                .set_if_earlier(Timer::Group(group), now.mono + self.config.settings.heartbeat_interval);
         }
     }
 }

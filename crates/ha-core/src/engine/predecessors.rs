@@ -16,7 +16,7 @@ use super::steps::Pass;
 use super::timers::Timer;
 
 /// How long other resources wait for a predecessor, counted from when it went down.
-const PATIENCE: Duration = Duration::from_secs(300);
+const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(300);
 
 impl Engine {
     /// Returns true if a resource's start must wait for a predecessor, and adds the reason to the status.
@@ -25,7 +25,7 @@ impl Engine {
         let Some(resource) = self.config.resources.get(member).cloned() else { return false };
         let targets = resource.targets_before.iter().filter(|_| self.config.settings.lustre_order);
         let awaited = resource.after.iter().chain(targets).find_map(|before| {
-            let until = self.comes_until(now, before).filter(|until| now.mono < *until)?;
+            let until = self.awaited_until(now, before).filter(|until| now.mono < *until)?;
             Some((before, until))
         });
         let Some((before, until)) = awaited else { return false };
@@ -33,16 +33,16 @@ impl Engine {
         pass.waits.push(format!(
             "{member} is waiting for {before} to start; it will start regardless in {seconds:.0} s"
         ));
-        self.timers.by(Timer::Group(group.id.clone()), until);
+        self.timers.set_if_earlier(Timer::Group(group.id.clone()), until);
         self.groups.hold_back(group.id.clone());
         true
     }
 
     /// Returns until when a predecessor is awaited. Returns `None` if it is running or is not expected to
     /// start.
-    fn comes_until(&self, now: Now, resource: &ResourceId) -> Option<Mono> {
-        let (_, subject) = self.resources.subject_of(resource)?;
-        if subject.on.values().any(|known| known.is_running()) {
+    fn awaited_until(&self, now: Now, resource: &ResourceId) -> Option<Mono> {
+        let (_, definition) = self.resources.definition_of(resource)?;
+        if definition.on.values().any(|known| known.is_running()) {
             return None;
         }
         let group = self.config.groups.get(&self.config.resources.get(resource)?.group)?;
@@ -59,6 +59,6 @@ impl Engine {
             }
             at = self.config.resources.get(name)?.parent.as_ref();
         }
-        Some(entry.down_since + PATIENCE)
+        Some(entry.down_since + PREDECESSOR_TIMEOUT)
     }
 }

@@ -7,22 +7,23 @@ use coordinatool_ha_model::process::group_of;
 use coordinatool_ha_model::protocol::Action;
 
 use super::machine::Engine;
-use super::parts::resources::{KnownState, SubjectId};
+use super::parts::resources::{DefinitionId, KnownState};
 
 impl Engine {
     pub(super) fn stop_retired_processes(&mut self, now: Now) {
-        let mut due: Vec<(SubjectId, HostId)> = Vec::new();
-        for (id, subject) in self.resources.retired_processes() {
-            let group = group_of(&subject.spec).unwrap_or_default();
+        let mut due: Vec<(DefinitionId, HostId)> = Vec::new();
+        for (id, definition) in self.resources.retired_processes() {
+            let group = group_of(&definition.spec).unwrap_or_default();
             let is_ours = self.view().acts()
                 && self.config.groups.get(group).is_none_or(|group| self.view().is_managed(&group.id));
             for (host, known) in
-                subject.on.iter().filter(|(host, _)| is_ours && !self.view().in_maintenance(host))
+                definition.on.iter().filter(|(host, _)| is_ours && !self.view().in_maintenance(host))
             {
                 let is_active = known.state != KnownState::Unknown && !known.is_stopped();
-                let pauses = known.stop_refused.as_ref().is_some_and(|refused| now.mono < refused.again);
-                let is_next = !subject.is_process_root() || self.view().retired_of(group, host).is_none();
-                if is_active && is_next && known.is_quiet() && known.failed_stops < 2 && !pauses {
+                let is_retry_delayed =
+                    known.stop_refused.as_ref().is_some_and(|refused| now.mono < refused.again);
+                let is_next = !definition.is_process_root() || self.view().retired_of(group, host).is_none();
+                if is_active && is_next && known.is_quiet() && known.failed_stops < 2 && !is_retry_delayed {
                     due.push((*id, host.clone()));
                 }
             }

@@ -9,28 +9,28 @@ use coordinatool_ha_model::protocol::{Finished, Operation, Refusal};
 
 use super::event::Effect;
 use super::machine::Engine;
-use super::parts::operations::Asker;
+use super::parts::operations::QueryOrigin;
 
 impl Engine {
-    pub(super) fn pass_on(&mut self, token: ReplyToken, host: &HostId, query: &Query) {
-        if let Some(message) = self.view().takes_no_tasks(host) {
+    pub(super) fn forward_query(&mut self, token: ReplyToken, host: &HostId, query: &Query) {
+        if let Some(message) = self.view().task_obstacle(host) {
             let kind =
                 if self.hosts.contains_key(host) { DeniedKind::Conflict } else { DeniedKind::NotFound };
             return self.effect(Effect::Answer { token, answer: Err(Denied { kind, message }) });
         }
         let name = format!("query {}-{}", self.state.epoch, self.operations.next_number());
-        self.ask(host, query.operation(name.into()), Asker::Operator(token));
+        self.send_query(host, query.operation(name.into()), QueryOrigin::Operator(token));
     }
 
-    pub(super) fn ask(&mut self, host: &HostId, query: Operation, asker: Asker) {
+    pub(super) fn send_query(&mut self, host: &HostId, query: Operation, origin: QueryOrigin) {
         if let Some(order) = self.send_order(host, query) {
-            self.operations.query_sent(order, host.clone(), asker);
+            self.operations.query_sent(order, host.clone(), origin);
         }
     }
 
     pub(super) fn query_answered(&mut self, now: Now, finished: Finished) {
         let Finished { order, outcome, reason, .. } = finished;
-        let answer = if outcome.succeeded() { Ok(reason) } else { Err(why(&outcome, reason)) };
+        let answer = if outcome.succeeded() { Ok(reason) } else { Err(query_error(&outcome, reason)) };
         self.end_query(now, order, answer);
     }
 
@@ -39,24 +39,26 @@ impl Engine {
     }
 
     pub(super) fn give_up_queries(&mut self, host: &HostId) {
-        for asker in self.operations.abandon_queries(host) {
-            if let Asker::Operator(token) = asker {
-                self.pass_back(token, Err(format!("lost the connection to {host} during the query")));
+        for origin in self.operations.abandon_queries(host) {
+            if let QueryOrigin::Operator(token) = origin {
+                self.reply_to_query(token, Err(format!("lost the connection to {host} during the query")));
             }
         }
     }
 
     fn end_query(&mut self, now: Now, order: OrderId, answer: Result<String, String>) {
-        let Some((host, asker)) = self.operations.end_query(order) else { return };
+        let Some((host, origin)) = self.operations.end_query(order) else { return };
         let answer = answer.map_err(|why| format!("{host}: {why}"));
-        match asker {
-            Asker::Operator(token) => self.pass_back(token, answer),
-            Asker::Jobs(topic, asked) => self.jobs_answered(now, &host, (topic, asked), answer),
-            Asker::ServiceNodes(source) => self.service_nodes_answered(now, source, answer),
+        match origin {
+            QueryOrigin::Operator(token) => self.reply_to_query(token, answer),
+            QueryOrigin::Jobs(topic, requested_at) => {
+                self.jobs_answered(now, &host, (topic, requested_at), answer)
+            }
+            QueryOrigin::ServiceNodes(source) => self.service_nodes_answered(now, source, answer),
         }
     }
 
-    fn pass_back(&mut self, token: ReplyToken, answer: Result<String, String>) {
+    fn reply_to_query(&mut self, token: ReplyToken, answer: Result<String, String>) {
         let answer = answer.map_err(|message| Denied { kind: DeniedKind::Conflict, message });
         self.effect(Effect::Answer { token, answer });
     }
@@ -64,7 +66,7 @@ impl Engine {
 
 /// Formats the error of a failed query. Its exit code carries no information, so it is omitted if there is a
 /// message.
-fn why(outcome: &Outcome, reason: String) -> String {
+fn query_error(outcome: &Outcome, reason: String) -> String {
     if matches!(outcome, Outcome::Exited(_)) && !reason.is_empty() {
         reason
     } else {

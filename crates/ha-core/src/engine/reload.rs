@@ -28,7 +28,7 @@ impl Engine {
         self.groups.configure(&self.config, now);
         // The reload may have replaced a fence agent.
         self.fencing.forget_agent_needs();
-        self.take_configuration(now);
+        self.apply_configuration(now);
         for (id, hello) in before {
             if self.hosts.contains_key(&id) && self.hello(&id) != hello {
                 // The agent takes its heartbeat interval and watchdog lease from the handshake, so repeat the

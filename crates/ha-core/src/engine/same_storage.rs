@@ -13,12 +13,12 @@ use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::state::record::StorageScopes;
 
 use super::machine::Engine;
-use super::parts::resources::{Subject, SubjectId};
+use super::parts::resources::{Definition, DefinitionId};
 
 /// A definition that uses a storage name.
 struct User<'a> {
-    id: SubjectId,
-    subject: &'a Subject,
+    id: DefinitionId,
+    definition: &'a Definition,
     /// The definition's configured hosts. Empty for a removed definition.
     hosts: BTreeSet<&'a HostId>,
 }
@@ -53,7 +53,7 @@ impl Engine {
         }
     }
 
-    /// Updates [`Subject::same_storage`], [`Subject::scoped`] and the stored scopes.
+    /// Updates [`Definition::same_storage`], [`Definition::scoped`] and the stored scopes.
     pub(super) fn link_by_storage(&mut self) {
         let mut links = Vec::new();
         let mut scoped = BTreeSet::new();
@@ -72,7 +72,7 @@ impl Engine {
                     let others = users
                         .configured
                         .iter()
-                        .filter(|user| user.subject.identity != removed.subject.identity);
+                        .filter(|user| user.definition.identity != removed.definition.identity);
                     links.extend(users.links(removed, others));
                 }
             }
@@ -89,19 +89,21 @@ impl Engine {
     /// Returns the users of each name that is reused, has scopes, or belongs to a removed definition. Most
     /// clusters have no such name.
     fn users_of_storage(&self) -> BTreeMap<&StorageName, Users<'_>> {
-        let removed = self.resources.values().filter(|subject| !subject.current);
-        let names = removed.filter_map(|subject| subject.storage.as_ref());
+        let removed = self.resources.values().filter(|definition| !definition.current);
+        let names = removed.filter_map(|definition| definition.storage.as_ref());
         let names = names.chain(self.resources.reused_names()).chain(self.state.storage_scopes.keys());
         let mut all: BTreeMap<_, _> = names.map(|name| (name, Users::default())).collect();
-        for (id, subject) in self.resources.iter() {
-            let Some(users) = subject.storage.as_ref().and_then(|name| all.get_mut(name)) else { continue };
-            match self.config.resources.get(&subject.spec.id).filter(|_| subject.current) {
+        for (id, definition) in self.resources.iter() {
+            let Some(users) = definition.storage.as_ref().and_then(|name| all.get_mut(name)) else {
+                continue;
+            };
+            match self.config.resources.get(&definition.spec.id).filter(|_| definition.current) {
                 Some(resource) => users.configured.push(User {
                     id: *id,
-                    subject,
+                    definition,
                     hosts: self.config.hosts_of(resource).collect(),
                 }),
-                None => users.removed.push(User { id: *id, subject, hosts: BTreeSet::new() }),
+                None => users.removed.push(User { id: *id, definition, hosts: BTreeSet::new() }),
             }
         }
         all
@@ -111,11 +113,11 @@ impl Engine {
 impl<'a> User<'a> {
     /// Returns the definition's configured hosts and its candidate hosts.
     fn all_hosts(&self) -> impl Iterator<Item = &'a HostId> {
-        self.hosts.iter().copied().chain(self.subject.on.keys())
+        self.hosts.iter().copied().chain(self.definition.on.keys())
     }
 
     fn has_name_of(&self, other: &Self) -> bool {
-        self.subject.spec.id == other.subject.spec.id
+        self.definition.spec.id == other.definition.spec.id
     }
 }
 
@@ -126,11 +128,11 @@ impl<'a> Users<'a> {
         &'b self,
         removed: &'b User<'a>,
         successors: impl Iterator<Item = &'b User<'a>>,
-    ) -> impl Iterator<Item = (SubjectId, SubjectId)> {
+    ) -> impl Iterator<Item = (DefinitionId, DefinitionId)> {
         let kept_its_name = self.configured.iter().any(|user| user.has_name_of(removed));
         let replaces = move |user: &&User<'a>| {
-            user.subject.identity == removed.subject.identity
-                || (!kept_its_name && Resource::is_same_use(&user.subject.spec, &removed.subject.spec))
+            user.definition.identity == removed.definition.identity
+                || (!kept_its_name && Resource::is_same_use(&user.definition.spec, &removed.definition.spec))
         };
         successors.filter(replaces).map(|user| (removed.id, user.id))
     }
@@ -143,7 +145,7 @@ impl<'a> Users<'a> {
     fn link_within_scopes(
         &self,
         before: &StorageScopes,
-        links: &mut Vec<(SubjectId, SubjectId)>,
+        links: &mut Vec<(DefinitionId, DefinitionId)>,
     ) -> StorageScopes {
         let mut scopes = StorageScopes::new();
         let mut widen = |user: &User<'a>, scope: &BTreeSet<&HostId>| {

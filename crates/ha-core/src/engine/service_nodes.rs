@@ -17,7 +17,7 @@ use coordinatool_ha_model::jobs::task::{Change, OfflineWork, Printed, Query};
 use coordinatool_ha_model::state::Record;
 
 use super::machine::Engine;
-use super::parts::operations::Asker;
+use super::parts::operations::QueryOrigin;
 use super::parts::service_nodes::{Exclusions, Source};
 use super::timers::Timer;
 
@@ -33,7 +33,7 @@ impl Engine {
     }
 
     /// Updates the service node data after a configuration change.
-    pub(super) fn take_service_nodes(&mut self, now: Now) {
+    pub(super) fn configure_service_nodes(&mut self, now: Now) {
         let systems = self.config.file_systems.values();
         let targets: BTreeSet<&String> =
             systems.flat_map(|system| &system.targets).map(|target| &target.name).collect();
@@ -81,7 +81,7 @@ impl Engine {
 
     fn schedule_service_nodes(&mut self, now: Now) {
         if self.checks_service_nodes() {
-            self.timers.by(Timer::ServiceNodes, now.mono + BATCH_DELAY);
+            self.timers.set_if_earlier(Timer::ServiceNodes, now.mono + BATCH_DELAY);
         }
     }
 
@@ -96,15 +96,15 @@ impl Engine {
         for (source, host, query) in self.service_node_queries() {
             let last = self.nids.last_queried(&source);
             if last.is_none_or(|last| now.mono.since(last) >= REFRESH_INTERVAL)
-                && self.view().takes_no_tasks(&host).is_none()
+                && self.view().task_obstacle(&host).is_none()
             {
                 self.nids.query_sent(source.clone(), now.mono);
                 // An agent runs one operation of each name at a time, so queries that hang do not pile up.
                 let name = format!("query NIDs {source:?}").into();
-                self.ask(&host, query.operation(name), Asker::ServiceNodes(source));
+                self.send_query(&host, query.operation(name), QueryOrigin::ServiceNodes(source));
             }
         }
-        self.timers.by(Timer::ServiceNodes, now.mono + REFRESH_INTERVAL / 10);
+        self.timers.set_if_earlier(Timer::ServiceNodes, now.mono + REFRESH_INTERVAL / 10);
     }
 
     fn service_node_queries(&self) -> Vec<(Source, HostId, Query)> {

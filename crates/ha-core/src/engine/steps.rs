@@ -11,9 +11,9 @@ use coordinatool_ha_model::protocol::Action;
 use coordinatool_ha_model::status::Phase;
 
 use super::machine::Engine;
-use super::parts::resources::{KnownState, SubjectId};
+use super::parts::resources::{DefinitionId, KnownState};
 use super::timers::Timer;
-use super::view::placement::{Obstacle, in_words};
+use super::view::placement::{Obstacle, describe_obstacles};
 use super::view::proofs::Missing;
 
 /// The context of one reconciliation of a group.
@@ -34,7 +34,7 @@ enum Proofs {
 }
 
 /// An operation that takes longer than this is reported in the status.
-const WORTH_TELLING: Duration = Duration::from_secs(10);
+const SLOW_OPERATION_THRESHOLD: Duration = Duration::from_secs(10);
 
 impl Engine {
     /// Handles a group that is on one host: keeps all its members running there, or stops it so that it can
@@ -52,7 +52,7 @@ impl Engine {
             return self.stop_all(pass, location);
         }
         let goes_down = self.hosts.get(location).is_some_and(|host| host.departure.is_some());
-        if goes_down || self.view().is_told_to_leave(location) {
+        if goes_down || self.view().must_be_vacated(location) {
             pass.waits.push(format!(
                 "{location} {}",
                 if goes_down { "is shutting down" } else { "is leaving the cluster" }
@@ -65,12 +65,13 @@ impl Engine {
         if let Some(at) =
             self.view().returns_at(group).filter(|_| group.auto_failback && group.home != *location)
         {
-            self.timers.by(Timer::Group(group.id.clone()), at.max(now.mono + WORTH_TELLING));
+            self.timers
+                .set_if_earlier(Timer::Group(group.id.clone()), at.max(now.mono + SLOW_OPERATION_THRESHOLD));
         }
         self.watch_health(now, group, location);
-        let is_on_its_way = self.groups.get(&group.id).is_some_and(|entry| entry.phase == Phase::Stopping);
+        let is_stopping = self.groups.get(&group.id).is_some_and(|entry| entry.phase == Phase::Stopping);
         match self.view().wants_to_leave(now, group, location) {
-            Some(Ok(destination)) if !is_on_its_way && !self.passes_test(now, group, &destination) => {}
+            Some(Ok(destination)) if !is_stopping && !self.passes_test(now, group, &destination) => {}
             Some(Ok(destination)) => {
                 self.groups.forget_place(&group.id);
                 pass.waits.push(format!("moving to {destination}"));
@@ -90,7 +91,7 @@ impl Engine {
         let mut held = false;
         let mut doubt = false;
         for member in &group.members {
-            let Some((_, entry)) = self.resources.subject_of(member) else { continue };
+            let Some((_, entry)) = self.resources.definition_of(member) else { continue };
             let Some(known) = entry.on.get(host) else { continue };
             let running = known.is_running();
             let broken = entry.is_broken_on(host);
@@ -98,7 +99,7 @@ impl Engine {
                 complete = false;
                 if self.view().has_failed_everywhere(now, group, member) {
                     failed = true;
-                    self.pauses(pass, member, host);
+                    self.delays_retry(pass, member, host);
                 }
                 continue;
             }
@@ -115,7 +116,7 @@ impl Engine {
             complete = false;
             if let Some(until) = self.view().given_up_until(now, member) {
                 failed = true;
-                self.timers.by(Timer::Group(group.id.clone()), until);
+                self.timers.set_if_earlier(Timer::Group(group.id.clone()), until);
                 if broken {
                     self.recover(pass, member, host);
                 }
@@ -126,7 +127,7 @@ impl Engine {
                 continue;
             }
             failed |= self.view().has_failed_everywhere(now, group, member);
-            if self.pauses(pass, member, host) {
+            if self.delays_retry(pass, member, host) {
                 continue;
             }
             if broken {
@@ -202,16 +203,16 @@ impl Engine {
 
     /// Stops one resource. Returns true when it is proven stopped.
     fn stop_one(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) -> bool {
-        let Some((current, _)) = self.resources.subject_of(member) else { return true };
+        let Some((current, _)) = self.resources.definition_of(member) else { return true };
         // The resource may have been started under an older definition, so stop each definition in turn.
-        let mut all: Vec<SubjectId> = self
+        let mut all: Vec<DefinitionId> = self
             .resources
             .same_resource(current)
             .filter(|(id, other)| other.on.contains_key(host) && (**id == current || !other.current))
             .map(|(id, _)| *id)
             .collect();
         all.sort_by_key(|id| *id != current);
-        all.into_iter().all(|subject| self.stop_definition(pass, member, subject, host))
+        all.into_iter().all(|definition| self.stop_definition(pass, member, definition, host))
     }
 
     /// Stops one current or former definition of a resource. Returns true when it is proven stopped.
@@ -219,29 +220,29 @@ impl Engine {
         &mut self,
         pass: &mut Pass<'_>,
         member: &ResourceId,
-        subject: SubjectId,
+        definition: DefinitionId,
         host: &HostId,
     ) -> bool {
         let Pass { now, group, .. } = *pass;
-        let Some(known) = self.resources.known_on(subject, host) else {
+        let Some(known) = self.resources.known_on(definition, host) else {
             return true;
         };
         if !known.is_quiet() {
-            self.watch_unfinished(pass, subject, host);
+            self.watch_unfinished(pass, definition, host);
             return false;
         }
         if known.is_stopped() {
             return true;
         }
         if matches!(known.state, KnownState::Unknown) {
-            self.look(now, subject, host);
+            self.probe(now, definition, host);
             return false;
         }
         // Allow more failed stops during a shutdown, because the service manager may be unmounting the same
         // target.
         let leaves = self.hosts.get(host).is_some_and(|host| host.departure.is_some());
         if known.failed_stops >= if leaves { 20 } else { 2 } {
-            self.fence_for(pass, subject, host, &format!("{member} could not be stopped"));
+            self.fence_for(pass, definition, host, &format!("{member} could not be stopped"));
             return false;
         }
         if let Some(refused) = known.stop_refused.clone() {
@@ -249,15 +250,15 @@ impl Engine {
             pass.waits.push(format!("the agent on {host} refused to stop {member}: {}", refused.why));
             // A healthy resource can keep running. A failed one must be stopped, by fencing if necessary.
             if known.is_failed() && now.mono >= refused.since + limit {
-                self.fence_for(pass, subject, host, &format!("{member} could not be stopped"));
+                self.fence_for(pass, definition, host, &format!("{member} could not be stopped"));
                 return false;
             }
             if now.mono < refused.again {
-                self.timers.by(Timer::Group(group.id.clone()), refused.again);
+                self.timers.set_if_earlier(Timer::Group(group.id.clone()), refused.again);
                 return false;
             }
         }
-        self.order(now, subject, host, Action::Stop);
+        self.order(now, definition, host, Action::Stop);
         false
     }
 
@@ -278,7 +279,7 @@ impl Engine {
             return Err(self.view().phase_of_unmanaged(group, None));
         }
         if let Some(until) = self.view().given_up_until(now, &group.root) {
-            self.timers.by(Timer::Group(group.id.clone()), until);
+            self.timers.set_if_earlier(Timer::Group(group.id.clone()), until);
             let root = &group.root;
             pass.waits.push(format!(
                 "{root} remains stopped after a fatal error or too many failures; fix the cause, \
@@ -295,12 +296,12 @@ impl Engine {
         match self.view().choose_any(now, group) {
             Ok(destination) => Ok(destination),
             Err(obstacles) if matches!(*obstacles, [Obstacle::AwaitsUnfencing(_)]) => {
-                pass.waits.extend(in_words(&obstacles));
+                pass.waits.extend(describe_obstacles(&obstacles));
                 let unknown = self.view().phase_of_unmanaged(group, None);
                 Err(if unknown == Phase::Unknown { Phase::Unknown } else { Phase::Planned })
             }
             Err(obstacles) => {
-                let reasons = in_words(&obstacles);
+                let reasons = describe_obstacles(&obstacles);
                 let mut obstacles =
                     group.hosts().filter_map(|host| self.view().can_run_on(now, group, host).err());
                 let command = obstacles.find_map(|obstacle| obstacle.command());
@@ -328,7 +329,7 @@ impl Engine {
         }
         let root = group.root.clone();
         let failed = self.view().has_failed_everywhere(now, group, &root);
-        if self.pauses(pass, &root, destination) {
+        if self.delays_retry(pass, &root, destination) {
             return if failed { Phase::Failed } else { Phase::Planned };
         }
         if self.awaits_predecessor(pass, &root) || self.awaits_clone(pass, destination) {
@@ -351,13 +352,13 @@ impl Engine {
         let proofs = self.gather_proofs(pass, member, host);
         let shared = self.view().is_shared(group);
         if proofs == Proofs::Complete
-            && let Some((subject, _)) = self.resources.subject_of(member)
+            && let Some((definition, _)) = self.resources.definition_of(member)
         {
             if shared {
                 self.groups.settle_on(&group.id, host.clone());
             }
-            if self.order(now, subject, host, Action::Start) && group.rules.floats {
-                self.drop_other_candidates(subject, host);
+            if self.order(now, definition, host, Action::Start) && group.rules.floats {
+                self.drop_other_candidates(definition, host);
             }
         }
         proofs
@@ -366,28 +367,29 @@ impl Engine {
     /// Requests every proof that a start still lacks, and returns the overall state of the proofs.
     fn gather_proofs(&mut self, pass: &mut Pass<'_>, member: &ResourceId, target: &HostId) -> Proofs {
         let Pass { now, group, .. } = *pass;
-        let Some((subject, _)) = self.resources.subject_of(member) else { return Proofs::Missing };
-        self.resources.request_proofs(subject, now.mono);
-        let missing = self.view().missing_for_start(subject, target, now.mono);
-        let looks = missing.iter().any(|missing| matches!(missing, Missing::Probe(..) | Missing::Busy(..)));
+        let Some((definition, _)) = self.resources.definition_of(member) else { return Proofs::Missing };
+        self.resources.request_proofs(definition, now.mono);
+        let missing = self.view().missing_for_start(definition, target, now.mono);
+        let awaits_probes =
+            missing.iter().any(|missing| matches!(missing, Missing::Probe(..) | Missing::Busy(..)));
         let mut proofs = if missing.is_empty() { Proofs::Complete } else { Proofs::Missing };
         for missing in &missing {
             match missing {
-                Missing::Probe(host, subject) => self.look(now, *subject, host),
+                Missing::Probe(host, definition) => self.probe(now, *definition, host),
                 Missing::PowerStatus(host) => self.read_power(now, host),
                 Missing::Seal(host) => pass
                     .waits
                     .push(format!("waiting for {host} to report its active resources to the new manager")),
                 Missing::Host(host) => pass.waits.push(self.consider_fence(now, host, group)),
-                Missing::Busy(host, subject) => self.watch_unfinished(pass, *subject, host),
+                Missing::Busy(host, definition) => self.watch_unfinished(pass, *definition, host),
                 // A stop is harmless if the resource is stopped, and necessary if it is not. Wait for the
                 // other probes first, because the resource may have been moved manually.
-                Missing::Stop(_) if looks => {}
+                Missing::Stop(_) if awaits_probes => {}
                 Missing::Stop(host) => {
                     self.stop_tree(pass, member, host);
                 }
-                Missing::Active(host, subject) => {
-                    let Some(entry) = self.resources.get(subject) else { continue };
+                Missing::Active(host, definition) => {
+                    let Some(entry) = self.resources.get(definition) else { continue };
                     let Some(known) = entry.on.get(host) else { continue };
                     let name = &entry.spec.id;
                     let comment = known.comment.as_deref().unwrap_or("");
@@ -404,31 +406,31 @@ impl Engine {
     }
 
     /// Requires fencing of a host because that is the only way left to stop a resource there.
-    fn fence_for(&mut self, pass: &mut Pass<'_>, subject: SubjectId, host: &HostId, why: &str) {
-        self.must_fence(pass.now, host, subject, why);
+    fn fence_for(&mut self, pass: &mut Pass<'_>, definition: DefinitionId, host: &HostId, why: &str) {
+        self.must_fence(pass.now, host, definition, why);
         pass.waits.push(self.consider_fence(pass.now, host, pass.group));
     }
 
     /// Waits for an operation in progress, and requires fencing of its host if the operation exceeds its
     /// deadline.
-    fn watch_unfinished(&mut self, pass: &mut Pass<'_>, subject: SubjectId, host: &HostId) {
+    fn watch_unfinished(&mut self, pass: &mut Pass<'_>, definition: DefinitionId, host: &HostId) {
         let Pass { now, group, .. } = *pass;
-        let Some(entry) = self.resources.get(&subject) else { return };
+        let Some(entry) = self.resources.get(&definition) else { return };
         let Some(known) = entry.on.get(host) else { return };
         let name = entry.spec.id.clone();
         let Some(until) = known.unfinished.values().min().copied() else {
             // The operation has no result yet. The monitor timer detects when it is overdue.
-            let given = known.pending.and_then(|(order, _)| self.operations.orders().get(&order));
-            if given.is_some_and(|given| now.mono.since(given.at) >= WORTH_TELLING) {
+            let sent = known.pending.and_then(|(order, _)| self.operations.orders().get(&order));
+            if sent.is_some_and(|sent| now.mono.since(sent.at) >= SLOW_OPERATION_THRESHOLD) {
                 pass.waits.push(format!("an operation on {name} is still running on {host}"));
             }
             return;
         };
         if now.mono >= until {
-            self.fence_for(pass, subject, host, &format!("an operation on {name} did not finish in time"));
+            self.fence_for(pass, definition, host, &format!("an operation on {name} did not finish in time"));
         } else {
             pass.waits.push(format!("waiting for an unfinished operation on {name} on {host}"));
-            self.timers.by(Timer::Group(group.id.clone()), until);
+            self.timers.set_if_earlier(Timer::Group(group.id.clone()), until);
         }
     }
 }

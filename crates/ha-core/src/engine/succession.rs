@@ -67,7 +67,7 @@ impl Engine {
             let stayed_up = self.leadership.site_stayed_up();
             self.record_joined(&other, stayed_up.then_some(boot));
             if stayed_up {
-                self.judge_host(now, &other);
+                self.assess_host(now, &other);
             }
         }
         self.record_joined(id, Some(boot));
@@ -107,11 +107,11 @@ impl Engine {
             welcome.sealed, position.batch
         );
         self.state.record(Record::WentBack { why: why.clone(), missing: Some(position) });
-        self.note(now, "went_back", "cluster", Some(id), Some(why));
+        self.record_event(now, "went_back", "cluster", Some(id), Some(why));
         self.leadership.forget_expected_hosts();
         for other in self.hosts.keys().cloned().collect::<Vec<_>>() {
             if self.hosts.revoke_standing_off_proof(&other) {
-                self.judge_host(now, &other);
+                self.assess_host(now, &other);
             }
         }
         self.groups.touch_all();

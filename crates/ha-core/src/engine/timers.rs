@@ -6,7 +6,7 @@ use coordinatool_base::time::Mono;
 use coordinatool_ha_model::ids::{GroupId, HostId};
 use rustc_hash::FxHashMap;
 
-use super::parts::resources::SubjectId;
+use super::parts::resources::DefinitionId;
 
 /// The purpose of a timer. Each timer has at most one deadline.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -16,7 +16,7 @@ pub(super) enum Timer {
     /// Assess the liveness of a host.
     Host(HostId),
     /// Probe or monitor a resource on a host.
-    Monitor(SubjectId, HostId),
+    Monitor(DefinitionId, HostId),
     /// Reconcile a group.
     Group(GroupId),
     /// Continue a power run for a host.
@@ -58,7 +58,7 @@ impl Timers {
     }
 
     /// Sets a timer, unless it already has an earlier deadline.
-    pub(super) fn by(&mut self, timer: Timer, at: Mono) {
+    pub(super) fn set_if_earlier(&mut self, timer: Timer, at: Mono) {
         if self.at.get(&timer).is_none_or(|earlier| at < *earlier) {
             self.set(timer, at);
         }

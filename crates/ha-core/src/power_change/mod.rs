@@ -70,16 +70,16 @@ struct Device {
     /// The device's last answer to `status`, for the report.
     status: Option<String>,
     /// The device does not support `status`.
-    blind: bool,
+    lacks_status: bool,
     /// The device reported success for its last `off` or `on`.
-    agreed: bool,
+    reported_success: bool,
 }
 
 impl Device {
     /// Returns true if this device only acts as a precondition for the others in its level, and its call has
     /// failed.
     fn refuses(&self) -> bool {
-        self.blind && self.tries > 0 && !self.agreed
+        self.lacks_status && self.tries > 0 && !self.reported_success
     }
 }
 
@@ -92,7 +92,7 @@ enum Power {
 #[derive(Debug, Clone)]
 enum Phase {
     /// Call `status` on each device, starting at index `next`.
-    Look { next: usize },
+    Query { next: usize },
     /// Call `off` or `on` on each device that needs it, starting at index `next`. `failed` is set if one of
     /// these calls failed.
     Switch { next: usize, failed: bool },
@@ -117,9 +117,9 @@ const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(4);
 /// This fence agent succeeds as soon as the host's crash kernel reports that it is writing a dump
 /// (fence_kdump(8)).
-const KDUMP: &str = "fence_kdump";
+const KDUMP_AGENT: &str = "fence_kdump";
 /// A device's error message is truncated to this many characters in a report.
-const WORDS: usize = 300;
+const MAX_MESSAGE_CHARS: usize = 300;
 
 impl PowerChange {
     /// How long `status` is polled after a successful `off` or `on` before the device counts as failed.
@@ -143,7 +143,7 @@ impl PowerChange {
             levels,
             attempt: 0,
             devices: vec![Device::default(); devices],
-            phase: Phase::Look { next: 0 },
+            phase: Phase::Query { next: 0 },
             called: None,
             delayed: false,
             acted: false,
@@ -206,7 +206,7 @@ impl PowerChange {
             return Step::Over(verdict.clone());
         }
         if let Some((device, action)) = self.called.take() {
-            self.take(device, action, answer.unwrap_or(DeviceAnswer::TimedOut));
+            self.record_answer(device, action, answer.unwrap_or(DeviceAnswer::TimedOut));
         }
         loop {
             match self.advance(now) {
@@ -215,10 +215,10 @@ impl PowerChange {
                     if now + self.device(device).timeout + Self::AFTERLIFE > deadline =>
                 {
                     let name = &self.device(device).name;
-                    let late = format!("{name}: not enough time left to call {}", word(action));
-                    self.report.push(self.level_words());
+                    let late = format!("{name}: not enough time left to call {}", action_name(action));
+                    self.report.push(self.level_report());
                     self.report.push(late);
-                    return self.over(Verdict::Failed(self.words()));
+                    return self.over(Verdict::Failed(self.report_text()));
                 }
                 Some(Step::Call { level, device, action }) => {
                     self.called = Some((device, action));
@@ -226,7 +226,7 @@ impl PowerChange {
                         let called = &mut self.devices[device];
                         // Switching a device invalidates its earlier status.
                         called.power = None;
-                        called.status.take_if(|_| !called.blind);
+                        called.status.take_if(|_| !called.lacks_status);
                         called.tries += 1;
                         self.acted = true;
                     }
@@ -247,7 +247,7 @@ impl PowerChange {
     }
 
     /// Records a device's answer.
-    fn take(&mut self, index: usize, action: DeviceAction, answer: DeviceAnswer) {
+    fn record_answer(&mut self, index: usize, action: DeviceAction, answer: DeviceAnswer) {
         let device = &mut self.devices[index];
         if action == DeviceAction::Status {
             device.power = match answer {
@@ -255,12 +255,12 @@ impl PowerChange {
                 DeviceAnswer::Off => Some(Power::Off),
                 _ => None,
             };
-            device.blind |= answer == DeviceAnswer::Unsupported;
-            device.status = Some(words(&answer));
+            device.lacks_status |= answer == DeviceAnswer::Unsupported;
+            device.status = Some(describe_answer(&answer));
             return;
         }
-        device.switched = Some(words(&answer));
-        device.agreed = answer == DeviceAnswer::Done;
+        device.switched = Some(describe_answer(&answer));
+        device.reported_success = answer == DeviceAnswer::Done;
         if answer != DeviceAnswer::Done
             && let Phase::Switch { failed, .. } = &mut self.phase
         {
@@ -271,21 +271,21 @@ impl PowerChange {
     /// Advances the state machine once. Returns the next step, or `None` if only the phase changed.
     fn advance(&mut self, now: Mono) -> Option<Step> {
         match self.phase.clone() {
-            Phase::Look { next } if next < self.devices.len() => {
-                self.phase = Phase::Look { next: next + 1 };
-                if self.devices[next].blind {
+            Phase::Query { next } if next < self.devices.len() => {
+                self.phase = Phase::Query { next: next + 1 };
+                if self.devices[next].lacks_status {
                     return None;
                 }
                 Some(self.call(next, DeviceAction::Status))
             }
-            Phase::Look { .. } => self.looked(now),
+            Phase::Query { .. } => self.all_queried(now),
             Phase::Pause { until, .. } if now < until => Some(Step::Wait(until)),
             Phase::Pause { then, .. } => self.go_to(*then),
             Phase::Switch { .. } if self.devices.iter().any(|device| device.refuses()) => self.next_level(),
             Phase::Switch { next, failed } => {
                 let Some(index) = (next..self.devices.len()).find(|&index| self.needs_switching(index))
                 else {
-                    if self.devices.iter().all(|device| device.blind) {
+                    if self.devices.iter().all(|device| device.lacks_status) {
                         return self.pause(self.spared_until, Phase::NextLevel);
                     }
                     let until = if failed { now } else { now + Self::VERIFY };
@@ -311,7 +311,7 @@ impl PowerChange {
     }
 
     /// Decides how to continue after all devices of the level have been queried.
-    fn looked(&mut self, now: Mono) -> Option<Step> {
+    fn all_queried(&mut self, now: Mono) -> Option<Step> {
         let answered = |device: &Device| device.power.is_some();
         match self.goal {
             Goal::Status if self.devices.iter().all(answered) => Some(Step::Over(self.seen())),
@@ -326,7 +326,8 @@ impl PowerChange {
                 }
                 let delay = longest_delay(to_switch.map(|index| self.device(index)));
                 self.attempt += 1;
-                let dumps = self.levels[self.level].devices.iter().filter(|device| device.agent == KDUMP);
+                let dumps =
+                    self.levels[self.level].devices.iter().filter(|device| device.agent == KDUMP_AGENT);
                 self.spared_until = now + dumps.map(|device| device.timeout).max().unwrap_or_default();
                 if self.goal == Goal::Off && !self.delayed {
                     self.delayed = true;
@@ -340,7 +341,7 @@ impl PowerChange {
     /// Continues the `status` calls that follow `off` or `on`. The device before `next` was queried last.
     fn verify(&mut self, now: Mono, next: usize, round: Round) -> Option<Step> {
         let as_wanted = next == 0 || self.is_as_wanted(next - 1);
-        if self.devices.get(next).is_some_and(|device| device.blind) {
+        if self.devices.get(next).is_some_and(|device| device.lacks_status) {
             return self.go_to(Phase::Verify { next: next + 1, round });
         }
         if as_wanted && next < self.devices.len() {
@@ -357,21 +358,21 @@ impl PowerChange {
         }
         if self.may_switch() {
             let backoff = (FIRST_PAUSE * (1 << (self.attempt - 1).min(4))).min(LONGEST_PAUSE);
-            return self.pause(now + backoff, Phase::Look { next: 0 });
+            return self.pause(now + backoff, Phase::Query { next: 0 });
         }
         self.next_level()
     }
 
     fn next_level(&mut self) -> Option<Step> {
-        self.report.push(self.level_words());
+        self.report.push(self.level_report());
         let next = (self.level + 1..self.levels.len()).find(|&level| !self.levels[level].devices.is_empty());
         let Some(next) = next else {
-            return Some(Step::Over(Verdict::Failed(self.words())));
+            return Some(Step::Over(Verdict::Failed(self.report_text())));
         };
         self.level = next;
         self.attempt = 0;
         self.devices = vec![Device::default(); self.levels[self.level].devices.len()];
-        self.go_to(Phase::Look { next: 0 })
+        self.go_to(Phase::Query { next: 0 })
     }
 
     /// Returns the device of a [`Step::Call`], as it was configured when the attempt began.
@@ -388,8 +389,8 @@ impl PowerChange {
     }
 
     fn all(&self, power: Power) -> bool {
-        let mut seeing = self.devices.iter().filter(|device| !device.blind).peekable();
-        seeing.peek().is_some() && seeing.all(|device| device.power == Some(power))
+        let mut with_status = self.devices.iter().filter(|device| !device.lacks_status).peekable();
+        with_status.peek().is_some() && with_status.all(|device| device.power == Some(power))
     }
 
     /// Returns true if any device of the current level was switched.
@@ -400,7 +401,7 @@ impl PowerChange {
     fn is_as_wanted(&self, index: usize) -> bool {
         let power = self.devices[index].power;
         match self.goal {
-            Goal::Off if self.devices[index].blind => self.devices[index].agreed,
+            Goal::Off if self.devices[index].lacks_status => self.devices[index].reported_success,
             Goal::Off => power == Some(Power::Off),
             // Ignore a device that does not respond and was not switched.
             Goal::On => power == Some(Power::On) || power.is_none() && self.devices[index].tries == 0,
@@ -437,19 +438,19 @@ impl PowerChange {
     }
 
     /// Formats the answers of the current level's devices for the report.
-    fn level_words(&self) -> String {
-        let said = |(index, device): (usize, &Device)| {
-            let mut words = format!("{}:", self.device(index).name);
+    fn level_report(&self) -> String {
+        let describe = |(index, device): (usize, &Device)| {
+            let mut report = format!("{}:", self.device(index).name);
             if let Some(switched) = &device.switched {
                 let action = if self.goal == Goal::On { "on" } else { "off" };
-                words += &format!(" {action}: {switched},");
+                report += &format!(" {action}: {switched},");
             }
-            words + " status: " + device.status.as_deref().unwrap_or("not queried")
+            report + " status: " + device.status.as_deref().unwrap_or("not queried")
         };
-        self.devices.iter().enumerate().map(said).collect::<Vec<_>>().join("; ")
+        self.devices.iter().enumerate().map(describe).collect::<Vec<_>>().join("; ")
     }
 
-    fn words(&self) -> String {
+    fn report_text(&self) -> String {
         self.report.join("; ")
     }
 }
@@ -466,7 +467,7 @@ fn longest_delay<'a>(devices: impl Iterator<Item = &'a FenceDevice>) -> Duration
     devices.map(|device| device.delay).max().unwrap_or_default()
 }
 
-fn word(action: DeviceAction) -> &'static str {
+fn action_name(action: DeviceAction) -> &'static str {
     match action {
         DeviceAction::Status => "status",
         DeviceAction::Off => "off",
@@ -476,7 +477,7 @@ fn word(action: DeviceAction) -> &'static str {
     }
 }
 
-fn words(answer: &DeviceAnswer) -> String {
+fn describe_answer(answer: &DeviceAnswer) -> String {
     match answer {
         DeviceAnswer::Done => "done".to_owned(),
         DeviceAnswer::On => "on".to_owned(),
@@ -484,7 +485,9 @@ fn words(answer: &DeviceAnswer) -> String {
         DeviceAnswer::OffWithoutWord => "exit code 2 with no output".to_owned(),
         DeviceAnswer::Unsupported => "not supported".to_owned(),
         DeviceAnswer::Failed(text) if text.is_empty() => "failed".to_owned(),
-        DeviceAnswer::Failed(text) => format!("failed ({})", text.chars().take(WORDS).collect::<String>()),
+        DeviceAnswer::Failed(text) => {
+            format!("failed ({})", text.chars().take(MAX_MESSAGE_CHARS).collect::<String>())
+        }
         DeviceAnswer::TimedOut => "timed out".to_owned(),
         DeviceAnswer::Uuid(_) => "unexpected response".to_owned(),
     }

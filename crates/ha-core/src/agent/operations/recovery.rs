@@ -33,11 +33,11 @@ impl Agent {
                 continue;
             }
             let resource = owner(&intent.operation.resource);
-            let lives = alive.contains(order);
+            let has_processes = alive.contains(order);
             let outcome = over.get(order).map_or(Some(&Outcome::Lost), Option::as_ref);
-            self.note_change(*order, &intent.operation, outcome);
+            self.track_unstopped(*order, &intent.operation, outcome);
             match over.get(order) {
-                Some(_) if !lives => {}
+                Some(_) if !has_processes => {}
                 Some(Some(Outcome::Exited(0) | Outcome::Lost))
                     if intent.operation.action == Action::Start =>
                 {
@@ -53,14 +53,14 @@ impl Agent {
                 // The operation's completion was not recorded. Its exit code is lost, but it may have
                 // processes: wait for them and do not kill them.
                 Some(None) | None => {
-                    let operation = Operation::new(intent.operation.clone(), OperationStage::Found);
+                    let operation = Operation::new(intent.operation.clone(), OperationStage::Inherited);
                     self.operations.insert(*order, operation);
                     self.out.push(Effect::Watch { order: *order });
                 }
             }
         }
         for order in alive {
-            let known = intents.contains_key(&order) || self.has_left_resource(order);
+            let known = intents.contains_key(&order) || self.start_owns_processes(order);
             if !known {
                 // This is a monitor from the previous agent process. It changes nothing, so it is safe to
                 // kill.

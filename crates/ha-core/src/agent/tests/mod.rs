@@ -15,7 +15,7 @@ use coordinatool_ha_model::protocol::{
 
 use super::{Agent, Effect, Effects, Event, Identity, IntentRecord};
 
-struct Play {
+struct Harness {
     agent: Agent,
     now: Now,
     /// The records on the simulated disk.
@@ -38,12 +38,12 @@ fn identity(run: u64) -> Identity {
     }
 }
 
-impl Play {
+impl Harness {
     /// Creates an agent with epoch 1 registered on link 1.
-    fn obeying() -> Self {
-        let mut play = Self::new();
-        play.sealed(1, 1);
-        play
+    fn registered() -> Self {
+        let mut harness = Self::new();
+        harness.sealed(1, 1);
+        harness
     }
 
     fn new() -> Self {
@@ -51,7 +51,7 @@ impl Play {
     }
 
     fn after(disk: Vec<IntentRecord>, alive: Vec<OrderId>, run: u64) -> Self {
-        let mut play = Self {
+        let mut harness = Self {
             agent: Agent::new(identity(run)),
             now: Now { mono: Mono(1_000_000_000), wall: Wall(0) },
             disk: disk.clone(),
@@ -59,8 +59,8 @@ impl Play {
             disk_works: true,
             effects: Vec::new(),
         };
-        play.event(Event::Recovered { records: disk, alive });
-        play
+        harness.event(Event::Recovered { records: disk, alive });
+        harness
     }
 
     fn event(&mut self, event: Event) {
@@ -80,7 +80,7 @@ impl Play {
         }
     }
 
-    fn hear(&mut self, link: u64, message: ToAgent) {
+    fn receive(&mut self, link: u64, message: ToAgent) {
         self.event(Event::Received { link: LinkId(link), message });
     }
 
@@ -109,11 +109,11 @@ impl Play {
             fresh_ms: 3000,
             lease_ms: Some(20_000),
         };
-        self.hear(link, ToAgent::Hello(hello));
+        self.receive(link, ToAgent::Hello(hello));
     }
 
     fn seal(&mut self, link: u64, epoch: u64, takeover: bool) {
-        self.hear(link, ToAgent::Seal(Seal { epoch: Epoch(epoch), takeover }));
+        self.receive(link, ToAgent::Seal(Seal { epoch: Epoch(epoch), takeover }));
     }
 
     /// Connects manager process `link` on connection `link` and registers `epoch`.
@@ -136,7 +136,7 @@ impl Play {
         let operation = Operation { resource, action, timeout_ms: None };
         let boot = BootId::from("boot 1");
         let agent = self.agent.identity.run;
-        self.hear(link, ToAgent::Order(Order { id, boot, agent, heartbeat, operation }));
+        self.receive(link, ToAgent::Order(Order { id, boot, agent, heartbeat, operation }));
     }
 
     fn rejected(&self, why: Rejected) -> bool {
@@ -179,169 +179,169 @@ impl Play {
 }
 
 #[test]
-fn only_what_is_sealed_is_obeyed() {
-    let mut play = Play::new();
-    play.hello(1, 1, 1);
-    play.order(1, 1, 1, "r", Action::Probe);
-    assert_eq!(play.refused(), Some(Refusal::NotSealed));
-    play.seal(1, 1, false);
-    play.take();
-    let order = play.order(1, 1, 2, "r", Action::Probe);
-    assert!(play.ran(order));
+fn operations_require_a_registered_epoch() {
+    let mut harness = Harness::new();
+    harness.hello(1, 1, 1);
+    harness.order(1, 1, 1, "r", Action::Probe);
+    assert_eq!(harness.refused(), Some(Refusal::NotSealed));
+    harness.seal(1, 1, false);
+    harness.take();
+    let order = harness.order(1, 1, 2, "r", Action::Probe);
+    assert!(harness.ran(order));
 }
 
 #[test]
-fn an_order_below_the_seal_does_nothing_however_late_it_arrives() {
-    let mut play = Play::obeying();
-    play.sealed(2, 2);
+fn an_operation_with_an_old_epoch_is_never_executed() {
+    let mut harness = Harness::registered();
+    harness.sealed(2, 2);
     // The old connection was closed, so its requests are ignored.
-    play.order(1, 1, 1, "r", Action::Start);
-    assert!(play.effects.is_empty(), "{:?}", play.effects);
+    harness.order(1, 1, 1, "r", Action::Start);
+    assert!(harness.effects.is_empty(), "{:?}", harness.effects);
     // A request with the old epoch is refused even on the new connection.
-    play.order(2, 1, 2, "r", Action::Start);
-    assert!(matches!(play.refused(), Some(Refusal::Sealed(Epoch(2)))));
+    harness.order(2, 1, 2, "r", Action::Start);
+    assert!(matches!(harness.refused(), Some(Refusal::Sealed(Epoch(2)))));
 }
 
 #[test]
-fn a_seal_between_intent_and_execution_stops_it() {
-    let mut play = Play::obeying();
-    play.disk_works = false;
-    let order = play.order(1, 1, 1, "r", Action::Start);
-    play.hello(2, 1, 2);
-    play.seal(2, 2, false);
-    play.take();
+fn a_new_epoch_between_intent_and_execution_cancels_the_operation() {
+    let mut harness = Harness::registered();
+    harness.disk_works = false;
+    let order = harness.order(1, 1, 1, "r", Action::Start);
+    harness.hello(2, 1, 2);
+    harness.seal(2, 2, false);
+    harness.take();
     // Records are stored in order. If the intent comes first, the operation runs. If the new epoch comes
     // first, it does not.
-    play.event(Event::Stored { count: 2, error: None });
-    assert!(play.ran(order), "the intent was stored before the new epoch, so the operation must run");
-    let mut play = Play::obeying();
-    play.hello(2, 1, 2);
-    play.disk_works = false;
-    play.seal(2, 2, false);
-    let order = play.order(1, 1, 1, "r", Action::Start);
-    play.event(Event::Stored { count: 3, error: None });
-    assert!(!play.ran(order));
+    harness.event(Event::Stored { count: 2, error: None });
+    assert!(harness.ran(order), "the intent was stored before the new epoch, so the operation must run");
+    let mut harness = Harness::registered();
+    harness.hello(2, 1, 2);
+    harness.disk_works = false;
+    harness.seal(2, 2, false);
+    let order = harness.order(1, 1, 1, "r", Action::Start);
+    harness.event(Event::Stored { count: 3, error: None });
+    assert!(!harness.ran(order));
 }
 
 #[test]
 fn a_start_that_quotes_an_old_heartbeat_is_refused() {
-    let mut play = Play::obeying();
-    let number = play.agent.heartbeats.last;
-    play.wait(Duration::from_millis(3500));
-    play.take();
+    let mut harness = Harness::registered();
+    let number = harness.agent.heartbeats.last;
+    harness.wait(Duration::from_millis(3500));
+    harness.take();
     for (action, refused) in [(Action::Start, true), (Action::Stop, false)] {
         let id = OrderId { epoch: Epoch(1), run: ManagerRun(1), number: 1 + u64::from(refused) };
-        play.order_quoting(number, 1, id, "r", action);
-        assert_eq!(!play.ran(id), refused, "{action:?}");
+        harness.order_quoting(number, 1, id, "r", action);
+        assert_eq!(!harness.ran(id), refused, "{action:?}");
     }
-    assert!(matches!(play.refused(), Some(Refusal::StaleHeartbeat(3500))));
+    assert!(matches!(harness.refused(), Some(Refusal::StaleHeartbeat(3500))));
 }
 
 #[test]
-fn another_manager_is_obeyed_only_after_a_takeover() {
-    let mut play = Play::new();
-    play.sealed(1, 5);
-    play.hello(2, 2, 2);
-    play.seal(2, 9, false);
-    assert!(play.rejected(Rejected::Manager { obeys: ManagerId(1) }));
-    play.hello(3, 2, 3);
-    play.seal(3, 5, true);
-    assert!(play.rejected(Rejected::Epoch { sealed: Epoch(5) }));
-    play.hello(4, 2, 4);
-    play.take();
-    play.seal(4, 6, true);
-    assert!(play.sent(|message| matches!(message, FromAgent::Sealed { .. })));
-    assert!(play.effects.contains(&Effect::Close { link: LinkId(1) }));
+fn another_manager_is_accepted_only_after_a_takeover() {
+    let mut harness = Harness::new();
+    harness.sealed(1, 5);
+    harness.hello(2, 2, 2);
+    harness.seal(2, 9, false);
+    assert!(harness.rejected(Rejected::Manager { obeys: ManagerId(1) }));
+    harness.hello(3, 2, 3);
+    harness.seal(3, 5, true);
+    assert!(harness.rejected(Rejected::Epoch { sealed: Epoch(5) }));
+    harness.hello(4, 2, 4);
+    harness.take();
+    harness.seal(4, 6, true);
+    assert!(harness.sent(|message| matches!(message, FromAgent::Sealed { .. })));
+    assert!(harness.effects.contains(&Effect::Close { link: LinkId(1) }));
 }
 
 #[test]
-fn seals_survive_a_restart() {
-    let mut play = Play::new();
-    play.sealed(1, 5);
-    let mut play = Play::after(play.disk, Vec::new(), 2);
-    play.hello(1, 1, 9);
-    play.seal(1, 4, false);
-    assert!(play.rejected(Rejected::Epoch { sealed: Epoch(5) }));
-    play.hello(2, 1, 9);
-    play.seal(2, 5, false);
-    assert!(play.sent(|message| matches!(message, FromAgent::Rejected(Rejected::Epoch { .. }))));
+fn the_registered_epoch_survives_a_restart() {
+    let mut harness = Harness::new();
+    harness.sealed(1, 5);
+    let mut harness = Harness::after(harness.disk, Vec::new(), 2);
+    harness.hello(1, 1, 9);
+    harness.seal(1, 4, false);
+    assert!(harness.rejected(Rejected::Epoch { sealed: Epoch(5) }));
+    harness.hello(2, 1, 9);
+    harness.seal(2, 5, false);
+    assert!(harness.sent(|message| matches!(message, FromAgent::Rejected(Rejected::Epoch { .. }))));
 }
 
 #[test]
 fn one_operation_on_a_resource_at_a_time() {
-    let mut play = Play::obeying();
-    let first = play.order(1, 1, 1, "r", Action::Start);
-    play.order(1, 1, 2, "r", Action::Probe);
-    assert_eq!(play.refused(), Some(Refusal::Busy(first)));
-    let other = play.order(1, 1, 3, "s", Action::Start);
-    assert!(play.ran(first) && play.ran(other));
+    let mut harness = Harness::registered();
+    let first = harness.order(1, 1, 1, "r", Action::Start);
+    harness.order(1, 1, 2, "r", Action::Probe);
+    assert_eq!(harness.refused(), Some(Refusal::Busy(first)));
+    let other = harness.order(1, 1, 3, "s", Action::Start);
+    assert!(harness.ran(first) && harness.ran(other));
 }
 
 #[test]
 fn results_are_kept_until_a_manager_has_them() {
-    let mut play = Play::obeying();
-    let start = play.order(1, 1, 1, "r", Action::Start);
-    play.event(Event::Disconnected { link: LinkId(1) });
-    play.exit(start, Outcome::Exited(0), false);
-    play.take();
-    play.hello(2, 1, 1);
-    play.seal(2, 1, false);
-    assert_eq!(play.finished().map(|finished| finished.order), Some(start));
-    play.hear(2, ToAgent::Forget { orders: vec![start] });
-    play.event(Event::Disconnected { link: LinkId(2) });
-    play.take();
-    play.hello(3, 1, 1);
-    play.seal(3, 1, false);
-    assert_eq!(play.finished(), None);
+    let mut harness = Harness::registered();
+    let start = harness.order(1, 1, 1, "r", Action::Start);
+    harness.event(Event::Disconnected { link: LinkId(1) });
+    harness.exit(start, Outcome::Exited(0), false);
+    harness.take();
+    harness.hello(2, 1, 1);
+    harness.seal(2, 1, false);
+    assert_eq!(harness.finished().map(|finished| finished.order), Some(start));
+    harness.receive(2, ToAgent::Forget { orders: vec![start] });
+    harness.event(Event::Disconnected { link: LinkId(2) });
+    harness.take();
+    harness.hello(3, 1, 1);
+    harness.seal(3, 1, false);
+    assert_eq!(harness.finished(), None);
 }
 
 #[test]
-fn a_seal_that_is_being_stored_counts_already() {
+fn a_registration_counts_while_it_is_being_stored() {
     for (manager, epoch, run) in [(2, 2, 2), (1, 1, 2), (1, 0, 1)] {
-        let mut play = Play::new();
-        play.disk_works = false;
-        play.hello(1, 1, 1);
-        play.hello(2, manager, run);
-        play.seal(1, 1, false);
-        play.seal(2, epoch, false);
-        assert!(play.sent(|message| matches!(message, FromAgent::Rejected(_))), "{manager} {epoch} {run}");
-        play.event(Event::Stored { count: 1, error: None });
-        assert_eq!((play.agent.sealed(), play.agent.obeyed), (Epoch(1), Some(LinkId(1))));
+        let mut harness = Harness::new();
+        harness.disk_works = false;
+        harness.hello(1, 1, 1);
+        harness.hello(2, manager, run);
+        harness.seal(1, 1, false);
+        harness.seal(2, epoch, false);
+        assert!(harness.sent(|message| matches!(message, FromAgent::Rejected(_))), "{manager} {epoch} {run}");
+        harness.event(Event::Stored { count: 1, error: None });
+        assert_eq!((harness.agent.sealed(), harness.agent.active_link), (Epoch(1), Some(LinkId(1))));
     }
 }
 
 #[test]
-fn nothing_is_executed_that_could_not_be_stored() {
-    let mut play = Play::obeying();
-    play.disk_works = false;
-    let order = play.order(1, 1, 1, "r", Action::Start);
-    play.event(Event::Stored { count: play.stored + 1, error: Some("no space".to_owned()) });
-    assert!(!play.ran(order));
-    assert_eq!(play.refused(), Some(Refusal::NotStored("no space".to_owned())));
-    assert!(play.agent.unfinished().is_empty());
+fn an_operation_is_refused_if_its_intent_cannot_be_stored() {
+    let mut harness = Harness::registered();
+    harness.disk_works = false;
+    let order = harness.order(1, 1, 1, "r", Action::Start);
+    harness.event(Event::Stored { count: harness.stored + 1, error: Some("no space".to_owned()) });
+    assert!(!harness.ran(order));
+    assert_eq!(harness.refused(), Some(Refusal::NotStored("no space".to_owned())));
+    assert!(harness.agent.unfinished().is_empty());
 }
 
 #[test]
 fn the_watchdog_is_fed_from_when_the_acknowledged_heartbeat_was_sent() {
-    let mut play = Play::obeying();
-    let sent = play.now.mono;
-    let number = play.agent.heartbeats.last;
-    play.wait(Duration::from_secs(5));
-    play.take();
-    play.hear(1, ToAgent::Acknowledge { number });
-    assert_eq!(play.take(), [Effect::FeedWatchdogUntil(sent + Duration::from_secs(20))]);
+    let mut harness = Harness::registered();
+    let sent = harness.now.mono;
+    let number = harness.agent.heartbeats.last;
+    harness.wait(Duration::from_secs(5));
+    harness.take();
+    harness.receive(1, ToAgent::Acknowledge { number });
+    assert_eq!(harness.take(), [Effect::FeedWatchdogUntil(sent + Duration::from_secs(20))]);
     // Acknowledgements of an unsent or already acknowledged heartbeat have no effect.
-    play.hear(1, ToAgent::Acknowledge { number: number + 100 });
-    play.hear(1, ToAgent::Acknowledge { number });
-    assert!(play.take().is_empty());
+    harness.receive(1, ToAgent::Acknowledge { number: number + 100 });
+    harness.receive(1, ToAgent::Acknowledge { number });
+    assert!(harness.take().is_empty());
 }
 
 #[test]
-fn what_was_started_is_remembered_until_it_is_stopped() {
-    let asked = |play: &mut Play, epoch| {
-        let probe = play.order(1, epoch, 9, "r", Action::Probe);
-        play.exit(probe, Outcome::Exited(7), false);
-        play.finished().unwrap().unstopped
+fn a_started_resource_is_tracked_until_it_is_stopped() {
+    let probe_unstopped = |harness: &mut Harness, epoch| {
+        let probe = harness.order(1, epoch, 9, "r", Action::Probe);
+        harness.exit(probe, Outcome::Exited(7), false);
+        harness.finished().unwrap().unstopped
     };
     // Columns: outcome of the start, outcome of a following stop, whether the resource then counts as not
     // stopped.
@@ -353,53 +353,53 @@ fn what_was_started_is_remembered_until_it_is_stopped() {
         (Outcome::Exited(0), Some(Outcome::Exited(1)), true),
         (Outcome::Exited(0), Some(Outcome::Exited(0)), false),
     ] {
-        let mut play = Play::obeying();
-        let mut orders = vec![play.order(1, 1, 1, "r", Action::Start)];
-        play.exit(orders[0], start.clone(), false);
+        let mut harness = Harness::registered();
+        let mut orders = vec![harness.order(1, 1, 1, "r", Action::Start)];
+        harness.exit(orders[0], start.clone(), false);
         if let Some(stop) = &stop {
-            orders.push(play.order(1, 1, 2, "r", Action::Stop));
-            play.exit(orders[1], stop.clone(), false);
+            orders.push(harness.order(1, 1, 2, "r", Action::Stop));
+            harness.exit(orders[1], stop.clone(), false);
         }
-        assert_eq!(asked(&mut play, 1), unstopped, "{start} {stop:?}");
+        assert_eq!(probe_unstopped(&mut harness, 1), unstopped, "{start} {stop:?}");
         // The answer is the same after the manager has acknowledged the results and the agent has restarted.
-        play.hear(1, ToAgent::Forget { orders });
-        let mut play = Play::after(play.disk, Vec::new(), 2);
-        play.sealed(1, 2);
-        assert_eq!(asked(&mut play, 2), unstopped, "{start} {stop:?}, restarted");
+        harness.receive(1, ToAgent::Forget { orders });
+        let mut harness = Harness::after(harness.disk, Vec::new(), 2);
+        harness.sealed(1, 2);
+        assert_eq!(probe_unstopped(&mut harness, 2), unstopped, "{start} {stop:?}, restarted");
     }
 }
 
 #[test]
-fn a_machine_goes_down_when_its_manager_has_stopped_what_is_there() {
-    let exits = |play: &Play| play.effects.iter().any(|effect| matches!(effect, Effect::Exit));
-    let mut play = Play::obeying();
-    let started = play.order(1, 1, 1, "r", Action::Start);
-    play.event(Event::Leave);
-    assert!(play.sent(|message| *message == FromAgent::Leaving) && !exits(&play));
-    play.exit(started, Outcome::Exited(0), false);
-    play.take();
+fn shutdown_waits_until_the_manager_has_stopped_the_resources() {
+    let exits = |harness: &Harness| harness.effects.iter().any(|effect| matches!(effect, Effect::Exit));
+    let mut harness = Harness::registered();
+    let started = harness.order(1, 1, 1, "r", Action::Start);
+    harness.event(Event::Leave);
+    assert!(harness.sent(|message| *message == FromAgent::Leaving) && !exits(&harness));
+    harness.exit(started, Outcome::Exited(0), false);
+    harness.take();
     // The agent refuses new starts but still executes stops.
-    play.order(1, 1, 2, "r", Action::Start);
-    assert_eq!(play.refused(), Some(Refusal::OtherRun));
-    let stop = play.order(1, 1, 3, "r", Action::Stop);
-    play.exit(stop, Outcome::Exited(0), false);
-    play.wait(Duration::from_secs(100));
-    assert!(!exits(&play), "the agent must wait for a connected manager without a timeout");
-    play.hear(1, ToAgent::Leave);
-    assert!(play.sent(|message| *message == FromAgent::Left) && !exits(&play));
-    play.event(Event::Disconnected { link: LinkId(1) });
-    assert!(exits(&play));
+    harness.order(1, 1, 2, "r", Action::Start);
+    assert_eq!(harness.refused(), Some(Refusal::OtherRun));
+    let stop = harness.order(1, 1, 3, "r", Action::Stop);
+    harness.exit(stop, Outcome::Exited(0), false);
+    harness.wait(Duration::from_secs(100));
+    assert!(!exits(&harness), "the agent must wait for a connected manager without a timeout");
+    harness.receive(1, ToAgent::Leave);
+    assert!(harness.sent(|message| *message == FromAgent::Left) && !exits(&harness));
+    harness.event(Event::Disconnected { link: LinkId(1) });
+    assert!(exits(&harness));
 
     // The agent waits only briefly for an absent manager, and not at all for one whose protocol has no
     // shutdown messages.
-    let mut play = Play::obeying();
-    play.event(Event::Disconnected { link: LinkId(1) });
-    play.event(Event::Leave);
-    assert!(!exits(&play) && play.agent.next_deadline() <= play.now.mono + Duration::from_secs(5));
-    play.wait(Duration::from_secs(5));
-    assert!(exits(&play));
-    let mut play = Play::obeying();
-    play.agent.sessions.values_mut().for_each(|session| session.speaks(1));
-    play.event(Event::Leave);
-    assert!(exits(&play) && !play.sent(|message| *message == FromAgent::Leaving));
+    let mut harness = Harness::registered();
+    harness.event(Event::Disconnected { link: LinkId(1) });
+    harness.event(Event::Leave);
+    assert!(!exits(&harness) && harness.agent.next_deadline() <= harness.now.mono + Duration::from_secs(5));
+    harness.wait(Duration::from_secs(5));
+    assert!(exits(&harness));
+    let mut harness = Harness::registered();
+    harness.agent.sessions.values_mut().for_each(|session| session.set_version(1));
+    harness.event(Event::Leave);
+    assert!(exits(&harness) && !harness.sent(|message| *message == FromAgent::Leaving));
 }

@@ -45,7 +45,7 @@ impl Plan {
         self.consequences.dedup();
         self.records.extend(other.records);
         match (&mut self.then, other.then) {
-            (Then::LookAnew(all), Then::LookAnew(more)) => all.extend(more),
+            (Then::Reprobe(all), Then::Reprobe(more)) => all.extend(more),
             (Then::ClearFailures(all), Then::ClearFailures(more)) => all.extend(more),
             _ => {}
         }

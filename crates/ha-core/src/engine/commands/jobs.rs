@@ -50,9 +50,9 @@ impl View<'_> {
         mut jobs: impl Iterator<Item = &'a Job>,
         own: Option<CommandId>,
     ) -> Result<(), Denied> {
-        let at_work: BTreeMap<_, _> = self.objects_at_work().collect();
+        let busy_objects: BTreeMap<_, _> = self.objects_with_open_jobs().collect();
         let other = |job: &'a Job| {
-            Some((&job.object, *at_work.get(job.object.as_str()).filter(|id| Some(**id) != own)?))
+            Some((&job.object, *busy_objects.get(job.object.as_str()).filter(|id| Some(**id) != own)?))
         };
         match jobs.find_map(other) {
             Some((object, id)) => conflict(format!(
@@ -74,8 +74,8 @@ impl View<'_> {
             } => group(resource.as_str()) == group(target),
             _ => false,
         };
-        let at_work: BTreeSet<_> = self.objects_at_work().map(|(_, id)| id).collect();
-        match at_work
+        let busy_objects: BTreeSet<_> = self.objects_with_open_jobs().map(|(_, id)| id).collect();
+        match busy_objects
             .iter()
             .find(|id| self.state.jobs.get(id).is_some_and(|all| all.jobs.iter().any(rewrites)))
         {
@@ -89,7 +89,7 @@ impl View<'_> {
 
     pub(super) fn plan_steering(&self, command: CommandId, steering: Steering) -> Result<Plan, Denied> {
         self.require_acting()?;
-        let Some(given) = self.state.commands.get(&command) else {
+        let Some(stored) = self.state.commands.get(&command) else {
             return not_found(format!(
                 "Command {command} does not exist, or is too old to be in the history."
             ));
@@ -99,11 +99,11 @@ impl View<'_> {
                 "Command {command} has no jobs to control; its changes are already in effect."
             ));
         };
-        let goes_on = matches!(given.progress, Progress::Running { .. });
+        let is_running = matches!(stored.progress, Progress::Running { .. });
         let control = |control| vec![Record::Job(JobRecord::Control { command, control })];
         let (event, consequence, records) = match steering {
             Steering::Retry => return self.plan_retry(command),
-            _ if !goes_on => return conflict(format!("Command {command} has already finished.")),
+            _ if !is_running => return conflict(format!("Command {command} has already finished.")),
             _ if all.control == Control::Cancelled => {
                 return conflict(format!("Command {command} has already been cancelled."));
             }
@@ -117,21 +117,21 @@ impl View<'_> {
                 control(Control::Cancelled),
             ),
         };
-        let consequences = vec![format!("{}: {consequence}", given.what)];
+        let consequences = vec![format!("{}: {consequence}", stored.what)];
         Ok(Plan { consequences, records, ..Plan::new(event, format!("command {command}")) })
     }
 
     fn plan_retry(&self, command: CommandId) -> Result<Plan, Denied> {
-        let (Some(given), Some(all)) = (self.state.commands.get(&command), self.state.jobs.get(&command))
+        let (Some(stored), Some(all)) = (self.state.commands.get(&command), self.state.jobs.get(&command))
         else {
             return not_found(format!("Command {command} does not exist."));
         };
-        let goes_on = matches!(given.progress, Progress::Running { .. });
+        let is_running = matches!(stored.progress, Progress::Running { .. });
         let left = || all.jobs.iter().filter(|job| !job.is_done());
-        if goes_on && all.control == Control::Cancelled {
+        if is_running && all.control == Control::Cancelled {
             return conflict(format!("Command {command} is still being cancelled."));
         }
-        if !left().any(|job| !goes_on || job.end.is_some()) {
+        if !left().any(|job| !is_running || job.end.is_some()) {
             return conflict(format!("Command {command} has no failed jobs to retry."));
         }
         if left().any(|job| matches!(job.goal, JobGoal::Changed { change: Change::Plugin(_), .. })) {
@@ -148,15 +148,15 @@ impl View<'_> {
             );
         }
         self.check_conflicts(left(), Some(command))?;
-        let what = given.what.clone();
-        let by = given.by.clone();
-        let reason = given.reason.clone();
+        let what = stored.what.clone();
+        let by = stored.by.clone();
+        let reason = stored.reason.clone();
         let progress = Progress::Running { doing: "retrying".to_owned() };
         Ok(Plan {
             consequences: left().map(|job| format!("{}: {}", job.object, job.goal)).collect(),
             records: vec![
                 Record::Job(JobRecord::Retry { command }),
-                Record::Command { id: command, what, by, reason, at: given.at, progress },
+                Record::Command { id: command, what, by, reason, at: stored.at, progress },
             ],
             then: Then::Retry(command),
             ..Plan::new("retry", format!("command {command}"))

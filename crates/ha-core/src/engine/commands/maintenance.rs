@@ -17,7 +17,7 @@ use crate::engine::view::View;
 use crate::engine::view::management::not_found;
 
 /// Formats a duration in the syntax that operators use, such as `1h30m`.
-fn in_words(time: Duration) -> String {
+fn format_duration(time: Duration) -> String {
     let seconds = time.as_secs();
     let parts = [(seconds / 3600, "h"), (seconds / 60 % 60, "m"), (seconds % 60, "s")];
     let text: String =
@@ -51,7 +51,7 @@ impl View<'_> {
                 format!(
                     "the manager will not act on {covered} for {}, and will then probe its resources \
                      again",
-                    in_words(time)
+                    format_duration(time)
                 ),
                 format!("maintenance of {covered}"),
                 Then::Nothing,
@@ -59,7 +59,7 @@ impl View<'_> {
             None => (
                 format!("the manager will probe the resources of {covered} and resume managing them"),
                 format!("end the maintenance of {covered}"),
-                Then::LookAnew(self.groups_covered(&covered)),
+                Then::Reprobe(self.groups_covered(&covered)),
             ),
         };
         Ok(Plan {
@@ -118,9 +118,9 @@ impl Engine {
         for covered in self.commands.ended_maintenances(now.mono) {
             let record = self.view().maintenance_record(&covered, None);
             self.state.record(record);
-            self.note(now, "maintenance_over", &covered.to_string(), None, None);
+            self.record_event(now, "maintenance_over", &covered.to_string(), None, None);
             for group in self.view().groups_covered(&covered) {
-                self.look_anew(now, &group);
+                self.reprobe_group(now, &group);
             }
         }
         self.groups.touch_all();
@@ -133,10 +133,10 @@ impl Engine {
         let maintained = self.view().maintained();
         self.commands.schedule_maintenances(maintained, now);
         match self.commands.next_maintenance_end() {
-            Some(first) => self.timers.set(Timer::Maintenance, first.max(now.mono + MOMENT)),
+            Some(first) => self.timers.set(Timer::Maintenance, first.max(now.mono + MIN_TIMER_DELAY)),
             None => self.timers.cancel(&Timer::Maintenance),
         }
     }
 }
 
-const MOMENT: Duration = Duration::from_millis(1);
+const MIN_TIMER_DELAY: Duration = Duration::from_millis(1);

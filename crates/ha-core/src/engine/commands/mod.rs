@@ -53,7 +53,7 @@ impl Plan {
 /// The action that follows immediately after a plan's records are applied.
 enum Then {
     Nothing,
-    LookAnew(Vec<GroupId>),
+    Reprobe(Vec<GroupId>),
     Power(HostId, PowerKind),
     ConfirmOff(HostId),
     ClearFailures(Vec<ResourceId>),
@@ -81,7 +81,7 @@ impl Engine {
 
     fn carry_out(&mut self, now: Now, plan: Plan, by: String, reason: Option<String>) -> CommandId {
         let id = CommandId(self.state.last_command.0 + 1);
-        self.note_by(now, plan.event, &plan.object, None, &by, reason.clone());
+        self.record_event_by(now, plan.event, &plan.object, None, &by, reason.clone());
         for record in plan.records {
             self.state.record(record);
         }
@@ -99,7 +99,7 @@ impl Engine {
         self.commands.follow(id, plan.goal);
         match plan.then {
             Then::Nothing => {}
-            Then::LookAnew(groups) => groups.iter().for_each(|group| self.look_anew(now, group)),
+            Then::Reprobe(groups) => groups.iter().for_each(|group| self.reprobe_group(now, group)),
             Then::Power(host, kind) => {
                 let why = reason.unwrap_or_else(|| "requested by an operator".to_owned());
                 self.begin_power(now, &host, PowerRequest { kind, by, why, command: Some(id) });
@@ -163,7 +163,7 @@ impl View<'_> {
                              host or started on its home host"
                     )],
                     records: vec![Record::GroupFlags { group: group.clone(), flags }],
-                    then: Then::LookAnew(vec![group.clone()]),
+                    then: Then::Reprobe(vec![group.clone()]),
                     ..Plan::new("manage", group)
                 })
             }

@@ -40,7 +40,7 @@ impl View<'_> {
     pub(super) fn plan_power(&self, host: &HostId, action: PowerCommand) -> Result<Plan, Denied> {
         self.require_host(host)?;
         // The command may replace a running power query, but not a power change.
-        if self.fencing.runs().get(host).is_some_and(|run| run.kind() != PowerKind::Look) {
+        if self.fencing.runs().get(host).is_some_and(|run| run.kind() != PowerKind::Query) {
             return conflict(format!(
                 "A power operation on '{host}' is already in progress. Wait for it to finish."
             ));
@@ -51,9 +51,9 @@ impl View<'_> {
         let (event, what, kind) = match action {
             PowerCommand::On => ("power_on_requested", "power on", PowerKind::On),
             PowerCommand::Off => ("power_off_requested", "power off", PowerKind::Fence { automatic: false }),
-            PowerCommand::Status => ("power_status", "query the power state of", PowerKind::Look),
+            PowerCommand::Status => ("power_status", "query the power state of", PowerKind::Query),
         };
-        if kind != PowerKind::Look {
+        if kind != PowerKind::Query {
             self.require_acting()?;
         }
         Ok(Plan {
@@ -75,7 +75,7 @@ impl View<'_> {
         if entry.is_up() {
             return conflict(format!("Cannot confirm that '{host}' is off: its agent is connected."));
         }
-        if self.fencing.runs().get(&host).is_some_and(PowerRun::lets_in) {
+        if self.fencing.runs().get(&host).is_some_and(PowerRun::grants_access) {
             return conflict(format!(
                 "Cannot confirm that '{host}' is off: it is being powered on or unfenced."
             ));
@@ -127,7 +127,7 @@ impl Engine {
             result,
             at: now.wall.0,
         });
-        self.break_off_power(now, host, "an operator confirmed that the host is off");
+        self.abort_power_run(now, host, "an operator confirmed that the host is off");
         self.hosts.prove_off(host, OffEvidence::Operator, now.mono);
         self.lose_link(now, host, "an operator confirmed that the host is off");
         self.host_is_off(now, host);

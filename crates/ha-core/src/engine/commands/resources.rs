@@ -13,7 +13,7 @@ use crate::engine::view::management::{conflict, not_found};
 
 impl View<'_> {
     /// Rejects a start or stop in a group that an operator or a job currently controls.
-    fn in_charge(&self, verb: &str, target: &str, group: &GroupId) -> Result<(), Denied> {
+    fn require_managed(&self, verb: &str, target: &str, group: &GroupId) -> Result<(), Denied> {
         if self.is_managed(group) {
             return Ok(());
         }
@@ -36,7 +36,7 @@ impl View<'_> {
             return not_found(format!("No group or resource is named '{target}'."));
         };
         let group = resource.group.clone();
-        self.in_charge("start", target, &group)?;
+        self.require_managed("start", target, &group)?;
         if self.group(&group)?.rules.is_stopped() {
             return conflict(format!(
                 "Could not start '{target}': its group is configured with `level: stop`."
@@ -85,7 +85,7 @@ impl View<'_> {
             return not_found(format!("No group or resource is named '{target}'."));
         };
         let group = resource.group.clone();
-        self.in_charge("stop", target, &group)?;
+        self.require_managed("stop", target, &group)?;
         let whole = resource.parent.is_none();
         let record = if whole {
             Record::GroupFlags {
@@ -148,13 +148,13 @@ impl View<'_> {
 impl Engine {
     /// Discards the observed state of a group and probes its members on all candidate hosts, so that no
     /// action rests on old results.
-    pub(super) fn look_anew(&mut self, now: Now, id: &GroupId) {
+    pub(super) fn reprobe_group(&mut self, now: Now, id: &GroupId) {
         let Some(group) = self.config.groups.get(id).cloned() else { return };
         for member in &group.members {
-            let Some((subject, _)) = self.resources.subject_of(member) else { continue };
-            self.resources.invalidate(subject, now);
-            for host in self.resources.candidates(subject) {
-                self.look(now, subject, &host);
+            let Some((definition, _)) = self.resources.definition_of(member) else { continue };
+            self.resources.invalidate(definition, now);
+            for host in self.resources.candidates(definition) {
+                self.probe(now, definition, &host);
             }
         }
     }

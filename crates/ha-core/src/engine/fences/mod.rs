@@ -28,12 +28,13 @@ use super::parts::fencing::{
     Attempt, Course, PowerKind, PowerOutcome, PowerRequest, PowerRun, PowerStep, RunConditions, RunNumber,
 };
 use super::parts::hosts::MustFence;
-use super::parts::resources::SubjectId;
+use super::parts::resources::DefinitionId;
 use super::timers::Timer;
 use crate::power_change::PowerChange;
 
 /// The delays before each retry of a failed automatic fencing. After the last retry, an operator must act.
-const REPEAT: [Duration; 3] = [Duration::from_secs(5), Duration::from_secs(15), Duration::from_secs(45)];
+const RETRY_DELAYS: [Duration; 3] =
+    [Duration::from_secs(5), Duration::from_secs(15), Duration::from_secs(45)];
 
 impl Engine {
     /// Stores an intent if needed and begins a power run. The new run may replace only a power query or a
@@ -42,11 +43,11 @@ impl Engine {
         let (course, action) = match request.kind {
             PowerKind::Fence { .. } => (self.change(host, Goal::Off, now.mono), Some("off")),
             PowerKind::On => (self.change(host, Goal::On, now.mono), Some("on")),
-            PowerKind::Look | PowerKind::WaitOut => (self.change(host, Goal::Status, now.mono), None),
+            PowerKind::Query | PowerKind::WaitOut => (self.change(host, Goal::Status, now.mono), None),
             PowerKind::Unfence => (Course::Unfence(self.unfencing(host)), Some("unfence")),
         };
         if let Some(other) = self.fencing.end_run(host) {
-            let idle = other.kind() == PowerKind::Look || other.awaits_retry();
+            let idle = other.kind() == PowerKind::Query || other.awaits_retry();
             assert!(idle, "cannot begin a power run while another is active: {:?}", other.kind());
             let why = "replaced by another power command";
             self.end_attempt(now, host, &other, false, why);
@@ -55,7 +56,7 @@ impl Engine {
                     now,
                     host,
                     command,
-                    PowerKind::Look,
+                    PowerKind::Query,
                     &PowerOutcome::Aborted(why.to_owned()),
                 );
             }
@@ -69,11 +70,11 @@ impl Engine {
         let intent = action.map(|action| self.record_intent(now, host, action, automatic, reason));
         if matches!(request.kind, PowerKind::Fence { .. }) {
             self.hosts.fencing_begun(host);
-            self.note_by(now, "fencing", host.as_str(), None, &request.by, Some(request.why.clone()));
+            self.record_event_by(now, "fencing", host.as_str(), None, &request.by, Some(request.why.clone()));
         }
         let attempt = Attempt { course, intent, bystanders: self.bystanders(host) };
         self.fencing.begin_run(host.clone(), request, attempt, None);
-        self.judge_host(now, host);
+        self.assess_host(now, host);
         self.drive_power(now, host, None);
     }
 
@@ -123,7 +124,7 @@ impl Engine {
             None => {}
             Some(PowerStep::Call(device, action)) => self.call_device(now, host, device, action),
             Some(PowerStep::WaitUntil(until)) => self.timers.set(Timer::Power(host.clone()), until),
-            Some(PowerStep::Verify) => self.listen(now, host),
+            Some(PowerStep::Verify) => self.await_bystanders(now, host),
             Some(PowerStep::UnfencingOver) => self.unfencing_over(now, host),
             Some(PowerStep::Over(verdict)) => self.power_over(now, host, verdict),
         }
@@ -143,13 +144,13 @@ impl Engine {
 
     fn power_over(&mut self, now: Now, host: &HostId, verdict: Verdict) {
         let Some(run) = self.fencing.end_run(host) else { return };
-        let said = PowerOutcome::from(&verdict);
-        self.hosts.power_run_ended(host, said.clone(), now);
+        let outcome = PowerOutcome::from(&verdict);
+        self.hosts.power_run_ended(host, outcome.clone(), now);
         let mut command = run.request().command;
         match (run.kind(), verdict) {
             (PowerKind::Fence { automatic }, Verdict::Failed(why))
                 if automatic
-                    && run.retries() < REPEAT.len()
+                    && run.retries() < RETRY_DELAYS.len()
                     && self.view().acts()
                     && !self.view().is_distrusted(host)
                     && !self.view().is_back(host) =>
@@ -160,7 +161,7 @@ impl Engine {
                 let unheard = self.bystanders_to_hear(&run);
                 if acted && !unheard.is_empty() {
                     self.fencing.verify(host.clone(), run, unheard, now.mono);
-                    return self.listen(now, host);
+                    return self.await_bystanders(now, host);
                 }
                 self.fenced(now, host, &run, acted);
                 if self.take_off_proof(now, host, command) == OffReport::AwaitsSilence {
@@ -172,36 +173,36 @@ impl Engine {
                 self.fence_failed(now, host, &run, "the fence devices report that the host is still on")
             }
             (PowerKind::Fence { .. }, Verdict::Failed(why)) => self.fence_failed(now, host, &run, &why),
-            (PowerKind::WaitOut, _) => self.waited_out(now, host, &said),
-            (PowerKind::Look, Verdict::Off { .. }) => {
+            (PowerKind::WaitOut, _) => self.waited_out(now, host, &outcome),
+            (PowerKind::Query, Verdict::Off { .. }) => {
                 self.take_off_proof(now, host, None);
             }
-            (PowerKind::Look, Verdict::On) => {
+            (PowerKind::Query, Verdict::On) => {
                 self.seen_on(now, host, "but its fence devices now report that it is on")
             }
             // The power state is unknown. It is queried again before the off-proof is used.
-            (PowerKind::Look, Verdict::Failed(_)) => self.ask_again_later(now, host),
-            (PowerKind::On, _) => self.switched_on(now, host, &run, &said),
+            (PowerKind::Query, Verdict::Failed(_)) => self.retry_power_query_later(now, host),
+            (PowerKind::On, _) => self.switched_on(now, host, &run, &outcome),
             // An unfencing normally ends in `unfencing_over`. It gets here only if it was aborted.
             (PowerKind::Unfence, _) => {
                 self.fencing.release_agents();
-                self.end_attempt(now, host, &run, false, &said.to_string());
+                self.end_attempt(now, host, &run, false, &outcome.to_string());
             }
         }
         if let Some(command) = command {
-            self.power_command_over(now, host, command, run.kind(), &said);
+            self.power_command_over(now, host, command, run.kind(), &outcome);
         }
         self.unfence_if_needed(now, host);
-        self.judge_host(now, host);
+        self.assess_host(now, host);
         self.groups.touch_host(host);
-        if !matches!(run.kind(), PowerKind::Look | PowerKind::Unfence) {
-            self.touch_groups_of_the_lost();
+        if !matches!(run.kind(), PowerKind::Query | PowerKind::Unfence) {
+            self.touch_disconnected_hosts();
         }
     }
 
     /// Schedules a retry of a failed automatic fencing.
     fn fence_again(&mut self, now: Now, host: &HostId, run: PowerRun, why: String) {
-        let at = now.mono + REPEAT[run.retries()];
+        let at = now.mono + RETRY_DELAYS[run.retries()];
         self.fence_failed(now, host, &run, &why);
         let course = self.change(host, Goal::Off, at);
         // A retry is part of the same automatic attempt, so it does not count against `fence_attempts`.
@@ -211,7 +212,7 @@ impl Engine {
         self.fencing.retry(host.clone(), run, why, attempt, at);
         self.timers.set(Timer::Power(host.clone()), at);
         self.groups.touch_host(host);
-        self.touch_groups_of_the_lost();
+        self.touch_disconnected_hosts();
     }
 
     fn end_attempt(&mut self, now: Now, host: &HostId, run: &PowerRun, success: bool, result: &str) {
@@ -224,14 +225,20 @@ impl Engine {
 
     fn fence_failed(&mut self, now: Now, host: &HostId, run: &PowerRun, why: &str) {
         self.end_attempt(now, host, run, false, why);
-        self.note(now, "fence_failed", host.as_str(), None, Some(why.to_owned()));
+        self.record_event(now, "fence_failed", host.as_str(), None, Some(why.to_owned()));
     }
 
     /// Records a successful fencing: the devices report the host as off, and no evidence contradicts them.
     fn fenced(&mut self, now: Now, host: &HostId, run: &PowerRun, acted: bool) {
         let result = if acted { "off" } else { "already off" };
         self.end_attempt(now, host, run, true, result);
-        self.note(now, "fence", host.as_str(), None, Some(format!("{result} ({})", run.request().why)));
+        self.record_event(
+            now,
+            "fence",
+            host.as_str(),
+            None,
+            Some(format!("{result} ({})", run.request().why)),
+        );
         if run.kind() == (PowerKind::Fence { automatic: true }) && self.config.settings.power_on_after_fence {
             self.fencing.schedule_power_on(host.clone());
         }
@@ -240,7 +247,7 @@ impl Engine {
 
     /// Aborts this manager's power run for a host, because the host has reconnected or an operator confirmed
     /// that it is off.
-    pub(in crate::engine) fn break_off_power(&mut self, now: Now, host: &HostId, why: &str) {
+    pub(in crate::engine) fn abort_power_run(&mut self, now: Now, host: &HostId, why: &str) {
         // A fence call of a dead manager cannot be cancelled and could still hit the host after it is powered
         // on, so keep waiting for it to expire.
         if self.fencing.runs().get(host).is_some_and(|run| run.kind() == PowerKind::WaitOut) {
@@ -258,37 +265,53 @@ impl Engine {
     }
 
     /// Marks a connected host for fencing, because one of its resources cannot be stopped.
-    pub(in crate::engine) fn must_fence(&mut self, now: Now, host: &HostId, subject: SubjectId, why: &str) {
-        if self.hosts.require_fencing(host, MustFence { subject, why: why.to_owned() }) {
-            self.note(now, "must_fence", host.as_str(), None, Some(why.to_owned()));
+    pub(in crate::engine) fn must_fence(
+        &mut self,
+        now: Now,
+        host: &HostId,
+        definition: DefinitionId,
+        why: &str,
+    ) {
+        if self.hosts.require_fencing(host, MustFence { definition, why: why.to_owned() }) {
+            self.record_event(now, "must_fence", host.as_str(), None, Some(why.to_owned()));
             self.groups.touch_host(host);
         }
     }
 
     /// Lifts the fencing requirement that a resource caused, so that its stop can be tried again.
-    pub(in crate::engine) fn relieve_at_once(&mut self, now: Now, subject: SubjectId, host: &HostId) {
-        if let Some(cause) = self.hosts.lift_required_fencing(host, subject) {
+    pub(in crate::engine) fn cancel_required_fencing(
+        &mut self,
+        now: Now,
+        definition: DefinitionId,
+        host: &HostId,
+    ) {
+        if let Some(cause) = self.hosts.lift_required_fencing(host, definition) {
             let text = format!("fencing is no longer required (the cause was: {})", cause.why);
-            self.note(now, "must_fence", host.as_str(), None, Some(text));
+            self.record_event(now, "must_fence", host.as_str(), None, Some(text));
             self.groups.touch_host(host);
         }
     }
 
     /// Lifts the fencing requirement that a resource caused, if the resource has stopped after all or its
     /// operation has completed.
-    pub(in crate::engine) fn relieve(&mut self, now: Now, subject: SubjectId, host: &HostId) {
-        let known = self.resources.known_on(subject, host);
+    pub(in crate::engine) fn cancel_required_fencing_if_resolved(
+        &mut self,
+        now: Now,
+        definition: DefinitionId,
+        host: &HostId,
+    ) {
+        let known = self.resources.known_on(definition, host);
         let over =
             known.is_none_or(|known| known.is_quiet() && !known.is_failed() && known.failed_stops == 0);
         if over {
-            self.relieve_at_once(now, subject, host);
+            self.cancel_required_fencing(now, definition, host);
         }
     }
 
     /// Cancels the pending retry of an automatic fencing if the host has reconnected.
-    pub(in crate::engine) fn spare(&mut self, now: Now, host: &HostId) {
+    pub(in crate::engine) fn cancel_fence_retry(&mut self, now: Now, host: &HostId) {
         if self.view().is_back(host) && self.fencing.runs().get(host).is_some_and(PowerRun::awaits_retry) {
-            self.break_off_power(now, host, "the host reconnected before the next attempt");
+            self.abort_power_run(now, host, "the host reconnected before the next attempt");
         }
     }
 
@@ -298,7 +321,7 @@ impl Engine {
             return;
         }
         self.state.record(Record::Distrusted { host: host.clone(), device: None, why: why.clone() });
-        self.note(now, "fence_failed", host.as_str(), None, Some(why));
+        self.record_event(now, "fence_failed", host.as_str(), None, Some(why));
         self.groups.touch_host(host);
     }
 }

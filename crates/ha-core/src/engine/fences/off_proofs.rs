@@ -12,7 +12,7 @@ use crate::engine::parts::hosts::{OffEvidence, Stage};
 use crate::engine::timers::Timer;
 
 /// The delay before a failed power query is repeated.
-const ASK_AGAIN: Duration = Duration::from_secs(5);
+const POWER_QUERY_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The consequence of a report that a host is off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +39,7 @@ impl Engine {
         if entry.link.is_some_and(|(_, stage)| stage != Stage::Dialling) {
             let until =
                 self.hosts.await_silence(host, command, now.mono, self.config.settings.heartbeat_interval);
-            self.timers.by(Timer::Host(host.clone()), until);
+            self.timers.set_if_earlier(Timer::Host(host.clone()), until);
             return OffReport::AwaitsSilence;
         }
         self.hosts.prove_off(host, OffEvidence::FenceDevice, now.mono);
@@ -49,15 +49,15 @@ impl Engine {
 
     /// Creates the off-proof for a host that was reported as off, once it has been silent for long enough or
     /// its connection is `broken`.
-    pub(in crate::engine) fn believe_silence(&mut self, now: Now, host: &HostId, broken: bool) {
+    pub(in crate::engine) fn accept_silence_as_off(&mut self, now: Now, host: &HostId, broken: bool) {
         let Some(silence) = self.hosts.get(host).and_then(|entry| entry.silence) else { return };
         if !broken && now.mono < silence.until {
-            self.timers.by(Timer::Host(host.clone()), silence.until);
+            self.timers.set_if_earlier(Timer::Host(host.clone()), silence.until);
             return;
         }
         self.hosts.stop_awaiting_silence(host);
         self.lose_link(now, host, "powered off");
-        self.hosts.prove_off(host, OffEvidence::FenceDevice, silence.told);
+        self.hosts.prove_off(host, OffEvidence::FenceDevice, silence.received_at);
         self.host_is_off(now, host);
         if let Some(command) = silence.command {
             self.power_command_over(
@@ -90,7 +90,7 @@ impl Engine {
         self.hosts.powered_off(host, now.mono);
         self.forget_knowledge(now, host);
         self.resources.host_powered_off(host);
-        self.judge_host(now, host);
+        self.assess_host(now, host);
         self.groups.touch_host(host);
     }
 
@@ -100,21 +100,21 @@ impl Engine {
         if self.fencing.runs().contains_key(host) {
             return;
         }
-        if let Some(again) = entry.ask_power_at.filter(|again| now.mono < *again) {
-            self.timers.by(Timer::Host(host.clone()), again);
+        if let Some(again) = entry.power_query_retry_at.filter(|again| now.mono < *again) {
+            self.timers.set_if_earlier(Timer::Host(host.clone()), again);
             return;
         }
         self.begin_power(
             now,
             host,
-            PowerRequest::by_manager(PowerKind::Look, "a fresh proof that the host is off is needed"),
+            PowerRequest::by_manager(PowerKind::Query, "a fresh proof that the host is off is needed"),
         );
     }
 
-    pub(super) fn ask_again_later(&mut self, now: Now, host: &HostId) {
+    pub(super) fn retry_power_query_later(&mut self, now: Now, host: &HostId) {
         if self.hosts.contains_key(host) {
-            self.hosts.defer_power_query(host, now.mono + ASK_AGAIN);
-            self.timers.by(Timer::Host(host.clone()), now.mono + ASK_AGAIN);
+            self.hosts.defer_power_query(host, now.mono + POWER_QUERY_RETRY_DELAY);
+            self.timers.set_if_earlier(Timer::Host(host.clone()), now.mono + POWER_QUERY_RETRY_DELAY);
         }
     }
 
@@ -124,7 +124,7 @@ impl Engine {
         let Some(entry) = self.hosts.get(host) else { return };
         let Some(off) = &entry.off else { return };
         let text = format!("the host was considered off ({}), {what}", off.evidence);
-        self.note(now, "power", host.as_str(), None, Some(text));
+        self.record_event(now, "power", host.as_str(), None, Some(text));
         self.no_longer_off(now, host);
     }
 
@@ -134,13 +134,13 @@ impl Engine {
             return;
         }
         self.hosts.revoke_off_proof(host, now.mono);
-        self.heard_again(host);
-        self.judge_host(now, host);
+        self.clear_confirmation(host);
+        self.assess_host(now, host);
         self.groups.touch_host(host);
     }
 
     /// Records that an operator's `confirm-off` for a host is no longer valid.
-    pub(in crate::engine) fn heard_again(&mut self, host: &HostId) {
+    pub(in crate::engine) fn clear_confirmation(&mut self, host: &HostId) {
         let confirmed = self
             .state
             .fences

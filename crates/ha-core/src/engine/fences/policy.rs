@@ -21,11 +21,11 @@ impl Engine {
         {
             if now.mono >= until {
                 self.hosts.prove_off(id, OffEvidence::Watchdog, now.mono);
-                self.note(now, "fence", id.as_str(), None, Some(OffEvidence::Watchdog.to_string()));
+                self.record_event(now, "fence", id.as_str(), None, Some(OffEvidence::Watchdog.to_string()));
                 self.host_is_off(now, id);
                 return format!("{id} is considered off, because its watchdog timeout has expired");
             }
-            self.timers.by(Timer::Group(group.id.clone()), until);
+            self.timers.set_if_earlier(Timer::Group(group.id.clone()), until);
         }
         if self.hosts.get(id).is_some_and(|host| host.silence.is_some()) {
             return format!("{id} was reported as off; waiting for its heartbeats to stop");
@@ -51,8 +51,8 @@ impl Engine {
                 PowerKind::Unfence => format!("{id} is being unfenced"),
                 // The power query repeats continually, so show the operator the more useful reason why the
                 // host is not fenced.
-                PowerKind::Look => match self.view().may_fence(now, id, group) {
-                    Err(Hold::Until(_, text) | Hold::Look(text) | Hold::Operator(text)) => text,
+                PowerKind::Query => match self.view().may_fence(now, id, group) {
+                    Err(Hold::Until(_, text) | Hold::QueryPower(text) | Hold::Operator(text)) => text,
                     Ok(_) => format!("querying the power state of {id}"),
                 },
             };
@@ -67,20 +67,20 @@ impl Engine {
                 format!("{id} is being powered off")
             }
             Err(Hold::Until(at, text)) => {
-                self.timers.by(Timer::Group(group.id.clone()), at);
+                self.timers.set_if_earlier(Timer::Group(group.id.clone()), at);
                 text
             }
-            Err(Hold::Look(text)) => {
+            Err(Hold::QueryPower(text)) => {
                 self.hosts.note_cut_off(now.mono);
                 // The hosts may already be off, for example after a rack lost power. They then need no
                 // fencing.
-                self.ask_power_regularly(now, id, group);
+                self.poll_power(now, id, group);
                 text
             }
             Err(Hold::Operator(text)) => {
                 // A host that is already off needs neither fencing nor an operator.
-                if self.view().may_be_asked(now, id) {
-                    self.ask_power_regularly(now, id, group);
+                if self.view().may_query_power(now, id) {
+                    self.poll_power(now, id, group);
                 }
                 text
             }
@@ -88,23 +88,23 @@ impl Engine {
     }
 
     /// Queries a host's power state periodically while a group needs to know whether the host is off.
-    fn ask_power_regularly(&mut self, now: Now, id: &HostId, group: &Group) {
-        if let Some(again) = self.ask_power_if_due(now, id) {
-            self.timers.by(Timer::Group(group.id.clone()), again);
+    fn poll_power(&mut self, now: Now, id: &HostId, group: &Group) {
+        if let Some(again) = self.query_power_if_due(now, id) {
+            self.timers.set_if_earlier(Timer::Group(group.id.clone()), again);
         }
     }
 
     /// Queries a host's power state for a job, if that is allowed and due. Jobs are polled, so no timer is
     /// needed.
-    pub(in crate::engine) fn ask_whether_off(&mut self, now: Now, id: &HostId) {
-        if self.view().may_be_asked(now, id) {
-            self.ask_power_if_due(now, id);
+    pub(in crate::engine) fn query_power_for_job(&mut self, now: Now, id: &HostId) {
+        if self.view().may_query_power(now, id) {
+            self.query_power_if_due(now, id);
         }
     }
 
     /// Queries a host's power state if the last result is old enough. Returns a time by which the next query
     /// is due.
-    fn ask_power_if_due(&mut self, now: Now, id: &HostId) -> Option<Mono> {
+    fn query_power_if_due(&mut self, now: Now, id: &HostId) -> Option<Mono> {
         let every = self.config.settings.detection_time;
         let host = self.hosts.get(id).filter(|host| host.can_be_fenced())?;
         let due = host.power_read.map_or(now.mono, |read| read + every);

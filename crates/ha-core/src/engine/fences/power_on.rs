@@ -8,10 +8,10 @@ use crate::engine::parts::fencing::{PowerKind, PowerOutcome, PowerRequest, Power
 
 impl Engine {
     /// Handles the end of a power-on run.
-    pub(super) fn switched_on(&mut self, now: Now, host: &HostId, run: &PowerRun, said: &PowerOutcome) {
-        let success = *said == PowerOutcome::On;
-        self.end_attempt(now, host, run, success, &said.to_string());
-        self.note(now, "power_on", host.as_str(), None, Some(said.to_string()));
+    pub(super) fn switched_on(&mut self, now: Now, host: &HostId, run: &PowerRun, outcome: &PowerOutcome) {
+        let success = *outcome == PowerOutcome::On;
+        self.end_attempt(now, host, run, success, &outcome.to_string());
+        self.record_event(now, "power_on", host.as_str(), None, Some(outcome.to_string()));
         if !success {
             // The host may still be off, and a group may need that proof.
             self.hosts.power_on_failed(host, now.mono);

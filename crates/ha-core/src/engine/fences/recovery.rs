@@ -8,7 +8,7 @@ use coordinatool_ha_model::fencing::Goal;
 use coordinatool_ha_model::ids::{FenceId, HostId};
 use coordinatool_ha_model::state::Record;
 
-use super::REPEAT;
+use super::RETRY_DELAYS;
 use crate::engine::machine::Engine;
 use crate::engine::parts::fencing::{Attempt, Course, PowerKind, PowerOutcome, PowerRequest};
 use crate::engine::parts::hosts::{OffEvidence, OffProof};
@@ -35,8 +35,8 @@ impl Engine {
         }
         for (host, until) in open {
             // Limit the wait, in case the wall clock was changed in the meantime.
-            let longest =
-                PowerChange::new(self.view().levels(&host), Goal::Off).budget() + REPEAT[REPEAT.len() - 1];
+            let longest = PowerChange::new(self.view().levels(&host), Goal::Off).budget()
+                + RETRY_DELAYS[RETRY_DELAYS.len() - 1];
             let rest = Duration::from_nanos(u64::try_from(until.saturating_sub(now.wall.0)).unwrap_or(0))
                 .min(longest);
             let request = PowerRequest::by_manager(
@@ -53,9 +53,9 @@ impl Engine {
 
     /// Completes the attempts of a previous manager process, after their calls have expired and the power
     /// state was queried.
-    pub(super) fn waited_out(&mut self, now: Now, host: &HostId, said: &PowerOutcome) {
-        let off = *said == PowerOutcome::Off;
-        let on = *said == PowerOutcome::On;
+    pub(super) fn waited_out(&mut self, now: Now, host: &HostId, outcome: &PowerOutcome) {
+        let off = *outcome == PowerOutcome::Off;
+        let on = *outcome == PowerOutcome::On;
         let open: Vec<(FenceId, String)> = self
             .state
             .fences
@@ -65,7 +65,7 @@ impl Engine {
             .filter(|attempt| attempt.result.is_none())
             .map(|attempt| (attempt.id, attempt.action.clone()))
             .collect();
-        let result = format!("the manager restarted during the attempt; power state afterwards: {said}");
+        let result = format!("the manager restarted during the attempt; power state afterwards: {outcome}");
         for (id, action) in open {
             let success = if action == "off" { off } else { on };
             let host = host.clone();
@@ -77,9 +77,9 @@ impl Engine {
             }
             self.state.record(Record::FenceResult { id, host, success, result, at: now.wall.0 });
         }
-        let text = format!("an attempt by a previous manager process has expired; power state: {said}");
+        let text = format!("an attempt by a previous manager process has expired; power state: {outcome}");
         let event = if off { "fence" } else { "fence_failed" };
-        self.note(now, event, host.as_str(), None, Some(text));
+        self.record_event(now, event, host.as_str(), None, Some(text));
         let is_confirmed =
             self.hosts.get(host).and_then(|entry| entry.off.as_ref()).is_some_and(OffProof::stands);
         if off && !is_confirmed {

@@ -11,7 +11,7 @@ use crate::engine::parts::fencing::{Course, PowerKind, PowerRequest, Unfencing};
 use crate::engine::timers::Timer;
 
 /// The delay before a failed unfencing is retried.
-const AGAIN: Duration = Duration::from_secs(30);
+const UNFENCE_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 impl Engine {
     pub(super) fn unfencing(&self, host: &HostId) -> Unfencing {
@@ -34,7 +34,7 @@ impl Engine {
             return;
         }
         if let Some((_, again)) = entry.unfencing_failed.as_ref().filter(|(_, again)| now.mono < *again) {
-            self.timers.by(Timer::Host(host.clone()), *again);
+            self.timers.set_if_earlier(Timer::Host(host.clone()), *again);
             return;
         }
         let devices = self.fencing.devices_to_unfence(&self.view().levels(host));
@@ -61,13 +61,13 @@ impl Engine {
         let levels = self.view().levels(host);
         match &failure {
             None => self.hosts.unfencing_succeeded(host, unfencing.unfenced_boot(&levels)),
-            Some(why) => self.hosts.unfencing_failed(host, why.clone(), now.mono + AGAIN),
+            Some(why) => self.hosts.unfencing_failed(host, why.clone(), now.mono + UNFENCE_RETRY_DELAY),
         }
         if self.fencing.was_needed(unfencing) {
             let event = if failure.is_none() { "unfenced" } else { "unfence_failed" };
-            self.note(now, event, host.as_str(), None, failure);
+            self.record_event(now, event, host.as_str(), None, failure);
         }
-        self.judge_host(now, host);
+        self.assess_host(now, host);
         self.groups.touch_host(host);
         self.unfence_all(now);
     }

@@ -33,11 +33,11 @@ impl Engine {
 
     /// Waits until every bystander has sent a message. If one stays silent, the fencing is assumed to have
     /// hit it instead, and fails.
-    pub(super) fn listen(&mut self, now: Now, host: &HostId) {
-        let patience = self.config.settings.detection_time;
+    pub(super) fn await_bystanders(&mut self, now: Now, host: &HostId) {
+        let timeout = self.config.settings.detection_time;
         let Some(run) = self.fencing.runs().get(host) else { return };
         let Course::Verify { since, unheard } = &run.attempt().course else { return };
-        let end = *since + patience;
+        let end = *since + timeout;
         let missing = unheard.first().cloned();
         if missing.is_some() && now.mono < end {
             self.timers.set(Timer::Power(host.clone()), end);
@@ -58,7 +58,7 @@ impl Engine {
     pub(in crate::engine) fn heard_after_fencing(&mut self, now: Now, heard: &HostId) {
         let tolerance = self.config.settings.heartbeat_interval / 4;
         for host in self.fencing.bystander_heard(heard, now.mono, tolerance) {
-            self.listen(now, &host);
+            self.await_bystanders(now, &host);
         }
     }
 }

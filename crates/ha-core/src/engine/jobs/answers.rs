@@ -12,7 +12,7 @@ use coordinatool_ha_model::jobs::task::{Printed, Query};
 use crate::engine::machine::Engine;
 use crate::engine::parts::answers::{Answer, Fresh, Topic};
 use crate::engine::parts::jobs::Halt;
-use crate::engine::parts::operations::Asker;
+use crate::engine::parts::operations::QueryOrigin;
 
 impl Engine {
     pub(super) fn survey(&mut self, now: Now, host: &HostId, fresh: Fresh) -> Result<Arc<Survey>, Halt> {
@@ -66,7 +66,7 @@ impl Engine {
         query: &Query,
         fresh: Fresh,
     ) -> Result<Option<Answer>, Halt> {
-        if let Some(why) = self.view().takes_no_tasks(host) {
+        if let Some(why) = self.view().task_obstacle(host) {
             return Err(Halt::Waits(why));
         }
         if let Some(answer) = self.answers.usable(host, &topic, fresh, now.mono) {
@@ -74,11 +74,11 @@ impl Engine {
         }
         let failure = self.answers.failure(host, &topic);
         let pause = self.config.settings.heartbeat_interval;
-        let is_due = failure.as_ref().is_none_or(|(_, told)| now.mono.since(*told) >= pause);
+        let is_due = failure.as_ref().is_none_or(|(_, received_at)| now.mono.since(*received_at) >= pause);
         if is_due && self.answers.begin_query(host, &topic, now.mono) {
             // An agent runs one operation per name at a time, so queries that hang do not pile up.
             let name = format!("query {topic:?}").into();
-            self.ask(host, query.operation(name), Asker::Jobs(topic, now.mono));
+            self.send_query(host, query.operation(name), QueryOrigin::Jobs(topic, now.mono));
         }
         failure.map_or(Ok(None), |(why, _)| Err(Halt::Waits(why)))
     }
@@ -88,15 +88,15 @@ impl Engine {
         &mut self,
         now: Now,
         host: &HostId,
-        (topic, asked): (Topic, Mono),
-        said: Result<String, String>,
+        (topic, requested_at): (Topic, Mono),
+        outcome: Result<String, String>,
     ) {
         let read = |text: String| match &topic {
             Topic::Survey => serde_json::from_str(&text).map(Answer::Survey),
             Topic::Device(_) => serde_json::from_str(&text).map(Answer::Condition),
             Topic::Lctl(_) => serde_json::from_str(&text).map(Answer::Printed),
         };
-        let answer = match said.map(read) {
+        let answer = match outcome.map(read) {
             Ok(Ok(Answer::Printed(printed))) if printed.code != 0 => Answer::Failed(format!(
                 "lctl on {host} failed with exit code {}: {}",
                 printed.code,
@@ -106,7 +106,7 @@ impl Engine {
             Ok(Err(error)) => Answer::Failed(format!("cannot parse the answer from {host}: {error}")),
             Err(why) => Answer::Failed(why),
         };
-        if self.answers.end_query(host, (topic, asked), answer, now.mono) {
+        if self.answers.end_query(host, (topic, requested_at), answer, now.mono) {
             self.touch_jobs(now);
         }
     }

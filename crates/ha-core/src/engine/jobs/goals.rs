@@ -13,37 +13,37 @@ use coordinatool_ha_model::state::record::GroupFlags;
 use coordinatool_ha_model::state::{JobRecord, Record};
 use coordinatool_ha_model::status::Phase;
 
-use super::Look;
+use super::JobContext;
 use crate::engine::machine::Engine;
 use crate::engine::parts::answers::Fresh;
 use crate::engine::parts::fencing::{PowerKind, PowerRequest};
 use crate::engine::parts::jobs::Halt;
-use crate::engine::parts::resources::Known;
+use crate::engine::parts::resources::StateOnHost;
 
 /// How long a host may take, after a shutdown request, until its agent announces the shutdown.
 const POWER_OFF_TIME: Duration = Duration::from_secs(300);
 
 impl Engine {
     /// Takes the next step towards a job's goal. Returns `Ok` once the goal is reached.
-    pub(super) fn pursue(&mut self, look: &Look, goal: &JobGoal) -> Result<(), Halt> {
-        let host = || HostId::from(look.object.as_str());
+    pub(super) fn advance_to_goal(&mut self, context: &JobContext, goal: &JobGoal) -> Result<(), Halt> {
+        let host = || HostId::from(context.object.as_str());
         match goal {
-            JobGoal::InService(system) => self.put_into_service(look, system),
+            JobGoal::InService(system) => self.put_into_service(context, system),
             JobGoal::Running(resource) => {
-                self.keep_stopped(look, resource, false)?;
+                self.keep_stopped(context, resource, false)?;
                 self.await_running(resource)
             }
             JobGoal::Stopped { resource, with_site } => {
-                if self.keep_stopped(look, resource, true)? && *with_site {
+                if self.keep_stopped(context, resource, true)? && *with_site {
                     let group = self.group_for_job(resource)?;
                     self.record_job(JobRecord::StoppedWithSite { group });
                 }
-                self.await_stopped(look, resource)
+                self.await_stopped(context, resource)
             }
-            JobGoal::Changed { place, change } => self.change_once(look, place, change),
-            JobGoal::HasNids(nids) => self.await_nids(look, &host(), nids),
-            JobGoal::Off => self.shut_down(look, &host()),
-            JobGoal::On => self.switch_on(look, &host()),
+            JobGoal::Changed { place, change } => self.change_once(context, place, change),
+            JobGoal::HasNids(nids) => self.await_nids(context, &host(), nids),
+            JobGoal::Off => self.shut_down(context, &host()),
+            JobGoal::On => self.switch_on(context, &host()),
         }
     }
 
@@ -69,7 +69,12 @@ impl Engine {
 
     /// Sets or clears the stopped flag of a resource, as an operator's `stop` or `start` would. Returns true
     /// if the flag changed.
-    fn keep_stopped(&mut self, look: &Look, resource: &ResourceId, stopped: bool) -> Result<bool, Halt> {
+    fn keep_stopped(
+        &mut self,
+        context: &JobContext,
+        resource: &ResourceId,
+        stopped: bool,
+    ) -> Result<bool, Halt> {
         let group = self.group_for_job(resource)?;
         let flags = self.state.groups.get(&group).cloned().unwrap_or_default();
         let is_root = resource.as_str() == group.as_str();
@@ -78,7 +83,7 @@ impl Engine {
         {
             return Ok(false);
         }
-        look.may_act()?;
+        context.may_act()?;
         self.await_managed(&group)?;
         let records = match (is_root, stopped) {
             (true, _) => {
@@ -102,16 +107,16 @@ impl Engine {
         self.await_managed(&group)?;
         let phase = self.groups.get(&group).map(|entry| entry.phase);
         if matches!(phase, Some(Phase::Failed | Phase::Frozen)) && !self.groups.is_touched(&group) {
-            return Err(Halt::Fails(self.view().doing(&group)));
+            return Err(Halt::Fails(self.view().describe_group(&group)));
         }
-        Err(Halt::Waits(self.view().doing(&group)))
+        Err(Halt::Waits(self.view().describe_group(&group)))
     }
 
     /// Waits until a resource is stopped on all its hosts. A disconnected host is not awaited if this manager
     /// process has seen the resource stopped there.
-    fn await_stopped(&mut self, look: &Look, resource: &ResourceId) -> Result<(), Halt> {
+    fn await_stopped(&mut self, context: &JobContext, resource: &ResourceId) -> Result<(), Halt> {
         let group = self.group_for_job(resource)?;
-        let is_down = |host: &HostId, known: &Known| match self.hosts.get(host) {
+        let is_down = |host: &HostId, known: &StateOnHost| match self.hosts.get(host) {
             Some(host) if host.is_up() => {
                 known.is_stopped() && !known.is_changing() && known.unfinished.is_empty()
             }
@@ -120,17 +125,18 @@ impl Engine {
         };
         let definitions = self
             .resources
-            .subject_of(resource)
+            .definition_of(resource)
             .into_iter()
             .flat_map(|(id, _)| self.resources.same_resource(id));
-        let left =
-            definitions.flat_map(|(_, subject)| &subject.on).find(|(host, known)| !is_down(host, known));
+        let left = definitions
+            .flat_map(|(_, definition)| &definition.on)
+            .find(|(host, known)| !is_down(host, known));
         let Some(host) = left.map(|(host, _)| host.clone()) else { return Ok(()) };
         self.await_managed(&group)?;
         if self.hosts.is_up(&host) {
-            return Err(Halt::Waits(self.view().doing(&group)));
+            return Err(Halt::Waits(self.view().describe_group(&group)));
         }
-        self.ask_whether_off(look.now, &host);
+        self.query_power_for_job(context.now, &host);
         Err(Halt::Waits(format!(
             "{resource} may be running on {host}, which is not connected; to power off the host, \
                  run `ctool ha fence {host}`"
@@ -149,17 +155,17 @@ impl Engine {
 
     /// Applies a change in one step. If the step's result was lost, the step is repeated, because all changes
     /// except plugin actions are idempotent.
-    fn change_once(&mut self, look: &Look, place: &Place, change: &Change) -> Result<(), Halt> {
+    fn change_once(&mut self, context: &JobContext, place: &Place, change: &Change) -> Result<(), Halt> {
         let is_plugin = matches!(change, Change::Plugin(_));
         let was_made = |error| matches!(change, Change::Lctl(call) if was_removed_already(call, error));
-        match look.ends.last() {
+        match context.ends.last() {
             Some(end) if end.outcome.succeeded() || was_made(&end.reason) => return Ok(()),
             Some(end) if end.outcome != Outcome::Lost || is_plugin => {
                 return Err(Halt::Fails(end.to_string()));
             }
             _ => {}
         }
-        if is_plugin && self.jobs.get(&look.command).is_none_or(|open| open.secrets.is_none()) {
+        if is_plugin && self.jobs.get(&context.command).is_none_or(|open| open.secrets.is_none()) {
             return Err(Halt::Fails("the manager restarted before the plugin action began".to_owned()));
         }
         let host = match place {
@@ -181,17 +187,20 @@ impl Engine {
                 let host = hosts.find(|host| self.may_host(resource, host).is_ok()).cloned();
                 let host = host.ok_or_else(|| Halt::Waits(format!("no host can run {resource}")))?;
                 let serial = change.device().map_or("", |device| &device.serial);
-                self.await_device(look, serial)?;
-                self.prove_unused(look, resource, serial, &host)?;
+                self.await_device(context, serial)?;
+                self.prove_unused(context, resource, serial, &host)?;
                 host
             }
         };
-        self.order_step(look, &host, change)
+        self.order_step(context, &host, change)
     }
 
-    fn await_nids(&mut self, look: &Look, host: &HostId, wanted: &[String]) -> Result<(), Halt> {
-        let survey =
-            self.survey(look.now, host, Fresh { since: look.since, age: self.config.settings.proof_age })?;
+    fn await_nids(&mut self, context: &JobContext, host: &HostId, wanted: &[String]) -> Result<(), Halt> {
+        let survey = self.survey(
+            context.now,
+            host,
+            Fresh { since: context.since, age: self.config.settings.proof_age },
+        )?;
         if wanted.iter().all(|nid| survey.nids.iter().any(|has| is_same_nid(nid, has))) {
             return Ok(());
         }
@@ -204,7 +213,7 @@ impl Engine {
 
     /// Shuts a host down through its own service manager. If the host has fence devices, they must also
     /// report it as off.
-    fn shut_down(&mut self, look: &Look, id: &HostId) -> Result<(), Halt> {
+    fn shut_down(&mut self, context: &JobContext, id: &HostId) -> Result<(), Halt> {
         let Some(host) = self.hosts.get(id) else { return Ok(()) };
         if !host.is_up() {
             if !host.can_be_fenced() && (host.has_left() || host.unanswered) {
@@ -213,16 +222,16 @@ impl Engine {
             let confirm =
                 format!("if you have verified that it is powered off, run `ctool ha confirm-off {id}`");
             let waits = |_| Halt::Waits(format!("the host is not yet proven to be off; {confirm}"));
-            return self.prove_off(look.now, id, look.since).map_err(waits);
+            return self.prove_off(context.now, id, context.since).map_err(waits);
         }
-        let is_told =
+        let is_in_progress =
             host.departure.is_some() || self.operations.changes().values().any(|change| change.host == *id);
-        match look.ends.last() {
+        match context.ends.last() {
             Some(end) if !end.outcome.succeeded() && end.outcome != Outcome::Lost => {
                 return Err(Halt::Fails(end.to_string()));
             }
             Some(end) if end.outcome.succeeded() => {
-                if !is_told && look.now.mono.since(look.since) > POWER_OFF_TIME {
+                if !is_in_progress && context.now.mono.since(context.since) > POWER_OFF_TIME {
                     return Err(Halt::Fails(
                         "the host accepted the shutdown request, but is still running or has \
                              restarted"
@@ -230,31 +239,31 @@ impl Engine {
                     ));
                 }
             }
-            _ if is_told || host.heartbeat == 0 => {}
-            _ => return self.order_step(look, id, &Change::PowerOff),
+            _ if is_in_progress || host.heartbeat == 0 => {}
+            _ => return self.order_step(context, id, &Change::PowerOff),
         }
         Err(Halt::Waits("waiting for the host to power off".to_owned()))
     }
 
-    fn switch_on(&mut self, look: &Look, id: &HostId) -> Result<(), Halt> {
+    fn switch_on(&mut self, context: &JobContext, id: &HostId) -> Result<(), Halt> {
         let Some(host) = self.hosts.get(id).filter(|host| !host.is_up()) else { return Ok(()) };
         if !host.can_be_fenced() {
             return Err(Halt::Waits("the host has no fence device; power it on manually".to_owned()));
         }
-        if self.fencing.runs().get(id).is_some_and(|run| run.kind() != PowerKind::Look) {
+        if self.fencing.runs().get(id).is_some_and(|run| run.kind() != PowerKind::Query) {
             return Err(Halt::Waits("waiting for another power operation on the host to finish".to_owned()));
         }
         let boots = host.booting.is_some();
-        let said = host.power.as_ref().map(|(said, _)| said.to_string());
-        let open = self.jobs.get(&look.command).and_then(|open| open.jobs.get(&look.index));
+        let outcome = host.power.as_ref().map(|(outcome, _)| outcome.to_string());
+        let open = self.jobs.get(&context.command).and_then(|open| open.jobs.get(&context.index));
         if !open.is_some_and(|job| job.switched_on) {
-            look.may_act()?;
-            self.jobs.power_on_begun(look.command, look.index);
-            self.begin_power(look.now, id, PowerRequest::by_manager(PowerKind::On, "site startup"));
+            context.may_act()?;
+            self.jobs.power_on_begun(context.command, context.index);
+            self.begin_power(context.now, id, PowerRequest::by_manager(PowerKind::On, "site startup"));
         } else if !boots {
-            let said = said.unwrap_or_else(|| "none".to_owned());
+            let outcome = outcome.unwrap_or_else(|| "none".to_owned());
             return Err(Halt::Fails(format!(
-                "the host did not come up; power state reported by its fence devices: {said}"
+                "the host did not come up; power state reported by its fence devices: {outcome}"
             )));
         }
         Err(Halt::Waits("waiting for the host to boot".to_owned()))

@@ -11,7 +11,7 @@ use coordinatool_ha_model::jobs::{plan, task};
 use coordinatool_ha_model::state::JobRecord;
 
 use crate::engine::machine::Engine;
-use crate::engine::parts::resources::Subject;
+use crate::engine::parts::resources::Definition;
 use crate::engine::timers::Timer;
 
 impl Engine {
@@ -25,7 +25,7 @@ impl Engine {
     }
 
     /// Updates the stored target data and the held groups after a configuration change.
-    pub(in crate::engine) fn take_file_systems(&mut self, now: Now) {
+    pub(in crate::engine) fn configure_file_systems(&mut self, now: Now) {
         let names: BTreeSet<&String> = self.targets().map(|target| &target.name).collect();
         let stored = self.state.in_service.keys().chain(&self.state.retired);
         for target in stored.filter(|name| !names.contains(name)).cloned().collect::<BTreeSet<_>>() {
@@ -55,10 +55,10 @@ impl Engine {
 
     /// Returns true if a change to a resource's device is unfinished on a host. The host then remains a
     /// candidate of the resource.
-    pub(in crate::engine) fn is_being_changed(&self, subject: &Subject, host: &HostId) -> bool {
+    pub(in crate::engine) fn is_being_changed(&self, definition: &Definition, host: &HostId) -> bool {
         let mut changes = self.operations.changes().values();
-        subject.storage.is_some()
-            && changes.any(|change| change.host == *host && change.storage == subject.storage)
+        definition.storage.is_some()
+            && changes.any(|change| change.host == *host && change.storage == definition.storage)
     }
 
     /// Returns the groups with a resource that uses the device path of an unfinished change, or replaces a
@@ -67,10 +67,9 @@ impl Engine {
         if self.operations.changes().is_empty() {
             return BTreeSet::new();
         }
-        let changed = self
-            .resources
-            .iter()
-            .filter(|(_, subject)| subject.on.keys().any(|host| self.is_being_changed(subject, host)));
+        let changed = self.resources.iter().filter(|(_, definition)| {
+            definition.on.keys().any(|host| self.is_being_changed(definition, host))
+        });
         let same = changed.flat_map(|(id, _)| self.resources.same_resource(*id));
         same.filter_map(|(id, _)| self.view().group_of(*id)).collect()
     }
@@ -79,11 +78,11 @@ impl Engine {
     /// not permit a start.
     fn renew_proofs(&mut self, now: Now, group: &GroupId) {
         let members = self.config.groups.get(group).into_iter().flat_map(|group| &group.members);
-        let subjects = members.filter_map(|member| self.resources.subject_of(member)).map(|(id, _)| id);
-        for subject in subjects.collect::<Vec<_>>() {
-            self.resources.discard_proofs(subject);
-            for host in self.resources.candidates(subject) {
-                self.timers.by(Timer::Monitor(subject, host), now.mono);
+        let definitions = members.filter_map(|member| self.resources.definition_of(member)).map(|(id, _)| id);
+        for definition in definitions.collect::<Vec<_>>() {
+            self.resources.discard_proofs(definition);
+            for host in self.resources.candidates(definition) {
+                self.timers.set_if_earlier(Timer::Monitor(definition, host), now.mono);
             }
         }
     }

@@ -30,11 +30,11 @@ use super::view::jobs::present_stage;
 
 /// The delay between an event and the next pass over the jobs, so that one pass handles many events. The
 /// delay grows by this amount per 100 jobs, so that a large command leaves the manager time for its hosts.
-const GATHER: Duration = Duration::from_millis(20);
+const JOB_BATCH_DELAY: Duration = Duration::from_millis(20);
 
 /// The context of one evaluation of a job.
 #[derive(Debug)]
-struct Look {
+struct JobContext {
     now: Now,
     command: CommandId,
     index: usize,
@@ -46,7 +46,7 @@ struct Look {
     is_paused: bool,
 }
 
-impl Look {
+impl JobContext {
     /// Makes the job wait if its command is paused. Must be called before any change.
     fn may_act(&self) -> Result<(), Halt> {
         if self.is_paused { Err(Halt::Waits("paused".to_owned())) } else { Ok(()) }
@@ -56,13 +56,13 @@ impl Look {
 impl Engine {
     /// Resumes the running commands of a previous manager process.
     pub(super) fn resume_jobs(&mut self, now: Now) {
-        let goes_on = |id: &&CommandId| {
+        let is_running = |id: &&CommandId| {
             self.state
                 .commands
                 .get(id)
                 .is_some_and(|command| matches!(command.progress, Progress::Running { .. }))
         };
-        for id in self.state.jobs.keys().filter(goes_on).copied().collect::<Vec<_>>() {
+        for id in self.state.jobs.keys().filter(is_running).copied().collect::<Vec<_>>() {
             self.open_jobs(now, id, None);
         }
     }
@@ -77,7 +77,10 @@ impl Engine {
     pub(super) fn touch_jobs(&mut self, now: Now) {
         if !self.jobs.is_empty() {
             let jobs: usize = self.jobs.values().map(|open| open.jobs.len()).sum();
-            self.timers.by(Timer::Jobs, now.mono + GATHER.saturating_mul(1 + jobs as u32 / 100));
+            self.timers.set_if_earlier(
+                Timer::Jobs,
+                now.mono + JOB_BATCH_DELAY.saturating_mul(1 + jobs as u32 / 100),
+            );
         }
     }
 
@@ -93,7 +96,7 @@ impl Engine {
         if self.jobs.is_empty() {
             self.answers.forget_all();
         } else {
-            self.timers.by(Timer::Jobs, now.mono + self.config.settings.heartbeat_interval);
+            self.timers.set_if_earlier(Timer::Jobs, now.mono + self.config.settings.heartbeat_interval);
         }
     }
 
@@ -129,14 +132,14 @@ impl Engine {
         if let Some(step) = self.step_under_way(job).filter(|_| job.goal != JobGoal::Off) {
             let doing = format!("on {}: {}", step.host, step.what);
             let away =
-                self.view().takes_no_tasks(&step.host).map(|why| format!("; {why}")).unwrap_or_default();
+                self.view().task_obstacle(&step.host).map(|why| format!("; {why}")).unwrap_or_default();
             return Err(Halt::Waits(doing + &away));
         }
         if !self.view().acts() {
             return Err(Halt::Waits("this manager is only observing and cannot run jobs".to_owned()));
         }
         let counted = job.steps.iter().filter(|step| step.number > all.retried_after);
-        let look = Look {
+        let context = JobContext {
             now,
             command,
             index,
@@ -147,21 +150,21 @@ impl Engine {
         };
         let goal = job.goal.clone();
 
-        self.pursue(&look, &goal)
+        self.advance_to_goal(&context, &goal)
     }
 
     fn end_job(&mut self, now: Now, command: CommandId, index: usize, failure: Option<String>) {
         let job = self.state.jobs.get(&command).and_then(|all| all.jobs.get(index));
-        let Some((Job { object, then, .. }, given)) = job.cloned().zip(self.state.commands.get(&command))
+        let Some((Job { object, then, .. }, stored)) = job.cloned().zip(self.state.commands.get(&command))
         else {
             return;
         };
         match (&failure, then) {
-            (Some(why), _) => self.note(now, "job_failed", &object, None, Some(why.clone())),
+            (Some(why), _) => self.record_event(now, "job_failed", &object, None, Some(why.clone())),
             (None, Some(Fact::Retired)) => self.record_job(JobRecord::Retired { target: object }),
             (None, Some(Fact::Parameter(file_system, setting))) => {
-                let by = given.by.clone();
-                let reason = given.reason.clone();
+                let by = stored.by.clone();
+                let reason = stored.reason.clone();
                 let parameter = ParameterChange { setting, by, reason, at: now.wall.0 };
                 self.record_job(JobRecord::Parameter { file_system, parameter });
             }

@@ -18,79 +18,79 @@ use coordinatool_ha_model::protocol::Action;
 use coordinatool_ha_model::state::JobRecord;
 use coordinatool_ha_model::status::{HostState, Phase};
 
-use super::Look;
+use super::JobContext;
 use crate::engine::machine::Engine;
 use crate::engine::parts::answers::Fresh;
 use crate::engine::parts::jobs::Halt;
 
 /// The job fails after this many failed steps. Retries are needed because a step can be killed, and a first
 /// mount can coincide with a failover of the MGS.
-const TRIES: usize = 3;
+const MAX_STEP_ATTEMPTS: usize = 3;
 /// The maximum age of the MGS's answer about which target indexes are in use.
-const INDEX_AGE: Duration = Duration::from_secs(30);
+const MAX_INDEX_AGE: Duration = Duration::from_secs(30);
 
 impl Engine {
-    pub(super) fn put_into_service(&mut self, look: &Look, system: &str) -> Result<(), Halt> {
-        let gone = || Halt::Fails(format!("{} is no longer in the configuration", look.object));
+    pub(super) fn put_into_service(&mut self, context: &JobContext, system: &str) -> Result<(), Halt> {
+        let gone = || Halt::Fails(format!("{} is no longer in the configuration", context.object));
         let system = self.config.file_systems.get(system).cloned().ok_or_else(gone)?;
-        let target = system.targets.iter().find(|target| target.name == look.object).ok_or_else(gone)?;
+        let target = system.targets.iter().find(|target| target.name == context.object).ok_or_else(gone)?;
         let (Some(format), Some(home), true) =
             (Format::of(&system, target), target.hosts.first(), plan::is_new(target, &self.state))
         else {
             return self.await_running(&target.resource);
         };
         let serial = format.device.serial.clone();
-        self.await_device(look, &serial)?;
+        self.await_device(context, &serial)?;
         self.check_has_no_other_device(target)?;
-        let condition = self.condition(look.now, home, &format, look.since)?;
+        let condition = self.condition(context.now, home, &format, context.since)?;
         if target.is_mgs && !matches!(condition, Condition::Refused(_) | Condition::Registered) {
             self.check_is_first(&system, target)?;
         }
         let change = match condition {
             Condition::Refused(why) => return Err(Halt::Fails(format!("{home}: {why}"))),
             Condition::Registered => {
-                self.note(look.now, "in_service", &target.name, Some(home), None);
+                self.record_event(context.now, "in_service", &target.name, Some(home), None);
                 self.record_job(JobRecord::InService { target: target.name.clone(), serial });
-                self.hold_groups(look.now);
-                self.touch_jobs(look.now);
+                self.hold_groups(context.now);
+                self.touch_jobs(context.now);
                 return Err(Halt::Waits("the target is in service; waiting for it to start".to_owned()));
             }
             condition @ (Condition::Blank | Condition::Unused) => {
-                give_up_after(look, 1)?;
+                give_up_after(context, 1)?;
                 if condition == Condition::Blank {
-                    self.check_partners(look, target, &format)?;
+                    self.check_partners(context, target, &format)?;
                     // Detect an index conflict before formatting, if the MGS is available.
-                    self.check_index(look, &system, target, false)?;
+                    self.check_index(context, &system, target, false)?;
                 }
                 Change::Format(format)
             }
             Condition::Formatted { tried } => {
-                give_up_after(look, TRIES)?;
+                give_up_after(context, MAX_STEP_ATTEMPTS)?;
                 if tried {
-                    self.unmount(look, target, home)?;
+                    self.unmount(context, target, home)?;
                 }
-                self.check_is_shared(look, target, &format)?;
+                self.check_is_shared(context, target, &format)?;
                 self.await_predecessors(&system, target)?;
-                self.await_failovers(look, &system)?;
-                self.check_index(look, &system, target, tried)?;
+                self.await_failovers(context, &system)?;
+                self.check_index(context, &system, target, tried)?;
                 Change::FirstMount(format)
             }
         };
         self.may_host(&target.resource, home)?;
-        self.prove_unused(look, &target.resource, &serial, home)?;
-        self.order_step(look, home, &change)
+        self.prove_unused(context, &target.resource, &serial, home)?;
+        self.order_step(context, home, &change)
     }
 
     /// Unmounts a target that an interrupted first mount left mounted, and waits until it is stopped.
-    fn unmount(&mut self, look: &Look, target: &Target, home: &HostId) -> Result<(), Halt> {
+    fn unmount(&mut self, context: &JobContext, target: &Target, home: &HostId) -> Result<(), Halt> {
         let mounted = self
             .resources
-            .subject_of(&target.resource)
+            .definition_of(&target.resource)
             .filter(|_| self.target_location(target) == Some(home));
-        let Some((subject, _)) = mounted else { return Ok(()) };
-        look.may_act()?;
+        let Some((definition, _)) = mounted else { return Ok(()) };
+        context.may_act()?;
         self.may_host(&target.resource, home)?;
-        self.order(look.now, subject, home, Action::Stop);
+        self.order(context.now, definition, home, Action::Stop);
         Err(Halt::Waits(
             "the first mount was interrupted; unmounting the target in order to mount it again".to_owned(),
         ))
@@ -103,9 +103,9 @@ impl Engine {
 
     /// Checks that each connected failover host also finds a device that it would format under the target's
     /// path.
-    fn check_partners(&mut self, look: &Look, target: &Target, format: &Format) -> Result<(), Halt> {
+    fn check_partners(&mut self, context: &JobContext, target: &Target, format: &Format) -> Result<(), Halt> {
         for host in self.connected_partners(target) {
-            if let Condition::Refused(why) = self.condition(look.now, host, format, look.since)? {
+            if let Condition::Refused(why) = self.condition(context.now, host, format, context.since)? {
                 return Err(Halt::Fails(format!("{host}: {why}")));
             }
         }
@@ -114,9 +114,14 @@ impl Engine {
 
     /// Checks that the connected failover hosts also see the new format. Equal serials are not enough,
     /// because the local disks of cloned virtual machines share a serial.
-    fn check_is_shared(&mut self, look: &Look, target: &Target, format: &Format) -> Result<(), Halt> {
+    fn check_is_shared(
+        &mut self,
+        context: &JobContext,
+        target: &Target,
+        format: &Format,
+    ) -> Result<(), Halt> {
         for host in self.connected_partners(target) {
-            if self.condition(look.now, host, format, look.since)? == Condition::Blank {
+            if self.condition(context.now, host, format, context.since)? == Condition::Blank {
                 return Err(Halt::Fails(format!(
                     "{} is still blank on {host} after formatting: that host sees a different disk \
                          with the same serial, or reads stale data from a cache",
@@ -165,7 +170,7 @@ impl Engine {
         let Some(awaited) = before.rfind(|other| self.serves(other).is_none()) else { return Ok(()) };
         let name = &awaited.name;
         if plan::is_new(awaited, &self.state)
-            && !self.view().objects_at_work().any(|(object, _)| object == name)
+            && !self.view().objects_with_open_jobs().any(|(object, _)| object == name)
         {
             return Err(Halt::Fails(format!(
                 "the target is formatted, but cannot be mounted because {name} is not in service"
@@ -180,24 +185,24 @@ impl Engine {
     /// (`mgs_revoke_lock` in `lustre/mgs/mgs_handler.c`), and waits minutes for a dead node. A server starts
     /// one target at a time (`server_start_lock` in `lustre/target/tgt_mount.c`), so a failover to that
     /// server would be delayed for just as long.
-    fn await_failovers(&mut self, look: &Look, system: &FileSystem) -> Result<(), Halt> {
-        if let Some(known) = self.jobs.get(&look.command).and_then(|open| open.failovers.clone()) {
+    fn await_failovers(&mut self, context: &JobContext, system: &FileSystem) -> Result<(), Halt> {
+        if let Some(known) = self.jobs.get(&context.command).and_then(|open| open.failovers.clone()) {
             return known;
         }
         let sharing = self.config.file_systems.values().filter(|other| other.mgs.name == system.mgs.name);
-        let awaited = sharing.flat_map(|other| &other.targets).find(|target| self.is_on_its_way(target));
+        let awaited = sharing.flat_map(|other| &other.targets).find(|target| self.is_failing_over(target));
         let found = awaited.map_or(Ok(()), |target| {
             Err(Halt::Waits(format!(
                 "the target is formatted; its first mount is waiting for {} to run again",
                 target.name
             )))
         });
-        self.jobs.failovers_checked(look.command, found.clone());
+        self.jobs.failovers_checked(context.command, found.clone());
         found
     }
 
     /// Returns true if a target should be running, but is down or is on a host that has stopped responding.
-    fn is_on_its_way(&self, target: &Target) -> bool {
+    fn is_failing_over(&self, target: &Target) -> bool {
         let resource = self.config.resources.get(&target.resource);
         let Some(group) = resource.and_then(|resource| self.config.groups.get(&resource.group)) else {
             return false;
@@ -215,20 +220,20 @@ impl Engine {
     /// this same target. After such an attempt, the agent would force the registration.
     fn check_index(
         &mut self,
-        look: &Look,
+        context: &JobContext,
         system: &FileSystem,
         target: &Target,
         tried: bool,
     ) -> Result<(), Halt> {
         let Some(mgs) = self.serves(&system.mgs).filter(|_| !target.is_mgs) else { return Ok(()) };
-        let fresh = Fresh { since: look.since, age: INDEX_AGE };
-        let logs = self.lctl(look.now, &mgs, llog::list(), fresh)?;
+        let fresh = Fresh { since: context.since, age: MAX_INDEX_AGE };
+        let logs = self.lctl(context.now, &mgs, llog::list(), fresh)?;
         if !logs.output.split_whitespace().any(|log| log == target.name) {
             return Ok(());
         }
         if tried {
             let log = format!("{}-client", system.name);
-            let log = self.lctl(look.now, &mgs, llog::print(&log), fresh)?;
+            let log = self.lctl(context.now, &mgs, llog::print(&log), fresh)?;
             let own: Vec<&String> =
                 target.hosts.iter().filter_map(|host| system.nids.get(host)).flatten().collect();
             let known = llog::targets(&log.output).remove(&target.name).unwrap_or_default();
@@ -242,17 +247,18 @@ impl Engine {
 
 /// Fails the job if its last step failed and `failures` steps have failed in total. A step whose result was
 /// lost does not count as failed, because the device shows whether it took effect.
-fn give_up_after(look: &Look, failures: usize) -> Result<(), Halt> {
+fn give_up_after(context: &JobContext, failures: usize) -> Result<(), Halt> {
     let has_failed = |outcome: &Outcome| !outcome.succeeded() && *outcome != Outcome::Lost;
-    let failed = look.ends.iter().filter(|end| has_failed(&end.outcome)).count();
-    match look.ends.last() {
+    let failed = context.ends.iter().filter(|end| has_failed(&end.outcome)).count();
+    match context.ends.last() {
         Some(last)
-            if has_failed(&last.outcome) && failed >= if last.was_killed() { TRIES } else { failures } =>
+            if has_failed(&last.outcome)
+                && failed >= if last.was_killed() { MAX_STEP_ATTEMPTS } else { failures } =>
         {
             Err(Halt::Fails(last.to_string()))
         }
         // The steps report success, but the condition of the device does not change.
-        Some(_) if look.ends.iter().rev().take_while(|end| end.outcome.succeeded()).count() > 2 => {
+        Some(_) if context.ends.iter().rev().take_while(|end| end.outcome.succeeded()).count() > 2 => {
             Err(Halt::Fails("the job's steps report success, but the device does not change".to_owned()))
         }
         _ => Ok(()),

@@ -11,50 +11,59 @@ use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{Finished, Refusal, ToAgent, Unfinished};
 use coordinatool_ha_model::state::JobRecord;
 
-use super::Look;
+use super::JobContext;
 use crate::engine::event::Effect;
 use crate::engine::machine::Engine;
 use crate::engine::parts::jobs::Halt;
 use crate::engine::parts::operations::UnfinishedChange;
 
 /// The maximum number of concurrent steps on one host. The host must also keep serving its targets.
-const AT_ONCE: usize = 8;
+const MAX_STEPS_PER_HOST: usize = 8;
 
 impl Engine {
     /// Sends the next step of a job and makes the job wait for it. The step is stored before it is sent, so
     /// that a successor can match its result.
-    pub(super) fn order_step(&mut self, look: &Look, host: &HostId, change: &Change) -> Result<(), Halt> {
-        self.may_order_step(look, host)?;
-        let secrets = self.jobs.get(&look.command).and_then(|open| open.secrets.as_ref());
-        let name = format!("job {}-{}", look.command, look.index);
+    pub(super) fn order_step(
+        &mut self,
+        context: &JobContext,
+        host: &HostId,
+        change: &Change,
+    ) -> Result<(), Halt> {
+        self.may_order_step(context, host)?;
+        let secrets = self.jobs.get(&context.command).and_then(|open| open.secrets.as_ref());
+        let name = format!("job {}-{}", context.command, context.index);
         let operation = change.operation(&name, secrets.unwrap_or(&Secrets::new()));
         let name = operation.resource.id.clone();
         let what = change.to_string();
         let doing = Halt::Waits(format!("on {host}: {what}"));
         let Some(order) = self.send_order(host, operation) else { return Err(doing) };
-        let number = self.state.jobs.get(&look.command).map_or(0, |all| all.last_step) + 1;
-        let step = Step { number, what, host: host.clone(), order, began: look.now.wall.0, end: None };
-        self.record_job(JobRecord::Step { command: look.command, job: look.index, step });
-        self.forget_rewritten_nids(look.now, change);
-        self.jobs.discard_proofs(look.command, look.index);
+        let number = self.state.jobs.get(&context.command).map_or(0, |all| all.last_step) + 1;
+        let step = Step { number, what, host: host.clone(), order, began: context.now.wall.0, end: None };
+        self.record_job(JobRecord::Step { command: context.command, job: context.index, step });
+        self.forget_rewritten_nids(context.now, change);
+        self.jobs.discard_proofs(context.command, context.index);
         self.operations
             .change_begun(order, UnfinishedChange { host: host.clone(), name, storage: storage_of(change) });
-        self.hold_groups(look.now);
+        self.hold_groups(context.now);
         Err(doing)
     }
 
     /// Checks whether any step may be sent to a host now. This is also checked before proofs are gathered.
-    pub(super) fn may_order_step(&self, look: &Look, host: &HostId) -> Result<(), Halt> {
-        look.may_act()?;
-        if let Some(why) = self.view().takes_no_tasks(host) {
+    pub(super) fn may_order_step(&self, context: &JobContext, host: &HostId) -> Result<(), Halt> {
+        context.may_act()?;
+        if let Some(why) = self.view().task_obstacle(host) {
             return Err(Halt::Waits(why));
         }
-        if self.operations.changes().values().filter(|change| change.host == *host).count() >= AT_ONCE {
-            return Err(Halt::Waits(format!("{host} is already running the maximum of {AT_ONCE} steps")));
+        if self.operations.changes().values().filter(|change| change.host == *host).count()
+            >= MAX_STEPS_PER_HOST
+        {
+            return Err(Halt::Waits(format!(
+                "{host} is already running the maximum of {MAX_STEPS_PER_HOST} steps"
+            )));
         }
-        let again = look.since + self.config.settings.heartbeat_interval;
-        match look.ends.last() {
-            Some(end) if !end.outcome.succeeded() && look.now.mono < again => {
+        let again = context.since + self.config.settings.heartbeat_interval;
+        match context.ends.last() {
+            Some(end) if !end.outcome.succeeded() && context.now.mono < again => {
                 Err(Halt::Waits(format!("waiting to retry after a failed step: {end}")))
             }
             _ => Ok(()),
@@ -69,13 +78,13 @@ impl Engine {
     }
 
     /// Waits while any change to a device is unfinished, whichever job or manager began it.
-    pub(super) fn await_device(&mut self, look: &Look, serial: &str) -> Result<(), Halt> {
+    pub(super) fn await_device(&mut self, context: &JobContext, serial: &str) -> Result<(), Halt> {
         let name = task::operation_on(serial);
         let Some(change) = self.operations.changes().values().find(|change| change.name == name) else {
             return Ok(());
         };
         let host = change.host.clone();
-        self.jobs.discard_proofs(look.command, look.index);
+        self.jobs.discard_proofs(context.command, context.index);
         Err(Halt::Waits(format!("an earlier operation on the target's device is still running on {host}")))
     }
 
@@ -170,7 +179,7 @@ impl Engine {
                 Some(host) if host.is_up() && host.heartbeat > 0 => {
                     self.lose_step(now, command, index, "the agent has no record of the step");
                 }
-                Some(_) => self.ask_whether_off(now, &id),
+                Some(_) => self.query_power_for_job(now, &id),
             }
         }
     }

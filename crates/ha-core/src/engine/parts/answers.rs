@@ -42,7 +42,7 @@ struct Entry {
     /// When the pending query was sent, if there is one.
     pending: Option<Mono>,
     /// The last answer, the time its query was sent, and the time it arrived.
-    told: Option<(Answer, Mono, Mono)>,
+    received_at: Option<(Answer, Mono, Mono)>,
 }
 
 /// The cache of answers. It is cleared when no command with jobs is running.
@@ -56,9 +56,9 @@ pub struct Answers {
 }
 
 impl Answers {
-    /// Whether a host has answered a survey that was requested at `since` or later.
+    /// Returns true if a host has answered a survey that was requested at `since` or later.
     pub fn was_surveyed(&self, host: &HostId, since: Mono) -> bool {
-        self.surveyed.get(host).is_some_and(|asked| *asked >= since)
+        self.surveyed.get(host).is_some_and(|requested_at| *requested_at >= since)
     }
 
     /// The hosts that have reported a device with this serial.
@@ -84,15 +84,15 @@ impl Answers {
 
     /// The last answer of a host, if it succeeded and is fresh enough.
     pub fn usable(&self, host: &HostId, topic: &Topic, fresh: Fresh, now: Mono) -> Option<&Answer> {
-        let (answer, asked, told) = self.hosts.get(host)?.get(topic)?.told.as_ref()?;
-        let is_fresh = *asked >= fresh.since && now.since(*told) <= fresh.age;
+        let (answer, requested_at, received_at) = self.hosts.get(host)?.get(topic)?.received_at.as_ref()?;
+        let is_fresh = *requested_at >= fresh.since && now.since(*received_at) <= fresh.age;
         (is_fresh && !matches!(answer, Answer::Failed(_))).then_some(answer)
     }
 
     /// Why and when the last query failed, if it did.
     pub fn failure(&self, host: &HostId, topic: &Topic) -> Option<(String, Mono)> {
-        match &self.hosts.get(host)?.get(topic)?.told {
-            Some((Answer::Failed(why), _, told)) => Some((why.clone(), *told)),
+        match &self.hosts.get(host)?.get(topic)?.received_at {
+            Some((Answer::Failed(why), _, received_at)) => Some((why.clone(), *received_at)),
             _ => None,
         }
     }
@@ -105,23 +105,23 @@ impl Answers {
         is_new
     }
 
-    /// Stores the answer to the query that was sent at `asked`. Returns false if that query is no longer pending.
+    /// Stores the answer to the query that was sent at `requested_at`. Returns false if that query is no longer pending.
     pub fn end_query(
         &mut self,
         host: &HostId,
-        (topic, asked): (Topic, Mono),
+        (topic, requested_at): (Topic, Mono),
         answer: Answer,
         now: Mono,
     ) -> bool {
         let entry = self.hosts.get_mut(host).and_then(|all| all.get_mut(&topic));
-        let Some(entry) = entry.filter(|entry| entry.pending == Some(asked)) else { return false };
+        let Some(entry) = entry.filter(|entry| entry.pending == Some(requested_at)) else { return false };
         if let Answer::Survey(survey) = &answer {
-            self.surveyed.insert(host.clone(), asked);
+            self.surveyed.insert(host.clone(), requested_at);
             for serial in survey.devices.iter().filter_map(|device| device.serial.clone()) {
                 self.seen_by.entry(serial).or_default().insert(host.clone());
             }
         }
-        *entry = Entry { pending: None, told: Some((answer, asked, now)) };
+        *entry = Entry { pending: None, received_at: Some((answer, requested_at, now)) };
         true
     }
 }

@@ -34,7 +34,7 @@ pub enum InterruptedMove {
     GivenUp {
         destination: HostId,
         why: String,
-        /// Wall-clock time.
+        /// The wall-clock time at which the move was abandoned.
         since: i64,
     },
 }
@@ -53,7 +53,7 @@ pub struct Commands {
     maintenance_ends: BTreeMap<Covered, MaintenanceEnd>,
 }
 
-/// Queries.
+/// Read-only accessors.
 impl Commands {
     pub fn goals(&self) -> &BTreeMap<CommandId, Goal> {
         &self.goals
@@ -76,7 +76,7 @@ impl Commands {
     }
 }
 
-/// Transitions.
+/// State transitions.
 impl Commands {
     pub fn follow(&mut self, command: CommandId, goal: Goal) {
         self.goals.insert(command, goal);

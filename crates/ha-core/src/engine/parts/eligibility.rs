@@ -20,7 +20,7 @@ pub struct TestResult {
     pub used: bool,
 }
 
-/// Queries.
+/// Read-only accessors.
 impl Eligibility {
     pub fn result(&self, group: &GroupId, host: &HostId) -> Option<&TestResult> {
         self.results.get(group)?.get(host)
@@ -51,7 +51,7 @@ impl Eligibility {
     }
 }
 
-/// Transitions.
+/// State transitions.
 impl Eligibility {
     pub fn test_begun(&mut self, order: OrderId, group: GroupId, host: HostId) {
         self.running.insert(order, (group, host));
@@ -62,7 +62,7 @@ impl Eligibility {
         self.results.entry(group).or_default().insert(host, TestResult { at: now, failure, used: false });
     }
 
-    /// The group runs on a host, which uses up the test result there.
+    /// Marks the test result on a host as used, because the group is running there.
     pub fn use_result(&mut self, group: &GroupId, host: &HostId, now: Mono) {
         let results = self.results.entry(group.clone()).or_default();
         results.entry(host.clone()).or_insert(TestResult { at: now, failure: None, used: true }).used = true;

@@ -69,14 +69,15 @@ impl Deref for Groups {
     }
 }
 
-/// Queries.
+/// Read-only accessors.
 impl Groups {
     /// The groups that have a host as a candidate.
     pub fn of_host(&self, host: &HostId) -> impl Iterator<Item = &GroupId> + use<'_> {
         self.by_host.get(host).into_iter().flatten()
     }
 
-    /// Whether a group runs completely and waits for nothing. Then only the monitors of its root cause a reconciliation.
+    /// Returns true if a group is fully running and not waiting. Successful monitors then trigger a reconciliation
+    /// only for the group's root resource.
     pub fn is_steady(&self, group: &GroupId) -> bool {
         self.entries
             .get(group)
@@ -133,7 +134,7 @@ impl Groups {
     }
 }
 
-/// Transitions.
+/// State transitions.
 impl Groups {
     /// Adds and removes groups to match the configuration.
     pub fn configure(&mut self, config: &Config, now: Now) {
@@ -147,8 +148,8 @@ impl Groups {
     pub fn index_hosts(&mut self, config: &Config, resources: &Resources) {
         self.by_host.clear();
         for (name, resource) in &config.resources {
-            let Some((id, _)) = resources.subject_of(name) else { continue };
-            for host in resources.same_resource(id).flat_map(|(_, subject)| subject.on.keys()) {
+            let Some((id, _)) = resources.definition_of(name) else { continue };
+            for host in resources.same_resource(id).flat_map(|(_, definition)| definition.on.keys()) {
                 self.add_host(&resource.group, host);
             }
         }
@@ -192,7 +193,7 @@ impl Groups {
         entry.place = Some(host);
     }
 
-    /// The group no longer prefers the host where it last ran.
+    /// Stops preferring the host on which the group last ran.
     pub fn forget_place(&mut self, group: &GroupId) {
         let Some(entry) = self.entries.get_mut(group) else { return };
         entry.place = None;

@@ -87,7 +87,7 @@ impl Jobs {
         self.job_mut(command, index).map_or(now, |job| *job.quiet_since.get_or_insert(now))
     }
 
-    /// A step may be changing the job's device, so earlier answers no longer count.
+    /// Closes a job's proof window. A step may be changing the device, so earlier answers no longer count.
     pub fn discard_proofs(&mut self, command: CommandId, index: usize) {
         let Some(job) = self.job_mut(command, index) else { return };
         job.quiet_since = None;

@@ -44,7 +44,7 @@ pub struct Leadership {
     site_stayed_up: bool,
 }
 
-/// Queries.
+/// Read-only accessors.
 impl Leadership {
     pub fn manager(&self) -> ManagerId {
         self.manager
@@ -110,7 +110,7 @@ impl Leadership {
         self.unheard.first()
     }
 
-    /// Whether a host that has not been reached gets no time to boot, because the site kept its power.
+    /// Returns true if a host that has not been reached gets no time to boot, because the site kept its power.
     pub fn must_answer(&self, host: &HostId) -> bool {
         self.site_stayed_up && self.expected.contains_key(host)
     }
@@ -120,7 +120,7 @@ impl Leadership {
     }
 }
 
-/// Transitions.
+/// State transitions.
 impl Leadership {
     pub fn new(now: Now, start: &Start) -> Self {
         Self {

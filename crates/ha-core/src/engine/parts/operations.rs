@@ -9,21 +9,21 @@ use coordinatool_ha_model::ids::{Epoch, HostId, ManagerRun, OrderId, ReplyToken,
 use coordinatool_ha_model::protocol::Action;
 
 use super::answers::Topic;
-use super::resources::SubjectId;
+use super::resources::DefinitionId;
 use super::service_nodes::Source;
 
 /// An operation on a resource that has no result yet.
 #[derive(Debug, Clone)]
-pub struct Given {
+pub struct PendingOperation {
     pub host: HostId,
-    pub subject: SubjectId,
+    pub definition: DefinitionId,
     pub action: Action,
     pub at: Mono,
 }
 
 /// The receiver of a query's answer.
 #[derive(Debug)]
-pub enum Asker {
+pub enum QueryOrigin {
     Operator(ReplyToken),
     /// The topic of the query, and when it was sent.
     Jobs(Topic, Mono),
@@ -44,14 +44,14 @@ pub struct UnfinishedChange {
 #[derive(Debug, Default)]
 pub struct Operations {
     last_number: u64,
-    orders: BTreeMap<OrderId, Given>,
-    queries: BTreeMap<OrderId, (HostId, Asker)>,
+    orders: BTreeMap<OrderId, PendingOperation>,
+    queries: BTreeMap<OrderId, (HostId, QueryOrigin)>,
     changes: BTreeMap<OrderId, UnfinishedChange>,
 }
 
-/// Queries.
+/// Read-only accessors.
 impl Operations {
-    pub fn orders(&self) -> &BTreeMap<OrderId, Given> {
+    pub fn orders(&self) -> &BTreeMap<OrderId, PendingOperation> {
         &self.orders
     }
 
@@ -66,39 +66,39 @@ impl Operations {
     }
 }
 
-/// Transitions.
+/// State transitions.
 impl Operations {
     pub fn allocate_id(&mut self, epoch: Epoch, run: ManagerRun) -> OrderId {
         self.last_number += 1;
         OrderId { epoch, run, number: self.last_number }
     }
 
-    pub fn order_sent(&mut self, id: OrderId, given: Given) {
-        self.orders.insert(id, given);
+    pub fn order_sent(&mut self, id: OrderId, sent: PendingOperation) {
+        self.orders.insert(id, sent);
     }
 
     /// Removes a pending operation. Returns it only if it was sent to the host that reports its completion.
-    pub fn end_order(&mut self, id: OrderId, host: &HostId) -> Option<Given> {
-        self.orders.remove(&id).filter(|given| given.host == *host)
+    pub fn end_order(&mut self, id: OrderId, host: &HostId) -> Option<PendingOperation> {
+        self.orders.remove(&id).filter(|sent| sent.host == *host)
     }
 
     pub fn abandon_orders(&mut self, host: &HostId) {
-        self.orders.retain(|_, given| given.host != *host);
+        self.orders.retain(|_, sent| sent.host != *host);
     }
 
-    pub fn query_sent(&mut self, id: OrderId, host: HostId, asker: Asker) {
-        self.queries.insert(id, (host, asker));
+    pub fn query_sent(&mut self, id: OrderId, host: HostId, origin: QueryOrigin) {
+        self.queries.insert(id, (host, origin));
     }
 
-    pub fn end_query(&mut self, id: OrderId) -> Option<(HostId, Asker)> {
+    pub fn end_query(&mut self, id: OrderId) -> Option<(HostId, QueryOrigin)> {
         self.queries.remove(&id)
     }
 
     /// Removes the queries to a host, and returns their receivers in the order of sending.
-    pub fn abandon_queries(&mut self, host: &HostId) -> Vec<Asker> {
-        let lost = self.queries.iter().filter(|(_, (asked, _))| asked == host);
+    pub fn abandon_queries(&mut self, host: &HostId) -> Vec<QueryOrigin> {
+        let lost = self.queries.iter().filter(|(_, (queried, _))| queried == host);
         let lost: Vec<OrderId> = lost.map(|(id, _)| *id).collect();
-        lost.iter().filter_map(|id| self.queries.remove(id)).map(|(_, asker)| asker).collect()
+        lost.iter().filter_map(|id| self.queries.remove(id)).map(|(_, origin)| origin).collect()
     }
 
     /// Records a job step that was just sent, or that an agent reported during the epoch registration.
@@ -106,12 +106,12 @@ impl Operations {
         self.changes.insert(id, change);
     }
 
-    /// A change has ended but left processes. An existing entry is kept, because it names the device.
+    /// Records that a job step has exited but left processes. An existing entry is kept, because it names the device.
     pub fn change_left_processes(&mut self, id: OrderId, host: HostId, name: ResourceId) {
         self.changes.entry(id).or_insert(UnfinishedChange { host, name, storage: None });
     }
 
-    /// The last process of a change is gone. Returns false if the change was not known.
+    /// Removes a job step whose last process has exited. Returns false if the step was not known.
     pub fn end_change(&mut self, id: OrderId) -> bool {
         self.changes.remove(&id).is_some()
     }
@@ -125,8 +125,8 @@ impl Operations {
 
     /// Extends the timeouts of pending operations by `length`, the time for which the manager was stalled.
     pub fn manager_paused(&mut self, length: Duration) {
-        for given in self.orders.values_mut() {
-            given.at += length;
+        for sent in self.orders.values_mut() {
+            sent.at += length;
         }
     }
 }

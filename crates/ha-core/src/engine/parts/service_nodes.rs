@@ -31,7 +31,7 @@ pub struct Nids {
     excluded: Exclusions,
 }
 
-/// Queries.
+/// Read-only accessors.
 impl Nids {
     pub fn of_hosts(&self) -> &BTreeMap<HostId, Vec<String>> {
         &self.of_hosts
@@ -51,7 +51,7 @@ impl Nids {
     }
 }
 
-/// Transitions.
+/// State transitions.
 impl Nids {
     /// Forgets removed hosts, and makes all sources due.
     pub fn configure(&mut self, config: &Config) {

@@ -6,10 +6,10 @@ use coordinatool_ha_model::command::{Command, PowerCommand};
 use coordinatool_ha_model::fencing::DeviceAnswer;
 use coordinatool_ha_model::status::Severity;
 
-use super::play::{Play, pair};
+use super::harness::{Harness, pair};
 
 /// Parses a suggested command line. Returns `None` if it is not a `ctool ha` command.
-fn typed(text: &str) -> Option<Command> {
+fn parse_command(text: &str) -> Option<Command> {
     let words: Vec<&str> = text.strip_prefix("ctool ha ")?.split(' ').collect();
     let host = |at: usize| words.get(at).map(|name| (*name).into());
     let force = words.contains(&"--force");
@@ -30,77 +30,81 @@ fn typed(text: &str) -> Option<Command> {
 
 /// Repeatedly runs the first command that a critical alert suggests, until pool0 is on `first` and pool1 is
 /// on `second`.
-fn follow(play: &mut Play, first: &str, second: &str) {
+fn follow(harness: &mut Harness, first: &str, second: &str) {
     for _ in 0..12 {
-        play.run(Duration::from_secs(100));
-        if play.is_on("pool0", first) && play.is_on("pool1", second) {
+        harness.run(Duration::from_secs(100));
+        if harness.is_on("pool0", first) && harness.is_on("pool1", second) {
             return;
         }
-        let alerts = play.status().alerts;
+        let alerts = harness.status().alerts;
         let severe = alerts.iter().filter(|alert| alert.severity == Severity::Critical);
-        let command = severe.filter_map(|alert| alert.command.as_deref()).find_map(typed);
+        let command = severe.filter_map(|alert| alert.command.as_deref()).find_map(parse_command);
         let command = command.unwrap_or_else(|| panic!("no critical alert suggests a command: {alerts:#?}"));
-        play.log.push(format!("operator: {command:?}"));
-        let _ = play.ask(command);
+        harness.log.push(format!("operator: {command:?}"));
+        let _ = harness.submit(command);
     }
-    panic!("the suggested commands did not restore service: {:#?}\n{:#?}", play.status().alerts, play.log);
+    panic!(
+        "the suggested commands did not restore service: {:#?}\n{:#?}",
+        harness.status().alerts,
+        harness.log
+    );
 }
 
 #[test]
 fn a_server_and_its_bmc_without_power() {
-    let mut play = Play::at_home(pair());
-    play.device_says.insert("h1".into(), DeviceAnswer::TimedOut);
-    play.crash("h1");
-    play.run(Duration::from_secs(20));
-    let waits = play.group("pool1").waits_for.join("; ");
+    let mut harness = Harness::at_home(pair());
+    harness.device_answers.insert("h1".into(), DeviceAnswer::TimedOut);
+    harness.crash("h1");
+    harness.run(Duration::from_secs(20));
+    let waits = harness.group("pool1").waits_for.join("; ");
     assert!(
         waits.contains("ha confirm-off h1"),
         "confirm-off must be suggested after the first failure: {waits}"
     );
-    follow(&mut play, "h0", "h0");
+    follow(&mut harness, "h0", "h0");
 }
 
 #[test]
 fn a_second_crash() {
-    let mut play = Play::at_home(pair());
-    play.crash("h1");
-    play.runs_on("h0", "h0");
-    play.boot("h1");
-    play.run(Duration::from_secs(20));
-    play.ask(Command::Failback { host: "h1".into() }).unwrap();
-    play.runs_on("h0", "h1");
-    play.host("h1").silent = true;
-    follow(&mut play, "h0", "h0");
+    let mut harness = Harness::at_home(pair());
+    harness.crash("h1");
+    harness.runs_on("h0", "h0");
+    harness.boot("h1");
+    harness.run(Duration::from_secs(20));
+    harness.submit(Command::Failback { host: "h1".into() }).unwrap();
+    harness.runs_on("h0", "h1");
+    harness.host("h1").silent = true;
+    follow(&mut harness, "h0", "h0");
 }
 
 #[test]
-fn a_device_that_lied() {
-    let mut play = Play::at_home(pair());
-    play.liars.insert("h1".into());
-    play.ask(Command::Fence { host: "h1".into(), force: false }).unwrap();
-    play.run(Duration::from_secs(30));
-    play.crash("h1");
-    follow(&mut play, "h0", "h0");
+fn a_device_that_falsely_reported_off() {
+    let mut harness = Harness::at_home(pair());
+    harness.lying_devices.insert("h1".into());
+    harness.submit(Command::Fence { host: "h1".into(), force: false }).unwrap();
+    harness.run(Duration::from_secs(30));
+    harness.crash("h1");
+    follow(&mut harness, "h0", "h0");
 }
 
 #[test]
 fn the_other_server_is_deactivated() {
-    let mut play = Play::at_home(pair());
-    play.ask(Command::Deactivate { host: "h0".into(), force: false }).unwrap();
-    play.runs_on("h1", "h1");
-    play.crash("h1");
-    follow(&mut play, "h0", "h0");
+    let mut harness = Harness::at_home(pair());
+    harness.submit(Command::Deactivate { host: "h0".into(), force: false }).unwrap();
+    harness.runs_on("h1", "h1");
+    harness.crash("h1");
+    follow(&mut harness, "h0", "h0");
 }
 
 #[test]
-fn what_fails_everywhere() {
-    let mut play = Play::new(pair());
+fn a_resource_that_fails_on_every_host() {
+    let mut harness = Harness::new(pair());
     for host in ["h0", "h1"] {
-        play.host(host).codes.insert(("start", "ost0".into()), 6);
+        harness.host(host).codes.insert(("start", "ost0".into()), 6);
     }
-    play.run(Duration::from_secs(60));
+    harness.run(Duration::from_secs(60));
     for host in ["h0", "h1"] {
-        play.host(host).codes.clear();
+        harness.host(host).codes.clear();
     }
-    follow(&mut play, "h0", "h1");
+    follow(&mut harness, "h0", "h1");
 }

@@ -7,7 +7,7 @@ use coordinatool_ha_model::config::load;
 use coordinatool_ha_model::protocol::FromAgent;
 use coordinatool_ha_model::status::Phase;
 
-use super::play::Play;
+use super::harness::Harness;
 
 const FILE: &str = "
 hosts:
@@ -24,112 +24,116 @@ clones:
 - {root: net}
 ";
 
-fn play() -> Play {
-    Play::new(load(FILE, "f").unwrap().config)
+fn harness() -> Harness {
+    Harness::new(load(FILE, "f").unwrap().config)
 }
 
-fn running() -> Play {
-    let mut play = play();
-    play.runs_on("h0", "h1");
-    play.run(Duration::from_secs(60));
-    play
+fn running() -> Harness {
+    let mut harness = harness();
+    harness.runs_on("h0", "h1");
+    harness.run(Duration::from_secs(60));
+    harness
 }
 
-fn unplug(play: &mut Play, host: &str) {
+fn unplug(harness: &mut Harness, host: &str) {
     let name = format!("net@{host}");
-    play.host(host).active.remove(name.as_str());
-    play.host(host).codes.insert(("start", name.into()), 1);
+    harness.host(host).active.remove(name.as_str());
+    harness.host(host).codes.insert(("start", name.into()), 1);
 }
 
-fn at(play: &Play, line: &str) -> usize {
-    play.log.iter().position(|logged| logged == line).unwrap_or_else(|| panic!("{line}: {:?}", play.log))
+fn at(harness: &Harness, line: &str) -> usize {
+    harness
+        .log
+        .iter()
+        .position(|logged| logged == line)
+        .unwrap_or_else(|| panic!("{line}: {:?}", harness.log))
 }
 
-fn assert_no_pool_stopped(play: &Play) {
-    assert!(!play.log.iter().any(|line| line.starts_with("stop pool")), "{:?}", play.log);
+fn assert_no_pool_stopped(harness: &Harness) {
+    assert!(!harness.log.iter().any(|line| line.starts_with("stop pool")), "{:?}", harness.log);
 }
 
-fn complete(play: &mut Play, command: Command) {
-    play.ask(command).unwrap();
-    play.until("the command is done", |play| {
-        matches!(play.status().commands[0].progress, Progress::Done { .. })
+fn complete(harness: &mut Harness, command: Command) {
+    harness.submit(command).unwrap();
+    harness.until("the command is done", |harness| {
+        matches!(harness.status().commands[0].progress, Progress::Done { .. })
     });
 }
 
 #[test]
 fn clones_start_first_and_stop_last() {
-    let mut play = running();
-    assert!(at(&play, "start net@h0 h0") < at(&play, "start pool0 h0"));
-    assert_eq!(play.status().alerts, []);
-    play.says("h0", FromAgent::Leaving);
-    play.runs_on("h1", "h1");
-    play.until("the clone is stopped", |play| play.group("net@h0").location.is_none());
-    assert!(at(&play, "stop pool0 h0") < at(&play, "stop net@h0 h0"));
+    let mut harness = running();
+    assert!(at(&harness, "start net@h0 h0") < at(&harness, "start pool0 h0"));
+    assert_eq!(harness.status().alerts, []);
+    harness.receive_from("h0", FromAgent::Leaving);
+    harness.runs_on("h1", "h1");
+    harness.until("the clone is stopped", |harness| harness.group("net@h0").location.is_none());
+    assert!(at(&harness, "stop pool0 h0") < at(&harness, "stop net@h0 h0"));
 }
 
 #[test]
 fn a_group_leaves_an_unhealthy_host_and_returns_when_that_stays_healthy() {
-    let mut play = running();
-    play.run(Duration::from_secs(600));
-    unplug(&mut play, "h0");
-    play.run(Duration::from_secs(29));
-    assert_no_pool_stopped(&play);
-    play.runs_on("h1", "h1");
-    play.host("h0").codes.clear();
-    complete(&mut play, Command::Clear { target: Some("net".into()) });
-    play.run(Duration::from_secs(590));
-    assert!(play.is_on("pool0", "h1"));
-    play.runs_on("h0", "h1");
+    let mut harness = running();
+    harness.run(Duration::from_secs(600));
+    unplug(&mut harness, "h0");
+    harness.run(Duration::from_secs(29));
+    assert_no_pool_stopped(&harness);
+    harness.runs_on("h1", "h1");
+    harness.host("h0").codes.clear();
+    complete(&mut harness, Command::Clear { target: Some("net".into()) });
+    harness.run(Duration::from_secs(590));
+    assert!(harness.is_on("pool0", "h1"));
+    harness.runs_on("h0", "h1");
 }
 
 #[test]
-fn a_trouble_of_all_hosts_moves_nothing() {
+fn a_clone_failure_on_all_hosts_moves_no_group() {
     for seconds in [10, 45, 400, 520] {
-        let mut play = running();
-        unplug(&mut play, "h0");
-        play.run(Duration::from_secs(20));
-        unplug(&mut play, "h1");
-        play.run(Duration::from_secs(seconds));
-        play.host("h0").codes.clear();
-        play.host("h1").codes.clear();
+        let mut harness = running();
+        unplug(&mut harness, "h0");
+        harness.run(Duration::from_secs(20));
+        unplug(&mut harness, "h1");
+        harness.run(Duration::from_secs(seconds));
+        harness.host("h0").codes.clear();
+        harness.host("h1").codes.clear();
         // One instance recovers long before the other's next retry.
-        complete(&mut play, Command::Clear { target: Some("net@h1".into()) });
-        play.run(Duration::from_secs(300));
-        assert_no_pool_stopped(&play);
-        assert!(play.is_on("net@h0", "h0") && play.is_on("net@h1", "h1"));
+        complete(&mut harness, Command::Clear { target: Some("net@h1".into()) });
+        harness.run(Duration::from_secs(300));
+        assert_no_pool_stopped(&harness);
+        assert!(harness.is_on("net@h0", "h0") && harness.is_on("net@h1", "h1"));
     }
 }
 
 #[test]
 fn an_unhealthy_host_is_the_last_resort() {
-    let mut play = play();
-    unplug(&mut play, "h0");
-    play.runs_on("h1", "h1");
-    play.crash("h1");
-    play.runs_on("h0", "h0");
-    assert!(play.status().alerts.iter().all(|alert| alert.object != "net@h1"));
+    let mut harness = harness();
+    unplug(&mut harness, "h0");
+    harness.runs_on("h1", "h1");
+    harness.crash("h1");
+    harness.runs_on("h0", "h0");
+    assert!(harness.status().alerts.iter().all(|alert| alert.object != "net@h1"));
 }
 
 #[test]
-fn a_clone_that_is_stopped_says_nothing() {
-    let mut play = running();
-    complete(&mut play, Command::Stop { target: "net@h0".into() });
-    play.run(Duration::from_secs(100));
-    assert_no_pool_stopped(&play);
-    complete(&mut play, Command::Stop { target: "net".into() });
-    assert_eq!(play.group("net@h1").phase, Phase::Stopped);
-    complete(&mut play, Command::Start { target: "net".into() });
-    assert!(play.is_on("net@h0", "h0") && play.is_on("net@h1", "h1"));
+fn a_stopped_clone_does_not_make_its_host_unhealthy() {
+    let mut harness = running();
+    complete(&mut harness, Command::Stop { target: "net@h0".into() });
+    harness.run(Duration::from_secs(100));
+    assert_no_pool_stopped(&harness);
+    complete(&mut harness, Command::Stop { target: "net".into() });
+    assert_eq!(harness.group("net@h1").phase, Phase::Stopped);
+    complete(&mut harness, Command::Start { target: "net".into() });
+    assert!(harness.is_on("net@h0", "h0") && harness.is_on("net@h1", "h1"));
 }
 
 #[test]
-fn a_clone_holds_up_neither_deactivation_nor_fencing() {
-    let mut play = running();
-    complete(&mut play, Command::Deactivate { host: "h0".into(), force: false });
-    assert!(play.is_on("pool0", "h1") && play.is_on("net@h0", "h0"));
-    assert_eq!(play.group("net@h0").waits_for, [""; 0]);
-    complete(&mut play, Command::Activate { host: "h0".into() });
-    complete(&mut play, Command::Unmanage { group: "net".into() });
-    play.crash("h1");
-    play.runs_on("h0", "h0");
+fn a_clone_blocks_neither_deactivation_nor_fencing() {
+    let mut harness = running();
+    complete(&mut harness, Command::Deactivate { host: "h0".into(), force: false });
+    assert!(harness.is_on("pool0", "h1") && harness.is_on("net@h0", "h0"));
+    assert_eq!(harness.group("net@h0").waits_for, [""; 0]);
+    complete(&mut harness, Command::Activate { host: "h0".into() });
+    complete(&mut harness, Command::Unmanage { group: "net".into() });
+    harness.crash("h1");
+    harness.runs_on("h0", "h0");
 }

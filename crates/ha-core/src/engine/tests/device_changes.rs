@@ -7,34 +7,34 @@ use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::{FenceDevice, FenceLevel, Host};
 use coordinatool_ha_model::fencing::DeviceAnswer;
 
-use super::play::{Play, pair};
+use super::harness::{Harness, pair};
 
 #[test]
-fn what_an_old_device_says_proves_nothing_of_the_new_one() {
-    let mut play = Play::at_home(pair());
-    play.device_says.insert("h1".into(), DeviceAnswer::On);
-    play.host("h1").silent = true;
-    play.until("h1 is being fenced", |play| play.calls.contains(&"off h1".to_owned()));
+fn answers_of_a_replaced_fence_device_are_ignored() {
+    let mut harness = Harness::at_home(pair());
+    harness.device_answers.insert("h1".into(), DeviceAnswer::On);
+    harness.host("h1").silent = true;
+    harness.until("h1 is being fenced", |harness| harness.calls.contains(&"off h1".to_owned()));
     let mut config = pair();
     let old = config.hosts["h1"].clone();
     let device = FenceDevice { name: "new".to_owned(), ..(*old.fencing[0].devices[0]).clone() };
     let fencing = vec![FenceLevel { devices: vec![Arc::new(device)] }];
     config.hosts.insert("h1".into(), Arc::new(Host { fencing, ..(*old).clone() }));
-    play.ask(Command::Reload { config: Box::new(config) }).unwrap();
-    play.calls.clear();
+    harness.submit(Command::Reload { config: Box::new(config) }).unwrap();
+    harness.calls.clear();
     // The next answer still comes from the old device and must be ignored.
-    play.device_says.clear();
-    play.run(Duration::from_secs(20));
-    let state = play.engine.state();
+    harness.device_answers.clear();
+    harness.run(Duration::from_secs(20));
+    let state = harness.engine.state();
     let results = state.fences["h1"].iter().filter_map(|attempt| attempt.result.as_ref());
     let changed: Vec<_> =
         results.filter(|(_, text)| text.contains("were reconfigured during the attempt")).collect();
     assert_eq!(changed.len(), 1, "{:?}", state.fences);
-    play.runs_on("h0", "h0");
+    harness.runs_on("h0", "h0");
     assert_eq!(
-        play.calls.first().map(String::as_str),
+        harness.calls.first().map(String::as_str),
         Some("status h1"),
         "fencing must restart with a status query: {:?}",
-        play.calls
+        harness.calls
     );
 }

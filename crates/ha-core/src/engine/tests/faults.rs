@@ -7,182 +7,183 @@ use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
 use coordinatool_ha_model::protocol::Action;
 use coordinatool_ha_model::status::{HostState, Phase};
 
-use super::play::{Play, pair};
+use super::harness::{Harness, pair};
 use crate::engine::LostState;
 
-fn offs(play: &Play) -> usize {
-    play.calls.iter().filter(|call| call.starts_with("off")).count()
+fn offs(harness: &Harness) -> usize {
+    harness.calls.iter().filter(|call| call.starts_with("off")).count()
 }
 
 #[test]
 fn a_manager_killed_while_a_failover_starts_the_group() {
-    let mut play = Play::at_home(pair());
-    play.host("h0").hung.insert(("start", "ost1".into()));
-    play.crash("h1");
-    play.until("the start hangs", |play| {
-        play.hosts["h0"].unfinished.first().is_some_and(|left| left.action == Action::Start)
+    let mut harness = Harness::at_home(pair());
+    harness.host("h0").hung.insert(("start", "ost1".into()));
+    harness.crash("h1");
+    harness.until("the start hangs", |harness| {
+        harness.hosts["h0"].unfinished.first().is_some_and(|left| left.action == Action::Start)
     });
-    play.restart(play.engine.state().clone(), LostState::No);
-    play.run(Duration::from_secs(20));
-    play.end("h0", 0);
-    play.runs_on("h0", "h0");
-    assert_eq!(play.log.iter().filter(|line| *line == "start ost1 h0").count(), 1, "{:?}", play.log);
+    harness.restart(harness.engine.state().clone(), LostState::No);
+    harness.run(Duration::from_secs(20));
+    harness.end("h0", 0);
+    harness.runs_on("h0", "h0");
+    assert_eq!(harness.log.iter().filter(|line| *line == "start ost1 h0").count(), 1, "{:?}", harness.log);
 }
 
 #[test]
 fn a_fencing_that_fails_is_repeated_then_left_to_an_operator() {
-    let mut play = Play::at_home(pair());
-    play.device_says.insert("h1".into(), DeviceAnswer::Failed("no route".to_owned()));
-    play.crash("h1");
-    play.run(Duration::from_secs(600));
-    assert_eq!(play.group("pool1").phase, Phase::Unknown);
-    assert!((2..=8).contains(&offs(&play)), "{:?}", play.calls);
-    assert!(play.status().alerts.iter().any(|alert| alert.object == "pool1"));
+    let mut harness = Harness::at_home(pair());
+    harness.device_answers.insert("h1".into(), DeviceAnswer::Failed("no route".to_owned()));
+    harness.crash("h1");
+    harness.run(Duration::from_secs(600));
+    assert_eq!(harness.group("pool1").phase, Phase::Unknown);
+    assert!((2..=8).contains(&offs(&harness)), "{:?}", harness.calls);
+    assert!(harness.status().alerts.iter().any(|alert| alert.object == "pool1"));
     // Once the device works again, it reports the host as off and the group fails over.
-    play.device_says.clear();
-    play.runs_on("h0", "h0");
+    harness.device_answers.clear();
+    harness.runs_on("h0", "h0");
 }
 
 #[test]
 fn a_fencing_that_hangs_ends_and_a_forced_one_moves_the_group() {
-    let mut play = Play::at_home(pair());
-    play.device_says.insert("h1".into(), DeviceAnswer::TimedOut);
-    play.host("h1").silent = true;
-    play.run(Duration::from_secs(900));
-    assert_eq!(play.group("pool1").phase, Phase::Unknown);
-    play.device_says.clear();
-    play.ask(Command::Fence { host: "h1".into(), force: true }).unwrap();
-    play.runs_on("h0", "h0");
+    let mut harness = Harness::at_home(pair());
+    harness.device_answers.insert("h1".into(), DeviceAnswer::TimedOut);
+    harness.host("h1").silent = true;
+    harness.run(Duration::from_secs(900));
+    assert_eq!(harness.group("pool1").phase, Phase::Unknown);
+    harness.device_answers.clear();
+    harness.submit(Command::Fence { host: "h1".into(), force: true }).unwrap();
+    harness.runs_on("h0", "h0");
 }
 
 #[test]
 fn one_host_is_off_and_the_other_dies() {
-    let mut play = Play::at_home(pair());
-    play.crash("h1");
-    play.runs_on("h0", "h0");
-    let before = offs(&play);
-    play.host("h0").silent = true;
-    play.run(Duration::from_secs(120));
+    let mut harness = Harness::at_home(pair());
+    harness.crash("h1");
+    harness.runs_on("h0", "h0");
+    let before = offs(&harness);
+    harness.host("h0").silent = true;
+    harness.run(Duration::from_secs(120));
     assert_eq!(
-        offs(&play),
+        offs(&harness),
         before,
         "h0 must not be fenced while no other host can run its groups: {:?}",
-        play.calls
+        harness.calls
     );
     // The first host to return runs both groups.
-    play.boot("h1");
-    play.runs_on("h1", "h1");
-    assert!(play.calls.contains(&"off h0".to_owned()));
+    harness.boot("h1");
+    harness.runs_on("h1", "h1");
+    assert!(harness.calls.contains(&"off h0".to_owned()));
 }
 
 #[test]
 fn both_agents_are_killed() {
-    let mut play = Play::at_home(pair());
+    let mut harness = Harness::at_home(pair());
     for host in ["h0", "h1"] {
-        play.host(host).refuses = true;
-        play.cut(host);
+        harness.host(host).refuses = true;
+        harness.cut(host);
     }
-    play.run(Duration::from_secs(300));
-    assert_eq!(offs(&play), 0);
+    harness.run(Duration::from_secs(300));
+    assert_eq!(offs(&harness), 0);
     for host in ["h0", "h1"] {
-        play.host(host).refuses = false;
+        harness.host(host).refuses = false;
     }
-    play.runs_on("h0", "h1");
-    assert_eq!((offs(&play), play.log.len()), (0, 4));
+    harness.runs_on("h0", "h1");
+    assert_eq!((offs(&harness), harness.log.len()), (0, 4));
 }
 
 #[test]
 fn an_agent_returns_while_an_operator_fences_its_host() {
-    let mut play = Play::at_home(pair());
-    play.host("h1").refuses = true;
-    play.cut("h1");
-    play.run(Duration::from_secs(3));
-    play.hold.insert(DeviceAction::Off);
-    play.ask(Command::Fence { host: "h1".into(), force: false }).unwrap();
-    assert_eq!(play.held.len(), 1);
-    play.host("h1").refuses = false;
-    play.run(Duration::from_secs(5));
-    let again = play.ask(Command::Fence { host: "h1".into(), force: true }).unwrap_err();
+    let mut harness = Harness::at_home(pair());
+    harness.host("h1").refuses = true;
+    harness.cut("h1");
+    harness.run(Duration::from_secs(3));
+    harness.hold.insert(DeviceAction::Off);
+    harness.submit(Command::Fence { host: "h1".into(), force: false }).unwrap();
+    assert_eq!(harness.held.len(), 1);
+    harness.host("h1").refuses = false;
+    harness.run(Duration::from_secs(5));
+    let again = harness.submit(Command::Fence { host: "h1".into(), force: true }).unwrap_err();
     assert!(again.message.contains("in progress"), "{again}");
-    play.hold.clear();
-    play.crash("h1");
-    play.answer(DeviceAnswer::Done);
-    play.runs_on("h0", "h0");
+    harness.hold.clear();
+    harness.crash("h1");
+    harness.answer(DeviceAnswer::Done);
+    harness.runs_on("h0", "h0");
 }
 
 #[test]
 fn a_group_that_is_active_on_both_from_the_beginning_is_frozen() {
-    let mut play = Play::new(pair());
-    play.log.push("by hand".to_owned());
+    let mut harness = Harness::new(pair());
+    harness.log.push("by hand".to_owned());
     for host in ["h0", "h1"] {
-        play.host(host).active.extend(["pool1".into(), "ost1".into()]);
+        harness.host(host).active.extend(["pool1".into(), "ost1".into()]);
     }
-    play.run(Duration::from_secs(60));
-    assert_eq!(play.group("pool1").phase, Phase::Frozen);
-    assert!(play.status().alerts.iter().any(|alert| alert.object == "pool1"));
-    assert!(play.is_on("pool0", "h0"));
-    assert!(!play.log.iter().any(|line| line.contains("1 h")), "{:?}", play.log);
+    harness.run(Duration::from_secs(60));
+    assert_eq!(harness.group("pool1").phase, Phase::Frozen);
+    assert!(harness.status().alerts.iter().any(|alert| alert.object == "pool1"));
+    assert!(harness.is_on("pool0", "h0"));
+    assert!(!harness.log.iter().any(|line| line.contains("1 h")), "{:?}", harness.log);
 }
 
 #[test]
 fn only_the_root_of_an_unmanaged_group_is_moved_by_hand() {
-    let mut play = Play::at_home(pair());
-    play.ask(Command::Unmanage { group: "pool1".into() }).unwrap();
-    play.host("h1").active.remove("pool1");
-    play.host("h0").active.insert("pool1".into());
-    play.log.push("by hand".to_owned());
-    play.run(Duration::from_secs(60));
-    play.ask(Command::Manage { group: "pool1".into() }).unwrap();
-    play.run(Duration::from_secs(60));
-    assert_eq!(play.group("pool1").phase, Phase::Frozen);
-    assert!(!play.log.contains(&"start ost1 h0".to_owned()), "{:?}", play.log);
+    let mut harness = Harness::at_home(pair());
+    harness.submit(Command::Unmanage { group: "pool1".into() }).unwrap();
+    harness.host("h1").active.remove("pool1");
+    harness.host("h0").active.insert("pool1".into());
+    harness.log.push("by hand".to_owned());
+    harness.run(Duration::from_secs(60));
+    harness.submit(Command::Manage { group: "pool1".into() }).unwrap();
+    harness.run(Duration::from_secs(60));
+    assert_eq!(harness.group("pool1").phase, Phase::Frozen);
+    assert!(!harness.log.contains(&"start ost1 h0".to_owned()), "{:?}", harness.log);
 }
 
 #[test]
 fn a_group_that_was_mounted_by_hand_while_its_host_rebooted() {
-    let mut play = Play::at_home(pair());
-    play.ask(Command::Maintenance { target: Some("pool1".to_owned()), time: Duration::from_secs(30) })
+    let mut harness = Harness::at_home(pair());
+    harness
+        .submit(Command::Maintenance { target: Some("pool1".to_owned()), time: Duration::from_secs(30) })
         .unwrap();
-    play.crash("h1");
-    play.host("h0").active.extend(["pool1".into(), "ost1".into()]);
-    play.run(Duration::from_secs(10));
-    play.boot("h1");
-    play.run(Duration::from_secs(60));
-    play.runs_on("h0", "h0");
-    assert_eq!(play.log.len(), 4, "{:?}", play.log);
+    harness.crash("h1");
+    harness.host("h0").active.extend(["pool1".into(), "ost1".into()]);
+    harness.run(Duration::from_secs(10));
+    harness.boot("h1");
+    harness.run(Duration::from_secs(60));
+    harness.runs_on("h0", "h0");
+    assert_eq!(harness.log.len(), 4, "{:?}", harness.log);
 }
 
 #[test]
 fn a_reset_and_a_restart_while_failed_over_then_the_other_host_dies() {
-    let mut play = Play::at_home(pair());
-    play.crash("h1");
-    play.runs_on("h0", "h0");
-    play.ask(Command::Reset { host: "h1".into() }).unwrap();
-    play.restart(play.engine.state().clone(), LostState::No);
-    play.runs_on("h0", "h0");
-    play.crash("h0");
-    play.run(Duration::from_secs(60));
+    let mut harness = Harness::at_home(pair());
+    harness.crash("h1");
+    harness.runs_on("h0", "h0");
+    harness.submit(Command::Reset { host: "h1".into() }).unwrap();
+    harness.restart(harness.engine.state().clone(), LostState::No);
+    harness.runs_on("h0", "h0");
+    harness.crash("h0");
+    harness.run(Duration::from_secs(60));
     // The first host to be powered on runs both groups.
-    play.ask(Command::Power { host: "h1".into(), action: PowerCommand::On }).unwrap();
-    play.runs_on("h1", "h1");
+    harness.submit(Command::Power { host: "h1".into(), action: PowerCommand::On }).unwrap();
+    harness.runs_on("h1", "h1");
 }
 
 #[test]
-fn the_idle_partner_is_watched_as_well() {
-    let mut play = Play::at_home(pair());
-    play.ask(Command::Deactivate { host: "h1".into(), force: false }).unwrap();
-    play.runs_on("h0", "h0");
-    play.ask(Command::Activate { host: "h1".into() }).unwrap();
+fn the_loss_of_an_idle_partner_is_detected() {
+    let mut harness = Harness::at_home(pair());
+    harness.submit(Command::Deactivate { host: "h1".into(), force: false }).unwrap();
+    harness.runs_on("h0", "h0");
+    harness.submit(Command::Activate { host: "h1".into() }).unwrap();
     // The crash of h1 is detected although no group is running on it.
-    play.crash("h1");
-    play.until("h1 is lost", |play| play.host_status("h1").state == HostState::Lost);
+    harness.crash("h1");
+    harness.until("h1 is lost", |harness| harness.host_status("h1").state == HostState::Lost);
     for command in [
         Command::Deactivate { host: "h0".into(), force: false },
         Command::Fence { host: "h0".into(), force: false },
         Command::Failback { host: "h1".into() },
     ] {
-        assert!(play.ask(command).is_err());
+        assert!(harness.submit(command).is_err());
     }
-    play.runs_on("h0", "h0");
-    assert_eq!(offs(&play), 0, "h1 must not be fenced, because no group needs it to be off");
+    harness.runs_on("h0", "h0");
+    assert_eq!(offs(&harness), 0, "h1 must not be fenced, because no group needs it to be off");
 }

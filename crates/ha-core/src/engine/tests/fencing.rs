@@ -8,11 +8,11 @@ use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
 use coordinatool_ha_model::status::{HostState, Phase};
 
 use super::configs::four;
-use super::play::{Play, pair};
+use super::harness::{Harness, pair};
 use crate::engine::LostState;
 
-fn count(play: &Play, call: &str) -> usize {
-    play.calls.iter().filter(|made| *made == call).count()
+fn count(harness: &Harness, call: &str) -> usize {
+    harness.calls.iter().filter(|made| *made == call).count()
 }
 
 fn powered_on_again() -> Config {
@@ -23,336 +23,353 @@ fn powered_on_again() -> Config {
 
 #[test]
 fn a_fenced_host_is_powered_on_once_its_groups_run_elsewhere() {
-    let mut play = Play::at_home(powered_on_again());
-    play.host("h1").silent = true;
-    play.until("h1 is powered on", |play| count(play, "on h1") == 1);
-    assert!(play.is_on("pool1", "h0"), "h1 must stay off until its group runs elsewhere: {:?}", play.log);
-    let attempts = &play.engine.state().fences["h1"];
+    let mut harness = Harness::at_home(powered_on_again());
+    harness.host("h1").silent = true;
+    harness.until("h1 is powered on", |harness| count(harness, "on h1") == 1);
+    assert!(
+        harness.is_on("pool1", "h0"),
+        "h1 must stay off until its group runs elsewhere: {:?}",
+        harness.log
+    );
+    let attempts = &harness.engine.state().fences["h1"];
     assert_eq!(attempts.last().map(|attempt| attempt.action.as_str()), Some("on"));
-    play.run(Duration::from_secs(400));
-    assert_eq!((count(&play, "on h1"), count(&play, "off h1")), (1, 1), "{:?}", play.calls);
-    play.runs_on("h0", "h0");
+    harness.run(Duration::from_secs(400));
+    assert_eq!((count(&harness, "on h1"), count(&harness, "off h1")), (1, 1), "{:?}", harness.calls);
+    harness.runs_on("h0", "h0");
 }
 
 #[test]
-fn what_an_operator_fences_stays_off() {
-    let mut play = Play::at_home(powered_on_again());
-    play.ask(Command::Fence { host: "h1".into(), force: false }).unwrap();
-    play.runs_on("h0", "h0");
-    play.run(Duration::from_secs(60));
-    assert_eq!(count(&play, "on h1"), 0);
+fn a_host_fenced_by_an_operator_stays_off() {
+    let mut harness = Harness::at_home(powered_on_again());
+    harness.submit(Command::Fence { host: "h1".into(), force: false }).unwrap();
+    harness.runs_on("h0", "h0");
+    harness.run(Duration::from_secs(60));
+    assert_eq!(count(&harness, "on h1"), 0);
 }
 
 #[test]
-fn a_restarted_manager_powers_on_what_the_last_one_had_fenced() {
-    let mut play = Play::at_home(powered_on_again());
-    play.hold.insert(DeviceAction::On);
-    play.crash("h1");
-    play.until("the fencing of h1 has begun", |play| count(play, "status h1") > 0);
-    let state = play.engine.state().clone();
-    play.restart(state, LostState::No);
-    play.hold.clear();
-    play.runs_on("h0", "h0");
-    play.until("h1 is powered on", |play| play.hosts["h1"].alive);
-    play.run(Duration::from_secs(30));
+fn a_restarted_manager_powers_on_previously_fenced_hosts() {
+    let mut harness = Harness::at_home(powered_on_again());
+    harness.hold.insert(DeviceAction::On);
+    harness.crash("h1");
+    harness.until("the fencing of h1 has begun", |harness| count(harness, "status h1") > 0);
+    let state = harness.engine.state().clone();
+    harness.restart(state, LostState::No);
+    harness.hold.clear();
+    harness.runs_on("h0", "h0");
+    harness.until("h1 is powered on", |harness| harness.hosts["h1"].alive);
+    harness.run(Duration::from_secs(30));
     assert_eq!(
-        count(&play, "on h1"),
+        count(&harness, "on h1"),
         2,
         "the first call was lost with the manager and must be repeated: {:?}",
-        play.calls
+        harness.calls
     );
 }
 
 #[test]
-fn powering_on_ends_every_proof_that_it_is_off() {
-    let mut play = Play::at_home(pair());
-    play.crash("h1");
-    play.runs_on("h0", "h0");
-    play.run(Duration::from_secs(20));
-    play.hold.insert(DeviceAction::On);
-    play.ask(Command::Power { host: "h1".into(), action: PowerCommand::On }).unwrap();
-    assert_eq!(play.host_status("h1").state, HostState::Unseen);
+fn powering_on_revokes_the_off_proof() {
+    let mut harness = Harness::at_home(pair());
+    harness.crash("h1");
+    harness.runs_on("h0", "h0");
+    harness.run(Duration::from_secs(20));
+    harness.hold.insert(DeviceAction::On);
+    harness.submit(Command::Power { host: "h1".into(), action: PowerCommand::On }).unwrap();
+    assert_eq!(harness.host_status("h1").state, HostState::Unseen);
     // h1 may come up at any moment. Resources that could run on it must not start elsewhere, and it must not
     // be fenced while it boots.
-    play.host("h0").active.remove("ost1");
-    play.log.clear();
-    play.run(Duration::from_secs(120));
-    assert!(!play.log.iter().any(|line| line.starts_with("start")), "{:?}", play.log);
-    assert_eq!(count(&play, "off h1"), 0, "h1 was already off at the first status query: {:?}", play.calls);
+    harness.host("h0").active.remove("ost1");
+    harness.log.clear();
+    harness.run(Duration::from_secs(120));
+    assert!(!harness.log.iter().any(|line| line.starts_with("start")), "{:?}", harness.log);
+    assert_eq!(
+        count(&harness, "off h1"),
+        0,
+        "h1 was already off at the first status query: {:?}",
+        harness.calls
+    );
     // Both `fence` and `confirm-off` are refused during the power-on.
     for command in
         [Command::Fence { host: "h1".into(), force: true }, Command::ConfirmOff { host: "h1".into() }]
     {
-        assert!(play.ask(command).is_err());
+        assert!(harness.submit(command).is_err());
     }
-    play.boot("h1");
-    play.runs_on("h0", "h0");
+    harness.boot("h1");
+    harness.runs_on("h0", "h0");
 }
 
 #[test]
-fn a_confirmation_ends_when_it_is_powered_on() {
+fn powering_on_revokes_a_confirmation() {
     let mut config = pair();
     config.settings.fence_attempts = FenceAttempts::Within { count: 1, window: Duration::from_secs(3600) };
-    let mut play = Play::at_home(config);
-    play.device_says.insert("h1".into(), DeviceAnswer::Failed("broken".to_owned()));
-    play.crash("h1");
-    play.run(Duration::from_secs(300));
-    assert_eq!(play.group("pool1").phase, Phase::Unknown);
-    play.ask(Command::ConfirmOff { host: "h1".into() }).unwrap();
-    play.runs_on("h0", "h0");
-    play.device_says.clear();
-    play.hold.insert(DeviceAction::On);
-    play.ask(Command::Power { host: "h1".into(), action: PowerCommand::On }).unwrap();
-    let state = play.engine.state().clone();
+    let mut harness = Harness::at_home(config);
+    harness.device_answers.insert("h1".into(), DeviceAnswer::Failed("broken".to_owned()));
+    harness.crash("h1");
+    harness.run(Duration::from_secs(300));
+    assert_eq!(harness.group("pool1").phase, Phase::Unknown);
+    harness.submit(Command::ConfirmOff { host: "h1".into() }).unwrap();
+    harness.runs_on("h0", "h0");
+    harness.device_answers.clear();
+    harness.hold.insert(DeviceAction::On);
+    harness.submit(Command::Power { host: "h1".into(), action: PowerCommand::On }).unwrap();
+    let state = harness.engine.state().clone();
     assert!(state.fences["h1"].iter().all(|attempt| attempt.action != "confirm"));
-    play.restart(state, LostState::No);
-    assert_ne!(play.host_status("h1").state, HostState::Off);
+    harness.restart(state, LostState::No);
+    assert_ne!(harness.host_status("h1").state, HostState::Off);
 }
 
 #[test]
 fn a_host_that_came_back_is_not_fenced_by_the_next_attempt() {
-    let mut play = Play::at_home(pair());
-    play.device_says.insert("h1".into(), DeviceAnswer::Failed("broken".to_owned()));
-    play.host("h1").silent = true;
-    play.until("a fencing retry is pending", |play| {
-        play.group("pool1").waits_for.iter().any(|what| what.contains("will be retried: "))
+    let mut harness = Harness::at_home(pair());
+    harness.device_answers.insert("h1".into(), DeviceAnswer::Failed("broken".to_owned()));
+    harness.host("h1").silent = true;
+    harness.until("a fencing retry is pending", |harness| {
+        harness.group("pool1").waits_for.iter().any(|what| what.contains("will be retried: "))
     });
-    let before = count(&play, "off h1");
-    play.device_says.clear();
-    play.host("h1").silent = false;
-    play.run(Duration::from_secs(300));
-    assert_eq!(count(&play, "off h1"), before, "{:?}", play.calls);
-    assert_eq!(play.host_status("h1").state, HostState::Connected);
-    play.runs_on("h0", "h1");
+    let before = count(&harness, "off h1");
+    harness.device_answers.clear();
+    harness.host("h1").silent = false;
+    harness.run(Duration::from_secs(300));
+    assert_eq!(count(&harness, "off h1"), before, "{:?}", harness.calls);
+    assert_eq!(harness.host_status("h1").state, HostState::Connected);
+    harness.runs_on("h0", "h1");
 }
 
 #[test]
 fn an_operator_need_not_wait_for_the_next_attempt() {
-    let mut play = Play::at_home(pair());
-    play.device_says.insert("h1".into(), DeviceAnswer::Failed("broken".to_owned()));
-    play.crash("h1");
-    play.until("a fencing retry is pending", |play| {
-        play.group("pool1").waits_for.iter().any(|what| what.contains("will be retried: "))
+    let mut harness = Harness::at_home(pair());
+    harness.device_answers.insert("h1".into(), DeviceAnswer::Failed("broken".to_owned()));
+    harness.crash("h1");
+    harness.until("a fencing retry is pending", |harness| {
+        harness.group("pool1").waits_for.iter().any(|what| what.contains("will be retried: "))
     });
-    play.device_says.clear();
+    harness.device_answers.clear();
     assert!(
-        play.ask(Command::Fence { host: "h1".into(), force: false }).is_err(),
+        harness.submit(Command::Fence { host: "h1".into(), force: false }).is_err(),
         "fencing again after a failed attempt must require force"
     );
-    play.ask(Command::Fence { host: "h1".into(), force: true }).unwrap();
-    play.runs_on("h0", "h0");
+    harness.submit(Command::Fence { host: "h1".into(), force: true }).unwrap();
+    harness.runs_on("h0", "h0");
     let open = |attempt: &coordinatool_ha_model::state::record::FenceAttempt| attempt.result.is_none();
-    assert!(!play.engine.state().fences["h1"].iter().any(open));
+    assert!(!harness.engine.state().fences["h1"].iter().any(open));
 }
 
 #[test]
-fn a_plug_of_another_host_is_not_believed() {
-    let mut play = Play::new(four());
-    play.until("all groups are running", |play| {
-        (0..4).all(|number| play.is_on(&format!("pool{number}"), &format!("h{number}")))
+fn a_device_that_switches_another_host_is_distrusted() {
+    let mut harness = Harness::new(four());
+    harness.until("all groups are running", |harness| {
+        (0..4).all(|number| harness.is_on(&format!("pool{number}"), &format!("h{number}")))
     });
-    play.plugs.insert("h1".into(), "h3".into());
-    play.host("h1").silent = true;
-    play.until("h3 is powered off instead of h1", |play| count(play, "off h1") == 1);
-    play.run(Duration::from_secs(120));
+    harness.plugs.insert("h1".into(), "h3".into());
+    harness.host("h1").silent = true;
+    harness.until("h3 is powered off instead of h1", |harness| count(harness, "off h1") == 1);
+    harness.run(Duration::from_secs(120));
     // h1 is still running, so its group must not start on another host.
-    assert!(play.hosts["h1"].active.contains("ost1") && !play.hosts["h2"].active.contains("ost1"));
+    assert!(harness.hosts["h1"].active.contains("ost1") && !harness.hosts["h2"].active.contains("ost1"));
     assert!(
-        play.status().alerts.iter().any(|alert| alert.object == "h1" && alert.text.contains("right plug"))
+        harness.status().alerts.iter().any(|alert| alert.object == "h1" && alert.text.contains("right plug"))
     );
-    assert_eq!(count(&play, "off h1"), 1, "{:?}", play.calls);
+    assert_eq!(count(&harness, "off h1"), 1, "{:?}", harness.calls);
     // The distrust of the fence device survives a manager restart.
-    play.restart(play.engine.state().clone(), LostState::No);
-    play.run(Duration::from_secs(900));
-    assert!(!play.hosts["h2"].active.contains("ost1"));
+    harness.restart(harness.engine.state().clone(), LostState::No);
+    harness.run(Duration::from_secs(900));
+    assert!(!harness.hosts["h2"].active.contains("ost1"));
 }
 
 #[test]
 fn two_hosts_that_die_at_once_are_no_evidence_of_a_wrong_plug() {
-    let mut play = Play::new(four());
-    play.until("all groups are running", |play| {
-        (0..4).all(|number| play.is_on(&format!("pool{number}"), &format!("h{number}")))
+    let mut harness = Harness::new(four());
+    harness.until("all groups are running", |harness| {
+        (0..4).all(|number| harness.is_on(&format!("pool{number}"), &format!("h{number}")))
     });
-    play.crash("h1");
-    play.run(Duration::from_secs(4));
-    play.hold.insert(DeviceAction::Off);
-    play.run(Duration::from_secs(4));
-    play.crash("h3");
-    play.hold.clear();
-    play.until("pool1 is on h2", |play| play.is_on("pool1", "h2"));
-    assert!(play.status().alerts.iter().all(|alert| !alert.text.contains("plug")));
+    harness.crash("h1");
+    harness.run(Duration::from_secs(4));
+    harness.hold.insert(DeviceAction::Off);
+    harness.run(Duration::from_secs(4));
+    harness.crash("h3");
+    harness.hold.clear();
+    harness.until("pool1 is on h2", |harness| harness.is_on("pool1", "h2"));
+    assert!(harness.status().alerts.iter().all(|alert| !alert.text.contains("plug")));
 }
 
 #[test]
-fn an_attempt_that_a_restart_interrupted_is_taken_up_again() {
-    let mut play = Play::at_home(pair());
-    play.hold.insert(DeviceAction::Off);
-    play.host("h1").silent = true;
-    play.until("the fence call is pending", |play| !play.held.is_empty());
+fn a_fencing_interrupted_by_a_restart_is_repeated() {
+    let mut harness = Harness::at_home(pair());
+    harness.hold.insert(DeviceAction::Off);
+    harness.host("h1").silent = true;
+    harness.until("the fence call is pending", |harness| !harness.held.is_empty());
     // The manager dies, and its fence call is lost.
-    play.restart(play.engine.state().clone(), LostState::No);
-    play.hold.clear();
-    play.runs_on("h0", "h0");
-    assert_eq!(count(&play, "off h1"), 2);
+    harness.restart(harness.engine.state().clone(), LostState::No);
+    harness.hold.clear();
+    harness.runs_on("h0", "h0");
+    assert_eq!(count(&harness, "off h1"), 2);
 }
 
 #[test]
 fn a_host_that_died_while_the_manager_was_down_is_found_off() {
-    let mut play = Play::at_home(pair());
-    play.crash("h1");
-    play.restart(play.engine.state().clone(), LostState::No);
-    play.runs_on("h0", "h0");
-    assert_eq!(count(&play, "off h1"), 0, "the fence device already reports h1 as off: {:?}", play.calls);
-    assert!(!play.host_status("h1").fenced);
+    let mut harness = Harness::at_home(pair());
+    harness.crash("h1");
+    harness.restart(harness.engine.state().clone(), LostState::No);
+    harness.runs_on("h0", "h0");
+    assert_eq!(
+        count(&harness, "off h1"),
+        0,
+        "the fence device already reports h1 as off: {:?}",
+        harness.calls
+    );
+    assert!(!harness.host_status("h1").fenced);
 }
 
 #[test]
 fn a_silent_host_of_an_earlier_run_is_given_time_to_boot_then_fenced() {
-    let mut play = Play::at_home(pair());
-    play.host("h1").silent = true;
-    play.restart(play.engine.state().clone(), LostState::No);
-    play.run(Duration::from_secs(240));
-    assert_eq!(count(&play, "off h1"), 0);
-    let waits = play.group("pool1").waits_for.join("; ");
+    let mut harness = Harness::at_home(pair());
+    harness.host("h1").silent = true;
+    harness.restart(harness.engine.state().clone(), LostState::No);
+    harness.run(Duration::from_secs(240));
+    assert_eq!(count(&harness, "off h1"), 0);
+    let waits = harness.group("pool1").waits_for.join("; ");
     assert!(waits.contains("ha fence h1"), "{waits}");
-    play.runs_on("h0", "h0");
+    harness.runs_on("h0", "h0");
 }
 
 #[test]
 fn the_fence_limit_of_a_window() {
     let mut config = pair();
     config.settings.fence_attempts = FenceAttempts::Within { count: 2, window: Duration::from_secs(3600) };
-    let mut play = Play::at_home(config);
+    let mut harness = Harness::at_home(config);
     for death in 1..=3 {
-        play.host("h1").silent = true;
+        harness.host("h1").silent = true;
         if death < 3 {
-            play.runs_on("h0", "h0");
-            play.boot("h1");
-            play.until("h1 connected", |play| play.host_status("h1").state == HostState::Connected);
-            play.ask(Command::Failback { host: "h1".into() }).unwrap();
-            play.runs_on("h0", "h1");
+            harness.runs_on("h0", "h0");
+            harness.boot("h1");
+            harness.until("h1 connected", |harness| harness.host_status("h1").state == HostState::Connected);
+            harness.submit(Command::Failback { host: "h1".into() }).unwrap();
+            harness.runs_on("h0", "h1");
         }
     }
-    play.run(Duration::from_secs(120));
-    assert_eq!(count(&play, "off h1"), 2, "{:?}", play.calls);
-    assert!(play.group("pool1").waits_for[0].contains("ha reset h1"), "{:?}", play.group("pool1"));
+    harness.run(Duration::from_secs(120));
+    assert_eq!(count(&harness, "off h1"), 2, "{:?}", harness.calls);
+    assert!(harness.group("pool1").waits_for[0].contains("ha reset h1"), "{:?}", harness.group("pool1"));
     // Once the window has passed, the host is fenced again.
-    play.run(Duration::from_secs(3600));
-    play.runs_on("h0", "h0");
+    harness.run(Duration::from_secs(3600));
+    harness.runs_on("h0", "h0");
 }
 
 #[test]
-fn a_command_to_fence_a_host_that_lives_on_fails() {
-    let mut play = Play::at_home(pair());
-    play.liars.insert("h1".into());
-    play.ask(Command::Fence { host: "h1".into(), force: false }).unwrap();
-    play.run(Duration::from_secs(10));
-    let progress = play.status().commands[0].progress.clone();
+fn a_fence_command_fails_if_the_host_keeps_running() {
+    let mut harness = Harness::at_home(pair());
+    harness.lying_devices.insert("h1".into());
+    harness.submit(Command::Fence { host: "h1".into(), force: false }).unwrap();
+    harness.run(Duration::from_secs(10));
+    let progress = harness.status().commands[0].progress.clone();
     assert!(matches!(progress, Progress::Failed { .. }), "{progress:?}");
     // The fence device is still distrusted after a manager restart.
-    play.restart(play.engine.state().clone(), LostState::No);
-    play.host("h1").silent = true;
-    play.run(Duration::from_secs(900));
-    assert!(!play.hosts["h0"].active.contains("ost1"));
-    play.crash("h1");
-    play.ask(Command::ConfirmOff { host: "h1".into() }).unwrap();
-    play.runs_on("h0", "h0");
+    harness.restart(harness.engine.state().clone(), LostState::No);
+    harness.host("h1").silent = true;
+    harness.run(Duration::from_secs(900));
+    assert!(!harness.hosts["h0"].active.contains("ost1"));
+    harness.crash("h1");
+    harness.submit(Command::ConfirmOff { host: "h1".into() }).unwrap();
+    harness.runs_on("h0", "h0");
 }
 
 #[test]
-fn who_answers_at_its_address_is_not_off() {
-    let mut play = Play::at_home(pair());
-    play.crash("h1");
-    play.until("h1 counts as off", |play| play.host_status("h1").state == HostState::Off);
-    play.host("h1").refuses = true;
-    play.until("h1 no longer counts as off", |play| play.host_status("h1").state != HostState::Off);
+fn a_response_from_the_host_revokes_its_off_proof() {
+    let mut harness = Harness::at_home(pair());
+    harness.crash("h1");
+    harness.until("h1 counts as off", |harness| harness.host_status("h1").state == HostState::Off);
+    harness.host("h1").refuses = true;
+    harness.until("h1 no longer counts as off", |harness| harness.host_status("h1").state != HostState::Off);
 }
 
 /// The kernel responds before the agent does, both with and without a reboot.
 #[test]
-fn who_was_called_off_and_comes_back_in_the_same_boot_was_never_off() {
+fn returning_without_a_reboot_refutes_the_off_proof() {
     for rebooted in [false, true] {
-        let mut play = Play::at_home(pair());
-        play.crash("h1");
-        play.until("h1 counts as off", |play| play.host_status("h1").state == HostState::Off);
-        play.host("h1").refuses = true;
-        play.until("h1 no longer counts as off", |play| play.host_status("h1").state != HostState::Off);
+        let mut harness = Harness::at_home(pair());
+        harness.crash("h1");
+        harness.until("h1 counts as off", |harness| harness.host_status("h1").state == HostState::Off);
+        harness.host("h1").refuses = true;
+        harness
+            .until("h1 no longer counts as off", |harness| harness.host_status("h1").state != HostState::Off);
         if rebooted {
-            play.boot("h1");
+            harness.boot("h1");
         } else {
-            play.host("h1").refuses = false;
-            play.host("h1").alive = true;
+            harness.host("h1").refuses = false;
+            harness.host("h1").alive = true;
         }
-        play.until("h1 is connected", |play| play.host_status("h1").state == HostState::Connected);
-        let told = play.status().alerts.iter().any(|alert| alert.text.contains("without having rebooted"));
-        assert_eq!(told, !rebooted, "{:?}", play.status().alerts);
+        harness.until("h1 is connected", |harness| harness.host_status("h1").state == HostState::Connected);
+        let has_alert =
+            harness.status().alerts.iter().any(|alert| alert.text.contains("without having rebooted"));
+        assert_eq!(has_alert, !rebooted, "{:?}", harness.status().alerts);
     }
 }
 
 /// An operator who has repaired a device queries it, and expects its alert to clear.
 #[test]
-fn a_device_that_answers_an_operator_is_checked_again_at_once() {
-    let mut play = Play::at_home(pair());
-    play.device_says.insert("h1".into(), DeviceAnswer::Failed("no password".to_owned()));
-    let wrong =
-        |play: &Play| play.status().alerts.iter().any(|alert| alert.text.contains("failed its check"));
-    play.until("the device failure is detected", wrong);
-    play.device_says.clear();
-    play.ask(Command::Power { host: "h1".into(), action: PowerCommand::Status }).unwrap();
-    play.run(Duration::from_secs(2));
-    assert!(!wrong(&play), "{:?}", play.status().alerts);
+fn a_successful_power_query_triggers_a_device_check() {
+    let mut harness = Harness::at_home(pair());
+    harness.device_answers.insert("h1".into(), DeviceAnswer::Failed("no password".to_owned()));
+    let wrong = |harness: &Harness| {
+        harness.status().alerts.iter().any(|alert| alert.text.contains("failed its check"))
+    };
+    harness.until("the device failure is detected", wrong);
+    harness.device_answers.clear();
+    harness.submit(Command::Power { host: "h1".into(), action: PowerCommand::Status }).unwrap();
+    harness.run(Duration::from_secs(2));
+    assert!(!wrong(&harness), "{:?}", harness.status().alerts);
 }
 
 #[test]
-fn a_device_that_cannot_be_asked_leaves_what_it_said_but_it_is_no_proof() {
-    let mut play = Play::at_home(pair());
-    play.crash("h1");
-    play.runs_on("h0", "h0");
-    play.run(Duration::from_secs(60));
-    play.device_says.insert("h1".into(), DeviceAnswer::TimedOut);
-    play.host("h0").active.clear();
-    play.log.clear();
-    play.run(Duration::from_secs(60));
-    assert!(!play.log.iter().any(|line| line.starts_with("start")), "{:?}", play.log);
-    assert!(count(&play, "status h1") < 30, "failed power queries must be retried with a delay");
-    play.device_says.clear();
-    play.runs_on("h0", "h0");
+fn an_old_report_of_an_unreachable_device_is_no_proof() {
+    let mut harness = Harness::at_home(pair());
+    harness.crash("h1");
+    harness.runs_on("h0", "h0");
+    harness.run(Duration::from_secs(60));
+    harness.device_answers.insert("h1".into(), DeviceAnswer::TimedOut);
+    harness.host("h0").active.clear();
+    harness.log.clear();
+    harness.run(Duration::from_secs(60));
+    assert!(!harness.log.iter().any(|line| line.starts_with("start")), "{:?}", harness.log);
+    assert!(count(&harness, "status h1") < 30, "failed power queries must be retried with a delay");
+    harness.device_answers.clear();
+    harness.runs_on("h0", "h0");
 }
 
 #[test]
-fn a_confirmation_fails_over_at_once_but_an_interrupted_fencing_is_still_waited_out() {
-    let mut play = Play::at_home(pair());
-    play.hold.insert(DeviceAction::Off);
-    play.host("h1").silent = true;
-    play.until("the device is called", |play| !play.held.is_empty());
-    play.crash("h1");
-    play.restart(play.engine.state().clone(), LostState::No);
-    play.ask(Command::ConfirmOff { host: "h1".into() }).unwrap();
-    play.runs_on("h0", "h0");
+fn a_confirmation_allows_failover_but_not_power_on_during_an_interrupted_fencing() {
+    let mut harness = Harness::at_home(pair());
+    harness.hold.insert(DeviceAction::Off);
+    harness.host("h1").silent = true;
+    harness.until("the device is called", |harness| !harness.held.is_empty());
+    harness.crash("h1");
+    harness.restart(harness.engine.state().clone(), LostState::No);
+    harness.submit(Command::ConfirmOff { host: "h1".into() }).unwrap();
+    harness.runs_on("h0", "h0");
     let on = Command::Power { host: "h1".into(), action: PowerCommand::On };
-    let denied = play.ask(on.clone()).unwrap_err();
+    let denied = harness.submit(on.clone()).unwrap_err();
     assert!(denied.message.contains("already in progress"), "{denied}");
-    play.until("the interrupted attempt has expired", |play| {
-        play.engine.state().fences["h1"][0].result.is_some()
+    harness.until("the interrupted attempt has expired", |harness| {
+        harness.engine.state().fences["h1"][0].result.is_some()
     });
-    play.ask(on).unwrap();
+    harness.submit(on).unwrap();
 }
 
 #[test]
 fn a_confirmation_cancels_the_running_fence_call() {
-    let mut play = Play::at_home(pair());
-    play.hold.insert(DeviceAction::Off);
-    play.host("h1").silent = true;
-    play.until("the fence agent runs", |play| !play.held.is_empty());
-    play.crash("h1");
-    let accepted = play.ask(Command::ConfirmOff { host: "h1".into() }).unwrap();
+    let mut harness = Harness::at_home(pair());
+    harness.hold.insert(DeviceAction::Off);
+    harness.host("h1").silent = true;
+    harness.until("the fence agent runs", |harness| !harness.held.is_empty());
+    harness.crash("h1");
+    let accepted = harness.submit(Command::ConfirmOff { host: "h1".into() }).unwrap();
     assert!(accepted.consequences.iter().any(|line| line.contains("will be cancelled")), "{accepted:?}");
-    assert!(play.held.is_empty(), "{:?}", play.held);
-    play.runs_on("h0", "h0");
+    assert!(harness.held.is_empty(), "{:?}", harness.held);
+    harness.runs_on("h0", "h0");
 }
 
 #[test]
-fn the_alert_of_a_fenced_host_tells_whether_automatic_fencing_is_disabled() {
+fn the_alert_of_a_fenced_host_shows_whether_automatic_fencing_is_disabled() {
     let window = Duration::from_secs(3600);
     for (attempts, expected) in [
         (
@@ -367,10 +384,10 @@ fn the_alert_of_a_fenced_host_tells_whether_automatic_fencing_is_disabled() {
     ] {
         let mut config = pair();
         config.settings.fence_attempts = attempts;
-        let mut play = Play::at_home(config);
-        play.host("h1").silent = true;
-        play.runs_on("h0", "h0");
-        let alerts = play.status().alerts;
+        let mut harness = Harness::at_home(config);
+        harness.host("h1").silent = true;
+        harness.runs_on("h0", "h0");
+        let alerts = harness.status().alerts;
         assert!(
             alerts.iter().any(|alert| alert.object == "h1" && alert.text.contains(expected)),
             "{alerts:#?}"

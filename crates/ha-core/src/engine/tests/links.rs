@@ -11,59 +11,59 @@ use coordinatool_ha_model::protocol::{Action, Finished, FromAgent};
 use coordinatool_ha_model::state::State;
 use coordinatool_ha_model::status::{HostState, Phase};
 
-use super::play::{Play, finished, pair};
+use super::harness::{Harness, finished, pair};
 use crate::engine::LostState;
 
-fn starts(play: &Play, of: &str) -> Vec<String> {
-    play.log.iter().filter(|line| line.starts_with(&format!("start {of} "))).cloned().collect()
+fn starts(harness: &Harness, of: &str) -> Vec<String> {
+    harness.log.iter().filter(|line| line.starts_with(&format!("start {of} "))).cloned().collect()
 }
 
 /// Returns a cluster in which the start of ost1 hangs on h1.
-fn hanging_start() -> Play {
-    let mut play = Play::new(pair());
-    play.host("h1").hung.insert(("start", "ost1".into()));
-    play.until("the start hangs", |play| !play.hosts["h1"].unfinished.is_empty());
-    play
+fn hanging_start() -> Harness {
+    let mut harness = Harness::new(pair());
+    harness.host("h1").hung.insert(("start", "ost1".into()));
+    harness.until("the start hangs", |harness| !harness.hosts["h1"].unfinished.is_empty());
+    harness
 }
 
 #[test]
-fn a_connection_that_breaks_in_a_start_costs_nothing() {
-    let mut play = hanging_start();
+fn a_disconnect_during_a_start_is_harmless() {
+    let mut harness = hanging_start();
     for _ in 0..3 {
-        play.cut("h1");
-        play.run(Duration::from_secs(60));
+        harness.cut("h1");
+        harness.run(Duration::from_secs(60));
     }
     assert!(
-        play.calls.is_empty() && starts(&play, "ost1") == ["start ost1 h1"],
+        harness.calls.is_empty() && starts(&harness, "ost1") == ["start ost1 h1"],
         "{:?} {:?}",
-        play.log,
-        play.calls
+        harness.log,
+        harness.calls
     );
-    play.end("h1", 0);
-    play.run(Duration::from_secs(60));
-    assert!(play.is_on("pool1", "h1"), "{:#?}", play.group("pool1"));
-    assert!(play.calls.is_empty() && starts(&play, "ost1").len() == 1, "{:?}", play.log);
+    harness.end("h1", 0);
+    harness.run(Duration::from_secs(60));
+    assert!(harness.is_on("pool1", "h1"), "{:#?}", harness.group("pool1"));
+    assert!(harness.calls.is_empty() && starts(&harness, "ost1").len() == 1, "{:?}", harness.log);
 }
 
 #[test]
 fn an_agent_restarted_in_the_middle_of_a_start() {
-    let mut play = hanging_start();
-    play.restart_agent("h1");
-    play.run(Duration::from_secs(30));
-    assert_eq!(starts(&play, "ost1"), ["start ost1 h1"]);
+    let mut harness = hanging_start();
+    harness.restart_agent("h1");
+    harness.run(Duration::from_secs(30));
+    assert_eq!(starts(&harness, "ost1"), ["start ost1 h1"]);
     // The processes exit with an unknown result, and the resource is active.
-    let left = play.host("h1").unfinished.remove(0);
-    play.host("h1").hung.clear();
-    play.host("h1").active.insert("ost1".into());
-    play.says("h1", FromAgent::Emptied { order: left.order, resource: left.resource.id });
-    play.runs_on("h0", "h1");
-    assert!(starts(&play, "ost1").len() == 1 && play.calls.is_empty());
+    let left = harness.host("h1").unfinished.remove(0);
+    harness.host("h1").hung.clear();
+    harness.host("h1").active.insert("ost1".into());
+    harness.receive_from("h1", FromAgent::Emptied { order: left.order, resource: left.resource.id });
+    harness.runs_on("h0", "h1");
+    assert!(starts(&harness, "ost1").len() == 1 && harness.calls.is_empty());
 }
 
 #[test]
 fn a_start_that_completes_after_its_timeout_is_not_repeated_elsewhere() {
-    let mut play = hanging_start();
-    let left = play.hosts["h1"].unfinished[0].clone();
+    let mut harness = hanging_start();
+    let left = harness.hosts["h1"].unfinished[0].clone();
     let late = Finished {
         order: left.order,
         resource: left.resource.id.clone(),
@@ -76,238 +76,239 @@ fn a_start_that_completes_after_its_timeout_is_not_repeated_elsewhere() {
         unique: Vec::new(),
         unstopped: false,
     };
-    play.says("h1", FromAgent::Finished(late));
-    play.run(Duration::from_secs(50));
-    assert_eq!(starts(&play, "ost1"), ["start ost1 h1"]);
-    assert!(play.group("pool1").waits_for.iter().any(|why| why.contains("unfinished")));
-    play.host("h1").unfinished.clear();
-    play.host("h1").hung.clear();
-    play.host("h1").active.insert("ost1".into());
-    play.says("h1", FromAgent::Emptied { order: left.order, resource: left.resource.id });
-    play.run(Duration::from_secs(30));
-    assert!(play.is_on("pool1", "h1") && play.calls.is_empty() && starts(&play, "ost1").len() == 1);
+    harness.receive_from("h1", FromAgent::Finished(late));
+    harness.run(Duration::from_secs(50));
+    assert_eq!(starts(&harness, "ost1"), ["start ost1 h1"]);
+    assert!(harness.group("pool1").waits_for.iter().any(|why| why.contains("unfinished")));
+    harness.host("h1").unfinished.clear();
+    harness.host("h1").hung.clear();
+    harness.host("h1").active.insert("ost1".into());
+    harness.receive_from("h1", FromAgent::Emptied { order: left.order, resource: left.resource.id });
+    harness.run(Duration::from_secs(30));
+    assert!(harness.is_on("pool1", "h1") && harness.calls.is_empty() && starts(&harness, "ost1").len() == 1);
 }
 
 /// Returns a cluster in which a start of ost1 with a 20 s timeout has had no result for two minutes, so the
 /// manager has reconnected to h1.
-fn overdue_start() -> Play {
+fn overdue_start() -> Harness {
     let mut config = pair();
     let ost1 = config.resources["ost1"].clone();
     let start_timeout = Some(Duration::from_secs(20));
     config.resources.insert("ost1".into(), Resource { start_timeout, ..(*ost1).clone() }.into());
-    let mut play = Play::new(config);
-    play.host("h1").hung.insert(("start", "ost1".into()));
-    play.run(Duration::from_secs(120));
+    let mut harness = Harness::new(config);
+    harness.host("h1").hung.insert(("start", "ost1".into()));
+    harness.run(Duration::from_secs(120));
     assert!(
-        play.calls.is_empty(),
+        harness.calls.is_empty(),
         "h1 must not be fenced yet, because the start may have begun just before the reconnect: {:?}",
-        play.calls
+        harness.calls
     );
-    play
+    harness
 }
 
 #[test]
 fn an_operation_that_never_ends_has_its_host_fenced() {
-    let mut play = overdue_start();
-    play.until("h1 is fenced", |play| play.calls.contains(&"off h1".to_owned()));
-    play.runs_on("h0", "h0");
+    let mut harness = overdue_start();
+    harness.until("h1 is fenced", |harness| harness.calls.contains(&"off h1".to_owned()));
+    harness.runs_on("h0", "h0");
 }
 
 #[test]
-fn an_order_that_was_held_up_has_its_time_from_the_next_seal() {
-    let mut play = overdue_start();
-    play.end("h1", 0);
-    play.run(Duration::from_secs(300));
-    assert!(play.is_on("pool1", "h1") && play.calls.is_empty(), "{:?}", play.calls);
+fn the_time_limit_of_an_overdue_operation_restarts_on_reconnect() {
+    let mut harness = overdue_start();
+    harness.end("h1", 0);
+    harness.run(Duration::from_secs(300));
+    assert!(harness.is_on("pool1", "h1") && harness.calls.is_empty(), "{:?}", harness.calls);
 }
 
 #[test]
-fn a_lost_host_that_answers_is_fenced_only_if_its_seal_is_not_answered() {
+fn a_reconnecting_host_is_fenced_only_if_the_registration_times_out() {
     for stores_its_seal in [true, false] {
-        let mut play = Play::at_home(pair());
-        play.host("h1").silent = true;
-        play.until("h1 is lost", |play| play.host_status("h1").state == HostState::Lost);
-        (play.host("h1").silent, play.host("h1").holds_seals) = (false, true);
-        play.run(Duration::from_secs(4));
-        assert!(play.calls.is_empty(), "{:?}", play.calls);
+        let mut harness = Harness::at_home(pair());
+        harness.host("h1").silent = true;
+        harness.until("h1 is lost", |harness| harness.host_status("h1").state == HostState::Lost);
+        (harness.host("h1").silent, harness.host("h1").holds_seals) = (false, true);
+        harness.run(Duration::from_secs(4));
+        assert!(harness.calls.is_empty(), "{:?}", harness.calls);
         if stores_its_seal {
-            let epoch = play.host("h1").sealed;
-            play.says("h1", FromAgent::Sealed { epoch, unfinished: Vec::new(), started: Vec::new() });
+            let epoch = harness.host("h1").sealed;
+            harness
+                .receive_from("h1", FromAgent::Sealed { epoch, unfinished: Vec::new(), started: Vec::new() });
         }
-        play.run(Duration::from_secs(10));
-        assert_eq!(play.hosts["h1"].alive, stores_its_seal, "{:?}", play.calls);
+        harness.run(Duration::from_secs(10));
+        assert_eq!(harness.hosts["h1"].alive, stores_its_seal, "{:?}", harness.calls);
     }
 }
 
 #[test]
-fn what_a_host_had_to_be_fenced_for_may_end_by_itself() {
-    let mut play = hanging_start();
-    play.ask(Command::Deactivate { host: "h0".into(), force: true }).unwrap();
-    play.run(Duration::from_secs(1500));
+fn required_fencing_is_lifted_when_the_operation_completes() {
+    let mut harness = hanging_start();
+    harness.submit(Command::Deactivate { host: "h0".into(), force: true }).unwrap();
+    harness.run(Duration::from_secs(1500));
     assert!(
-        play.calls.is_empty(),
+        harness.calls.is_empty(),
         "h1 must not be fenced while no other host can run its group: {:?}",
-        play.calls
+        harness.calls
     );
-    assert!(play.status().alerts.iter().any(|alert| alert.text.contains("must be fenced")));
-    play.end("h1", 0);
-    play.run(Duration::from_secs(10));
-    assert!(!play.status().alerts.iter().any(|alert| alert.text.contains("must be fenced")));
-    assert!(play.is_on("pool1", "h1"));
+    assert!(harness.status().alerts.iter().any(|alert| alert.text.contains("must be fenced")));
+    harness.end("h1", 0);
+    harness.run(Duration::from_secs(10));
+    assert!(!harness.status().alerts.iter().any(|alert| alert.text.contains("must be fenced")));
+    assert!(harness.is_on("pool1", "h1"));
 }
 
 #[test]
 fn answers_from_before_a_pause_prove_nothing() {
-    let mut play = Play::at_home(pair());
-    play.ask(Command::Stop { target: "pool1".to_owned() }).unwrap();
-    play.until("stopped", |play| play.group("pool1").phase == Phase::Stopped);
-    play.run(Duration::from_secs(60));
-    play.log.clear();
-    play.host("h0").hung.insert(("monitor", "pool1".into()));
-    play.ask(Command::Start { target: "pool1".to_owned() }).unwrap();
-    let probe = play.hosts["h0"].unfinished[0].clone();
+    let mut harness = Harness::at_home(pair());
+    harness.submit(Command::Stop { target: "pool1".to_owned() }).unwrap();
+    harness.until("stopped", |harness| harness.group("pool1").phase == Phase::Stopped);
+    harness.run(Duration::from_secs(60));
+    harness.log.clear();
+    harness.host("h0").hung.insert(("monitor", "pool1".into()));
+    harness.submit(Command::Start { target: "pool1".to_owned() }).unwrap();
+    let probe = harness.hosts["h0"].unfinished[0].clone();
     // The probe result waits in the socket while the manager is stalled, and the resource is started manually
     // in the meantime.
-    play.log.push("by hand".to_owned());
-    play.host("h0").hung.clear();
-    play.host("h0").unfinished.clear();
-    play.host("h0").active.insert("pool1".into());
-    play.now.mono += Duration::from_secs(60);
-    play.says("h0", finished(probe.order, "pool1".into(), Action::Probe, 7));
-    play.run(Duration::from_secs(30));
-    assert!(!play.log.contains(&"start pool1 h1".to_owned()), "{:?}", play.log);
-    assert!(play.is_on("pool1", "h0"));
+    harness.log.push("by hand".to_owned());
+    harness.host("h0").hung.clear();
+    harness.host("h0").unfinished.clear();
+    harness.host("h0").active.insert("pool1".into());
+    harness.now.mono += Duration::from_secs(60);
+    harness.receive_from("h0", finished(probe.order, "pool1".into(), Action::Probe, 7));
+    harness.run(Duration::from_secs(30));
+    assert!(!harness.log.contains(&"start pool1 h1".to_owned()), "{:?}", harness.log);
+    assert!(harness.is_on("pool1", "h0"));
 }
 
 #[test]
-fn a_manager_that_stood_still_takes_nobody_for_lost() {
-    let mut play = Play::at_home(pair());
+fn a_manager_stall_marks_no_host_as_lost() {
+    let mut harness = Harness::at_home(pair());
     for _ in 0..5 {
-        play.pause(Duration::from_secs(3600));
-        play.run(Duration::from_secs(20));
-        assert!(play.calls.is_empty() && play.log.len() == 4, "{:?} {:?}", play.calls, play.log);
-        play.runs_on("h0", "h1");
+        harness.pause(Duration::from_secs(3600));
+        harness.run(Duration::from_secs(20));
+        assert!(harness.calls.is_empty() && harness.log.len() == 4, "{:?} {:?}", harness.calls, harness.log);
+        harness.runs_on("h0", "h1");
     }
-    let lost = play.engine.state().events.iter().any(|event| event.event == "lost");
-    assert!(!lost, "{:?}", play.engine.state().events);
+    let lost = harness.engine.state().events.iter().any(|event| event.event == "lost");
+    assert!(!lost, "{:?}", harness.engine.state().events);
 }
 
 #[test]
-fn a_pause_is_not_the_silence_of_a_host() {
-    let mut play = Play::at_home(pair());
-    play.liars.insert("h1".into());
-    play.ask(Command::Fence { host: "h1".into(), force: false }).unwrap();
-    play.pause(Duration::from_secs(60));
-    assert_ne!(play.host_status("h1").state, HostState::Off);
-    play.run(Duration::from_secs(30));
-    assert!(play.is_on("pool1", "h1"));
+fn a_manager_stall_does_not_confirm_an_off_report() {
+    let mut harness = Harness::at_home(pair());
+    harness.lying_devices.insert("h1".into());
+    harness.submit(Command::Fence { host: "h1".into(), force: false }).unwrap();
+    harness.pause(Duration::from_secs(60));
+    assert_ne!(harness.host_status("h1").state, HostState::Off);
+    harness.run(Duration::from_secs(30));
+    assert!(harness.is_on("pool1", "h1"));
 }
 
 #[test]
-fn who_accepts_connections_and_says_nothing_is_lost_and_dialled_again() {
-    let mut play = Play::at_home(pair());
-    play.device_says.insert("h1".into(), DeviceAnswer::TimedOut);
-    play.host("h1").mute = true;
-    play.until("h1 lost", |play| {
-        matches!(play.host_status("h1").state, HostState::Lost | HostState::Fencing)
+fn a_host_that_accepts_connections_but_never_responds_is_lost_and_retried() {
+    let mut harness = Harness::at_home(pair());
+    harness.device_answers.insert("h1".into(), DeviceAnswer::TimedOut);
+    harness.host("h1").mute = true;
+    harness.until("h1 lost", |harness| {
+        matches!(harness.host_status("h1").state, HostState::Lost | HostState::Fencing)
     });
-    play.run(Duration::from_secs(60));
-    play.host("h1").mute = false;
-    play.until("h1 is back", |play| play.host_status("h1").state == HostState::Connected);
-    play.device_says.clear();
-    play.runs_on("h0", "h1");
+    harness.run(Duration::from_secs(60));
+    harness.host("h1").mute = false;
+    harness.until("h1 is back", |harness| harness.host_status("h1").state == HostState::Connected);
+    harness.device_answers.clear();
+    harness.runs_on("h0", "h1");
 }
 
 #[test]
-fn a_damaged_state_begins_above_every_seal() {
-    let mut play = Play::at_home(pair());
-    let manager = play.engine.state().manager;
-    play.host("h1").sealed = Epoch(40);
+fn a_manager_with_a_damaged_state_exceeds_every_registered_epoch() {
+    let mut harness = Harness::at_home(pair());
+    let manager = harness.engine.state().manager;
+    harness.host("h1").sealed = Epoch(40);
     let state = State { manager, epoch: Epoch(7), ..State::default() };
-    play.restart(state, LostState::Damaged("line 3".to_owned()));
-    play.runs_on("h0", "h1");
-    assert!(play.hosts.values().all(|host| host.sealed > Epoch(40)));
-    assert_eq!(play.log.len(), 4, "no resource may be started again: {:?}", play.log);
+    harness.restart(state, LostState::Damaged("line 3".to_owned()));
+    harness.runs_on("h0", "h1");
+    assert!(harness.hosts.values().all(|host| host.sealed > Epoch(40)));
+    assert_eq!(harness.log.len(), 4, "no resource may be started again: {:?}", harness.log);
 }
 
 #[test]
 fn a_manager_without_its_state_waits_for_a_takeover() {
-    let mut play = Play::at_home(pair());
-    play.host("h1").sealed = Epoch(40);
-    play.restart(State::default(), LostState::Absent);
-    play.run(Duration::from_secs(60));
-    assert_eq!(play.host_status("h1").state, HostState::Refused);
-    let alerts = play.status().alerts;
+    let mut harness = Harness::at_home(pair());
+    harness.host("h1").sealed = Epoch(40);
+    harness.restart(State::default(), LostState::Absent);
+    harness.run(Duration::from_secs(60));
+    assert_eq!(harness.host_status("h1").state, HostState::Refused);
+    let alerts = harness.status().alerts;
     assert!(
         alerts
             .iter()
             .any(|alert| { alert.object == "h1" && alert.command.as_deref() == Some("ctool ha takeover") })
     );
-    assert!(play.calls.is_empty());
-    play.ask(Command::Takeover).unwrap();
-    play.runs_on("h0", "h1");
-    assert!(play.hosts.values().all(|host| host.sealed > Epoch(40)));
-    assert_eq!(play.log.len(), 4, "{:?}", play.log);
+    assert!(harness.calls.is_empty());
+    harness.submit(Command::Takeover).unwrap();
+    harness.runs_on("h0", "h1");
+    assert!(harness.hosts.values().all(|host| host.sealed > Epoch(40)));
+    assert_eq!(harness.log.len(), 4, "{:?}", harness.log);
 }
 
 /// Each manager start increases the epoch by one. Accepting a huge epoch from one agent would exhaust the
 /// epochs for the whole cluster.
 #[test]
-fn an_epoch_that_nobody_can_have_reached_is_not_believed() {
-    let mut play = Play::at_home(pair());
-    let manager = play.engine.state().manager;
+fn an_implausible_epoch_is_rejected() {
+    let mut harness = Harness::at_home(pair());
+    let manager = harness.engine.state().manager;
     for claimed in [u64::MAX, u64::MAX - 1, 1 << 40] {
-        play.host("h1").sealed = Epoch(claimed);
+        harness.host("h1").sealed = Epoch(claimed);
         let state = State { manager, epoch: Epoch(7), ..State::default() };
-        play.restart(state, LostState::Damaged("line 3".to_owned()));
-        play.run(Duration::from_secs(5));
-        assert_eq!(play.host_status("h1").state, HostState::Refused);
-        assert!(play.status().epoch < Epoch(100));
+        harness.restart(state, LostState::Damaged("line 3".to_owned()));
+        harness.run(Duration::from_secs(5));
+        assert_eq!(harness.host_status("h1").state, HostState::Refused);
+        assert!(harness.status().epoch < Epoch(100));
     }
 }
 
 #[test]
-fn who_was_replaced_stops_acting_and_does_not_fight() {
-    let mut play = Play::at_home(pair());
-    play.ask(Command::Takeover).unwrap();
-    play.run(Duration::from_secs(10));
-    play.hold.insert(DeviceAction::Off);
-    play.host("h0").silent = true;
-    play.until("h0 is being fenced", |play| !play.held.is_empty());
+fn a_superseded_manager_stops_acting() {
+    let mut harness = Harness::at_home(pair());
+    harness.submit(Command::Takeover).unwrap();
+    harness.run(Duration::from_secs(10));
+    harness.hold.insert(DeviceAction::Off);
+    harness.host("h0").silent = true;
+    harness.until("h0 is being fenced", |harness| !harness.held.is_empty());
     // Another manager takes over.
-    let host = play.host("h1");
+    let host = harness.host("h1");
     (host.sealed, host.obeys, host.sealed_by) = (Epoch(99), Some(ManagerId(4)), Some(ManagerRun(5)));
-    play.cut("h1");
-    play.run(Duration::from_secs(5));
-    assert!(play.status().superseded);
-    play.hold.clear();
-    play.answer(DeviceAnswer::Failed("busy".to_owned()));
-    play.host("h1").active.clear();
-    (play.calls, play.log) = (Vec::new(), Vec::new());
-    play.run(Duration::from_secs(300));
-    assert!(play.calls.is_empty() && play.log.is_empty(), "{:?} {:?}", play.calls, play.log);
-    assert_eq!(play.hosts["h1"].sealed, Epoch(99));
-    assert!(play.status().alerts.iter().any(|alert| alert.text.contains("taken over")));
+    harness.cut("h1");
+    harness.run(Duration::from_secs(5));
+    assert!(harness.status().superseded);
+    harness.hold.clear();
+    harness.answer(DeviceAnswer::Failed("busy".to_owned()));
+    harness.host("h1").active.clear();
+    (harness.calls, harness.log) = (Vec::new(), Vec::new());
+    harness.run(Duration::from_secs(300));
+    assert!(harness.calls.is_empty() && harness.log.is_empty(), "{:?} {:?}", harness.calls, harness.log);
+    assert_eq!(harness.hosts["h1"].sealed, Epoch(99));
+    assert!(harness.status().alerts.iter().any(|alert| alert.text.contains("taken over")));
 }
 
 #[test]
-fn after_a_takeover_hosts_tell_what_the_other_manager_started() {
+fn a_takeover_finds_resources_that_the_other_manager_started() {
     let with_third_group_on = |host| {
         let mut config = pair();
         super::configs::add_host(&mut config, 2);
         super::configs::add_group(&mut config, 2, host, &[]);
         config
     };
-    let mut play = Play::new(with_third_group_on("h2"));
-    play.until("pool2 is running on h2", |play| play.is_on("pool2", "h2"));
-    play.config = with_third_group_on("h0");
-    play.restart(State::default(), LostState::Absent);
-    play.run(Duration::from_secs(60));
+    let mut harness = Harness::new(with_third_group_on("h2"));
+    harness.until("pool2 is running on h2", |harness| harness.is_on("pool2", "h2"));
+    harness.config = with_third_group_on("h0");
+    harness.restart(State::default(), LostState::Absent);
+    harness.run(Duration::from_secs(60));
     // h2 is the last host to respond.
-    play.host("h2").refuses = true;
-    play.ask(Command::Takeover).unwrap();
-    play.run(Duration::from_secs(2));
-    play.host("h2").refuses = false;
-    play.run(Duration::from_secs(60));
-    assert_eq!(play.hosts.values().filter(|host| host.active.contains("pool2")).count(), 1);
+    harness.host("h2").refuses = true;
+    harness.submit(Command::Takeover).unwrap();
+    harness.run(Duration::from_secs(2));
+    harness.host("h2").refuses = false;
+    harness.run(Duration::from_secs(60));
+    assert_eq!(harness.hosts.values().filter(|host| host.active.contains("pool2")).count(), 1);
 }

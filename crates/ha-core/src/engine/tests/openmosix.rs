@@ -19,13 +19,13 @@ fn config(level: &str) -> Config {
     with_processes(2, &[group.as_str()][..usize::from(level != "(none)")])
 }
 
-fn set_level(play: &mut Play, level: &str) {
-    play.ask(Command::Reload { config: Box::new(config(level)) }).unwrap();
+fn set_level(harness: &mut Harness, level: &str) {
+    harness.submit(Command::Reload { config: Box::new(config(level)) }).unwrap();
 }
 
 /// Brings h0 into the state `local`. An incomplete level is modeled as a hanging operation, and `plan` and
 /// `test` are a single operation.
-fn reach(local: &str) -> Play {
+fn reach(local: &str) -> Harness {
     let (levels, hangs): (&[&str], _) = match local {
         // The exit codes of the level `stop` are ignored.
         "-" | "plan/DONE" | "stop/FAILED" => (&[], None),
@@ -36,38 +36,38 @@ fn reach(local: &str) -> Play {
         "3/DONE" => (&["3"], None),
         _ => (&["start"], Some(("monitor", TEST))),
     };
-    let mut play = Play::new(config("stop"));
-    play.host("h0").hung.extend(hangs.map(|(action, name)| (action, name.into())));
+    let mut harness = Harness::new(config("stop"));
+    harness.host("h0").hung.extend(hangs.map(|(action, name)| (action, name.into())));
     for level in ["stop"].iter().chain(levels) {
-        set_level(&mut play, level);
-        play.run(Duration::from_secs(1));
+        set_level(&mut harness, level);
+        harness.run(Duration::from_secs(1));
     }
     if local == "start/FAILED" {
-        play.host("h0").sick.insert("start".into(), 190);
+        harness.host("h0").monitor_codes.insert("start".into(), 190);
     }
-    play
+    harness
 }
 
 /// Returns the levels that h0 enters, and whether the group is still running on h1.
 fn decide(hactl: &str, local: &str, remote: bool) -> (Vec<String>, bool) {
-    let mut play = reach(local);
+    let mut harness = reach(local);
     if remote {
-        play.log.push("by hand".to_owned());
-        play.host("h1").active.insert("g".into());
+        harness.log.push("by hand".to_owned());
+        harness.host("h1").active.insert("g".into());
     }
     // Probe the group before the level changes, unless the old level would stop it on h1.
     if remote && !matches!(local, "-" | "plan/DONE" | "stop/FAILED" | "start/STOPPING" | "stop/STOPPING") {
-        play.ask(Command::Manage { group: "g".into() }).unwrap();
+        harness.submit(Command::Manage { group: "g".into() }).unwrap();
     }
-    let before = play.host("h0").orders.len();
-    set_level(&mut play, hactl);
+    let before = harness.host("h0").orders.len();
+    set_level(&mut harness, hactl);
     // The original interrupts a level in progress. This engine lets the level finish first.
     let ends = matches!(local, "test/DONE" | "test/PASSED" | "test/FAILED") || hactl == "(none)";
-    if ends && !play.host("h0").unfinished.is_empty() {
-        play.end("h0", i32::from(local == "test/FAILED"));
+    if ends && !harness.host("h0").unfinished.is_empty() {
+        harness.end("h0", i32::from(local == "test/FAILED"));
     }
-    play.run(Duration::from_secs(40));
-    let operations = play.host("h0").orders.split_off(before).into_iter().map(|order| order.operation);
+    harness.run(Duration::from_secs(40));
+    let operations = harness.host("h0").orders.split_off(before).into_iter().map(|order| order.operation);
     let mut levels: Vec<String> = operations
         .filter_map(|operation| match (operation.action, operation.resource.id.as_str()) {
             (Action::Probe, TEST) => Some("test".to_owned()),
@@ -75,10 +75,10 @@ fn decide(hactl: &str, local: &str, remote: bool) -> (Vec<String>, bool) {
             _ => None,
         })
         .collect();
-    if play.host("h0").active.is_empty() && play.host("h0").unfinished.is_empty() {
+    if harness.host("h0").active.is_empty() && harness.host("h0").unfinished.is_empty() {
         levels.push("stop".to_owned());
     }
-    (levels, !play.host("h1").active.is_empty())
+    (levels, !harness.host("h1").active.is_empty())
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn decisions_are_those_of_the_original() {
     let mut wrong = Vec::new();
     for line in vectors.lines().filter(|line| line.starts_with("hactl=")) {
         let field = |name| line.split_whitespace().find_map(|word| word.strip_prefix(name)).unwrap();
-        let [hactl, local, remote, told] = ["hactl=", "local=", "remote=", "tell="].map(field);
+        let [hactl, local, remote, has_alert] = ["hactl=", "local=", "remote=", "tell="].map(field);
         let (levels, runs_elsewhere) = decide(hactl, local, remote == "1");
         if remote == "1" && local != "-" && hactl != "(none)" {
             // In the original, both hosts stop the group. Here h0 starts nothing, and the group keeps running
@@ -100,7 +100,7 @@ fn decisions_are_those_of_the_original() {
             conflicts += 1;
             continue;
         }
-        let expected = match (told, local) {
+        let expected = match (has_alert, local) {
             // The engine skips the test, because the group would be stopped afterwards anyway.
             ("test", _) if hactl == "stop" => vec!["stop"],
             ("plan" | "test", _) | ("start" | "3", "stop/FAILED") => vec!["test", hactl],

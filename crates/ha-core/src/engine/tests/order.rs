@@ -6,7 +6,7 @@ use std::time::Duration;
 use coordinatool_ha_model::config::Config;
 use coordinatool_ha_model::status::Phase;
 
-use super::play::{Play, pair};
+use super::harness::{Harness, pair};
 
 /// Returns a pair in which pool1 starts after ost0.
 fn ordered() -> Config {
@@ -16,45 +16,45 @@ fn ordered() -> Config {
     config
 }
 
-fn at(play: &Play, line: &str) -> Option<usize> {
-    play.log.iter().position(|logged| logged == line)
+fn at(harness: &Harness, line: &str) -> Option<usize> {
+    harness.log.iter().position(|logged| logged == line)
 }
 
 #[test]
 fn a_group_waits_for_its_predecessor_on_another_host() {
-    let mut play = Play::new(ordered());
-    play.host("h0").hung.insert(("start", "ost0".into()));
-    play.until("ost0 is starting", |play| at(play, "start ost0 h0").is_some());
-    play.run(Duration::from_secs(20));
-    assert_eq!((at(&play, "start pool1 h1"), play.group("pool1").phase), (None, Phase::Planned));
-    let waits = play.group("pool1").waits_for.join("; ");
+    let mut harness = Harness::new(ordered());
+    harness.host("h0").hung.insert(("start", "ost0".into()));
+    harness.until("ost0 is starting", |harness| at(harness, "start ost0 h0").is_some());
+    harness.run(Duration::from_secs(20));
+    assert_eq!((at(&harness, "start pool1 h1"), harness.group("pool1").phase), (None, Phase::Planned));
+    let waits = harness.group("pool1").waits_for.join("; ");
     assert!(waits.contains("pool1 is waiting for ost0 to start"), "{waits}");
-    play.end("h0", 0);
-    play.runs_on("h0", "h1");
+    harness.end("h0", 0);
+    harness.runs_on("h0", "h1");
 }
 
 #[test]
-fn a_predecessor_that_runs_elsewhere_holds_up_no_failover() {
-    let mut play = Play::at_home(ordered());
-    play.crash("h1");
-    let before = play.now.mono;
-    play.runs_on("h0", "h0");
-    assert!(play.now.mono.since(before) < Duration::from_secs(15));
+fn a_running_predecessor_does_not_delay_a_failover() {
+    let mut harness = Harness::at_home(ordered());
+    harness.crash("h1");
+    let before = harness.now.mono;
+    harness.runs_on("h0", "h0");
+    assert!(harness.now.mono.since(before) < Duration::from_secs(15));
 }
 
 #[test]
 fn a_predecessor_that_cannot_start_is_not_waited_for() {
     // The predecessor fails on every host.
-    let mut play = Play::new(ordered());
+    let mut harness = Harness::new(ordered());
     for host in ["h0", "h1"] {
-        play.host(host).codes.insert(("start", "ost0".into()), 1);
+        harness.host(host).codes.insert(("start", "ost0".into()), 1);
     }
-    play.until("pool1 is running", |play| play.is_on("pool1", "h1"));
-    assert_eq!(play.group("pool0").phase, Phase::Failed);
+    harness.until("pool1 is running", |harness| harness.is_on("pool1", "h1"));
+    assert_eq!(harness.group("pool0").phase, Phase::Failed);
     // The predecessor's start hangs.
-    let mut play = Play::new(ordered());
-    play.host("h0").hung.insert(("start", "ost0".into()));
-    play.run(Duration::from_secs(290));
-    assert_eq!(at(&play, "start pool1 h1"), None);
-    play.until("pool1 is running", |play| play.is_on("pool1", "h1"));
+    let mut harness = Harness::new(ordered());
+    harness.host("h0").hung.insert(("start", "ost0".into()));
+    harness.run(Duration::from_secs(290));
+    assert_eq!(at(&harness, "start pool1 h1"), None);
+    harness.until("pool1 is running", |harness| harness.is_on("pool1", "h1"));
 }

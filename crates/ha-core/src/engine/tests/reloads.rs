@@ -7,11 +7,11 @@ use coordinatool_ha_model::command::{Command, Progress};
 use coordinatool_ha_model::config::{Config, Group, Resource};
 use coordinatool_ha_model::status::Phase;
 
-use super::play::{Play, add_group, add_host, pair};
+use super::harness::{Harness, add_group, add_host, pair};
 use crate::engine::LostState;
 
-fn reload(play: &mut Play, config: Config) {
-    play.ask(Command::Reload { config: Box::new(config) }).unwrap();
+fn reload(harness: &mut Harness, config: Config) {
+    harness.submit(Command::Reload { config: Box::new(config) }).unwrap();
 }
 
 /// Returns the pair configuration with different parameters for ost1.
@@ -56,103 +56,110 @@ fn with_dataset(mut config: Config, id: &str, directory: &str) -> Config {
 
 /// Moves pool1 to h0, and asserts that the resource is stopped under its old name before it starts under the
 /// new one.
-fn moves_after_its_old_name_has_stopped(play: &mut Play) {
-    play.ask(Command::Move { group: "pool1".into(), to: Some("h0".into()) }).unwrap();
-    play.until("pool1 is running on h0", |play| play.is_on("pool1", "h0"));
-    let at = |what: &str| play.log.iter().position(|line| line == what);
+fn moves_after_its_old_name_has_stopped(harness: &mut Harness) {
+    harness.submit(Command::Move { group: "pool1".into(), to: Some("h0".into()) }).unwrap();
+    harness.until("pool1 is running on h0", |harness| harness.is_on("pool1", "h0"));
+    let at = |what: &str| harness.log.iter().position(|line| line == what);
     let old = at("stop ost1 h1");
     let new = at("start data1 h0");
-    assert!(old.is_some() && old < new, "the resource was still active under its old name: {:?}", play.log);
+    assert!(
+        old.is_some() && old < new,
+        "the resource was still active under its old name: {:?}",
+        harness.log
+    );
 }
 
 /// Definitions of the same device are one resource, regardless of resource agent, name and other parameters.
 #[test]
 fn a_device_under_another_name_and_directory_starts_nothing_twice() {
-    let mut play = Play::at_home(with_dataset(pair(), "ost1", "/a"));
-    play.host("h1").active.insert("data1".into());
-    reload(&mut play, with_dataset(renamed(), "data1", "/b"));
-    play.until("the resource is found under its new name", |play| play.is_on("pool1", "h1"));
-    moves_after_its_old_name_has_stopped(&mut play);
+    let mut harness = Harness::at_home(with_dataset(pair(), "ost1", "/a"));
+    harness.host("h1").active.insert("data1".into());
+    reload(&mut harness, with_dataset(renamed(), "data1", "/b"));
+    harness.until("the resource is found under its new name", |harness| harness.is_on("pool1", "h1"));
+    moves_after_its_old_name_has_stopped(&mut harness);
 }
 
 /// For a resource kind that it did not recognize, an older version stored all parameters as the identity.
 #[test]
-fn what_an_earlier_version_stored_is_known_by_its_device() {
+fn identities_from_an_older_version_are_migrated() {
     let config = with_dataset(pair(), "ost1", "/a");
-    let mut state = Play::new(config.clone()).engine.state().clone();
+    let mut state = Harness::new(config.clone()).engine.state().clone();
     let identity = config.resources["ost1"].identity.clone();
     let old = coordinatool_ha_model::ids::Identity::from("llnl/lustre dataset=tank/ost1 mountpoint=/a");
     let hosts = state.candidates.remove(&identity).unwrap();
     state.candidates.insert(old.clone(), hosts.clone());
-    let play = Play::with(config, true, state, LostState::No);
-    let candidates = &play.engine.state().candidates;
+    let harness = Harness::with(config, true, state, LostState::No);
+    let candidates = &harness.engine.state().candidates;
     assert!(!candidates.contains_key(&old) && candidates[&identity] == hosts, "{candidates:?}");
 }
 
 #[test]
-fn the_same_again_changes_nothing() {
-    let mut play = Play::at_home(pair());
-    let log = play.log.len();
-    let seen = play.engine.state().clone();
-    reload(&mut play, pair());
-    play.run(Duration::from_secs(60));
-    play.runs_on("h0", "h1");
-    assert_eq!(play.log.len(), log);
-    assert_eq!(play.engine.state().candidates, seen.candidates);
+fn reloading_the_same_configuration_changes_nothing() {
+    let mut harness = Harness::at_home(pair());
+    let log = harness.log.len();
+    let seen = harness.engine.state().clone();
+    reload(&mut harness, pair());
+    harness.run(Duration::from_secs(60));
+    harness.runs_on("h0", "h1");
+    assert_eq!(harness.log.len(), log);
+    assert_eq!(harness.engine.state().candidates, seen.candidates);
 }
 
 #[test]
-fn what_is_defined_anew_waits_for_its_old_self() {
-    let mut play = Play::at_home(pair());
+fn a_new_definition_waits_until_the_old_one_is_stopped() {
+    let mut harness = Harness::at_home(pair());
     // The mock host identifies resources by name only. A hanging probe keeps it from reporting the new
     // definition as running.
-    play.host("h1").hung.insert(("monitor", "ost1".into()));
-    reload(&mut play, with_device("other"));
-    play.run(Duration::from_secs(60));
-    assert_eq!(play.log.len(), 4, "the new definition must not be started: {:?}", play.log);
-    assert_eq!(play.engine.state().candidates.values().filter(|hosts| hosts.contains_key("h1")).count(), 5);
+    harness.host("h1").hung.insert(("monitor", "ost1".into()));
+    reload(&mut harness, with_device("other"));
+    harness.run(Duration::from_secs(60));
+    assert_eq!(harness.log.len(), 4, "the new definition must not be started: {:?}", harness.log);
+    assert_eq!(
+        harness.engine.state().candidates.values().filter(|hosts| hosts.contains_key("h1")).count(),
+        5
+    );
 }
 
 #[test]
 fn a_rename_starts_nothing_twice() {
-    let mut play = Play::at_home(pair());
+    let mut harness = Harness::at_home(pair());
     // A resource agent checks the device, so the new name appears active wherever the old one is.
-    play.host("h1").active.insert("data1".into());
-    reload(&mut play, renamed());
-    play.until("the resource is found under its new name", |play| play.is_on("pool1", "h1"));
-    assert_eq!(play.log.len(), 4, "{:?}", play.log);
-    moves_after_its_old_name_has_stopped(&mut play);
+    harness.host("h1").active.insert("data1".into());
+    reload(&mut harness, renamed());
+    harness.until("the resource is found under its new name", |harness| harness.is_on("pool1", "h1"));
+    assert_eq!(harness.log.len(), 4, "{:?}", harness.log);
+    moves_after_its_old_name_has_stopped(&mut harness);
 }
 
 #[test]
-fn a_group_that_is_removed_goes_on_and_its_host_stays_a_candidate() {
-    let mut play = Play::at_home(pair());
+fn a_removed_group_keeps_running_and_its_host_stays_a_candidate() {
+    let mut harness = Harness::at_home(pair());
     let mut config = pair();
     config.groups.remove("pool1");
     config.resources.remove("pool1");
     config.resources.remove("ost1");
-    reload(&mut play, config);
-    play.run(Duration::from_secs(60));
-    assert!(play.hosts["h1"].active.contains("ost1") && play.log.len() == 4);
+    reload(&mut harness, config);
+    harness.run(Duration::from_secs(60));
+    assert!(harness.hosts["h1"].active.contains("ost1") && harness.log.len() == 4);
     // The group is added again with a different home host, and stays where it is running.
     let mut config = pair();
     let group = config.groups["pool1"].clone();
     let home = "h0".into();
     let failover = vec!["h1".into()];
     config.groups.insert("pool1".into(), Group { home, failover, ..(*group).clone() }.into());
-    reload(&mut play, config);
-    play.runs_on("h0", "h1");
-    assert_eq!(play.log.len(), 4, "{:?}", play.log);
+    reload(&mut harness, config);
+    harness.runs_on("h0", "h1");
+    assert_eq!(harness.log.len(), 4, "{:?}", harness.log);
 }
 
 #[test]
-fn a_host_that_is_removed_is_left_and_then_forgotten() {
+fn a_removed_host_is_vacated_and_then_forgotten() {
     let mut config = pair();
     add_host(&mut config, 2);
     let group = config.groups["pool1"].clone();
     let failover = vec!["h2".into()];
     config.groups.insert("pool1".into(), Group { failover, ..(*group).clone() }.into());
-    let mut play = Play::at_home(config.clone());
+    let mut harness = Harness::at_home(config.clone());
     // Remove h1. Its group gets h2 as its home host and h0 as its failover host.
     config.hosts.remove("h1");
     let home = "h2".into();
@@ -160,16 +167,18 @@ fn a_host_that_is_removed_is_left_and_then_forgotten() {
     config.groups.insert("pool1".into(), Group { home, failover, ..(*group).clone() }.into());
     let group = config.groups["pool0"].clone();
     config.groups.insert("pool0".into(), Group { failover: vec!["h2".into()], ..(*group).clone() }.into());
-    reload(&mut play, config);
-    play.runs_on("h0", "h2");
-    play.until("h1 is forgotten", |play| play.status().hosts.iter().all(|host| host.id.as_str() != "h1"));
-    assert!(play.engine.state().candidates.values().all(|hosts| !hosts.contains_key("h1")));
+    reload(&mut harness, config);
+    harness.runs_on("h0", "h2");
+    harness.until("h1 is forgotten", |harness| {
+        harness.status().hosts.iter().all(|host| host.id.as_str() != "h1")
+    });
+    assert!(harness.engine.state().candidates.values().all(|hosts| !hosts.contains_key("h1")));
 }
 
 #[test]
 fn a_removed_host_that_is_silent_needs_a_confirmation() {
-    let mut play = Play::at_home(pair());
-    play.crash("h1");
+    let mut harness = Harness::at_home(pair());
+    harness.crash("h1");
     let mut config = pair();
     config.hosts.remove("h1");
     for number in ["pool0", "pool1"] {
@@ -178,72 +187,72 @@ fn a_removed_host_that_is_silent_needs_a_confirmation() {
         let failover = Vec::new();
         config.groups.insert(number.into(), Group { home, failover, ..(*group).clone() }.into());
     }
-    reload(&mut play, config);
-    play.run(Duration::from_secs(120));
-    assert!(play.calls.is_empty() && play.log.len() == 4);
-    let waits = play.group("pool1").waits_for.join("; ");
+    reload(&mut harness, config);
+    harness.run(Duration::from_secs(120));
+    assert!(harness.calls.is_empty() && harness.log.len() == 4);
+    let waits = harness.group("pool1").waits_for.join("; ");
     assert!(waits.contains("confirm-off h1"), "{waits}");
     // The removed host is still a candidate after a manager restart.
-    play.restart(play.engine.state().clone(), crate::engine::LostState::No);
-    play.run(Duration::from_secs(60));
-    assert_eq!(play.log.len(), 4);
-    play.ask(Command::ConfirmOff { host: "h1".into() }).unwrap();
-    play.until("pool1 is on h0", |play| play.is_on("pool1", "h0"));
+    harness.restart(harness.engine.state().clone(), crate::engine::LostState::No);
+    harness.run(Duration::from_secs(60));
+    assert_eq!(harness.log.len(), 4);
+    harness.submit(Command::ConfirmOff { host: "h1".into() }).unwrap();
+    harness.until("pool1 is on h0", |harness| harness.is_on("pool1", "h0"));
 }
 
 #[test]
-fn a_group_leaves_a_host_that_is_not_one_of_its_own_any_more() {
+fn a_group_leaves_a_host_that_was_removed_from_its_hosts() {
     let mut config = pair();
     add_host(&mut config, 2);
-    let mut play = Play::at_home(config.clone());
+    let mut harness = Harness::at_home(config.clone());
     let group = config.groups["pool1"].clone();
     let home = "h2".into();
     let failover = vec!["h0".into()];
     config.groups.insert("pool1".into(), Group { home, failover, ..(*group).clone() }.into());
-    reload(&mut play, config);
-    play.runs_on("h0", "h2");
-    let stop = play.log.iter().position(|line| line == "stop pool1 h1").unwrap();
-    let start = play.log.iter().position(|line| line == "start pool1 h2").unwrap();
+    reload(&mut harness, config);
+    harness.runs_on("h0", "h2");
+    let stop = harness.log.iter().position(|line| line == "stop pool1 h1").unwrap();
+    let start = harness.log.iter().position(|line| line == "start pool1 h2").unwrap();
     assert!(stop < start);
 }
 
 #[test]
-fn commands_about_what_is_removed_end() {
-    let mut play = Play::at_home(pair());
-    play.host("h1").hung.insert(("stop", "ost1".into()));
-    play.ask(Command::Move { group: "pool1".into(), to: Some("h0".into()) }).unwrap();
-    play.ask(Command::Stop { target: "ost1".to_owned() }).unwrap();
+fn commands_on_removed_resources_finish() {
+    let mut harness = Harness::at_home(pair());
+    harness.host("h1").hung.insert(("stop", "ost1".into()));
+    harness.submit(Command::Move { group: "pool1".into(), to: Some("h0".into()) }).unwrap();
+    harness.submit(Command::Stop { target: "ost1".to_owned() }).unwrap();
     let mut config = pair();
     config.groups.remove("pool1");
     config.resources.remove("pool1");
     config.resources.remove("ost1");
-    reload(&mut play, config);
-    play.run(Duration::from_secs(5));
-    for command in &play.status().commands {
+    reload(&mut harness, config);
+    harness.run(Duration::from_secs(5));
+    for command in &harness.status().commands {
         assert!(!matches!(command.progress, Progress::Running { .. }), "{command:?}");
     }
 }
 
 #[test]
 fn managing_is_switched_off_and_on() {
-    let mut play = Play::at_home(pair());
+    let mut harness = Harness::at_home(pair());
     let mut config = pair();
     config.settings.manage = Some(false);
-    reload(&mut play, config);
-    play.host("h0").active.clear();
-    play.host("h1").silent = true;
-    play.run(Duration::from_secs(60));
-    assert!(play.log.len() == 4 && play.calls.is_empty());
-    play.host("h1").silent = false;
-    play.run(Duration::from_secs(20));
-    reload(&mut play, pair());
-    play.runs_on("h0", "h1");
+    reload(&mut harness, config);
+    harness.host("h0").active.clear();
+    harness.host("h1").silent = true;
+    harness.run(Duration::from_secs(60));
+    assert!(harness.log.len() == 4 && harness.calls.is_empty());
+    harness.host("h1").silent = false;
+    harness.run(Duration::from_secs(20));
+    reload(&mut harness, pair());
+    harness.runs_on("h0", "h1");
 }
 
 #[test]
 fn a_dry_run_changes_nothing() {
-    let mut play = Play::at_home(pair());
-    let before = play.engine.state().clone();
+    let mut harness = Harness::at_home(pair());
+    let before = harness.engine.state().clone();
     let mut config = pair();
     config.groups.remove("pool1");
     add_group(&mut config, 2, "h0", &["h1"]);
@@ -257,11 +266,11 @@ fn a_dry_run_changes_nothing() {
         (Command::Move { group: "pool0".into(), to: None }, "pool0 will be stopped on h0 and started on h1"),
         (Command::Stop { target: "pool0".to_owned() }, "pool0 and its dependents will be stopped"),
     ] {
-        let accepted = play.ask_for(command, true).unwrap();
+        let accepted = harness.submit_with(command, true).unwrap();
         assert!(accepted.consequences.join("; ").contains(expected), "{accepted:?}");
         assert_eq!(accepted.command, None);
     }
-    assert_eq!(*play.engine.state(), before);
-    assert!(play.calls.is_empty());
-    assert_eq!(play.group("pool1").phase, Phase::Running);
+    assert_eq!(*harness.engine.state(), before);
+    assert!(harness.calls.is_empty());
+    assert_eq!(harness.group("pool1").phase, Phase::Running);
 }

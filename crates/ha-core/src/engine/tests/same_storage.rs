@@ -5,7 +5,7 @@ use std::time::Duration;
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::{Config, load};
 
-use super::play::Play;
+use super::harness::Harness;
 use crate::engine::LostState;
 
 const TANK: &str = "kind: heartbeat/ZFS, parameters: {pool: tank}";
@@ -29,30 +29,30 @@ fn cluster(groups: &[(&str, &str, &str)]) -> Config {
     load(&text, "test").unwrap().config
 }
 
-fn running(groups: &[(&str, &str, &str)]) -> Play {
-    let mut play = Play::new(cluster(groups));
+fn running(groups: &[(&str, &str, &str)]) -> Harness {
+    let mut harness = Harness::new(cluster(groups));
     for (name, _, hosts) in groups {
-        play.until(name, |play| play.is_on(name, &hosts[..2]));
+        harness.until(name, |harness| harness.is_on(name, &hosts[..2]));
     }
-    play.log.clear();
-    play
+    harness.log.clear();
+    harness
 }
 
-fn two_pairs() -> Play {
+fn two_pairs() -> Harness {
     running(&[("a", TANK, "h0 h1"), ("b", TANK, "h2 h3")])
 }
 
 /// Reloads with these groups, and returns the preview of the reload.
-fn reload(play: &mut Play, groups: &[(&str, &str, &str)]) -> String {
+fn reload(harness: &mut Harness, groups: &[(&str, &str, &str)]) -> String {
     let command = || Command::Reload { config: Box::new(cluster(groups)) };
-    let preview = play.ask_for(command(), true).unwrap().consequences;
-    assert_eq!(play.ask(command()).unwrap().consequences, preview);
+    let preview = harness.submit_with(command(), true).unwrap().consequences;
+    assert_eq!(harness.submit(command()).unwrap().consequences, preview);
     preview.join("\n")
 }
 
-fn restart(play: &mut Play) {
-    play.restart(play.engine.state().clone(), LostState::No);
-    play.run(MINUTE);
+fn restart(harness: &mut Harness) {
+    harness.restart(harness.engine.state().clone(), LostState::No);
+    harness.run(MINUTE);
 }
 
 #[test]
@@ -74,8 +74,8 @@ fn a_renamed_and_moved_resource_is_stopped_first_as_the_preview_announces() {
         (TANK, "kind: llnl/zpool, parameters: {pool: tank}"),
         (TANK, TANK),
     ] {
-        let mut play = running(&[("old", old, "h1")]);
-        let preview = reload(&mut play, &[("new", new, "h0")]);
+        let mut harness = running(&[("old", old, "h1")]);
+        let preview = reload(&mut harness, &[("new", new, "h0")]);
         assert!(
             preview.contains("new is the same resource as old, which is running on h1"),
             "{new}: {preview}"
@@ -84,8 +84,8 @@ fn a_renamed_and_moved_resource_is_stopped_first_as_the_preview_announces() {
             preview.contains("new will move away from h1") && !preview.contains("no longer be managed"),
             "{preview}"
         );
-        play.until(new, |play| play.is_on("new", "h0"));
-        assert_eq!(play.log, ["stop old h1", "start new h0"], "{new}");
+        harness.until(new, |harness| harness.is_on("new", "h0"));
+        assert_eq!(harness.log, ["stop old h1", "start new h0"], "{new}");
     }
 }
 
@@ -93,88 +93,88 @@ fn a_renamed_and_moved_resource_is_stopped_first_as_the_preview_announces() {
 fn removing_one_address_of_an_interface_does_not_affect_another() {
     let first = ("first", "kind: site/address, parameters: {device: eth0, ip: 10.0.0.1}", "h0 h1");
     let second = ("second", "kind: site/address, parameters: {device: eth0, ip: 10.0.0.2}", "h1 h0");
-    let mut play = running(&[first, second]);
-    assert_eq!(reload(&mut play, &[second]), "first will no longer be managed; it keeps running on h0");
-    play.run(MINUTE);
-    assert!(play.is_on("second", "h1") && play.log.is_empty(), "{:?}", play.log);
+    let mut harness = running(&[first, second]);
+    assert_eq!(reload(&mut harness, &[second]), "first will no longer be managed; it keeps running on h0");
+    harness.run(MINUTE);
+    assert!(harness.is_on("second", "h1") && harness.log.is_empty(), "{:?}", harness.log);
 }
 
 #[test]
 fn pairs_with_equal_pool_names_fail_over_independently() {
-    let mut play = two_pairs();
-    play.host("h2").silent = true;
-    play.until("b fails over", |play| play.is_on("b", "h3"));
-    assert!(play.is_on("a", "h0"));
-    assert_eq!(play.log, ["start b h3"]);
+    let mut harness = two_pairs();
+    harness.host("h2").silent = true;
+    harness.until("b fails over", |harness| harness.is_on("b", "h3"));
+    assert!(harness.is_on("a", "h0"));
+    assert_eq!(harness.log, ["start b h3"]);
 }
 
 #[test]
 fn a_second_pair_with_the_same_pool_name_can_be_added() {
-    let mut play = running(&[("a", TANK, "h0 h1")]);
-    let preview = reload(&mut play, &[("a", TANK, "h0 h1"), ("b", TANK, "h2 h3")]);
+    let mut harness = running(&[("a", TANK, "h0 h1")]);
+    let preview = reload(&mut harness, &[("a", TANK, "h0 h1"), ("b", TANK, "h2 h3")]);
     assert_eq!(preview, "b will be probed on all its hosts and started if it is not running anywhere");
-    play.until("b starts", |play| play.is_on("b", "h2"));
-    assert_eq!(play.log, ["start b h2"]);
+    harness.until("b starts", |harness| harness.is_on("b", "h2"));
+    assert_eq!(harness.log, ["start b h2"]);
 }
 
 #[test]
 fn a_pool_removed_from_one_pair_is_not_taken_for_that_of_the_other() {
-    let mut play = two_pairs();
+    let mut harness = two_pairs();
     assert_eq!(
-        reload(&mut play, &[("b", TANK, "h2 h3")]),
+        reload(&mut harness, &[("b", TANK, "h2 h3")]),
         "a will no longer be managed; it keeps running on h0"
     );
-    play.run(MINUTE);
-    restart(&mut play);
-    play.crash("h2");
-    play.until("b fails over", |play| play.is_on("b", "h3"));
-    assert_eq!(play.log, ["start b h3"]);
-    play.host("h0").active.clear();
-    play.until("the scopes are dropped", |play| play.engine.state().storage_scopes.is_empty());
+    harness.run(MINUTE);
+    restart(&mut harness);
+    harness.crash("h2");
+    harness.until("b fails over", |harness| harness.is_on("b", "h3"));
+    assert_eq!(harness.log, ["start b h3"]);
+    harness.host("h0").active.clear();
+    harness.until("the scopes are dropped", |harness| harness.engine.state().storage_scopes.is_empty());
 }
 
 #[test]
 fn a_reused_pool_name_that_is_renamed_and_moved_waits_for_its_old_host_across_a_restart() {
     for hosts in ["h4 h5", "h1 h4"] {
-        let mut play = two_pairs();
-        play.host("h0").hung.insert(("stop", "a".into()));
-        let preview = reload(&mut play, &[("c", TANK, hosts), ("b", TANK, "h2 h3")]);
+        let mut harness = two_pairs();
+        harness.host("h0").hung.insert(("stop", "a".into()));
+        let preview = reload(&mut harness, &[("c", TANK, hosts), ("b", TANK, "h2 h3")]);
         assert!(preview.contains("c is the same resource as a, which is running on h0"), "{preview}");
-        play.run(Duration::from_secs(10));
-        play.restart(play.engine.state().clone(), LostState::No);
-        play.run(Duration::from_secs(10));
-        assert_eq!(play.log, ["stop a h0"]);
-        assert!(play.is_on("b", "h2"));
-        play.end("h0", 0);
-        play.until("c starts", |play| play.is_on("c", &hosts[..2]));
+        harness.run(Duration::from_secs(10));
+        harness.restart(harness.engine.state().clone(), LostState::No);
+        harness.run(Duration::from_secs(10));
+        assert_eq!(harness.log, ["stop a h0"]);
+        assert!(harness.is_on("b", "h2"));
+        harness.end("h0", 0);
+        harness.until("c starts", |harness| harness.is_on("c", &hosts[..2]));
     }
 }
 
 #[test]
 fn two_pairs_that_are_renamed_at_once_each_keep_their_own_pool() {
-    let mut play = two_pairs();
-    reload(&mut play, &[("c", TANK, "h1 h4"), ("d", TANK, "h3 h5")]);
-    play.until("both have moved", |play| play.is_on("c", "h1") && play.is_on("d", "h3"));
-    let position = |line: &str| play.log.iter().position(|logged| logged == line).unwrap();
+    let mut harness = two_pairs();
+    reload(&mut harness, &[("c", TANK, "h1 h4"), ("d", TANK, "h3 h5")]);
+    harness.until("both have moved", |harness| harness.is_on("c", "h1") && harness.is_on("d", "h3"));
+    let position = |line: &str| harness.log.iter().position(|logged| logged == line).unwrap();
     assert!(position("stop a h0") < position("start c h1") && position("stop b h2") < position("start d h3"));
 }
 
 #[test]
 fn the_preview_announces_a_freeze() {
-    let mut play = two_pairs();
-    let preview = reload(&mut play, &[("c", TANK, "h4 h5")]);
+    let mut harness = two_pairs();
+    let preview = reload(&mut harness, &[("c", TANK, "h4 h5")]);
     assert_eq!(preview, "c will be frozen: its resources are active on more than one host (h0, h2)");
-    play.run(MINUTE);
-    assert_eq!(play.group("c").phase, coordinatool_ha_model::status::Phase::Frozen);
-    assert!(play.log.is_empty(), "{:?}", play.log);
+    harness.run(MINUTE);
+    assert_eq!(harness.group("c").phase, coordinatool_ha_model::status::Phase::Frozen);
+    assert!(harness.log.is_empty(), "{:?}", harness.log);
 }
 
 #[test]
 fn the_preview_does_not_announce_a_move_of_an_unmanaged_group() {
-    let mut play = running(&[("a", TANK, "h0 h1")]);
-    play.ask(Command::Unmanage { group: "a".into() }).unwrap();
-    let preview = reload(&mut play, &[("a", TANK, "h2 h3")]);
+    let mut harness = running(&[("a", TANK, "h0 h1")]);
+    harness.submit(Command::Unmanage { group: "a".into() }).unwrap();
+    let preview = reload(&mut harness, &[("a", TANK, "h2 h3")]);
     assert!(preview.starts_with("a stays on h0"), "{preview}");
-    play.run(MINUTE);
-    assert!(play.log.is_empty(), "{:?}", play.log);
+    harness.run(MINUTE);
+    assert!(harness.log.is_empty(), "{:?}", harness.log);
 }

@@ -11,7 +11,7 @@ use coordinatool_ha_model::protocol::{Action, Unfinished};
 use coordinatool_ha_model::state::State;
 use coordinatool_ha_model::status::Severity;
 
-use super::play::Play;
+use super::harness::Harness;
 use crate::engine::LostState;
 
 const MDT: &str = "fs-MDT0000";
@@ -29,33 +29,33 @@ fn file_system(keys: &str) -> Config {
 }
 
 /// Starts a manager whose stored state lists these service NIDs for the target.
-fn registered_at(nids: &[&str], hosts: &str) -> Play {
+fn registered_at(nids: &[&str], hosts: &str) -> Harness {
     let service_nodes = [(MDT.to_owned(), nids.iter().map(ToString::to_string).collect())].into();
     let config = file_system(&format!("device: /dev/mapper/m, hosts: [{hosts}]"));
-    let mut play = Play::with(config, true, State { service_nodes, ..State::default() }, LostState::No);
-    play.until("the target is running on its home host", |play| play.is_on(MDT, "h0"));
-    play
+    let mut harness = Harness::with(config, true, State { service_nodes, ..State::default() }, LostState::No);
+    harness.until("the target is running on its home host", |harness| harness.is_on(MDT, "h0"));
+    harness
 }
 
-fn starts(play: &Play) -> Vec<&str> {
-    play.log.iter().filter_map(|line| line.strip_prefix("start fs-MDT0000 ")).collect()
+fn starts(harness: &Harness) -> Vec<&str> {
+    harness.log.iter().filter_map(|line| line.strip_prefix("start fs-MDT0000 ")).collect()
 }
 
 #[test]
 fn stored_service_nodes_decide_the_failover_of_the_mgs_itself() {
-    let mut play = registered_at(&["10.0.0.1@tcp", "10.0.0.3@tcp"], "h0, h1, h2");
-    play.crash("h0");
-    play.until("the target has failed over", |play| play.is_on(MDT, "h2"));
-    assert_eq!(starts(&play), ["h0", "h2"]);
+    let mut harness = registered_at(&["10.0.0.1@tcp", "10.0.0.3@tcp"], "h0, h1, h2");
+    harness.crash("h0");
+    harness.until("the target has failed over", |harness| harness.is_on(MDT, "h2"));
+    assert_eq!(starts(&harness), ["h0", "h2"]);
 }
 
 #[test]
 fn without_another_service_node_the_target_stays_down_with_an_alert() {
-    let mut play = registered_at(&["10.0.0.1@tcp"], "h0, h1");
-    play.crash("h0");
-    play.run(MINUTE);
-    assert_eq!(starts(&play), ["h0"]);
-    let waits = play.group(MDT).waits_for.join("; ");
+    let mut harness = registered_at(&["10.0.0.1@tcp"], "h0, h1");
+    harness.crash("h0");
+    harness.run(MINUTE);
+    assert_eq!(starts(&harness), ["h0"]);
+    let waits = harness.group(MDT).waits_for.join("; ");
     assert!(waits.contains("h1 is not a service node of fs-MDT0000"), "{waits}");
 }
 
@@ -74,26 +74,26 @@ fn a_reload_does_not_lift_the_hold_of_a_running_e2fsck() {
         "device: /dev/mapper/alias, hosts: [h0, h1]",
         "device: /dev/mapper/m, hosts: [h1, h2]",
     ] {
-        let mut play = Play::new(file_system("device: /dev/mapper/m, hosts: [h0, h1], serial: s1"));
-        assert!(starts(&play).is_empty());
+        let mut harness = Harness::new(file_system("device: /dev/mapper/m, hosts: [h0, h1], serial: s1"));
+        assert!(starts(&harness).is_empty());
         let device = DeviceName { serial: "s1".to_owned(), path: "/dev/mapper/m".to_owned() };
         let check =
             Change::Offline { device, label: MDT.to_owned(), work: OfflineWork::Check { repair: true } };
         let resource = check.operation("job", &Secrets::new()).resource;
         let order = OrderId { epoch: Epoch(1), run: ManagerRun(0), number: 1 };
-        play.host("h0").unfinished.push(Unfinished {
+        harness.host("h0").unfinished.push(Unfinished {
             order,
             resource,
             action: Action::Change,
             outcome: None,
         });
-        play.run(MINUTE);
-        play.ask(Command::Reload { config: Box::new(file_system(after)) }).unwrap();
-        play.run(MINUTE);
-        play.restart(play.engine.state().clone(), LostState::No);
-        play.run(MINUTE);
-        assert!(starts(&play).is_empty(), "{after}: {:?}", play.log);
-        play.end("h0", 0);
-        play.until("the target starts after e2fsck has exited", |play| starts(play).len() == 1);
+        harness.run(MINUTE);
+        harness.submit(Command::Reload { config: Box::new(file_system(after)) }).unwrap();
+        harness.run(MINUTE);
+        harness.restart(harness.engine.state().clone(), LostState::No);
+        harness.run(MINUTE);
+        assert!(starts(&harness).is_empty(), "{after}: {:?}", harness.log);
+        harness.end("h0", 0);
+        harness.until("the target starts after e2fsck has exited", |harness| starts(harness).len() == 1);
     }
 }

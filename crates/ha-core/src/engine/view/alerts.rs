@@ -69,7 +69,7 @@ impl View<'_> {
                 (AlertKind::HostLost, format!("the host is lost: {}", host.detail), self.advice_on_lost(id))
             }
             HostState::AgentDown => {
-                let text = format!("{}; {}", host.detail, self.what_follows(id));
+                let text = format!("{}; {}", host.detail, self.agent_down_consequence(id));
                 (AlertKind::AgentDown, text, Some("systemctl start coordinatool-agent".to_owned()))
             }
             _ => return None,
@@ -111,9 +111,9 @@ impl View<'_> {
             let text = format!("unfencing failed, so no resource will be started on the host: {why}");
             alerts.push(alert(AlertKind::UnfencingFailed, text));
         }
-        for wrong in self.fencing.check(id).into_iter().flat_map(|check| check.wrong.values()) {
+        for problems in self.fencing.check(id).into_iter().flat_map(|check| check.problems.values()) {
             alerts.push(
-                alert(AlertKind::FenceDeviceFailing, wrong.clone()).with_command(command("power status")),
+                alert(AlertKind::FenceDeviceFailing, problems.clone()).with_command(command("power status")),
             );
         }
         alerts
@@ -172,9 +172,9 @@ impl View<'_> {
 
     /// Returns one alert for each configured resource that duplicates an earlier one.
     pub fn alias_alerts(&self) -> impl Iterator<Item = Alert> {
-        self.resources.iter().filter(|(_, subject)| subject.current).filter_map(|(id, subject)| {
-            let mut aliases = subject.aliases.range(..id).filter_map(|alias| self.resources.get(alias));
-            let kind = &subject.spec.kind;
+        self.resources.iter().filter(|(_, definition)| definition.current).filter_map(|(id, definition)| {
+            let mut aliases = definition.aliases.range(..id).filter_map(|alias| self.resources.get(alias));
+            let kind = &definition.spec.kind;
             let other = &aliases.find(|alias| alias.current)?.spec.id;
             let text = format!(
                 "this resource duplicates {other}: all parameters that {kind} marks as unique are \
@@ -182,7 +182,7 @@ impl View<'_> {
             );
             let alert = Alert::new(
                 AlertKind::DuplicateResource,
-                subject.spec.id.as_str(),
+                definition.spec.id.as_str(),
                 text,
                 self.leadership.begun_at(),
             );
@@ -192,12 +192,12 @@ impl View<'_> {
 
     /// Returns alerts for configured targets that are not in service and that no running command is creating.
     pub fn new_target_alerts(&self) -> Vec<Alert> {
-        let at_work: BTreeMap<_, _> = self.objects_at_work().collect();
+        let busy_objects: BTreeMap<_, _> = self.objects_with_open_jobs().collect();
         let mut alerts = Vec::new();
         for system in self.config.file_systems.values() {
             let new: Vec<_> =
                 system.targets.iter().filter(|target| plan::is_new(target, self.state)).collect();
-            let mut left = new.iter().filter(|target| !at_work.contains_key(target.name.as_str()));
+            let mut left = new.iter().filter(|target| !busy_objects.contains_key(target.name.as_str()));
             let Some(first) = left.next() else { continue };
             let which = match left.count() {
                 0 => format!("{} is", first.name),
@@ -250,7 +250,7 @@ impl View<'_> {
     }
 
     /// Describes what the manager will do if a host's agent stays down.
-    fn what_follows(&self, id: &HostId) -> String {
+    fn agent_down_consequence(&self, id: &HostId) -> String {
         let grace = self.config.settings.agent_grace.as_secs_f64();
         let there = self.groups_on(id);
         let names: Vec<&str> = there.iter().map(GroupId::as_str).collect();

@@ -29,19 +29,20 @@ impl View<'_> {
     /// Returns the preferred clone instance that has been down the longest on a connected host, and since
     /// when.
     pub fn down_on<'a>(&'a self, now: Now, group: &'a Group, host: &'a HostId) -> Option<(Mono, &'a Group)> {
-        let well = self.hosts.get(host)?.well_since?;
+        let connected_since = self.hosts.get(host)?.connected_since?;
         let down = self.preferred_on(group, host).filter_map(|instance| {
             let entry = self.groups.get(&instance.id).filter(|entry| entry.up_since.is_none())?;
-            Some((entry.wanted_since.unwrap_or(now.mono).max(well), instance))
+            Some((entry.wanted_since.unwrap_or(now.mono).max(connected_since), instance))
         });
         down.min_by_key(|(since, _)| *since)
     }
 
     /// Returns since when a host has been connected with all of a group's preferred clones running.
     pub fn healthy_since(&self, group: &Group, host: &HostId) -> Option<Mono> {
-        let well = self.hosts.get(host)?.well_since?;
-        self.preferred_on(group, host)
-            .try_fold(well, |since, instance| Some(since.max(self.groups.get(&instance.id)?.up_since?)))
+        let connected_since = self.hosts.get(host)?.connected_since?;
+        self.preferred_on(group, host).try_fold(connected_since, |since, instance| {
+            Some(since.max(self.groups.get(&instance.id)?.up_since?))
+        })
     }
 
     /// Returns an obstacle if one of a group's preferred clones has been down on a host for `leave_after`.
@@ -63,7 +64,9 @@ impl View<'_> {
         let is_spared = |host: &HostId| {
             let members = self.preferred_on(group, host).flat_map(|instance| &instance.members);
             let mut known = members.filter_map(|member| self.resources.known(member, host));
-            known.all(|known| !known.is_running() || (known.asked >= down && known.doubts == 0))
+            known.all(|known| {
+                !known.is_running() || (known.requested_at >= down && known.failed_monitors == 0)
+            })
         };
         let host = self.choose(now, group, Some(location)).ok()?;
         let settled = self.healthy_since(group, &host)? + self.config.settings.leave_after;

@@ -6,7 +6,7 @@ use coordinatool_ha_model::ids::{GroupId, HostId};
 
 use super::View;
 use super::placement::Obstacle;
-use crate::engine::parts::resources::{Known, KnownState};
+use crate::engine::parts::resources::{KnownState, StateOnHost};
 
 impl View<'_> {
     fn location_of(&self, group: &GroupId) -> Option<HostId> {
@@ -33,7 +33,7 @@ impl View<'_> {
         for other in group.rules.apart_from.iter().filter_map(|id| self.config.groups.get(id)) {
             let planned = self.groups.get(&other.id).and_then(|entry| entry.planned.as_ref());
             let known = || other.members.iter().filter_map(|member| self.resources.known(member, host));
-            if planned == Some(host) || known().any(Known::may_be_active) {
+            if planned == Some(host) || known().any(StateOnHost::may_be_active) {
                 return Err(Obstacle::Other(format!(
                     "the group must run apart from {}, which is on {host}",
                     other.id

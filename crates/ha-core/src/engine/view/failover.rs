@@ -11,7 +11,7 @@ use super::View;
 use super::placement::Obstacle;
 
 /// The maximum number of groups, and of reasons, listed in one alert.
-const NAMED: usize = 8;
+const MAX_LISTED: usize = 8;
 
 impl View<'_> {
     /// Returns one alert for each set of groups that share a host and the reasons why they cannot fail over.
@@ -36,11 +36,11 @@ impl View<'_> {
             }
         }
         let alert = |((host, obstacles), groups): ((HostId, Vec<Obstacle>), Vec<&GroupId>)| {
-            let mut names: Vec<String> = groups.iter().take(NAMED).map(ToString::to_string).collect();
-            if groups.len() > NAMED {
-                names.push(format!("{} others", groups.len() - NAMED));
+            let mut names: Vec<String> = groups.iter().take(MAX_LISTED).map(ToString::to_string).collect();
+            if groups.len() > MAX_LISTED {
+                names.push(format!("{} others", groups.len() - MAX_LISTED));
             }
-            let why: Vec<String> = obstacles.iter().take(NAMED).map(ToString::to_string).collect();
+            let why: Vec<String> = obstacles.iter().take(MAX_LISTED).map(ToString::to_string).collect();
             let text = format!("no failover host is available for {}: {}", names.join(", "), why.join(", "));
             let since = self.hosts.get(&host).map_or(self.leadership.begun_at(), |host| host.since.0);
             Alert::new(AlertKind::NoFailoverHost, host.as_str(), text, since)

@@ -10,21 +10,21 @@ use coordinatool_ha_model::status::{HostState, Phase};
 
 use super::View;
 use super::management::conflict;
-use super::placement::{NAMED, Obstacle};
+use super::placement::{MAX_LISTED, Obstacle};
 use crate::engine::parts::fencing::PowerRun;
 use crate::engine::parts::hosts::{HostEntry, OffEvidence, OffProof, Stage};
 
 /// The maximum number of hosts that are fenced concurrently.
-const AT_ONCE: usize = 10;
+const MAX_CONCURRENT_FENCINGS: usize = 10;
 /// How long a host that has announced a shutdown is protected from fencing, even if it goes silent.
-const SHUTDOWN: Duration = Duration::from_secs(120);
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(120);
 
 /// The reason why a host is not fenced now.
 pub enum Hold {
     /// Decide again at this time.
     Until(Mono, String),
     /// Do not fence, but query the fence devices in case the host is already off.
-    Look(String),
+    QueryPower(String),
     /// An operator must act, or the situation must change.
     Operator(String),
 }
@@ -45,7 +45,7 @@ impl View<'_> {
     /// A host is fenced only if it is lost, or has a resource that cannot be stopped.
     fn reason_to_fence(&self, id: &HostId, host: &HostEntry, group: &Group) -> Result<String, Hold> {
         let operator = |text: String| Err(Hold::Operator(text));
-        let by_hand = fence_advice(id);
+        let fence_command = fence_advice(id);
         let confirm = confirm_advice(id);
         if host.config.is_none() {
             return operator(format!(
@@ -59,7 +59,7 @@ impl View<'_> {
             (None, HostState::Unseen) => {
                 let advice = match self.last_fencing_failed(id) {
                     Some(why) => format!("its fence devices failed to power it off ({why}); {confirm}"),
-                    None => format!("if the host is dead, run `{by_hand}`"),
+                    None => format!("if the host is dead, run `{fence_command}`"),
                 };
                 return operator(format!("the group may be running on {id} ({}); {advice}", host.detail));
             }
@@ -104,7 +104,7 @@ impl View<'_> {
     /// Fencing needs trusted devices, and must not take an unmanaged group down.
     fn check_devices_and_groups(&self, id: &HostId, host: &HostEntry, why: &str) -> Result<(), Hold> {
         let operator = |text: String| Err(Hold::Operator(text));
-        let by_hand = fence_advice(id);
+        let fence_command = fence_advice(id);
         let confirm = confirm_advice(id);
         if !host.can_be_fenced() {
             return operator(format!("{id} needs fencing ({why}), but has no fence device; {confirm}"));
@@ -115,7 +115,7 @@ impl View<'_> {
         if let Some(unmanaged) = self.unmanaged_group_on(id) {
             return operator(format!(
                 "{id} needs fencing ({why}), but is not fenced automatically because {unmanaged} \
-                     is unmanaged and was active there; to fence it anyway, run `{by_hand}`"
+                     is unmanaged and was active there; to fence it anyway, run `{fence_command}`"
             ));
         }
         Ok(())
@@ -125,9 +125,9 @@ impl View<'_> {
     fn check_failover_host(&self, now: Now, id: &HostId, group: &Group, why: &str) -> Result<(), Hold> {
         let operator = |text: String| Err(Hold::Operator(text));
         // Do not power off a running host just to retry the group on a host where it has already failed.
-        let lives = self.hosts.get(id).is_some_and(|host| host.must_fence.is_some());
+        let is_alive = self.hosts.get(id).is_some_and(|host| host.must_fence.is_some());
         let active = group.hosts().filter(|other| *other != id).any(|other| {
-            if lives {
+            if is_alive {
                 self.can_run_on(now, group, other).is_ok()
             } else {
                 self.can_take(group, other).is_ok()
@@ -135,8 +135,10 @@ impl View<'_> {
         });
         if !active {
             let others = group.hosts().filter(|other| *other != id);
-            let obstacles: Vec<Obstacle> =
-                others.filter_map(|other| self.can_run_on(now, group, other).err()).take(NAMED).collect();
+            let obstacles: Vec<Obstacle> = others
+                .filter_map(|other| self.can_run_on(now, group, other).err())
+                .take(MAX_LISTED)
+                .collect();
             let why_not: Vec<String> = obstacles.iter().map(ToString::to_string).collect();
             let command = obstacles.iter().find_map(Obstacle::command);
             let command = command.map_or_else(String::new, |command| format!("; run `{command}`"));
@@ -152,7 +154,7 @@ impl View<'_> {
     /// Limits the attempts for one host, the concurrent fencings, and the number of hosts that are lost together.
     fn check_limits(&self, now: Now, id: &HostId, host: &HostEntry, why: &str) -> Result<(), Hold> {
         let operator = |text: String| Err(Hold::Operator(text));
-        let by_hand = fence_advice(id);
+        let fence_command = fence_advice(id);
         let confirm = confirm_advice(id);
         if !host.resumed
             && let Some(text) = self.fence_limit(now, id)
@@ -167,16 +169,18 @@ impl View<'_> {
             }
             return operator(format!("{id} needs fencing ({why}), but {text}"));
         }
-        if self.fencing.runs().values().filter(|run| run.is_fence()).count() >= AT_ONCE {
+        if self.fencing.runs().values().filter(|run| run.is_fence()).count() >= MAX_CONCURRENT_FENCINGS {
             return Err(Hold::Until(
                 now.mono + Duration::from_secs(1),
-                format!("waiting to fence {id}: the maximum of {AT_ONCE} hosts are already being fenced"),
+                format!(
+                    "waiting to fence {id}: the maximum of {MAX_CONCURRENT_FENCINGS} hosts are already being fenced"
+                ),
             ));
         }
         if let Some(text) = self.outside_blast_radius(now) {
-            return Err(Hold::Look(format!(
+            return Err(Hold::QueryPower(format!(
                 "{id} needs fencing ({why}), but automatic fencing is suspended because {text}; to \
-                 fence it anyway, run `{by_hand}`"
+                 fence it anyway, run `{fence_command}`"
             )));
         }
         // After a network outage, hosts reconnect one by one. The first one to return must not cause the
@@ -204,7 +208,7 @@ impl View<'_> {
         if self.fencing.runs().get(host).is_some_and(|run| run.is_fence() && !run.awaits_retry()) {
             return refuse("Another fence request is already in progress. Wait for it to finish.");
         }
-        if self.fencing.runs().get(host).is_some_and(PowerRun::lets_in) {
+        if self.fencing.runs().get(host).is_some_and(PowerRun::grants_access) {
             return refuse("Host is being powered on or unfenced. Wait for that to finish.");
         }
         let partners = self.partners(host);
@@ -234,7 +238,7 @@ impl View<'_> {
     /// Returns true if the power state of an unreachable host may be queried. If the host was never seen, its
     /// fence devices are untested. It must then have had `detection_time` to respond, and its kernel must be
     /// silent.
-    pub fn may_be_asked(&self, now: Now, id: &HostId) -> bool {
+    pub fn may_query_power(&self, now: Now, id: &HostId) -> bool {
         let known = self.state.seen.contains(id) || self.state.fences.contains_key(id);
         let waited = now.mono.since(self.leadership.begun()) >= self.config.settings.detection_time;
         self.hosts.get(id).is_some_and(|host| {
@@ -340,7 +344,7 @@ impl View<'_> {
 
     /// Returns until when a host that is shutting down is protected from fencing.
     fn shuts_down_until(&self, id: &HostId) -> Option<Mono> {
-        Some(self.hosts.get(id)?.departure?.since + SHUTDOWN)
+        Some(self.hosts.get(id)?.departure?.since + SHUTDOWN_GRACE)
     }
 
     /// Returns the configured fence levels of a host, except those that contain a distrusted device.
@@ -349,9 +353,9 @@ impl View<'_> {
             return Vec::new();
         };
         let Some(distrusted) = self.state.distrusted_devices.get(host) else { return config.fencing.clone() };
-        let believed =
+        let is_trusted =
             |level: &&FenceLevel| !level.devices.iter().any(|device| distrusted.contains_key(&device.name));
-        config.fencing.iter().filter(believed).cloned().collect()
+        config.fencing.iter().filter(is_trusted).cloned().collect()
     }
 
     /// Returns true if a host is connected and no resource requires it to be fenced.
@@ -384,13 +388,13 @@ impl View<'_> {
     }
 
     /// Returns true if a host's unfencing is pending and has not failed.
-    pub fn is_being_let_in(&self, host: &HostId) -> bool {
+    pub fn is_being_unfenced(&self, host: &HostId) -> bool {
         self.awaits_unfencing(host)
             && self.hosts.get(host).is_some_and(|host| host.unfencing_failed.is_none())
     }
 
     /// Returns the error if a host needs unfencing and the last attempt failed.
-    pub fn is_not_let_in(&self, host: &HostId) -> Option<String> {
+    pub fn unfencing_failure(&self, host: &HostId) -> Option<String> {
         let (why, _) = self.hosts.get(host)?.unfencing_failed.as_ref()?;
         self.awaits_unfencing(host).then(|| format!("unfencing {host} failed: {why}"))
     }

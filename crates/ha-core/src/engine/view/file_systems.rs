@@ -23,8 +23,8 @@ impl View<'_> {
         let location = self.resources.running_on(&target.resource).cloned();
         let mut changes = self.state.parameters.get(&system.name).into_iter().flatten();
         let limit = changes.rfind(|change| change.setting.name == plan::create_limit(target));
-        let is_stopped = self.resources.subject_of(&target.resource).is_some_and(|(_, subject)| {
-            subject.on.iter().all(|(host, known)| self.is_down(host, known) || known.left_stopped)
+        let is_stopped = self.resources.definition_of(&target.resource).is_some_and(|(_, definition)| {
+            definition.on.iter().all(|(host, known)| self.is_down(host, known) || known.left_stopped)
         });
         let state = match location {
             _ if plan::is_new(target, self.state) => TargetState::New,

@@ -6,7 +6,7 @@ use coordinatool_ha_model::config::Group;
 use coordinatool_ha_model::ids::HostId;
 
 use super::View;
-use crate::engine::parts::resources::{KnownState, SubjectId};
+use crate::engine::parts::resources::{DefinitionId, KnownState};
 
 impl View<'_> {
     /// Returns the hosts of a group, ordered by the number of other groups on them, fewest first.
@@ -25,20 +25,20 @@ impl View<'_> {
     /// first host to respond must not get all groups. A group that is still being probed on its previous host
     /// is probably running there.
     pub fn is_too_early_to_float(&self, group: &Group) -> bool {
-        let is_looked_for = || {
-            let subjects = group.members.iter().filter_map(|member| self.resources.subject_of(member));
-            let mut known = subjects.flat_map(|(_, subject)| subject.on.values());
+        let is_being_probed = || {
+            let definitions = group.members.iter().filter_map(|member| self.resources.definition_of(member));
+            let mut known = definitions.flat_map(|(_, definition)| definition.on.values());
             self.groups.get(&group.id).is_some_and(|entry| entry.planned.is_none())
                 && known.any(|known| known.state == KnownState::Unknown && known.pending.is_some())
         };
-        group.rules.floats && (self.leadership.awaited_by_succession().is_some() || is_looked_for())
+        group.rules.floats && (self.leadership.awaited_by_succession().is_some() || is_being_probed())
     }
 
     /// Returns true if a resource belongs to a floating group and was never started or seen running on the
     /// host since its last stop.
-    pub fn is_only_chosen(&self, subject: SubjectId, host: &HostId) -> bool {
-        let group = self.group_of(subject).and_then(|group| self.config.groups.get(&group));
-        let known = self.resources.known_on(subject, host);
+    pub fn is_only_chosen(&self, definition: DefinitionId, host: &HostId) -> bool {
+        let group = self.group_of(definition).and_then(|group| self.config.groups.get(&group));
+        let known = self.resources.known_on(definition, host);
         group.is_some_and(|group| group.rules.floats) && known.is_some_and(|known| !known.unstopped)
     }
 }

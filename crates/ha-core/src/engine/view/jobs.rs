@@ -9,7 +9,7 @@ use super::View;
 
 impl View<'_> {
     /// Returns the object of every unfinished job, with the id of its running command.
-    pub fn objects_at_work(&self) -> impl Iterator<Item = (&str, CommandId)> {
+    pub fn objects_with_open_jobs(&self) -> impl Iterator<Item = (&str, CommandId)> {
         let open = self.jobs.keys().filter_map(|id| Some((*id, self.state.jobs.get(id)?)));
         let left = open.flat_map(|(id, all)| all.jobs.iter().map(move |job| (job, id)));
         left.filter(|(job, _)| job.end.is_none()).map(|(job, id)| (job.object.as_str(), id))

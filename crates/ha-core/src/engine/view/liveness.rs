@@ -113,7 +113,7 @@ impl View<'_> {
     }
 
     /// Returns the reason why a host cannot run a query or job step now, if there is one.
-    pub fn takes_no_tasks(&self, id: &HostId) -> Option<String> {
+    pub fn task_obstacle(&self, id: &HostId) -> Option<String> {
         let Some(host) = self.hosts.get(id) else { return Some(format!("host {id} does not exist")) };
         match host.agent.as_ref().filter(|_| host.is_up()) {
             None => Some(format!("{id} is not connected ({})", host.detail)),

@@ -8,7 +8,7 @@ use coordinatool_ha_model::status::Phase;
 use coordinatool_ha_model::storage;
 
 use super::View;
-use crate::engine::parts::resources::Known;
+use crate::engine::parts::resources::StateOnHost;
 
 /// The location of a group, according to where its members are running, starting or stopping.
 #[derive(Debug, Clone, Copy)]
@@ -20,11 +20,11 @@ pub enum Place<'a> {
 
 impl View<'_> {
     /// Returns, for each host, the members of a group that are running, starting or stopping there.
-    pub fn whereabouts(&self, group: &Group) -> BTreeMap<HostId, Vec<ResourceId>> {
+    pub fn members_by_host(&self, group: &Group) -> BTreeMap<HostId, Vec<ResourceId>> {
         let mut here: BTreeMap<HostId, Vec<ResourceId>> = BTreeMap::new();
         for member in &group.members {
-            let Some((subject, _)) = self.resources.subject_of(member) else { continue };
-            for (_, entry) in self.resources.same_resource(subject) {
+            let Some((definition, _)) = self.resources.definition_of(member) else { continue };
+            for (_, entry) in self.resources.same_resource(definition) {
                 for host in entry.here() {
                     let members = here.entry(host.clone()).or_default();
                     if members.last() != Some(member) {
@@ -43,8 +43,8 @@ impl View<'_> {
         }
         let mut place = Place::Nowhere;
         for member in &group.members {
-            let Some((subject, _)) = self.resources.subject_of(member) else { continue };
-            for (_, entry) in self.resources.same_resource(subject) {
+            let Some((definition, _)) = self.resources.definition_of(member) else { continue };
+            for (_, entry) in self.resources.same_resource(definition) {
                 for (host, _) in entry.on.iter().filter(|(_, known)| known.is_here()) {
                     match place {
                         Place::Nowhere => place = Place::On(host),
@@ -92,9 +92,9 @@ impl View<'_> {
     /// Returns the host on which a group has failed or died, if there is exactly one. The group must be
     /// stopped there before it is restarted.
     pub fn location_in_error(&self, group: &Group) -> Option<HostId> {
-        let subjects = group.members.iter().filter_map(|member| self.resources.subject_of(member));
-        let mut failed =
-            subjects.flat_map(|(_, subject)| subject.on.keys().filter(|host| subject.is_broken_on(host)));
+        let definitions = group.members.iter().filter_map(|member| self.resources.definition_of(member));
+        let mut failed = definitions
+            .flat_map(|(_, definition)| definition.on.keys().filter(|host| definition.is_broken_on(host)));
         let first = failed.next()?;
         failed.all(|other| other == first).then(|| first.clone())
     }
@@ -110,18 +110,17 @@ impl View<'_> {
                 if all { Phase::Running } else { Phase::Partial }
             }
             None => {
-                let stopped = group
-                    .members
-                    .iter()
-                    .filter_map(|member| self.resources.subject_of(member))
-                    .all(|(_, subject)| subject.on.iter().all(|(host, known)| self.is_down(host, known)));
+                let stopped =
+                    group.members.iter().filter_map(|member| self.resources.definition_of(member)).all(
+                        |(_, definition)| definition.on.iter().all(|(host, known)| self.is_down(host, known)),
+                    );
                 if stopped { Phase::Stopped } else { Phase::Unknown }
             }
         }
     }
 
     /// Returns true if a resource was reported as not running on a host, or the host is off.
-    pub fn is_down(&self, host: &HostId, known: &Known) -> bool {
+    pub fn is_down(&self, host: &HostId, known: &StateOnHost) -> bool {
         known.does_not_run() || self.hosts.get(host).is_some_and(|host| host.off.is_some())
     }
 
@@ -159,7 +158,7 @@ impl View<'_> {
 
     pub fn children_are_down(&self, member: &ResourceId, host: &HostId) -> bool {
         self.config.resources.get(member).is_none_or(|resource| {
-            let children = resource.children.iter().filter_map(|child| self.resources.subject_of(child));
+            let children = resource.children.iter().filter_map(|child| self.resources.definition_of(child));
             children
                 .flat_map(|(child, _)| {
                     self.resources

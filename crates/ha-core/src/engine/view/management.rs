@@ -6,9 +6,9 @@ use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
 use coordinatool_ha_model::state::record::{GroupFlags, HostFlags};
 
 use super::View;
-use crate::engine::parts::resources::SubjectId;
+use crate::engine::parts::resources::DefinitionId;
 
-const OBSERVES: &str = "The specified command can only be used when running in managed mode.";
+const OBSERVE_MODE_MESSAGE: &str = "The specified command can only be used when running in managed mode.";
 
 pub fn conflict<T>(message: impl Into<String>) -> Result<T, Denied> {
     Err(Denied { kind: DeniedKind::Conflict, message: message.into() })
@@ -35,7 +35,7 @@ impl View<'_> {
                 "etcd has lost data. Check `ctool ha status`, then confirm with `ctool ha takeover`.",
             );
         }
-        if self.leadership.manages() { Ok(()) } else { conflict(OBSERVES) }
+        if self.leadership.manages() { Ok(()) } else { conflict(OBSERVE_MODE_MESSAGE) }
     }
 
     pub fn require_host(&self, id: &HostId) -> Result<(), Denied> {
@@ -89,25 +89,25 @@ impl View<'_> {
         }
         let in_maintenance =
             |host: &HostId| self.state.hosts.get(host).is_some_and(|flags| flags.maintenance_until.is_some());
-        !self.whereabouts(group).keys().any(in_maintenance)
+        !self.members_by_host(group).keys().any(in_maintenance)
     }
 
     /// Returns true if an operator has requested that no group or clone run on a host.
-    pub fn is_told_to_leave(&self, host: &HostId) -> bool {
+    pub fn must_be_vacated(&self, host: &HostId) -> bool {
         self.state.hosts.get(host).is_some_and(|flags| flags.left)
     }
 
     /// Returns true if the manager is responsible for keeping this definition running.
-    pub fn is_subject_managed(&self, subject: SubjectId) -> bool {
-        let current = self.resources.get(&subject).is_some_and(|subject| subject.current);
-        current && self.acts() && self.group_of(subject).is_some_and(|group| self.is_managed(&group))
+    pub fn is_definition_managed(&self, definition: DefinitionId) -> bool {
+        let current = self.resources.get(&definition).is_some_and(|definition| definition.current);
+        current && self.acts() && self.group_of(definition).is_some_and(|group| self.is_managed(&group))
     }
 
     /// Returns true if it counts as a failure when this resource stops running on a host. It does not during
     /// a host shutdown, because the service manager unmounts all file systems.
-    pub fn should_run(&self, subject: SubjectId, host: &HostId) -> bool {
+    pub fn should_run(&self, definition: DefinitionId, host: &HostId) -> bool {
         let leaves = self.hosts.get(host).is_some_and(|host| host.departure.is_some());
-        !leaves && self.is_subject_managed(subject)
+        !leaves && self.is_definition_managed(definition)
     }
 
     /// Returns true if an operator has stopped this resource or one of its ancestors.
@@ -131,8 +131,8 @@ impl View<'_> {
             || self.state.hosts.get(host).is_some_and(|flags| flags.maintenance_until.is_some())
     }
 
-    pub fn group_of(&self, subject: SubjectId) -> Option<GroupId> {
-        let entry = self.resources.get(&subject)?;
+    pub fn group_of(&self, definition: DefinitionId) -> Option<GroupId> {
+        let entry = self.resources.get(&definition)?;
         self.config.resources.get(&entry.spec.id).map(|resource| resource.group.clone())
     }
 }

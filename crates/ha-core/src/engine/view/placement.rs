@@ -10,7 +10,7 @@ use coordinatool_ha_model::status::HostState;
 use super::View;
 
 /// The maximum number of items listed in one message.
-pub const NAMED: usize = 8;
+pub const MAX_LISTED: usize = 8;
 
 /// Why a group cannot be started on a host.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,11 +52,11 @@ impl Obstacle {
     }
 }
 
-pub fn in_words(obstacles: &[Obstacle]) -> Vec<String> {
+pub fn describe_obstacles(obstacles: &[Obstacle]) -> Vec<String> {
     obstacles
         .iter()
         .map(ToString::to_string)
-        .chain((obstacles.len() >= NAMED).then(|| "and possibly more".to_owned()))
+        .chain((obstacles.len() >= MAX_LISTED).then(|| "and possibly more".to_owned()))
         .collect()
 }
 
@@ -115,10 +115,10 @@ impl View<'_> {
             let off = host.state == HostState::Off && host.can_be_fenced();
             return Err(if off { Obstacle::Off(id.clone(), text) } else { Obstacle::Other(text) });
         }
-        if self.is_being_let_in(id) {
+        if self.is_being_unfenced(id) {
             return Err(Obstacle::AwaitsUnfencing(id.clone()));
         }
-        if let Some(why) = self.is_not_let_in(id).or_else(|| self.fails_test(group, id)) {
+        if let Some(why) = self.unfencing_failure(id).or_else(|| self.fails_test(group, id)) {
             return Err(Obstacle::Other(why));
         }
         self.fits_beside_others(group, id)
@@ -159,7 +159,7 @@ impl View<'_> {
     /// Returns the best host for a group, excluding `not` and hosts where it failed too often. Otherwise
     /// returns the reasons why no host qualifies.
     pub fn choose(&self, now: Now, group: &Group, not: Option<&HostId>) -> Result<HostId, Vec<String>> {
-        self.best_host(now, group, not).map_err(|obstacles| in_words(&obstacles))
+        self.best_host(now, group, not).map_err(|obstacles| describe_obstacles(&obstacles))
     }
 
     fn best_host(&self, now: Now, group: &Group, not: Option<&HostId>) -> Result<HostId, Vec<Obstacle>> {
@@ -168,7 +168,7 @@ impl View<'_> {
             match self.can_run_on(now, group, host) {
                 Ok(()) => return Ok(host.clone()),
                 Err(soon) if soon.is_brief() => return Err(vec![soon]),
-                Err(obstacle) if obstacles.len() >= NAMED || obstacles.contains(&obstacle) => {}
+                Err(obstacle) if obstacles.len() >= MAX_LISTED || obstacles.contains(&obstacle) => {}
                 Err(obstacle) => obstacles.push(obstacle),
             }
         }
@@ -221,12 +221,12 @@ impl View<'_> {
             .filter(|member| !self.resources.known(member, location).is_some_and(|known| known.is_running()))
             .filter(|member| self.is_wanted(now, group, member))
             .find_map(|member| self.is_exhausted(now, member, location).map(|why| (member, why)));
-        let stranger = !group.hosts().any(|host| host == location);
+        let is_unconfigured_host = !group.hosts().any(|host| host == location);
         let why = if deactivated {
             format!("{location} is deactivated")
         } else if let Some((member, why)) = exhausted {
             format!("{member} {why} on {location}")
-        } else if stranger {
+        } else if is_unconfigured_host {
             format!("{location} is no longer one of the group's hosts")
         } else if let Some(why) = self.fails_test(group, location).or_else(|| self.misplaced(group, location))
         {
@@ -235,8 +235,8 @@ impl View<'_> {
             return Some(Ok(healthier));
         } else {
             let home = group.auto_failback && group.home != *location && wanted.is_none();
-            let well = self.returns_at(group).is_some_and(|at| now.mono >= at);
-            return (home && well && self.can_run_on(now, group, &group.home).is_ok())
+            let is_healthy = self.returns_at(group).is_some_and(|at| now.mono >= at);
+            return (home && is_healthy && self.can_run_on(now, group, &group.home).is_ok())
                 .then(|| Ok(group.home.clone()));
         };
         Some(

@@ -4,27 +4,27 @@ use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::process::group_of;
 
 use super::View;
-use crate::engine::parts::resources::Subject;
+use crate::engine::parts::resources::Definition;
 
 impl View<'_> {
     /// Returns the removed processes that are not known to be stopped on a host.
-    fn retired_on(&self, host: &HostId) -> impl Iterator<Item = &Subject> {
-        let all = self.resources.retired_processes().map(|(_, subject)| subject);
-        all.filter(move |subject| {
-            subject.on.get(host).is_some_and(|known| !known.is_stopped() || !known.is_quiet())
+    fn retired_on(&self, host: &HostId) -> impl Iterator<Item = &Definition> {
+        let all = self.resources.retired_processes().map(|(_, definition)| definition);
+        all.filter(move |definition| {
+            definition.on.get(host).is_some_and(|known| !known.is_stopped() || !known.is_quiet())
         })
     }
 
     /// Returns the first removed process of a group that is not known to be stopped on a host. The group's
     /// root is ignored.
-    pub fn retired_of(&self, group: &str, host: &HostId) -> Option<&Subject> {
+    pub fn retired_of(&self, group: &str, host: &HostId) -> Option<&Definition> {
         self.retired_on(host)
-            .find(|subject| group_of(&subject.spec) == Some(group) && !subject.is_process_root())
+            .find(|definition| group_of(&definition.spec) == Some(group) && !definition.is_process_root())
     }
 
     /// Returns true if a removed process with the same name may still be running on a host. The agent
     /// identifies processes by name and would mistake the old one for the new one.
-    pub fn has_retired_namesake(&self, subject: &Subject, host: &HostId) -> bool {
-        subject.current && self.retired_on(host).any(|other| other.spec.id == subject.spec.id)
+    pub fn has_retired_with_same_name(&self, definition: &Definition, host: &HostId) -> bool {
+        definition.current && self.retired_on(host).any(|other| other.spec.id == definition.spec.id)
     }
 }

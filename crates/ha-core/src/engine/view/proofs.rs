@@ -13,13 +13,13 @@ use coordinatool_ha_model::storage;
 
 use super::View;
 use crate::engine::parts::hosts::HostEntry;
-use crate::engine::parts::resources::{Known, SubjectId};
+use crate::engine::parts::resources::{DefinitionId, StateOnHost};
 
 /// A proof that a start still lacks.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Missing {
     /// The host is connected, and the resource must be probed there again.
-    Probe(HostId, SubjectId),
+    Probe(HostId, DefinitionId),
     /// The host's off-proof is too old, so its power state must be queried again.
     PowerStatus(HostId),
     /// The host is unreachable and not known to be off.
@@ -28,9 +28,9 @@ pub enum Missing {
     /// since.
     Stop(HostId),
     /// An operation on the resource is in progress on the host.
-    Busy(HostId, SubjectId),
+    Busy(HostId, DefinitionId),
     /// The resource is active on the host, or may be because its probe failed.
-    Active(HostId, SubjectId),
+    Active(HostId, DefinitionId),
     /// After a takeover or leader change, the host has not yet reported which resources the previous manager
     /// started there. This wait has a timeout, because one dead host must not keep the groups of all other
     /// hosts down.
@@ -56,19 +56,24 @@ pub enum OffProofState {
 }
 
 impl View<'_> {
-    /// Returns the proofs that a start of `subject` on `target` lacks. If there are none, the resource may
+    /// Returns the proofs that a start of `definition` on `target` lacks. If there are none, the resource may
     /// start now.
-    pub fn missing_for_start(&self, subject: SubjectId, target: &HostId, now: Mono) -> Vec<Missing> {
-        let wanted_since = self.resources.get(&subject).and_then(|wanted| wanted.wanted_since);
-        self.missing_proofs(subject, target, ProofWindow { since: wanted_since.unwrap_or(now), now })
+    pub fn missing_for_start(&self, definition: DefinitionId, target: &HostId, now: Mono) -> Vec<Missing> {
+        let wanted_since = self.resources.get(&definition).and_then(|wanted| wanted.wanted_since);
+        self.missing_proofs(definition, target, ProofWindow { since: wanted_since.unwrap_or(now), now })
     }
 
     /// Like [`Self::missing_for_start`], for a job that has its own proof window.
-    pub fn missing_proofs(&self, subject: SubjectId, target: &HostId, window: ProofWindow) -> Vec<Missing> {
+    pub fn missing_proofs(
+        &self,
+        definition: DefinitionId,
+        target: &HostId,
+        window: ProofWindow,
+    ) -> Vec<Missing> {
         let mut missing = Vec::new();
-        let Some(wanted) = self.resources.get(&subject) else { return missing };
+        let Some(wanted) = self.resources.get(&definition) else { return missing };
         let shared = storage::is_remote(&wanted.spec);
-        for (id, other) in self.resources.same_resource(subject) {
+        for (id, other) in self.resources.same_resource(definition) {
             for (host, known) in other.on.iter().filter(|(host, _)| !shared || *host == target) {
                 missing.extend(match self.hosts.get(host) {
                     Some(entry) if entry.is_up() => self.missing_stopped_proof(*id, host, known, window),
@@ -93,15 +98,15 @@ impl View<'_> {
     /// within the window found it stopped, and a stop has succeeded since it was last started there.
     fn missing_stopped_proof(
         &self,
-        subject: SubjectId,
+        definition: DefinitionId,
         host: &HostId,
-        known: &Known,
+        known: &StateOnHost,
         window: ProofWindow,
     ) -> Option<Missing> {
         if !known.is_quiet() {
-            return Some(Missing::Busy(host.clone(), subject));
+            return Some(Missing::Busy(host.clone(), definition));
         }
-        let fresh = self.is_fresh(known.asked, known.told, window);
+        let fresh = self.is_fresh(known.requested_at, known.received_at, window);
         if fresh && known.is_stopped() {
             return None;
         }
@@ -109,9 +114,9 @@ impl View<'_> {
             return Some(Missing::Stop(host.clone()));
         }
         if fresh && (known.is_running() || known.is_failed()) {
-            return Some(Missing::Active(host.clone(), subject));
+            return Some(Missing::Active(host.clone(), definition));
         }
-        Some(Missing::Probe(host.clone(), subject))
+        Some(Missing::Probe(host.clone(), definition))
     }
 
     /// A disconnected host needs an off-proof, unless the resource was seen stopped during its orderly shutdown.
@@ -119,7 +124,7 @@ impl View<'_> {
         &self,
         host: &HostId,
         entry: &HostEntry,
-        known: &Known,
+        known: &StateOnHost,
         window: ProofWindow,
     ) -> Option<Missing> {
         if entry.has_left() && known.left_stopped {

@@ -8,7 +8,7 @@ use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::status::{Alert, AlertKind};
 
 use super::View;
-use super::placement::{NAMED, Obstacle};
+use super::placement::{MAX_LISTED, Obstacle};
 
 impl View<'_> {
     /// Returns the NIDs of targets and hosts that have been read so far.
@@ -53,9 +53,9 @@ impl View<'_> {
                 }
             }
             for (host, targets) in idle {
-                let mut names = targets.iter().take(NAMED).copied().collect::<Vec<_>>().join(", ");
-                if targets.len() > NAMED {
-                    names.push_str(&format!(" and {} more", targets.len() - NAMED));
+                let mut names = targets.iter().take(MAX_LISTED).copied().collect::<Vec<_>>().join(", ");
+                if targets.len() > MAX_LISTED {
+                    names.push_str(&format!(" and {} more", targets.len() - MAX_LISTED));
                 }
                 let text = format!(
                     "the host is not a service node of {names}, so clients would not find these \

@@ -12,7 +12,7 @@ use coordinatool_ha_model::status::{
 };
 
 use super::View;
-use crate::engine::parts::resources::{Known, KnownState};
+use crate::engine::parts::resources::{KnownState, StateOnHost};
 
 impl View<'_> {
     /// Returns the current status of all hosts, groups, alerts and recent commands.
@@ -70,7 +70,7 @@ impl View<'_> {
         self.groups.get(group).map(|entry| entry.waits_for.join("; ")).unwrap_or_default()
     }
 
-    pub fn doing(&self, group: &GroupId) -> String {
+    pub fn describe_group(&self, group: &GroupId) -> String {
         let Some(entry) = self.groups.get(group) else { return format!("{group} no longer exists") };
         let phase = match entry.phase {
             Phase::Unknown => "is in an unknown state",
@@ -146,8 +146,8 @@ impl View<'_> {
             let depth =
                 resource.parent.as_ref().and_then(|parent| depths.get(parent)).map_or(0, |depth| depth + 1);
             depths.insert(member, depth);
-            let on = self.resources.subject_of(member).map(|(_, subject)| {
-                subject.on.iter().map(|(host, known)| (host.clone(), self.seen(host, known))).collect()
+            let on = self.resources.definition_of(member).map(|(_, definition)| {
+                definition.on.iter().map(|(host, known)| (host.clone(), self.seen(host, known))).collect()
             });
             resources.push(ResourceStatus {
                 id: member.clone(),
@@ -183,7 +183,7 @@ impl View<'_> {
         }
     }
 
-    fn seen(&self, host: &HostId, known: &Known) -> Seen {
+    fn seen(&self, host: &HostId, known: &StateOnHost) -> Seen {
         let state = match (known.pending, known.state) {
             (Some((_, Action::Start)), _) => SeenState::Starting,
             (Some((_, Action::Stop)), _) => SeenState::Stopping,

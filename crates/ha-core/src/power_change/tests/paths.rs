@@ -5,7 +5,7 @@ use super::*;
 /// Runs a script against a power change. Each line is an expected step with its answer: `status a: on`, `off
 /// b: failed why`, or `wait 2` (seconds). The last line is the verdict: `= off acted`, `= off`, `= on` or `=
 /// failed TEXT`.
-fn play(levels: &[FenceLevel], goal: Goal, script: &str) {
+fn run_script(levels: &[FenceLevel], goal: Goal, script: &str) {
     let mut change = PowerChange::new(levels.to_vec(), goal);
     let mut now = Mono(1_000);
     let mut answer = None;
@@ -33,20 +33,20 @@ fn play(levels: &[FenceLevel], goal: Goal, script: &str) {
             now = until;
             continue;
         }
-        let (call, says) = line.split_once(": ").unwrap();
+        let (call, reply) = line.split_once(": ").unwrap();
         let Step::Call { level, device, action } = step else {
             panic!("expected {line} but got {step:?} in {script}")
         };
         let name = &levels[level].devices[device].name;
         assert_eq!(change.called_device(level, device), Some(&levels[level].devices[device]));
         assert_eq!(format!("{} {name}", format!("{action:?}").to_lowercase()), call, "in {script}");
-        answer = Some(match says {
+        answer = Some(match reply {
             "on" => DeviceAnswer::On,
             "off" => DeviceAnswer::Off,
             "done" => DeviceAnswer::Done,
             "blind" => DeviceAnswer::Unsupported,
             "nothing" => DeviceAnswer::TimedOut,
-            _ => failed(says.strip_prefix("failed ").unwrap()),
+            _ => failed(reply.strip_prefix("failed ").unwrap()),
         });
     }
     panic!("the script has no verdict: {script}");
@@ -54,17 +54,17 @@ fn play(levels: &[FenceLevel], goal: Goal, script: &str) {
 
 /// Runs a power-off script with fence levels whose devices have these `attempts`.
 fn off(attempts: &[&[u32]], script: &str) {
-    play(&levels(attempts), Goal::Off, script);
+    run_script(&levels(attempts), Goal::Off, script);
 }
 
 #[test]
-fn what_is_off_already_is_not_touched() {
+fn a_device_that_is_already_off_is_not_switched() {
     off(&[&[1]], "status a: off\n = off");
     off(&[&[1, 1], &[1]], "status a: off\n status b: off\n = off");
 }
 
 #[test]
-fn off_is_believed_when_status_says_so() {
+fn off_must_be_confirmed_by_status() {
     off(&[&[1]], "status a: on\n off a: done\n status a: off\n = off acted");
     // Only devices that are not off are switched, but all devices are queried again.
     off(
@@ -80,34 +80,34 @@ fn off_is_believed_when_status_says_so() {
 
 /// This models `fence_heuristics_ping` in the same level as a BMC, and `fence_kdump` in the level before one.
 #[test]
-fn who_cannot_tell_goes_first_and_proves_nothing() {
+fn a_device_without_status_is_called_first_and_is_no_proof() {
     let beside = levels(&[&[1, 1], &[1]]);
-    play(
+    run_script(
         &beside,
         Goal::Off,
         "status a: blind\n status b: on\n off a: done\n off b: done\n status b: off\n = off acted",
     );
-    play(
+    run_script(
         &beside,
         Goal::Off,
         "status a: blind\n status b: on\n off a: failed no\n status c: on\n off c: done\n status c: off\n = off acted",
     );
-    play(&beside, Goal::Off, "status a: blind\n status b: off\n = off");
+    run_script(&beside, Goal::Off, "status a: blind\n status b: off\n = off");
     let alone = levels(&[&[2], &[1]]);
     let next = "status b: on\n off b: done\n status b: off\n = off acted";
-    play(&alone, Goal::Off, &format!("status a: blind\n off a: done\n {next}"));
-    play(&alone, Goal::Off, &format!("status a: blind\n off a: nothing\n {next}"));
+    run_script(&alone, Goal::Off, &format!("status a: blind\n off a: done\n {next}"));
+    run_script(&alone, Goal::Off, &format!("status a: blind\n off a: nothing\n {next}"));
     off(&[&[1]], "status a: blind\n off a: done\n = failed a: off: done, status: not supported");
-    play(&levels(&[&[1]]), Goal::Status, "status a: blind\n = failed a: status: not supported");
+    run_script(&levels(&[&[1]]), Goal::Status, "status a: blind\n = failed a: status: not supported");
     // A host that is writing a crash dump is spared for the device's timeout.
     let kdump = FenceDevice { agent: "fence_kdump".to_owned(), ..device("a") };
     let before = [level([kdump]), level([device("b")])];
-    play(&before, Goal::Off, &format!("status a: blind\n off a: done\n wait 10\n {next}"));
-    play(&before, Goal::Off, &format!("status a: blind\n off a: failed no message\n {next}"));
+    run_script(&before, Goal::Off, &format!("status a: blind\n off a: done\n wait 10\n {next}"));
+    run_script(&before, Goal::Off, &format!("status a: blind\n off a: failed no message\n {next}"));
 }
 
 #[test]
-fn a_slow_device_is_asked_again_until_verify_is_over() {
+fn a_slow_device_is_polled_until_the_verification_times_out() {
     off(&[&[1]],
         "status a: on\n off a: done\n status a: on\n wait 1\n status a: failed x\n wait 2\n status a: on\n wait 4\n
          status a: off\n = off acted",
@@ -193,33 +193,37 @@ fn half_a_level_is_no_proof() {
 fn the_delay_comes_before_the_first_off_only() {
     let delayed = |name: &str, seconds| FenceDevice { delay: seconds * SECOND, attempts: 2, ..device(name) };
     let levels = [level([delayed("a", 3), delayed("b", 5)]), level([delayed("c", 9)])];
-    play(&levels, Goal::Off, "status a: off\n status b: off\n = off");
-    play(
+    run_script(&levels, Goal::Off, "status a: off\n status b: off\n = off");
+    run_script(
         &levels,
         Goal::Off,
         "status a: on\n status b: off\n wait 3\n off a: failed x\n status a: on\n wait 1\n status a: on\n
          status b: on\n off a: failed x\n off b: failed x\n status a: on\n
          status c: on\n off c: done\n status c: off\n = off acted",
     );
-    play(&levels, Goal::On, "status a: off\n status b: on\n on a: done\n status a: on\n status b: on\n = on");
+    run_script(
+        &levels,
+        Goal::On,
+        "status a: off\n status b: on\n on a: done\n status a: on\n status b: on\n = on",
+    );
 }
 
 #[test]
 fn on_uses_the_first_level_that_answers() {
     let two = levels(&[&[1, 1], &[1]]);
-    play(&two, Goal::On, "status a: on\n status b: on\n = on");
-    play(&two, Goal::On, "status a: nothing\n status b: on\n = on");
-    play(
+    run_script(&two, Goal::On, "status a: on\n status b: on\n = on");
+    run_script(&two, Goal::On, "status a: nothing\n status b: on\n = on");
+    run_script(
         &two,
         Goal::On,
         "status a: off\n status b: nothing\n on a: done\n status a: off\n wait 1\n status a: on\n status b: nothing\n = on",
     );
-    play(
+    run_script(
         &two,
         Goal::On,
         "status a: nothing\n status b: failed x\n status c: off\n on c: nothing\n status c: on\n = on",
     );
-    play(
+    run_script(
         &two,
         Goal::On,
         "status a: off\n status b: off\n on a: done\n on b: failed x\n status a: on\n status b: off\n
@@ -231,12 +235,12 @@ fn on_uses_the_first_level_that_answers() {
 #[test]
 fn status_is_decided_by_the_first_level_that_answers_completely() {
     let two = levels(&[&[1, 1], &[1]]);
-    play(&two, Goal::Status, "status a: off\n status b: off\n = off");
-    play(&two, Goal::Status, "status a: off\n status b: on\n = on");
-    play(&two, Goal::Status, "status a: on\n status b: off\n = on");
-    play(&two, Goal::Status, "status a: off\n status b: nothing\n status c: off\n = off");
-    play(&two, Goal::Status, "status a: on\n status b: done\n status c: on\n = on");
-    play(
+    run_script(&two, Goal::Status, "status a: off\n status b: off\n = off");
+    run_script(&two, Goal::Status, "status a: off\n status b: on\n = on");
+    run_script(&two, Goal::Status, "status a: on\n status b: off\n = on");
+    run_script(&two, Goal::Status, "status a: off\n status b: nothing\n status c: off\n = off");
+    run_script(&two, Goal::Status, "status a: on\n status b: done\n status c: on\n = on");
+    run_script(
         &two,
         Goal::Status,
         "status a: off\n status b: done\n status c: failed x\n
@@ -245,16 +249,16 @@ fn status_is_decided_by_the_first_level_that_answers_completely() {
 }
 
 #[test]
-fn without_devices_nothing_is_proven() {
+fn every_goal_fails_without_devices() {
     for levels in [levels(&[]), levels(&[&[]]), levels(&[&[], &[]])] {
         for goal in [Goal::Off, Goal::On, Goal::Status] {
-            play(&levels, goal, "= failed no fence device is configured for this host");
+            run_script(&levels, goal, "= failed no fence device is configured for this host");
         }
     }
 }
 
 #[test]
-fn a_missing_answer_is_none_in_time() {
+fn a_missing_answer_counts_as_a_timeout() {
     let mut change = PowerChange::new(levels(&[&[1]]), Goal::Status);
     let asked = change.step(Mono(0), Some(DeviceAnswer::Off));
     assert_eq!(asked, Step::Call { level: 0, device: 0, action: DeviceAction::Status });
@@ -263,7 +267,7 @@ fn a_missing_answer_is_none_in_time() {
 }
 
 #[test]
-fn a_caller_that_slept_calls_nothing_any_more() {
+fn no_call_is_made_close_to_the_deadline() {
     let levels = levels(&[&[5]]);
     let mut change = PowerChange::new(levels, Goal::Off);
     let budget = change.budget();
@@ -289,7 +293,7 @@ fn a_late_first_step_does_not_move_the_end() {
 }
 
 #[test]
-fn long_words_are_cut() {
+fn long_error_messages_are_truncated() {
     let mut change = PowerChange::new(levels(&[&[1]]), Goal::Status);
     change.step(Mono(0), None);
     match change.step(Mono(0), Some(failed(&"é".repeat(100_000)))) {

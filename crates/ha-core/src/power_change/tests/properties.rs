@@ -32,7 +32,7 @@ fn any_goal() -> impl Strategy<Value = Goal> {
 
 proptest! {
     #[test]
-    fn nothing_is_off_without_the_word_of_each_device_of_a_level(
+    fn off_requires_a_report_from_each_device_of_a_level(
         levels in any_levels(),
         goal in any_goal(),
         answers in prop::collection::vec((any_answer(), 0u64..=100), 400),
@@ -43,7 +43,7 @@ proptest! {
         let begin = Mono(1_000_000_000_000);
         let mut now = begin;
         // Each device's last answer to `status`. Switching the device clears it.
-        let mut said: Vec<Vec<Option<DeviceAnswer>>> =
+        let mut last_status: Vec<Vec<Option<DeviceAnswer>>> =
             levels.iter().map(|level| vec![None; level.devices.len()]).collect();
         let mut acted = false;
         let mut answer = None;
@@ -65,11 +65,11 @@ proptest! {
                     let (given, per_cent) = answers.next().unwrap();
                     now += configured.timeout * u32::try_from(per_cent).unwrap() / 100;
                     match action {
-                        DeviceAction::Status => said[level][device] = Some(given.clone()),
+                        DeviceAction::Status => last_status[level][device] = Some(given.clone()),
                         DeviceAction::Off | DeviceAction::On => {
                             prop_assert_eq!(action == DeviceAction::On, goal == Goal::On);
                             prop_assert!(goal != Goal::Status);
-                            said[level][device] = None;
+                            last_status[level][device] = None;
                             acted = true;
                         }
                         _ => prop_assert!(false, "{:?}", action),
@@ -84,13 +84,13 @@ proptest! {
                 // A device without `status` is not queried again and provides no proof.
                 let off = |level: &Vec<Option<DeviceAnswer>>| {
                     level.contains(&Some(DeviceAnswer::Off))
-                        && level.iter().all(|said| matches!(said, None | Some(DeviceAnswer::Off | DeviceAnswer::Unsupported)))
+                        && level.iter().all(|last_status| matches!(last_status, None | Some(DeviceAnswer::Off | DeviceAnswer::Unsupported)))
                 };
-                prop_assert!(goal != Goal::On && said.iter().any(off));
+                prop_assert!(goal != Goal::On && last_status.iter().any(off));
             }
             Verdict::On => {
                 prop_assert!(goal != Goal::Off);
-                prop_assert!(said.iter().flatten().any(|said| *said == Some(DeviceAnswer::On)));
+                prop_assert!(last_status.iter().flatten().any(|last_status| *last_status == Some(DeviceAnswer::On)));
             }
             Verdict::Failed(words) => prop_assert!(!words.is_empty()),
         }

@@ -19,7 +19,7 @@ pub struct DeviceSlot {
 #[derive(Debug, Default)]
 pub struct DeviceCheck {
     /// The problem of each failing device, for operators.
-    pub wrong: BTreeMap<DeviceSlot, String>,
+    pub problems: BTreeMap<DeviceSlot, String>,
     /// When each device reported the host as off although it was connected.
     pub off: BTreeMap<DeviceSlot, Mono>,
 }
@@ -30,29 +30,29 @@ impl Fencing {
         let check = self.checks.entry(host.clone()).or_default();
         check.off.remove(&slot);
         match problem {
-            Some(problem) => check.wrong.insert(slot, problem).is_none(),
-            None => check.wrong.remove(&slot).is_some(),
+            Some(problem) => check.problems.insert(slot, problem).is_none(),
+            None => check.problems.remove(&slot).is_some(),
         }
     }
 
-    /// A check has reported a connected host as off.
+    /// Records that a device check has reported a connected host as off.
     pub fn suspect_device(&mut self, host: &HostId, slot: DeviceSlot, now: Mono) {
         self.checks.entry(host.clone()).or_default().off.insert(slot, now);
     }
 
-    /// A message of the host has arrived. Removes and returns the devices that it proves wrong.
+    /// Records a message from the host. Removes and returns the devices whose "off" report it disproves.
     ///
     /// A message that arrives within `tolerance` of a report may have been sent before it, and proves nothing.
     pub fn refute_devices(&mut self, host: &HostId, now: Mono, tolerance: Duration) -> BTreeSet<DeviceSlot> {
         match self.checks.get_mut(host) {
-            Some(check) if check.off.values().all(|told| now > *told + tolerance) => {
+            Some(check) if check.off.values().all(|received_at| now > *received_at + tolerance) => {
                 std::mem::take(&mut check.off).into_keys().collect()
             }
             _ => BTreeSet::new(),
         }
     }
 
-    /// The connection has ended, so devices that reported the host as off may be right.
+    /// Discards the suspicious "off" reports for a host. Its connection has ended, so they may be correct.
     pub fn clear_suspicions(&mut self, host: &HostId) {
         if let Some(check) = self.checks.get_mut(host) {
             check.off.clear();

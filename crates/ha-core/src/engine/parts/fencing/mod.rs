@@ -55,7 +55,7 @@ pub struct Fencing {
     reported_on: BTreeSet<HostId>,
 }
 
-/// Queries.
+/// Read-only accessors.
 impl Fencing {
     pub fn runs(&self) -> &BTreeMap<HostId, PowerRun> {
         &self.runs
@@ -71,7 +71,7 @@ impl Fencing {
     }
 }
 
-/// Transitions.
+/// State transitions.
 impl Fencing {
     pub fn begin_call(&mut self, caller: Caller) -> CallId {
         self.last_call += 1;
@@ -121,6 +121,9 @@ impl Fencing {
     /// that it reads may be old.
     pub fn manager_paused(&mut self, now: Mono) {
         self.runs.values_mut().for_each(|run| run.manager_paused(now));
-        self.checks.values_mut().flat_map(|check| check.off.values_mut()).for_each(|told| *told = now);
+        self.checks
+            .values_mut()
+            .flat_map(|check| check.off.values_mut())
+            .for_each(|received_at| *received_at = now);
     }
 }

@@ -22,7 +22,7 @@ pub enum PowerKind {
     },
     On,
     /// Only query the power state.
-    Look,
+    Query,
     /// Wait until the calls of an earlier manager have expired, then query the power state.
     WaitOut,
     /// Undo the fencing of a host that joins again.
@@ -165,7 +165,7 @@ impl PowerRun {
         matches!(self.kind(), PowerKind::Fence { .. } | PowerKind::WaitOut)
     }
 
-    /// Whether this is an automatic fencing that has failed and waits for its next attempt.
+    /// Returns true if this is an automatic fencing that has failed and waits for its next attempt.
     pub fn awaits_retry(&self) -> bool {
         self.kind() == (PowerKind::Fence { automatic: true })
             && matches!(self.activity, Activity::PausedUntil(_))
@@ -176,7 +176,7 @@ impl PowerRun {
     }
 
     /// Returns true if the run can give the host access to storage.
-    pub fn lets_in(&self) -> bool {
+    pub fn grants_access(&self) -> bool {
         matches!(self.kind(), PowerKind::On | PowerKind::Unfence)
     }
 
@@ -309,7 +309,7 @@ impl Fencing {
         self.runs.insert(host, run);
     }
 
-    /// A message of `heard` has arrived. Returns the hosts whose verification this completes.
+    /// Records a message from the host `heard`. Returns the hosts whose verification this completes.
     ///
     /// A message that arrives within `tolerance` of the power-off may have been sent before it, and does not count.
     pub fn bystander_heard(&mut self, heard: &HostId, now: Mono, tolerance: Duration) -> Vec<HostId> {

@@ -12,8 +12,8 @@ use super::Fencing;
 /// Whether a fence agent must unfence a host that joins. Its metadata are queried only once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Need {
-    /// The first call is running.
-    Asking,
+    /// The fence agent's first call, which determines the need, is running.
+    Querying,
     Yes,
     No,
 }
@@ -73,7 +73,7 @@ impl Fencing {
         devices.filter(|device| self.need_of(device) != Some(Need::No)).cloned().collect()
     }
 
-    /// Whether any device of an unfencing had something to undo.
+    /// Returns true if any device of an unfencing had something to undo.
     pub fn was_needed(&self, unfencing: &Unfencing) -> bool {
         unfencing.devices.iter().any(|device| self.need_of(device) == Some(Need::Yes))
     }
@@ -81,23 +81,23 @@ impl Fencing {
     /// Reserves the first call of each fence agent. Returns false if another host's unfencing is already making one, since its
     /// answer may make this unfencing unnecessary.
     pub fn reserve_agents(&mut self, devices: &[Arc<FenceDevice>]) -> bool {
-        if devices.iter().any(|device| self.need_of(device) == Some(Need::Asking)) {
+        if devices.iter().any(|device| self.need_of(device) == Some(Need::Querying)) {
             return false;
         }
         for device in devices {
-            self.unfencing_needs.entry(device.agent.clone()).or_insert(Need::Asking);
+            self.unfencing_needs.entry(device.agent.clone()).or_insert(Need::Querying);
         }
         true
     }
 
-    /// An unfencing was aborted, so its reserved calls will not be answered.
+    /// Releases the reservations of an aborted unfencing, whose calls will not be answered.
     pub fn release_agents(&mut self) {
-        self.unfencing_needs.retain(|_, need| *need != Need::Asking);
+        self.unfencing_needs.retain(|_, need| *need != Need::Querying);
     }
 
     /// Discards the cached needs, because fence agents may have been replaced and must be queried again.
     pub fn forget_agent_needs(&mut self) {
-        self.unfencing_needs.retain(|_, need| *need == Need::Asking);
+        self.unfencing_needs.retain(|_, need| *need == Need::Querying);
     }
 
     fn need_of(&self, device: &FenceDevice) -> Option<Need> {

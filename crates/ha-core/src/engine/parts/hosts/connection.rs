@@ -31,7 +31,7 @@ impl Hosts {
         host.redials
     }
 
-    /// Opens a link, unless the host has one.
+    /// Begins a connection attempt, unless the host already has a connection or an attempt.
     pub fn begin_dialling(&mut self, id: &HostId, now: Mono) -> Option<(LinkId, &HostEntry)> {
         let host = self.entries.get_mut(id).filter(|host| host.link.is_none())?;
         self.last_link += 1;
@@ -144,7 +144,7 @@ impl Hosts {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.agent = Some(agent);
         host.rejection = None;
-        // The host is alive, so a lease that expired earlier proves nothing.
+        // The host is running, so a watchdog lease that expired earlier is no proof that it is off.
         host.last_acknowledged = None;
         host.link = Some((link, Stage::Sealing));
     }
@@ -168,7 +168,7 @@ impl Hosts {
         host.last_acknowledged = Some(now);
     }
 
-    /// A message of the agent has arrived.
+    /// Records that a message from the agent has arrived.
     pub fn heard(&mut self, id: &HostId, now: Mono) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.last_sign = Some(now);

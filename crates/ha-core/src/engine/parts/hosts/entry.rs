@@ -12,7 +12,7 @@ use coordinatool_ha_model::status::HostState;
 
 use super::Departure;
 use crate::engine::parts::fencing::PowerOutcome;
-use crate::engine::parts::resources::SubjectId;
+use crate::engine::parts::resources::DefinitionId;
 
 /// A host that is configured, or that is still a candidate from an earlier configuration.
 #[derive(Debug, Default)]
@@ -43,7 +43,7 @@ pub struct HostEntry {
     /// The last connection attempt got no response, not even from the host's kernel.
     pub unanswered: bool,
     /// Since when the host has been connected, ignoring brief interruptions.
-    pub well_since: Option<Mono>,
+    pub connected_since: Option<Mono>,
     /// Why the agent cannot be used although it responds.
     pub rejection: Option<Rejection>,
     /// When the host was declared lost.
@@ -60,7 +60,7 @@ pub struct HostEntry {
     /// When the last power run ended.
     pub power_read: Option<Mono>,
     /// After a failed power query, the earliest time for the next one.
-    pub ask_power_at: Option<Mono>,
+    pub power_query_retry_at: Option<Mono>,
     /// After the host was powered on by any means, the deadline for its agent to respond.
     pub booting: Option<Mono>,
     /// A previous manager process began to fence the host and did not finish.
@@ -146,14 +146,14 @@ pub struct AgentFacts {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MustFence {
     /// The resource definition that cannot be stopped.
-    pub subject: SubjectId,
+    pub definition: DefinitionId,
     pub why: String,
 }
 
 /// The wait for a connected host to go silent after its fence devices reported it as off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Silence {
-    pub told: Mono,
+    pub received_at: Mono,
     /// Messages that arrive before this time are ignored, because they may have been sent before the
     /// power-off.
     pub tolerate_until: Mono,
@@ -185,7 +185,7 @@ pub struct OffProof {
 }
 
 impl OffProof {
-    /// Whether the proof stays valid without being renewed.
+    /// Returns true if the proof stays valid without being renewed.
     pub fn stands(&self) -> bool {
         match self.evidence {
             OffEvidence::FenceDevice => false,

@@ -100,9 +100,9 @@ impl Hosts {
         if host.state == state {
             return None;
         }
-        host.well_since = match state {
-            HostState::Connected => host.well_since.or(Some(now.mono)),
-            HostState::Suspect => host.well_since,
+        host.connected_since = match state {
+            HostState::Connected => host.connected_since.or(Some(now.mono)),
+            HostState::Suspect => host.connected_since,
             _ => None,
         };
         host.since = now.wall;

@@ -51,7 +51,7 @@ impl Deref for Hosts {
     }
 }
 
-/// Queries.
+/// Read-only accessors.
 impl Hosts {
     /// Returns true if the host is connected and has this manager's epoch registered.
     pub fn is_up(&self, id: &HostId) -> bool {
@@ -125,7 +125,7 @@ impl Hosts {
             {
                 *time += length;
             }
-            // Heartbeats may be waiting to be read.
+            // Heartbeats may be queued in the socket, so leave time to read them.
             if let Some(sign) = &mut host.last_sign {
                 *sign = (*sign).max(now - settings.detection_time / 2);
             }

@@ -7,7 +7,7 @@ use coordinatool_ha_model::ids::{BootId, CommandId, HostId};
 
 use super::{BOOT_TIMEOUT, Hosts, MustFence, OffEvidence, OffProof, Silence};
 use crate::engine::parts::fencing::PowerOutcome;
-use crate::engine::parts::resources::SubjectId;
+use crate::engine::parts::resources::DefinitionId;
 
 /// Off-proofs. [`Hosts::boot_reported`] also ends one.
 impl Hosts {
@@ -57,7 +57,8 @@ impl Hosts {
         let until = now + heartbeat * 3;
         if let Some(host) = self.entries.get_mut(id) {
             let command = command.or(host.silence.and_then(|silence| silence.command));
-            host.silence = Some(Silence { told: now, tolerate_until: now + heartbeat, until, command });
+            host.silence =
+                Some(Silence { received_at: now, tolerate_until: now + heartbeat, until, command });
         }
         until
     }
@@ -67,7 +68,7 @@ impl Hosts {
     }
 }
 
-/// Reports of fence devices.
+/// Transitions for the reports of fence devices.
 impl Hosts {
     pub fn power_run_ended(&mut self, id: &HostId, outcome: PowerOutcome, now: Now) {
         let Some(host) = self.entries.get_mut(id) else { return };
@@ -83,7 +84,7 @@ impl Hosts {
 
     pub fn defer_power_query(&mut self, id: &HostId, until: Mono) {
         let Some(host) = self.entries.get_mut(id) else { return };
-        host.ask_power_at = Some(until);
+        host.power_query_retry_at = Some(until);
     }
 
     pub fn power_on_failed(&mut self, id: &HostId, now: Mono) {
@@ -109,7 +110,7 @@ impl Hosts {
         host.unfenced = None;
         host.unfencing_failed = None;
         host.power_read = None;
-        host.ask_power_at = None;
+        host.power_query_retry_at = None;
     }
 
     /// Handles `ctool ha reset`: trusts the fence devices again, lifts any fencing requirement and clears an
@@ -122,7 +123,7 @@ impl Hosts {
     }
 }
 
-/// The need for fencing and unfencing.
+/// Transitions that track whether a host needs fencing or unfencing.
 impl Hosts {
     /// Returns false if fencing was already required; the first cause is kept.
     pub fn require_fencing(&mut self, id: &HostId, cause: MustFence) -> bool {
@@ -133,9 +134,9 @@ impl Hosts {
         true
     }
 
-    /// Lifts the requirement if `subject` caused it, and returns that cause.
-    pub fn lift_required_fencing(&mut self, id: &HostId, subject: SubjectId) -> Option<MustFence> {
-        self.entries.get_mut(id)?.must_fence.take_if(|cause| cause.subject == subject)
+    /// Lifts the requirement if `definition` caused it, and returns that cause.
+    pub fn lift_required_fencing(&mut self, id: &HostId, definition: DefinitionId) -> Option<MustFence> {
+        self.entries.get_mut(id)?.must_fence.take_if(|cause| cause.definition == definition)
     }
 
     /// Records that a previous manager process began to fence this host and did not finish. Unless the host

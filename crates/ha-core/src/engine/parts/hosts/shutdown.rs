@@ -8,18 +8,18 @@ use super::{BOOT_TIMEOUT, Hosts};
 /// The progress of a host's shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Departure {
-    /// When its agent announced the shutdown.
+    /// When the host's agent announced the shutdown.
     pub since: Mono,
     pub stage: DepartureStage,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DepartureStage {
-    /// Its groups are being stopped.
+    /// The host's groups are being stopped.
     Leaving,
     /// The manager has allowed the agent to exit.
     Released,
-    /// The agent has promised to start nothing more.
+    /// The agent has confirmed that it will not start any more resources.
     Left,
     /// The agent has exited and the kernel has gone silent, so the next response comes from a new boot.
     Silent,
@@ -62,7 +62,7 @@ impl Hosts {
         boots
     }
 
-    /// The host is back. Returns false if it had not been shutting down.
+    /// Clears the shutdown state of a host that has returned. Returns false if it had not been shutting down.
     pub fn end_departure(&mut self, id: &HostId) -> bool {
         let had_departed = self.entries.get_mut(id).and_then(|host| host.departure.take()).is_some();
         if had_departed {

@@ -7,7 +7,7 @@ use coordinatool_ha_model::ids::{HostId, Identity, StorageName};
 use coordinatool_ha_model::process::group_of;
 use coordinatool_ha_model::protocol::ResourceSpec;
 
-use super::{Known, Resources, Subject, SubjectId};
+use super::{Definition, DefinitionId, Resources, StateOnHost};
 
 impl Resources {
     /// Marks all definitions as removed. Call [`Self::configure`] for each configured resource, then
@@ -15,8 +15,8 @@ impl Resources {
     pub fn begin_reconfiguration(&mut self, reused_names: BTreeSet<StorageName>) {
         self.reused_names = reused_names;
         self.current.clear();
-        for subject in self.subjects.values_mut() {
-            subject.current = false;
+        for definition in self.definitions.values_mut() {
+            definition.current = false;
         }
     }
 
@@ -24,60 +24,64 @@ impl Resources {
     pub fn configure(&mut self, spec: &Arc<ResourceSpec>, identity: &Identity, hosts: &[HostId]) {
         let id = self.define(spec, identity);
         self.current.insert(spec.id.clone(), id);
-        let Some(subject) = self.subjects.get_mut(&id) else { return };
-        subject.current = true;
+        let Some(definition) = self.definitions.get_mut(&id) else { return };
+        definition.current = true;
         for host in hosts {
-            subject.on.entry(host.clone()).or_insert_with(|| Known::new(false));
+            definition.on.entry(host.clone()).or_insert_with(|| StateOnHost::new(false));
         }
-        for (host, known) in &mut subject.on {
+        for (host, known) in &mut definition.on {
             known.former = !hosts.contains(host);
         }
     }
 
     pub fn end_reconfiguration(&mut self) {
-        for subject in self.subjects.values_mut().filter(|subject| !subject.current) {
-            subject.on.values_mut().for_each(|known| known.former = true);
+        for definition in self.definitions.values_mut().filter(|definition| !definition.current) {
+            definition.on.values_mut().for_each(|known| known.former = true);
         }
     }
 
     /// Adds a host on which a definition may be active, whether or not the configuration lists that host.
     pub fn add_former(&mut self, spec: &Arc<ResourceSpec>, identity: &Identity, host: HostId) {
         let id = self.define(spec, identity);
-        if let Some(subject) = self.subjects.get_mut(&id) {
-            subject.on.entry(host).or_insert_with(|| Known::new(true));
+        if let Some(definition) = self.definitions.get_mut(&id) {
+            definition.on.entry(host).or_insert_with(|| StateOnHost::new(true));
         }
     }
 
     /// Makes `chosen` the only current candidate of a floating resource. Returns the definition if the host is a new candidate.
-    pub fn float_to(&mut self, subject: SubjectId, chosen: Option<&HostId>) -> Option<&Subject> {
-        let subject = self.subjects.get_mut(&subject)?;
-        subject.on.iter_mut().for_each(|(host, known)| known.former = Some(host) != chosen);
-        let host = chosen.filter(|host| !subject.on.contains_key(*host))?;
-        subject.on.insert(host.clone(), Known::new(false));
-        Some(subject)
+    pub fn float_to(&mut self, definition: DefinitionId, chosen: Option<&HostId>) -> Option<&Definition> {
+        let definition = self.definitions.get_mut(&definition)?;
+        definition.on.iter_mut().for_each(|(host, known)| known.former = Some(host) != chosen);
+        let host = chosen.filter(|host| !definition.on.contains_key(*host))?;
+        definition.on.insert(host.clone(), StateOnHost::new(false));
+        Some(definition)
     }
 
     /// Removes a candidate, which requires a proof that the definition is not active there. A removed definition is
     /// forgotten with its last candidate.
-    pub fn remove_candidate(&mut self, subject: SubjectId, host: &HostId) {
-        let Some(entry) = self.subjects.get_mut(&subject) else { return };
+    pub fn remove_candidate(&mut self, definition: DefinitionId, host: &HostId) {
+        let Some(entry) = self.definitions.get_mut(&definition) else { return };
         entry.on.remove(host);
         if entry.on.is_empty() && !entry.current {
-            self.by_name.entry(entry.spec.id.clone()).or_default().remove(&subject);
-            self.by_identity.entry(entry.identity.clone()).or_default().remove(&subject);
-            self.subjects.remove(&subject);
+            self.by_name.entry(entry.spec.id.clone()).or_default().remove(&definition);
+            self.by_identity.entry(entry.identity.clone()).or_default().remove(&definition);
+            self.definitions.remove(&definition);
         }
     }
 
-    /// Replaces [`Subject::scoped`] and [`Subject::same_storage`] of all definitions. Each link works in both directions.
-    pub fn link_storage(&mut self, scoped: &BTreeSet<SubjectId>, links: Vec<(SubjectId, SubjectId)>) {
-        for (id, subject) in &mut self.subjects {
-            subject.scoped = scoped.contains(id);
-            subject.same_storage.clear();
+    /// Replaces [`Definition::scoped`] and [`Definition::same_storage`] of all definitions. Each link works in both directions.
+    pub fn link_storage(
+        &mut self,
+        scoped: &BTreeSet<DefinitionId>,
+        links: Vec<(DefinitionId, DefinitionId)>,
+    ) {
+        for (id, definition) in &mut self.definitions {
+            definition.scoped = scoped.contains(id);
+            definition.same_storage.clear();
         }
         for (id, other) in links.into_iter().flat_map(|(one, other)| [(one, other), (other, one)]) {
-            if let Some(subject) = self.subjects.get_mut(&id) {
-                subject.same_storage.insert(other);
+            if let Some(definition) = self.definitions.get_mut(&id) {
+                definition.same_storage.insert(other);
             }
         }
     }
@@ -85,25 +89,27 @@ impl Resources {
     /// Updates [`Self::retired_processes`].
     pub fn find_retired_processes(&mut self) {
         // A group's root is not retired just because its commands for the level `stop` have changed.
-        let goes_on = |subject: &Subject| {
-            subject.current || (subject.is_process_root() && self.current.contains_key(&subject.spec.id))
+        let goes_on = |definition: &Definition| {
+            definition.current
+                || (definition.is_process_root() && self.current.contains_key(&definition.spec.id))
         };
         let retired = self
-            .subjects
+            .definitions
             .iter()
-            .filter(|(_, subject)| group_of(&subject.spec).is_some() && !goes_on(subject));
+            .filter(|(_, definition)| group_of(&definition.spec).is_some() && !goes_on(definition));
         self.retired_processes = retired.map(|(id, _)| *id).collect();
     }
 
     /// Returns the id of a definition, and creates the definition if it is new.
-    fn define(&mut self, spec: &Arc<ResourceSpec>, identity: &Identity) -> SubjectId {
-        let is_equal = |id: &SubjectId| self.subjects.get(id).is_some_and(|subject| subject.spec == *spec);
+    fn define(&mut self, spec: &Arc<ResourceSpec>, identity: &Identity) -> DefinitionId {
+        let is_equal =
+            |id: &DefinitionId| self.definitions.get(id).is_some_and(|definition| definition.spec == *spec);
         if let Some(id) = self.named(&spec.id).find(is_equal) {
             return id;
         }
-        self.last_subject += 1;
-        let id = SubjectId(self.last_subject);
-        let subject = Subject {
+        self.last_definition += 1;
+        let id = DefinitionId(self.last_definition);
+        let definition = Definition {
             spec: spec.clone(),
             identity: identity.clone(),
             aliases: BTreeSet::new(),
@@ -114,7 +120,7 @@ impl Resources {
             on: BTreeMap::new(),
             wanted_since: None,
         };
-        self.subjects.insert(id, subject);
+        self.definitions.insert(id, definition);
         self.by_name.entry(spec.id.clone()).or_default().insert(id);
         self.by_identity.entry(identity.clone()).or_default().insert(id);
         id

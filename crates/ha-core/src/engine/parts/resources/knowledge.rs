@@ -12,18 +12,18 @@ use coordinatool_ha_model::protocol::{Action, ResourceSpec};
 /// Identifies one definition of a resource. Changing a resource's parameters creates a new definition. The
 /// old one is kept until it is proven stopped on every host where it may be active.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SubjectId(pub u32);
+pub struct DefinitionId(pub u32);
 
 /// One definition of a resource, with its state on each candidate host.
 #[derive(Debug, Clone)]
-pub struct Subject {
+pub struct Definition {
     pub spec: Arc<ResourceSpec>,
     pub identity: Identity,
     /// Other definitions that are the same resource according to the resource agent's `unique` parameters.
-    pub aliases: BTreeSet<SubjectId>,
+    pub aliases: BTreeSet<DefinitionId>,
     pub storage: Option<StorageName>,
     /// Definitions that may use the same storage, one of the two being removed ([`crate::engine::same_storage`]).
-    pub same_storage: BTreeSet<SubjectId>,
+    pub same_storage: BTreeSet<DefinitionId>,
     /// The storage name means different devices on different hosts, so an equal identity alone does not link
     /// this definition to another.
     pub scoped: bool,
@@ -31,19 +31,19 @@ pub struct Subject {
     pub current: bool,
     /// The candidate hosts, from the active configuration or an earlier one. The values are boxed because a
     /// `BTreeMap` node has space for eleven entries, and most resources have two.
-    pub on: BTreeMap<HostId, Box<Known>>,
+    pub on: BTreeMap<HostId, Box<StateOnHost>>,
     /// When a start first needed proofs. Only probes sent at this time or later count.
     pub wanted_since: Option<Mono>,
 }
 
 /// The last known state of a definition on one host.
 #[derive(Debug, Clone, Default)]
-pub struct Known {
+pub struct StateOnHost {
     pub state: KnownState,
     /// When the operation that reported `state` was sent.
-    pub asked: Mono,
+    pub requested_at: Mono,
     /// When the result of that operation arrived.
-    pub told: Mono,
+    pub received_at: Mono,
     /// The resource agent's message, shown in the status.
     pub comment: Option<Arc<str>>,
     /// When the resource entered this state.
@@ -62,9 +62,9 @@ pub struct Known {
     /// under another name, a faulted pool).
     pub unstopped: bool,
     /// How many probes have reported "not running" since the resource last ran. A single report may be wrong.
-    pub denials: u32,
+    pub not_running_reports: u32,
     /// How many consecutive monitors have failed while the resource still counts as running.
-    pub doubts: u32,
+    pub failed_monitors: u32,
     /// Set while the agent refuses to stop the resource.
     pub stop_refused: Option<RefusedStop>,
     /// A stop reported success, and no probe has checked it yet.
@@ -110,7 +110,7 @@ impl From<Monitored> for KnownState {
     }
 }
 
-impl Known {
+impl StateOnHost {
     pub(super) fn new(former: bool) -> Box<Self> {
         Box::new(Self { former, ..Self::default() })
     }
@@ -128,8 +128,8 @@ impl Known {
         self.stop_claimed = false;
         // The agent tracks which resources it started, and reports that with the next probe.
         self.unstopped = false;
-        self.denials = 0;
-        self.doubts = 0;
+        self.not_running_reports = 0;
+        self.failed_monitors = 0;
         self.stop_refused = None;
     }
 
@@ -150,7 +150,7 @@ impl Known {
     /// Returns true if a probe sent at `since` or later found the resource stopped, and no operation on it
     /// has begun since.
     pub fn was_seen_stopped(&self, since: Mono) -> bool {
-        self.is_quiet() && self.is_stopped() && self.asked >= since
+        self.is_quiet() && self.is_stopped() && self.requested_at >= since
     }
 
     /// Returns true if there is any indication that the resource is active on this host.
@@ -161,7 +161,7 @@ impl Known {
     /// Returns true if a started resource was repeatedly reported as not running. It must still be stopped to
     /// be certain.
     pub fn has_died(&self) -> bool {
-        self.does_not_run() && self.unstopped && self.denials > 1
+        self.does_not_run() && self.unstopped && self.not_running_reports > 1
     }
 
     pub fn is_failed(&self) -> bool {
@@ -184,7 +184,7 @@ impl Known {
     }
 }
 
-impl Subject {
+impl Definition {
     /// Returns true if this is the root resource of a group of processes.
     pub fn is_process_root(&self) -> bool {
         group_of(&self.spec) == Some(self.spec.id.as_str())
@@ -194,10 +194,10 @@ impl Subject {
     /// starts anywhere.
     pub fn is_broken_on(&self, host: &HostId) -> bool {
         // Wait for the probes on other hosts, because the resource may have been moved manually.
-        let is_looked_for =
+        let is_being_probed =
             || self.on.values().any(|known| known.state == KnownState::Unknown && known.pending.is_some());
         self.on.get(host).is_some_and(|known| {
-            (known.is_failed() && known.last_active) || (known.has_died() && !is_looked_for())
+            (known.is_failed() && known.last_active) || (known.has_died() && !is_being_probed())
         })
     }
 

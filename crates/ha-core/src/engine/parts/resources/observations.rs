@@ -8,71 +8,77 @@ use coordinatool_ha_model::ids::{HostId, OrderId};
 use coordinatool_ha_model::protocol::{Action, Finished};
 
 use super::knowledge::RefusedStop;
-use super::{Known, KnownState, Resources, SubjectId};
-use crate::engine::parts::operations::Given;
+use super::{DefinitionId, KnownState, Resources, StateOnHost};
+use crate::engine::parts::operations::PendingOperation;
 
 /// The state that a probe, a monitor or a successful start has shown.
 #[derive(Debug, Clone, Copy)]
 pub struct Observation<'a> {
     pub state: KnownState,
     /// When the operation was sent.
-    pub asked: Mono,
+    pub requested_at: Mono,
     pub comment: Option<&'a str>,
 }
 
 /// Operations and their results.
 impl Resources {
-    pub fn order_sent(&mut self, order: OrderId, given: &Given, now: Wall) {
-        let Some(subject) = self.subjects.get_mut(&given.subject) else { return };
-        let Some(known) = subject.on.get_mut(&given.host) else { return };
-        known.pending = Some((order, given.action));
-        if matches!(given.action, Action::Start | Action::Stop) {
+    pub fn order_sent(&mut self, order: OrderId, sent: &PendingOperation, now: Wall) {
+        let Some(definition) = self.definitions.get_mut(&sent.definition) else { return };
+        let Some(known) = definition.on.get_mut(&sent.host) else { return };
+        known.pending = Some((order, sent.action));
+        if matches!(sent.action, Action::Start | Action::Stop) {
             known.since = now;
         }
-        if given.action == Action::Start {
+        if sent.action == Action::Start {
             // The resource may be active on this host from now on, whatever the result of the start.
             known.last_active = true;
-            subject.wanted_since = None;
+            definition.wanted_since = None;
         }
     }
 
     /// Records that an operation has a result. Any processes that it left may run until `deadline`.
-    pub fn order_finished(&mut self, given: &Given, finished: &Finished, deadline: Mono) {
-        let Some(known) = self.known_mut(given.subject, &given.host) else { return };
+    pub fn order_finished(&mut self, sent: &PendingOperation, finished: &Finished, deadline: Mono) {
+        let Some(known) = self.known_mut(sent.definition, &sent.host) else { return };
         known.pending = None;
-        if given.action == Action::Stop {
+        if sent.action == Action::Stop {
             known.stop_refused = None;
         }
         known.advised_interval_ms = finished.advised_interval_ms.or(known.advised_interval_ms);
         if finished.unfinished {
             known.unfinished.insert(finished.order, deadline);
-            self.unfinished.entry(given.host.clone()).or_default().insert(finished.order);
+            self.unfinished.entry(sent.host.clone()).or_default().insert(finished.order);
         }
     }
 
-    pub fn order_refused(&mut self, given: &Given) {
-        let Some(known) = self.known_mut(given.subject, &given.host) else { return };
+    pub fn order_refused(&mut self, sent: &PendingOperation) {
+        let Some(known) = self.known_mut(sent.definition, &sent.host) else { return };
         known.pending = None;
     }
 
     /// Accepts a successful monitor if it changes only the timestamps. Returns false, without a change, otherwise.
-    pub fn confirm_running(&mut self, given: &Given, finished: &Finished, now: Mono) -> bool {
-        let Some(known) = self.known_mut(given.subject, &given.host) else { return false };
+    pub fn confirm_running(&mut self, sent: &PendingOperation, finished: &Finished, now: Mono) -> bool {
+        let Some(known) = self.known_mut(sent.definition, &sent.host) else { return false };
         let is_unchanged = known.state == KnownState::Running { degraded: false }
             && known.unfinished.is_empty()
             && known.advised_interval_ms == finished.advised_interval_ms;
         if is_unchanged {
             known.pending = None;
-            known.asked = given.at;
-            known.told = now;
+            known.requested_at = sent.at;
+            known.received_at = now;
         }
         is_unchanged
     }
 
     /// Stores an observed state. No other transition makes a resource count as stopped.
-    pub fn observe(&mut self, subject: SubjectId, host: &HostId, observation: Observation<'_>, now: Now) {
-        let Observation { state, asked, comment } = observation;
-        let Some(known) = self.known_mut(subject, host) else { return };
+    pub fn observe(
+        &mut self,
+        definition: DefinitionId,
+        host: &HostId,
+        observation: Observation<'_>,
+        now: Now,
+    ) {
+        let Observation { state, requested_at, comment } = observation;
+        let Some(known) = self.known_mut(definition, host) else { return };
         if known.state != state {
             known.state = state;
             known.since = now.wall;
@@ -80,17 +86,17 @@ impl Resources {
         if known.comment.as_deref() != comment {
             known.comment = comment.map(Arc::from);
         }
-        known.asked = asked;
-        known.told = now.mono;
+        known.requested_at = requested_at;
+        known.received_at = now.mono;
         match state {
             KnownState::Running { .. } => {
                 known.last_active = true;
                 known.unstopped = true;
-                known.denials = 0;
-                known.doubts = 0;
+                known.not_running_reports = 0;
+                known.failed_monitors = 0;
             }
             KnownState::Stopped | KnownState::NotInstalled => {
-                known.denials += 1;
+                known.not_running_reports += 1;
                 known.last_active = false;
                 if !known.unstopped {
                     known.failed_stops = 0;
@@ -101,36 +107,42 @@ impl Resources {
     }
 
     /// The state is unknown until the next probe, because a stop has ended or a start has failed.
-    pub fn await_probe(&mut self, given: &Given, reason: &str, now: Wall) {
-        let Some(known) = self.known_mut(given.subject, &given.host) else { return };
+    pub fn await_probe(&mut self, sent: &PendingOperation, reason: &str, now: Wall) {
+        let Some(known) = self.known_mut(sent.definition, &sent.host) else { return };
         known.state = KnownState::Unknown;
         known.comment = (!reason.is_empty()).then(|| Arc::from(reason));
         known.since = now;
     }
 
     /// A probe or monitor has ended. Returns true if it is the first one after a stop that reported success.
-    pub fn probe_finished(&mut self, given: &Given, finished: &Finished) -> bool {
-        let Some(known) = self.known_mut(given.subject, &given.host) else { return false };
+    pub fn probe_finished(&mut self, sent: &PendingOperation, finished: &Finished) -> bool {
+        let Some(known) = self.known_mut(sent.definition, &sent.host) else { return false };
         known.unstopped |= finished.unstopped;
         std::mem::take(&mut known.stop_claimed)
     }
 
     /// Counts a failed monitor of a running resource. Returns true while fewer than `limit` have failed in a row.
-    pub fn count_doubt(&mut self, given: &Given, limit: u32) -> bool {
-        let Some(known) = self.known_mut(given.subject, &given.host) else { return false };
-        known.doubts += 1;
-        let is_tolerated = known.doubts < limit;
+    pub fn count_failed_monitor(&mut self, sent: &PendingOperation, limit: u32) -> bool {
+        let Some(known) = self.known_mut(sent.definition, &sent.host) else { return false };
+        known.failed_monitors += 1;
+        let is_tolerated = known.failed_monitors < limit;
         if !is_tolerated {
-            known.doubts = 0;
+            known.failed_monitors = 0;
         }
         is_tolerated
     }
 
     /// Keeps a resource as running, but degraded, although a monitor has `reported` another state.
-    pub fn tolerate_doubt(&mut self, given: &Given, reported: KnownState, comment: &str, now: Wall) {
-        let Some(known) = self.known_mut(given.subject, &given.host) else { return };
+    pub fn tolerate_failed_monitor(
+        &mut self,
+        sent: &PendingOperation,
+        reported: KnownState,
+        comment: &str,
+        now: Wall,
+    ) {
+        let Some(known) = self.known_mut(sent.definition, &sent.host) else { return };
         if matches!(reported, KnownState::Stopped | KnownState::NotInstalled) {
-            known.denials += 1;
+            known.not_running_reports += 1;
         }
         let degraded = KnownState::Running { degraded: true };
         if known.state != degraded {
@@ -141,30 +153,30 @@ impl Resources {
     }
 }
 
-/// Stops.
+/// Transitions for the results of stop operations.
 impl Resources {
     /// The stop reported success. That is no proof until a probe confirms it.
-    pub fn stop_succeeded(&mut self, given: &Given) {
-        let Some(known) = self.known_mut(given.subject, &given.host) else { return };
+    pub fn stop_succeeded(&mut self, sent: &PendingOperation) {
+        let Some(known) = self.known_mut(sent.definition, &sent.host) else { return };
         known.stop_claimed = true;
         known.unstopped = false;
     }
 
-    pub fn stop_failed(&mut self, given: &Given) {
-        let Some(known) = self.known_mut(given.subject, &given.host) else { return };
+    pub fn stop_failed(&mut self, sent: &PendingOperation) {
+        let Some(known) = self.known_mut(sent.definition, &sent.host) else { return };
         known.failed_stops += 1;
     }
 
-    /// The agent did not run the stop at all.
-    pub fn stop_refused(&mut self, given: &Given, why: &str, now: Mono, again: Mono) {
-        let Some(known) = self.known_mut(given.subject, &given.host) else { return };
+    /// Records that the agent refused to execute a stop, and when to try `again`.
+    pub fn stop_refused(&mut self, sent: &PendingOperation, why: &str, now: Mono, again: Mono) {
+        let Some(known) = self.known_mut(sent.definition, &sent.host) else { return };
         let since = known.stop_refused.as_ref().map_or(now, |before| before.since);
         known.stop_refused = Some(RefusedStop { why: why.into(), since, again });
     }
 
-    pub fn clear_failed_stops(&mut self, subject: SubjectId) {
-        let Some(subject) = self.subjects.get_mut(&subject) else { return };
-        subject.on.values_mut().for_each(|known| known.failed_stops = 0);
+    pub fn clear_failed_stops(&mut self, definition: DefinitionId) {
+        let Some(definition) = self.definitions.get_mut(&definition) else { return };
+        definition.on.values_mut().for_each(|known| known.failed_stops = 0);
     }
 }
 
@@ -172,18 +184,24 @@ impl Resources {
 impl Resources {
     /// Records an unfinished operation that an agent reported during the epoch registration. It may have
     /// started the resource.
-    pub fn adopt_unfinished(&mut self, subject: SubjectId, host: &HostId, order: OrderId, deadline: Mono) {
-        let Some(known) = self.known_mut(subject, host) else { return };
+    pub fn adopt_unfinished(
+        &mut self,
+        definition: DefinitionId,
+        host: &HostId,
+        order: OrderId,
+        deadline: Mono,
+    ) {
+        let Some(known) = self.known_mut(definition, host) else { return };
         known.unfinished.insert(order, deadline);
         known.last_active = true;
         self.unfinished.entry(host.clone()).or_default().insert(order);
     }
 
     /// Records that the agent refused an operation because the operation `other` is still running.
-    pub fn blocked_by(&mut self, given: &Given, other: OrderId, deadline: Mono) {
-        let Some(known) = self.known_mut(given.subject, &given.host) else { return };
+    pub fn blocked_by(&mut self, sent: &PendingOperation, other: OrderId, deadline: Mono) {
+        let Some(known) = self.known_mut(sent.definition, &sent.host) else { return };
         known.unfinished.entry(other).or_insert(deadline);
-        self.unfinished.entry(given.host.clone()).or_default().insert(other);
+        self.unfinished.entry(sent.host.clone()).or_default().insert(other);
     }
 
     /// The main process of an operation has ended, so its other processes may run until `deadline` at most.
@@ -197,11 +215,11 @@ impl Resources {
     }
 
     /// The last process of an operation is gone. Returns the definitions that it had blocked.
-    pub fn end_unfinished(&mut self, host: &HostId, order: OrderId) -> Vec<SubjectId> {
+    pub fn end_unfinished(&mut self, host: &HostId, order: OrderId) -> Vec<DefinitionId> {
         let mut unblocked = Vec::new();
         if self.unfinished.get_mut(host).is_some_and(|orders| orders.remove(&order)) {
-            for (id, subject) in &mut self.subjects {
-                if subject.on.get_mut(host).and_then(|known| known.unfinished.remove(&order)).is_some() {
+            for (id, definition) in &mut self.definitions {
+                if definition.on.get_mut(host).and_then(|known| known.unfinished.remove(&order)).is_some() {
                     unblocked.push(*id);
                 }
             }
@@ -210,27 +228,27 @@ impl Resources {
     }
 }
 
-/// The freshness of proofs.
+/// Transitions that decide which probes are recent enough to count as proofs.
 impl Resources {
     /// Opens the proof window for a start. Only probes that are sent after the first such call count as
     /// proofs.
-    pub fn request_proofs(&mut self, subject: SubjectId, now: Mono) {
-        let Some(subject) = self.subjects.get_mut(&subject) else { return };
-        subject.wanted_since.get_or_insert(now);
+    pub fn request_proofs(&mut self, definition: DefinitionId, now: Mono) {
+        let Some(definition) = self.definitions.get_mut(&definition) else { return };
+        definition.wanted_since.get_or_insert(now);
     }
 
     /// Discards the proofs gathered so far. The next request starts again.
-    pub fn discard_proofs(&mut self, subject: SubjectId) {
-        let Some(subject) = self.subjects.get_mut(&subject) else { return };
-        subject.wanted_since = None;
+    pub fn discard_proofs(&mut self, definition: DefinitionId) {
+        let Some(definition) = self.definitions.get_mut(&definition) else { return };
+        definition.wanted_since = None;
     }
 
     /// Resets the state to unknown on every host without a pending operation, because the resource may have
     /// been changed manually.
-    pub fn invalidate(&mut self, subject: SubjectId, now: Now) {
-        let Some(subject) = self.subjects.get_mut(&subject) else { return };
-        subject.wanted_since = Some(now.mono);
-        for known in subject.on.values_mut().filter(|known| known.pending.is_none()) {
+    pub fn invalidate(&mut self, definition: DefinitionId, now: Now) {
+        let Some(definition) = self.definitions.get_mut(&definition) else { return };
+        definition.wanted_since = Some(now.mono);
+        for known in definition.on.values_mut().filter(|known| known.pending.is_none()) {
             known.state = KnownState::Unknown;
             known.since = now.wall;
         }
@@ -239,18 +257,18 @@ impl Resources {
     /// Restarts the proof windows and extends deadlines after the manager was stalled for `length`. Results
     /// that arrived during the stall are older than they appear.
     pub fn manager_paused(&mut self, now: Mono, length: Duration) {
-        for subject in self.subjects.values_mut() {
-            if subject.wanted_since.is_some() {
-                subject.wanted_since = Some(now);
+        for definition in self.definitions.values_mut() {
+            if definition.wanted_since.is_some() {
+                definition.wanted_since = Some(now);
             }
-            for deadline in subject.on.values_mut().flat_map(|known| known.unfinished.values_mut()) {
+            for deadline in definition.on.values_mut().flat_map(|known| known.unfinished.values_mut()) {
                 *deadline += length;
             }
         }
     }
 }
 
-/// Events of a whole host.
+/// Transitions that affect all resources on one host.
 impl Resources {
     /// The connection has ended or was replaced, so no earlier report of the host counts.
     pub fn forget_host(&mut self, host: &HostId, now: Wall) {
@@ -278,7 +296,9 @@ impl Resources {
         self.all_on(host).for_each(|known| known.left_stopped = false);
     }
 
-    fn all_on(&mut self, host: &HostId) -> impl Iterator<Item = &mut Known> {
-        self.subjects.values_mut().filter_map(move |subject| subject.on.get_mut(host).map(Box::as_mut))
+    fn all_on(&mut self, host: &HostId) -> impl Iterator<Item = &mut StateOnHost> {
+        self.definitions
+            .values_mut()
+            .filter_map(move |definition| definition.on.get_mut(host).map(Box::as_mut))
     }
 }

@@ -20,8 +20,8 @@ use crate::engine::parts::groups::Groups;
 use crate::engine::parts::hosts::{Hosts, OffEvidence};
 use crate::engine::parts::jobs::Jobs;
 use crate::engine::parts::leadership::Leadership;
-use crate::engine::parts::operations::Given;
-use crate::engine::parts::resources::{KnownState, Observation, Resources, SubjectId};
+use crate::engine::parts::operations::PendingOperation;
+use crate::engine::parts::resources::{DefinitionId, KnownState, Observation, Resources};
 use crate::engine::parts::service_nodes::Nids;
 use crate::engine::view::View;
 
@@ -35,8 +35,8 @@ const AGED: u64 = 104;
 
 const RUNNING: KnownState = KnownState::Running { degraded: false };
 /// The first definition that a [`Fixture`] creates.
-const OST: SubjectId = SubjectId(1);
-const SECOND: SubjectId = SubjectId(2);
+const OST: DefinitionId = DefinitionId(1);
+const SECOND: DefinitionId = DefinitionId(2);
 
 fn at(seconds: u64) -> Now {
     Now { mono: Mono(0) + Duration::from_secs(seconds), wall: Wall(0) }
@@ -100,12 +100,12 @@ impl Fixture {
         fixture
     }
 
-    fn observe(&mut self, host: &HostId, state: KnownState, asked: u64, told: u64) {
+    fn observe(&mut self, host: &HostId, state: KnownState, requested_at: u64, received_at: u64) {
         self.resources.observe(
             OST,
             host,
-            Observation { state, asked: at(asked).mono, comment: None },
-            at(told),
+            Observation { state, requested_at: at(requested_at).mono, comment: None },
+            at(received_at),
         );
     }
 
@@ -160,9 +160,9 @@ impl Fixture {
     }
 }
 
-fn order_on_peer(action: Action) -> (OrderId, Given) {
+fn order_on_peer(action: Action) -> (OrderId, PendingOperation) {
     let id = OrderId { epoch: Epoch(1), run: ManagerRun(1), number: 1 };
-    (id, Given { host: peer(), subject: OST, action, at: at(FRESH).mono })
+    (id, PendingOperation { host: peer(), definition: OST, action, at: at(FRESH).mono })
 }
 
 /// A description, the events after the common setup, and the proof that is then missing.
@@ -209,10 +209,10 @@ fn a_connected_peer_needs_a_stopped_proof() {
 #[test]
 fn a_stop_counts_only_after_a_probe() {
     let stop = |f: &mut Fixture| {
-        let (_, given) = order_on_peer(Action::Stop);
+        let (_, sent) = order_on_peer(Action::Stop);
         f.probe_peer(&[RUNNING]);
-        f.resources.stop_succeeded(&given);
-        f.resources.await_probe(&given, "", Wall(0));
+        f.resources.stop_succeeded(&sent);
+        f.resources.await_probe(&sent, "", Wall(0));
     };
     let cases: &[Case] = &[
         ("exit code alone", |_| {}, Some(Missing::Probe(peer(), OST))),
@@ -274,8 +274,8 @@ fn a_stopped_peer_is_not_always_enough() {
         (
             "pending operation",
             |f| {
-                let (id, given) = order_on_peer(Action::Probe);
-                f.resources.order_sent(id, &given, Wall(0));
+                let (id, sent) = order_on_peer(Action::Probe);
+                f.resources.order_sent(id, &sent, Wall(0));
             },
             busy(),
         ),

@@ -12,7 +12,7 @@ use coordinatool_ha_model::protocol::{
 
 /// The state and the injected faults of a mock host.
 #[derive(Debug)]
-pub(super) struct Played {
+pub(super) struct MockHost {
     pub(super) alive: bool,
     /// The host is unreachable, but its resources keep running.
     pub(super) silent: bool,
@@ -26,7 +26,7 @@ pub(super) struct Played {
     /// Counts the restarts of the agent.
     pub(super) run: u64,
     /// The manager and manager process from the latest `Hello`.
-    asked_by: Option<(ManagerId, ManagerRun)>,
+    last_hello: Option<(ManagerId, ManagerRun)>,
     pub(super) sealed: Epoch,
     pub(super) sealed_by: Option<ManagerRun>,
     pub(super) obeys: Option<ManagerId>,
@@ -39,12 +39,12 @@ pub(super) struct Played {
     /// Resources that the agent has recorded as started and not stopped.
     pub(super) started: BTreeSet<ResourceId>,
     /// The agent cannot store intents.
-    pub(super) full: bool,
+    pub(super) disk_full: bool,
 
     /// No resource agents are installed on the host.
-    pub(super) bare: bool,
+    pub(super) lacks_resource_agents: bool,
     /// The exit code that monitors return for these resources until they are stopped.
-    pub(super) sick: BTreeMap<ResourceId, i32>,
+    pub(super) monitor_codes: BTreeMap<ResourceId, i32>,
     /// Operations that never return a result, by action and resource.
     pub(super) hung: BTreeSet<(&'static str, ResourceId)>,
     pub(super) unfinished: Vec<Unfinished>,
@@ -54,7 +54,7 @@ pub(super) struct Played {
     pub(super) heartbeat: u64,
 }
 
-impl Played {
+impl MockHost {
     pub(super) fn new() -> Self {
         Self {
             alive: true,
@@ -64,7 +64,7 @@ impl Played {
             holds_seals: false,
             boot: 1,
             run: 1,
-            asked_by: None,
+            last_hello: None,
             sealed: Epoch(0),
             sealed_by: None,
             obeys: None,
@@ -73,9 +73,9 @@ impl Played {
             lease_ms: None,
             codes: BTreeMap::new(),
             started: BTreeSet::new(),
-            full: false,
-            bare: false,
-            sick: BTreeMap::new(),
+            disk_full: false,
+            lacks_resource_agents: false,
+            monitor_codes: BTreeMap::new(),
             hung: BTreeSet::new(),
             unfinished: Vec::new(),
             orders: Vec::new(),
@@ -101,13 +101,13 @@ impl Played {
                     watchdog_ms: self.watchdog_ms,
                     batch: None,
                 };
-                self.asked_by = Some((hello.manager, hello.run));
+                self.last_hello = Some((hello.manager, hello.run));
                 self.lease_ms = hello.lease_ms;
                 vec![FromAgent::Welcome(welcome)]
             }
             ToAgent::Seal(_) if self.holds_seals => Vec::new(),
             ToAgent::Seal(seal) => {
-                let (manager, run) = self.asked_by.expect("Hello precedes the epoch registration");
+                let (manager, run) = self.last_hello.expect("Hello precedes the epoch registration");
                 if let Some(obeys) = self.obeys.filter(|obeys| *obeys != manager && !seal.takeover) {
                     return vec![FromAgent::Rejected(Rejected::Manager { obeys })];
                 }
@@ -140,7 +140,7 @@ impl Played {
             Action::Query => "query",
             Action::Change => "change",
         };
-        if action != "monitor" && self.full {
+        if action != "monitor" && self.disk_full {
             let reason = Refusal::NotStored("no space left on device".to_owned());
             return Some(FromAgent::Refused { order: order.id, reason });
         }
@@ -157,7 +157,8 @@ impl Played {
             self.unfinished.push(Unfinished { order, resource, action, outcome: None });
             return None;
         }
-        let forced = self.codes.get(&(action, resource.clone())).copied().or(self.bare.then_some(1));
+        let forced =
+            self.codes.get(&(action, resource.clone())).copied().or(self.lacks_resource_agents.then_some(1));
         let code = forced.unwrap_or_else(|| match operation.action {
             Action::Start => {
                 self.active.insert(resource.clone());
@@ -165,11 +166,11 @@ impl Played {
             }
             Action::Stop => {
                 self.active.remove(&resource);
-                self.sick.remove(&resource);
+                self.monitor_codes.remove(&resource);
                 0
             }
-            Action::Probe | Action::Monitor { .. } if self.sick.contains_key(&resource) => {
-                self.sick[&resource]
+            Action::Probe | Action::Monitor { .. } if self.monitor_codes.contains_key(&resource) => {
+                self.monitor_codes[&resource]
             }
             _ if operation.resource.parameters.contains_key("checks") => 0,
             _ if self.active.contains(&resource) => 0,
@@ -182,7 +183,11 @@ impl Played {
         let FromAgent::Finished(finished) = finished(number, resource, operation.action, code) else {
             return None;
         };
-        let outcome = if self.bare { Outcome::NotRun("no such file".to_owned()) } else { finished.outcome };
+        let outcome = if self.lacks_resource_agents {
+            Outcome::NotRun("no such file".to_owned())
+        } else {
+            finished.outcome
+        };
         Some(FromAgent::Finished(Finished { unstopped, outcome, ..finished }))
     }
 }

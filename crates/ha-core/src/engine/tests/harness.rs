@@ -14,28 +14,28 @@ use coordinatool_ha_model::state::State;
 use coordinatool_ha_model::status::{GroupStatus, HostStatus, Phase, Status};
 
 pub(super) use super::configs::{add_group, add_host, pair};
-pub(super) use super::played::{Played, finished};
+pub(super) use super::mock_host::{MockHost, finished};
 use crate::engine::{ConnectError, Effect, Effects, Engine, Event, LostState, Start};
 
 /// An engine with a mock cluster.
 #[derive(Debug)]
-pub(super) struct Play {
+pub(super) struct Harness {
     pub(super) engine: Engine,
     pub(super) now: Now,
-    pub(super) hosts: BTreeMap<HostId, Played>,
+    pub(super) hosts: BTreeMap<HostId, MockHost>,
     /// All starts and stops in order, such as `start ost0 h1`.
     pub(super) log: Vec<String>,
     /// The calls of fence devices, such as `off h1`.
     pub(super) calls: Vec<String>,
     /// Fence devices, by host, that give this answer to every call and switch nothing.
-    pub(super) device_says: BTreeMap<HostId, DeviceAnswer>,
+    pub(super) device_answers: BTreeMap<HostId, DeviceAnswer>,
     /// Hosts whose fence devices report success and "off" without switching anything.
-    pub(super) liars: BTreeSet<HostId>,
+    pub(super) lying_devices: BTreeSet<HostId>,
     /// Miswired fence devices: maps the configured host to the host that is actually switched.
     pub(super) plugs: BTreeMap<HostId, HostId>,
     /// The answer to an unfencing, by host. Devices without an entry do not support unfencing.
     pub(super) unfencing: BTreeMap<HostId, DeviceAnswer>,
-    /// Calls with these actions stay pending until [`Play::answer`] is called.
+    /// Calls with these actions stay pending until [`Harness::answer`] is called.
     pub(super) hold: BTreeSet<DeviceAction>,
     pub(super) held: Vec<(CallId, HostId, DeviceAction)>,
     pub(super) replies: VecDeque<Result<Accepted, Denied>>,
@@ -47,32 +47,32 @@ pub(super) struct Play {
     pub(super) stored: State,
 }
 
-impl Play {
+impl Harness {
     pub(super) fn new(config: Config) -> Self {
         Self::with(config, true, State::default(), LostState::Absent)
     }
 
     /// Creates a cluster and waits until both groups of a pair are running on their home hosts.
     pub(super) fn at_home(config: Config) -> Self {
-        let mut play = Self::new(config);
-        play.runs_on("h0", "h1");
-        play
+        let mut harness = Self::new(config);
+        harness.runs_on("h0", "h1");
+        harness
     }
 
     pub(super) fn with(config: Config, manage: bool, state: State, lost: LostState) -> Self {
         let now = Now { mono: Mono(1_000_000_000), wall: Wall(1_700_000_000_000_000_000) };
-        let hosts = config.hosts.keys().map(|id| (id.clone(), Played::new())).collect();
+        let hosts = config.hosts.keys().map(|id| (id.clone(), MockHost::new())).collect();
         let mut effects = Effects::default();
         let stored = state.clone();
         let engine = begin(now, &config, manage, state, lost, 1, &mut effects);
-        let mut play = Self {
+        let mut harness = Self {
             engine,
             now,
             hosts,
             log: Vec::new(),
             calls: Vec::new(),
-            device_says: BTreeMap::new(),
-            liars: BTreeSet::new(),
+            device_answers: BTreeMap::new(),
+            lying_devices: BTreeSet::new(),
             plugs: BTreeMap::new(),
             unfencing: BTreeMap::new(),
             hold: BTreeSet::new(),
@@ -84,9 +84,9 @@ impl Play {
             beat: now.mono,
             stored,
         };
-        play.stored(&effects);
-        play.carry_out(effects);
-        play
+        harness.stored(&effects);
+        harness.carry_out(effects);
+        harness
     }
 
     /// Replaces the manager with a new process that loads `state`.
@@ -103,7 +103,7 @@ impl Play {
         self.carry_out(effects);
     }
 
-    pub(super) fn host(&mut self, id: &str) -> &mut Played {
+    pub(super) fn host(&mut self, id: &str) -> &mut MockHost {
         self.hosts.get_mut(id).expect("the host exists in the test cluster")
     }
 
@@ -174,16 +174,16 @@ impl Play {
     pub(super) fn runs_on(&mut self, first: &str, second: &str) {
         let first = first.to_owned();
         let second = second.to_owned();
-        self.until(&format!("pool0 on {first}, pool1 on {second}"), |play| {
-            play.is_on("pool0", &first) && play.is_on("pool1", &second)
+        self.until(&format!("pool0 on {first}, pool1 on {second}"), |harness| {
+            harness.is_on("pool0", &first) && harness.is_on("pool1", &second)
         });
     }
 
-    pub(super) fn ask(&mut self, command: Command) -> Result<Accepted, Denied> {
-        self.ask_for(command, false)
+    pub(super) fn submit(&mut self, command: Command) -> Result<Accepted, Denied> {
+        self.submit_with(command, false)
     }
 
-    pub(super) fn ask_for(&mut self, command: Command, dry_run: bool) -> Result<Accepted, Denied> {
+    pub(super) fn submit_with(&mut self, command: Command, dry_run: bool) -> Result<Accepted, Denied> {
         if let (Command::Reload { config }, false) = (&command, dry_run) {
             self.config = (**config).clone();
         }
@@ -220,7 +220,7 @@ impl Play {
     }
 
     /// Delivers a message from a host's agent to the engine.
-    pub(super) fn says(&mut self, id: &str, message: FromAgent) {
+    pub(super) fn receive_from(&mut self, id: &str, message: FromAgent) {
         let link = self.host(id).link.expect("the host is connected");
         self.event(Event::Received { link, message });
     }
@@ -236,7 +236,7 @@ impl Play {
                 _ => false,
             };
         }
-        self.says(id, finished(left.order, left.resource.id, left.action, code));
+        self.receive_from(id, finished(left.order, left.resource.id, left.action, code));
     }
 
     /// Answers the oldest held fence call.
@@ -357,16 +357,16 @@ impl Play {
                 }
                 let plug = self.plugs.get(&id).unwrap_or(&id);
                 let host = self.hosts.get_mut(plug).expect("the host exists in the test cluster");
-                let answer = match (self.device_says.get(&id), action) {
+                let answer = match (self.device_answers.get(&id), action) {
                     (_, DeviceAction::Unfence) => {
                         self.unfencing.get(&id).cloned().unwrap_or(DeviceAnswer::Unsupported)
                     }
                     (Some(answer), _) => answer.clone(),
-                    (None, DeviceAction::Status) if self.liars.contains(&id) => DeviceAnswer::Off,
+                    (None, DeviceAction::Status) if self.lying_devices.contains(&id) => DeviceAnswer::Off,
                     (None, DeviceAction::Status) if host.alive => DeviceAnswer::On,
                     (None, DeviceAction::Status) => DeviceAnswer::Off,
                     (None, DeviceAction::Off) => {
-                        if !self.liars.contains(&id) {
+                        if !self.lying_devices.contains(&id) {
                             host.alive = false;
                             host.active.clear();
                         }
