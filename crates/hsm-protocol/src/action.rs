@@ -1,26 +1,26 @@
-//! Requests as the MDT or an administrator hands them in.
+//! HSM requests, as submitted by the MDT or an administrator.
 
 use std::fmt;
 
 use lustreapi_sys::hal::{ActionList, Item};
 use lustreapi_sys::{Fid, abi};
 
-/// What is to be done to a file.
+/// The HSM operation that a request performs on a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u32)]
 pub enum Action {
-    /// Copy the file's data to the back end.
+    /// Copy the file's data to the archive.
     Archive = abi::HSMA_ARCHIVE,
-    /// Bring a released file's data back.
+    /// Copy a released file's data back from the archive.
     Restore = abi::HSMA_RESTORE,
-    /// Remove the copy in the back end.
+    /// Delete the archived copy.
     Remove = abi::HSMA_REMOVE,
-    /// Stop another request: the one with the same cookie and FID.
+    /// Cancel the request that has the same cookie and FID.
     Cancel = abi::HSMA_CANCEL,
 }
 
 impl Action {
-    /// The action of a `HSMA_*` number.
+    /// Converts Lustre's `HSMA_*` value. Returns `None` for an unknown value.
     pub fn from_hsma(number: u32) -> Option<Self> {
         match number {
             abi::HSMA_ARCHIVE => Some(Self::Archive),
@@ -31,12 +31,12 @@ impl Action {
         }
     }
 
-    /// The `HSMA_*` number.
+    /// Returns Lustre's `HSMA_*` value.
     pub fn hsma(self) -> u32 {
         self as u32
     }
 
-    /// Lustre's name, as printed in `actions`.
+    /// Returns the name that Lustre prints in `hsm/actions`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Archive => "ARCHIVE",
@@ -53,10 +53,11 @@ impl fmt::Display for Action {
     }
 }
 
-/// What identifies a request: cookies are unique for one MDT only, and two MDTs started in the same second with empty
-/// logs do hand out the same ones (seen on Lustre 2.17).
+/// Identifies a request. The cookie alone is not enough, because it is unique only within one MDT: two MDTs
+/// that start in the same second with empty logs issue the same cookies (seen on Lustre 2.17).
 ///
-/// The FID is always the file's own (`hai_fid`). The data FID changes when a restore begins, so it is an alias at most.
+/// The FID is always the file's own (`hai_fid`). The data FID changes when a restore begins, so it can serve
+/// only as an alias.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestKey {
     /// `hai_cookie`.
@@ -71,38 +72,38 @@ impl fmt::Display for RequestKey {
     }
 }
 
-/// One request, with all that a mover must be told.
+/// An HSM request, with all the fields that a mover needs to run it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ActionItem {
-    /// What to do.
     pub action: Action,
-    /// The file.
+    /// FID of the file.
     pub fid: Fid,
-    /// The file whose data is read or written; equals `fid` at first delivery.
+    /// FID of the file whose data is read or written. Equals `fid` when the MDT first delivers the request.
     pub dfid: Fid,
-    /// First byte.
+    /// Offset of the first byte to copy.
     pub extent_offset: u64,
-    /// Bytes, `u64::MAX` for all.
+    /// Number of bytes to copy; `u64::MAX` means the whole file.
     pub extent_length: u64,
-    /// The MDT's cookie.
+    /// The id that the MDT assigned to the request.
     pub cookie: u64,
     /// Group lock id.
     pub gid: u64,
-    /// Archive id; 0 when the MDT does not know it (`REMOVE` of an unlinked file).
+    /// Archive id, or 0 if the MDT does not know it (`REMOVE` of an unlinked file).
     pub archive_id: u32,
-    /// `hal_flags` of the list it came in.
+    /// `hal_flags` of the action list that contained the request.
     pub flags: u64,
-    /// What the user passed with the request: any bytes.
+    /// Arbitrary bytes that the user attached to the request.
     pub data: Box<[u8]>,
-    /// When we first saw it, in nanoseconds since the epoch, strictly increasing; 0 until admitted.
+    /// When the coordinator admitted the request, in nanoseconds since the Unix epoch. Strictly increasing
+    /// across requests; 0 until admitted.
     pub timestamp: i64,
-    /// Members of the JSON item that we do not know, as they stood: `"key":value` separated by commas, or empty. They are
-    /// kept and echoed to movers, as C does.
+    /// Unknown members of the JSON item, as comma-separated `"key":value` pairs (empty if there are none).
+    /// They are preserved and echoed to movers, as in the C coordinatool.
     pub extra: Box<str>,
 }
 
 impl ActionItem {
-    /// A request for a whole file, as an MDT first delivers it: without data, not admitted yet.
+    /// Creates a request for a whole file as an MDT first delivers it, with no user data and no timestamp.
     pub fn new(action: Action, fid: Fid, cookie: u64, archive_id: u32) -> Self {
         Self {
             action,
@@ -120,7 +121,7 @@ impl ActionItem {
         }
     }
 
-    /// A request from a list of the MDT; `None` for an action that is not known.
+    /// Converts an item of an MDT's action list. Returns `None` if its action is unknown.
     pub fn from_list(list: &ActionList<'_>, item: &Item<'_>) -> Option<Self> {
         Some(Self {
             action: Action::from_hsma(item.action)?,
@@ -138,7 +139,6 @@ impl ActionItem {
         })
     }
 
-    /// The identity of the request.
     pub fn key(&self) -> RequestKey {
         RequestKey { cookie: self.cookie, fid: self.fid }
     }
@@ -160,7 +160,7 @@ pub enum Kind {
 pub const KINDS: [Kind; 3] = [Kind::Restore, Kind::Remove, Kind::Archive];
 
 impl Kind {
-    /// `None` for a CANCEL, which movers do not run as a request.
+    /// Returns `None` for a CANCEL, which movers do not run as a request.
     pub fn of(action: Action) -> Option<Self> {
         match action {
             Action::Restore => Some(Self::Restore),
@@ -170,7 +170,6 @@ impl Kind {
         }
     }
 
-    /// The action of a request of this kind.
     pub fn action(self) -> Action {
         match self {
             Self::Restore => Action::Restore,
@@ -179,13 +178,13 @@ impl Kind {
         }
     }
 
-    /// The position in [`KINDS`], and in arrays that have one element for each kind.
+    /// Returns the index of this kind in [`KINDS`] and in arrays that have one element per kind.
     pub fn at(self) -> usize {
         self as usize
     }
 }
 
-/// What failed: an action for a file in an archive.
+/// Identifies a failed operation by file, request kind and archive id.
 pub type Target = (Fid, Kind, u32);
 
 #[cfg(test)]

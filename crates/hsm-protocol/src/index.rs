@@ -1,8 +1,9 @@
-//! A sharded hash index of handles.
+//! A sharded hash index that maps hashes to entry handles.
 //!
-//! The entries themselves are elsewhere: the index holds a handle and half of the hash of each, so that only entries that are
-//! looked for are looked at. (An entry is anywhere in memory: a look at it takes longer than all the rest.) Each shard grows
-//! on its own, so that no insertion has to move more than a 256th of all handles.
+//! The entries are stored elsewhere. The index stores each entry's handle and 32 bits of its hash, so a
+//! lookup reads only entries whose hash matches. Reading an entry is a random memory access that costs more
+//! than the rest of the lookup. Each shard grows independently, so an insertion never moves more than 1/256
+//! of all handles.
 
 use std::hash::{Hash, Hasher};
 
@@ -12,34 +13,36 @@ use rustc_hash::FxHasher;
 
 use crate::action::RequestKey;
 
-/// No handle.
+/// The null handle, which refers to no entry.
 pub const NIL: u32 = u32::MAX;
 
 const SHARDS: usize = 256;
 
-/// A hash of which all bits are good.
+/// Returns a hash whose high and low bits are all well distributed.
 #[inline]
 pub(super) fn hash_of(value: impl Hash) -> u64 {
     let mut hasher = FxHasher::default();
     value.hash(&mut hasher);
     let hash = hasher.finish();
-    // FxHash's upper bits are weak when only low bits of the input differ, and those of a product are weak below.
+    // FxHash's high bits are weak if inputs differ only in their low bits, and a multiplication leaves the
+    // low bits weak. Mix in both directions.
     let hash = (hash ^ (hash >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     hash ^ (hash >> 32)
 }
 
-/// What has a hash by which it lies beside what came before and after it: files and requests come in sequence and are looked
-/// for in sequence, and then most of the index that is needed is in the cache already.
+/// A key with a locality-preserving hash: consecutive keys get adjacent slots. Files and requests arrive and
+/// are looked up in sequence, so most lookups then hit a part of the index that is already in the CPU cache.
 pub trait Near {
-    /// The hash.
+    /// Returns the locality-preserving hash.
     fn near(&self) -> u64;
 }
 
-/// A hash for an entry in a run of up to 16 that lie side by side.
+/// Returns the hash of key `number` within a `run` of up to 16 keys that get adjacent slots.
 #[inline]
 pub fn near(run: impl Hash, number: u8) -> u64 {
     let number = u64::from(number & 15);
-    // Also where hashes that share a place are told apart at first look.
+    // Also mix `number` into the tag bits, which the hash table compares first to distinguish neighboring
+    // entries.
     (hash_of(run) & !15 | number) ^ number << 27
 }
 
@@ -50,7 +53,7 @@ impl Near for Fid {
     }
 }
 
-/// A key that starts with a file is placed beside the other keys of that file.
+/// A tuple key that starts with a FID is placed next to the other keys of that file.
 impl<A, B> Near for (Fid, A, B) {
     #[inline]
     fn near(&self) -> u64 {
@@ -59,7 +62,8 @@ impl<A, B> Near for (Fid, A, B) {
 }
 
 impl Near for RequestKey {
-    /// Cookies count on as well. Requests of one file are anywhere.
+    /// Cookies usually increase in step with object ids, so their difference is constant within a run.
+    /// Different requests for one file are not adjacent.
     #[inline]
     fn near(&self) -> u64 {
         let Fid { seq, oid, ver } = self.fid;
@@ -67,7 +71,7 @@ impl Near for RequestKey {
     }
 }
 
-/// A handle, and half of its hash.
+/// A handle and the low 32 bits of its entry's hash.
 #[derive(Debug, Clone, Copy)]
 struct Slot {
     handle: u32,
@@ -79,14 +83,14 @@ impl Slot {
         Self { handle, hash: hash as u32 }
     }
 
-    /// The hash by which it lies in its shard, which needs the lowest bits for the place and the highest for a first look.
+    /// Returns the hash used within the shard. The table takes the bucket from the lowest bits and the tag
+    /// from the highest, so the 32 stored bits fill both halves.
     #[inline]
-    fn place(&self) -> u64 {
+    fn table_hash(&self) -> u64 {
         u64::from(self.hash) << 32 | u64::from(self.hash)
     }
 }
 
-/// The index.
 #[derive(Debug)]
 pub struct Index {
     shards: Vec<HashTable<Slot>>,
@@ -99,7 +103,6 @@ impl Default for Index {
 }
 
 impl Index {
-    /// An empty index.
     pub fn new() -> Self {
         Self { shards: vec![HashTable::new(); SHARDS] }
     }
@@ -109,26 +112,27 @@ impl Index {
         (hash >> 40) as usize % SHARDS
     }
 
-    /// The entry with this hash for which `same` holds.
-    pub fn find(&self, hash: u64, mut same: impl FnMut(u32) -> bool) -> Option<u32> {
+    /// Returns the handle that has this hash and for which `is_match` returns true.
+    pub fn find(&self, hash: u64, mut is_match: impl FnMut(u32) -> bool) -> Option<u32> {
         let wanted = Slot::new(NIL, hash);
         let found = self.shards[Self::shard(hash)]
-            .find(wanted.place(), |slot| slot.hash == wanted.hash && same(slot.handle));
+            .find(wanted.table_hash(), |slot| slot.hash == wanted.hash && is_match(slot.handle));
         found.map(|slot| slot.handle)
     }
 
-    /// Adds an entry that is not there yet.
+    /// Adds a handle, which must not be in the index yet.
     #[inline]
     pub fn insert(&mut self, hash: u64, handle: u32) {
         let slot = Slot::new(handle, hash);
-        self.shards[Self::shard(hash)].insert_unique(slot.place(), slot, Slot::place);
+        self.shards[Self::shard(hash)].insert_unique(slot.table_hash(), slot, Slot::table_hash);
     }
 
-    /// Removes an entry. Returns whether it was there.
+    /// Removes a handle. Returns whether it was present.
     #[inline]
     pub fn remove(&mut self, hash: u64, handle: u32) -> bool {
         let slot = Slot::new(handle, hash);
-        let found = self.shards[Self::shard(hash)].find_entry(slot.place(), |other| other.handle == handle);
+        let found =
+            self.shards[Self::shard(hash)].find_entry(slot.table_hash(), |other| other.handle == handle);
         found.is_ok_and(|entry| {
             entry.remove();
             true
@@ -141,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn finds_what_was_put_in_and_not_what_was_taken_out() {
+    fn finds_inserted_handles_but_not_removed_ones() {
         let hash = |handle: u32| hash_of(u64::from(handle) * 3);
         let mut index = Index::new();
         for handle in 0..20_000 {
@@ -157,17 +161,17 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_in_sequence_lies_side_by_side() {
+    fn sequential_keys_get_adjacent_slots() {
         let fid = |oid| Fid::new(0x2_0000_0401, oid, 0);
         let key = |oid| RequestKey { cookie: 1_795_270_000 + u64::from(oid), fid: fid(oid) };
-        let place = |hash: u64| Slot::new(0, hash).place();
+        let table_hash = |hash: u64| Slot::new(0, hash).table_hash();
         for run in (0..100_000).step_by(16) {
             let first = fid(run).near();
             for oid in run..run + 16 {
                 for (hash, first) in [(fid(oid).near(), first), (key(oid).near(), key(run).near())] {
                     assert_eq!(Index::shard(hash), Index::shard(first));
-                    assert_eq!(place(hash) % 4096, place(first) % 4096 + u64::from(oid - run));
-                    assert!(oid == run || place(hash) >> 57 != place(first) >> 57);
+                    assert_eq!(table_hash(hash) % 4096, table_hash(first) % 4096 + u64::from(oid - run));
+                    assert!(oid == run || table_hash(hash) >> 57 != table_hash(first) >> 57);
                 }
             }
         }
@@ -180,16 +184,16 @@ mod tests {
         for oid in 0..65_536_u32 {
             let hash = Fid::new(0x2_0000_0401, oid, 0).near();
             shards[Index::shard(hash)] += 1;
-            places[(Slot::new(0, hash).place() & 255) as usize] += 1;
+            places[(Slot::new(0, hash).table_hash() & 255) as usize] += 1;
         }
         for parts in [&shards[..], &places[..]] {
             assert!(parts.iter().all(|&part| part > 0 && part < 1024), "{parts:?}");
         }
     }
 
-    /// Cookies and FIDs come in sequence.
+    /// Cookies and FIDs are sequential in practice.
     #[test]
-    fn what_comes_in_sequence_is_spread_evenly() {
+    fn sequential_keys_are_spread_evenly() {
         let mut shards = [0u32; SHARDS];
         let mut low = [0u32; 256];
         let mut high = [0u32; 128];
@@ -197,7 +201,7 @@ mod tests {
             let hash = hash_of((1_795_270_000 + u64::from(number), 0x2_0000_0401_u64, number, 0_u32));
             shards[Index::shard(hash)] += 1;
             low[(hash & 255) as usize] += 1;
-            high[(Slot::new(0, hash).place() >> 57) as usize] += 1;
+            high[(Slot::new(0, hash).table_hash() >> 57) as usize] += 1;
         }
         for (parts, mean) in [(&shards[..], 256), (&low[..], 256), (&high[..], 512)] {
             assert!(parts.iter().all(|&part| part > mean / 2 && part < mean * 2), "{parts:?}");

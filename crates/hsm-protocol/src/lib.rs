@@ -1,10 +1,11 @@
-//! The types that the HSM daemon, its store, the movers and the command line exchange. Pure: no I/O, clocks or threads.
+//! Types shared by the HSM daemon, its store, the movers and the command line. This crate is pure: it uses no
+//! I/O, clocks or threads.
 //!
-//! [`action`] is an HSM request, [`message`] and [`wire`] are the mover protocol, and [`shim`] is the mover's side of that
-//! protocol as a state machine.
+//! [`action`] defines HSM requests, [`message`] and [`wire`] define the mover protocol, and [`shim`]
+//! implements the mover's side of that protocol as a state machine.
 //!
-//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
-//! stable names.
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
+//! exports the stable names.
 
 pub mod action;
 pub mod errno;

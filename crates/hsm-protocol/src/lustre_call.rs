@@ -1,127 +1,103 @@
-//! What the coordinator asks the MDTs of its own accord, and what they answer.
+//! Calls that the coordinator makes to the MDTs on its own initiative, and their results.
 //!
-//! Ends of requests are `coordinatool_hsm_core::Effect::EndAtLustre`; these are questions and requests that may be asked again.
+//! These queries and submissions are safe to repeat. Completions are reported separately, with
+//! `coordinatool_hsm_core::Effect::EndAtLustre`.
 
 use lustreapi_sys::Fid;
 
 use super::action::{Action, ActionItem, RequestKey};
 
-/// A call on Lustre. Each blocks while its MDT is away, so the shell has threads for them.
+/// A call to Lustre. It blocks while its MDT is unavailable, so the daemon runs it on a worker thread.
 ///
-/// Each has a number, which its answer carries: later questions have higher ones. An answer may come so late that somebody
-/// else has asked the same since; what it says is as old as its own question.
+/// Each call has an increasing sequence `number`, which its result repeats. A result can arrive after a newer
+/// call for the same request was issued, and is only as recent as its own call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LustreCall {
-    /// `HSM_PROGRESS` of no bytes under the file's own FID: the MDT begins its timeout anew and tells whether it still
-    /// knows the request. The answer is [`LustreAnswer::KeptAlive`].
-    KeepAlive {
-        /// Which request.
-        key: RequestKey,
-        /// Of the question.
-        number: u64,
-    },
-    /// `HSM_STATE_GET`. The answer is [`LustreAnswer::State`].
-    State {
-        /// For which request.
-        key: RequestKey,
-        /// Of the question.
-        number: u64,
-    },
-    /// `HSM_ACTION`: whether the MDT's log still has something to do for the file. The MDT looks through its whole log for that
-    /// (Lustre `mdt_hsm_get_action`), so it is asked rarely. The answer is [`LustreAnswer::Logged`].
-    Logged {
-        /// For which request.
-        key: RequestKey,
-        /// Of the question.
-        number: u64,
-    },
-    /// `HSM_STATE_GET` and `FID2PATH`: whether a file is released, and where it is. The answer is [`LustreAnswer::Released`].
-    Released {
-        /// For which request.
-        key: RequestKey,
-        /// Of the question.
-        number: u64,
-    },
-    /// `HSM_REQUEST` for one file: the MDT makes a new request with a cookie of its own and delivers it as any other. The
-    /// answer is [`LustreAnswer::Requested`].
+    /// `HSM_PROGRESS` with zero bytes and the file's own FID. The MDT restarts the request's timeout and
+    /// reports whether it still has the request. The result is [`LustreAnswer::KeptAlive`].
+    KeepAlive { key: RequestKey, number: u64 },
+    /// `HSM_STATE_GET`: reads the file's HSM state. The result is [`LustreAnswer::State`].
+    State { key: RequestKey, number: u64 },
+    /// `HSM_ACTION`: checks whether the MDT's action log has a pending action for the file. The MDT scans its
+    /// whole log for this (Lustre `mdt_hsm_get_action`), so use it rarely. The result is
+    /// [`LustreAnswer::Logged`].
+    Logged { key: RequestKey, number: u64 },
+    /// `HSM_STATE_GET` and `FID2PATH`: checks whether a file is released, and finds its path. The result is
+    /// [`LustreAnswer::Released`].
+    Released { key: RequestKey, number: u64 },
+    /// `HSM_REQUEST` for one file: the MDT creates a request with a new cookie and delivers it as usual. The
+    /// result is [`LustreAnswer::Requested`].
     Request {
-        /// What to ask for: action, FID, extent, archive id, flags and data count; the cookie names the old request.
+        /// Supplies the action, FID, extent, archive id, flags and user data. The cookie identifies the old
+        /// request.
         item: Box<ActionItem>,
-        /// Of the question.
         number: u64,
     },
 }
 
-/// What came of a [`LustreCall`].
+/// The result of a [`LustreCall`], with the request key and the sequence `number` of that call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LustreAnswer {
-    /// Of [`LustreCall::KeepAlive`]: 0 (known), ECANCELED (a user cancelled it), ENOENT (the MDT has forgotten it), EAGAIN
-    /// (its coordinator does not run), or another positive errno (Lustre mdt_hsm_update_request_state).
+    /// Result of [`LustreCall::KeepAlive`].
     KeptAlive {
-        /// Which request.
         key: RequestKey,
-        /// Of the question.
         number: u64,
-        /// 0 or a positive errno.
+        /// 0 if the MDT has the request, ECANCELED if a user cancelled it, ENOENT if the MDT no longer has
+        /// it, EAGAIN if the MDT's coordinator is not running, or another positive errno (Lustre
+        /// `mdt_hsm_update_request_state`).
         errno: i32,
     },
-    /// Of [`LustreCall::State`].
+    /// Result of [`LustreCall::State`].
     State {
-        /// For which request.
         key: RequestKey,
-        /// Of the question.
         number: u64,
-        /// ENOENT when the file is gone, or another positive errno.
+        /// The error is ENOENT if the file no longer exists, or another positive errno.
         state: Result<FileState, i32>,
     },
-    /// Of [`LustreCall::Logged`].
+    /// Result of [`LustreCall::Logged`].
     Logged {
-        /// For which request.
         key: RequestKey,
-        /// Of the question.
         number: u64,
-        /// What waits or runs for the file, or a positive errno.
+        /// The action that is waiting or running for the file, if any. The error is a positive errno.
         logged: Result<Option<Action>, i32>,
     },
-    /// Of [`LustreCall::Released`].
+    /// Result of [`LustreCall::Released`].
     Released {
-        /// For which request.
         key: RequestKey,
-        /// Of the question.
         number: u64,
-        /// The path of a released file below the mount, empty if it cannot be found; `None` for any other file. ENOENT when it is
-        /// gone, or another positive errno.
+        /// For a released file, its path relative to the mount point (empty if the lookup failed); `None` if
+        /// the file is not released. The error is ENOENT if the file no longer exists, or another positive
+        /// errno.
         released: Result<Option<String>, i32>,
     },
-    /// Of [`LustreCall::Request`].
+    /// Result of [`LustreCall::Request`].
     Requested {
-        /// The old request.
+        /// Key of the old request that was resubmitted.
         key: RequestKey,
-        /// Of the question.
         number: u64,
-        /// 0 when the MDT has taken it, or a positive errno.
+        /// 0 if the MDT accepted the new request, otherwise a positive errno.
         errno: i32,
     },
 }
 
-/// HSM state of a file, as the MDT has it.
+/// The HSM state of a file, as stored on the MDT.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct FileState {
     /// `HS_*` bits.
     pub states: u32,
-    /// Archive that holds its copy; 0 for none.
+    /// Id of the archive that holds the file's copy; 0 if there is none.
     pub archive_id: u32,
 }
 
 impl FileState {
-    /// The data is in the archive only.
+    /// Returns whether the file's data exists only in the archive.
     pub fn is_released(self) -> bool {
         self.states & lustreapi_sys::abi::HS_RELEASED != 0
     }
 }
 
 impl LustreCall {
-    /// The answer that says that it failed with this errno.
+    /// Builds the result for this call from an errno alone.
     pub fn answer(&self, errno: i32) -> LustreAnswer {
         match self {
             Self::KeepAlive { key, number } => LustreAnswer::KeptAlive { key: *key, number: *number, errno },
@@ -142,7 +118,7 @@ impl LustreCall {
         }
     }
 
-    /// The file's own FID: it decides which MDT gets the call.
+    /// Returns the file's own FID, which determines the MDT that receives the call.
     pub fn fid(&self) -> Fid {
         match self {
             Self::KeepAlive { key, .. }

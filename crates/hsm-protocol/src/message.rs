@@ -4,174 +4,177 @@ use lustreapi_sys::Fid;
 
 use super::action::{ActionItem, RequestKey};
 
-/// A request of the mover protocol, already checked for form.
+/// A well-formed message from a peer (a mover or the command line) to the daemon.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Message {
-    /// `ehlo`.
+    /// `ehlo`: the handshake that starts a session.
     Ehlo(Ehlo),
-    /// `ehlo` with an archive id of zero or less, which is refused.
+    /// `ehlo` with a zero or negative archive id. The daemon rejects it.
     EhloBadArchiveId,
-    /// `recv`: the mover waits for work.
+    /// `recv`: the mover requests work.
     Recv(Recv),
-    /// `done`.
+    /// `done`: the mover completed a request.
     Done(Done),
-    /// `done` of a mover of ours whose copytool succeeded while the MDT did not take its end: the status is the MDT's.
+    /// `done` from our mover library: the copytool succeeded, but reporting the completion to the MDT failed.
+    /// The status is the MDT's error.
     Unheard(Done),
-    /// `done` of a restore whose copytool found no usable copy. The mover library has not reported the error to the MDT, so
+    /// `done` for a restore whose copytool found no usable copy. The mover library has not reported the error to the MDT, so
     /// the request is still active there and blocked readers keep waiting.
     Withheld(Done),
-    /// `done` of a mover of ours that cannot cancel: it goes on with the request.
+    /// `done` from our mover library: the copytool cannot cancel the request and keeps running it.
     GoesOn,
-    /// `done` without cookie or FID.
+    /// `done` without a cookie or FID.
     DoneIncomplete,
-    /// `queue`.
+    /// `queue`: submits requests.
     Queue(Queue),
-    /// `lock`; `None` for a value that is not 0, 1 or 2.
+    /// `lock`: stops or resumes dispatching. `None` if the value is not 0, 1 or 2.
     Lock(Option<Lock>),
-    /// `status`.
+    /// `status`: queries the daemon's state.
     Status {
-        /// 6 and more shows every request.
+        /// Verbosity. Level 6 and above lists every request.
         verbose: i64,
     },
-    /// `lease`: a mover of ours shows that it lives and asks to prolong its lease. Not known to C.
+    /// `lease`: our mover library renews its lease, which also serves as its heartbeat. The C coordinatool
+    /// does not support this message.
     Lease {
-        /// Echoed in the answer, so that the mover counts from when it sent this.
+        /// Echoed in the reply, so that the mover can count the lease from the time it sent this message.
         serial: u64,
     },
 }
 
-/// Who a peer is.
+/// The handshake message, which identifies a peer.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Ehlo {
-    /// Mover id; `None` for anonymous peers, which lose their work when they disconnect.
+    /// Mover id. `None` for an anonymous peer, which loses its assigned requests when it disconnects.
     pub id: Option<String>,
-    /// Name of the file system, unchecked as in C.
+    /// File system name. It is not validated, as in the C coordinatool.
     pub fsname: Option<String>,
-    /// Archive ids it serves; empty for all.
+    /// Archive ids that the mover serves; empty means all.
     pub archive_ids: Vec<u32>,
-    /// `hai_list`: what it is still working on from an earlier connection. `None` when it did not send the member.
+    /// Requests from an earlier connection that the mover is still running. `None` if the member was absent.
     pub hai_list: Option<Vec<ActionItem>>,
-    /// What it understands beyond C's protocol.
+    /// Protocol extensions that the peer supports.
     pub features: Features,
 }
 
 /// Extensions of the protocol that a peer announced in its `ehlo`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Features {
-    /// It takes `hai_data_b64` for data that is not UTF-8.
+    /// The peer accepts `hai_data_b64` for user data that is not UTF-8.
     pub binary_data: bool,
-    /// It holds a lease and stops its work when that ends; it understands `refused` in the answer to `ehlo`.
+    /// The peer holds a lease and stops its work when the lease expires. It also supports `refused` in the
+    /// `ehlo` reply.
     pub lease: bool,
 }
 
-/// `recv`: limits are on what the mover runs at the same time, not on one answer.
+/// A mover's request for work. The `max_*` counts limit the requests that it runs concurrently, not the size
+/// of one reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Recv {
-    /// `max_archive`; `None` for no limit.
+    /// `None` means unlimited, also for the next two fields.
     pub max_archive: Option<u32>,
-    /// `max_restore`.
     pub max_restore: Option<u32>,
-    /// `max_remove`.
     pub max_remove: Option<u32>,
-    /// The mover's buffer: each item costs 144 bytes and its data (C 0.4).
+    /// Size of the mover's buffer. Each item counts as 144 bytes plus its user data, as in the C coordinatool
+    /// 0.4.
     pub max_bytes: u64,
 }
 
-/// `done`: a mover finished.
+/// A mover's report that a request has completed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Done {
-    /// Cookie as sent: C movers truncate it to 32 bits, with sign extension.
+    /// The cookie as sent. C movers truncate it to 32 bits and sign-extend it.
     pub cookie: u64,
-    /// Data FID as sent: `hai_fid` at first delivery.
+    /// The data FID as sent, which equals `hai_fid` when the MDT first delivers the request.
     pub dfid: Fid,
     /// 0 or a positive errno.
     pub status: i32,
 }
 
-/// `queue`: requests that do not come from the KUC pipe.
+/// Requests submitted over the mover protocol instead of through the kernel (KUC) pipe.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Queue {
-    /// Refused when it is another file system's.
+    /// The daemon rejects the message if this names another file system.
     pub fsname: Option<String>,
-    /// Good items; `None` when the member is missing.
+    /// The valid items; `None` if the member is missing.
     pub items: Option<Vec<ActionItem>>,
-    /// Items that could not be read; the good ones are queued all the same, the answer is an error.
+    /// Number of items that could not be parsed. The valid items are still queued, but the reply is an error.
     pub bad_items: usize,
 }
 
-/// `lock`.
+/// The dispatch state that a `lock` message sets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Lock {
-    /// 0: hand out work.
+    /// Wire value 0: dispatch requests normally.
     #[default]
     Unlocked,
-    /// 1: hand out nothing.
+    /// Wire value 1: stop dispatching.
     Locked,
-    /// 2: hand out nothing, and stop when nothing runs.
+    /// Wire value 2: stop dispatching, and exit once no request is running.
     LockedQuit,
 }
 
-/// Work for one mover: one archive id, one set of flags.
+/// A batch of requests for one mover. All share one archive id and one set of flags.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WorkList {
-    /// Archive id of all items.
     pub archive_id: u32,
-    /// Flags of all items.
     pub flags: u64,
-    /// In the order in which the mover shall begin them; the data is what the mover is to see.
+    /// The requests in the order in which the mover should start them. Their user data is the version
+    /// intended for the mover.
     pub items: Vec<ActionItem>,
-    /// Whether the peer takes `hai_data_b64`.
+    /// Whether the peer accepts `hai_data_b64`.
     pub binary_data: bool,
 }
 
-/// Answers of the mover protocol. The codec gives them C's words.
+/// The daemon's replies on the mover protocol. The encoder writes them as the C coordinatool does.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// Success of `ehlo`.
+    /// `ehlo` succeeded.
     Ehlo(EhloReply),
-    /// Success of `done`, also for requests that are unknown or not the sender's.
+    /// `done` succeeded. Also sent if the request is unknown or is not assigned to the sender.
     Done,
-    /// Answer to `queue`; `status` is 0, or a negative errno as in C.
+    /// Reply to `queue`.
     Queue {
-        /// How many were queued.
+        /// Number of requests that were queued.
         enqueued: u64,
-        /// How many were known already.
+        /// Number of requests that were skipped as duplicates.
         skipped: u64,
-        /// 0 or an error.
+        /// 0 or a negative errno, as in the C coordinatool.
         status: i32,
-        /// Text of the error, empty for none.
+        /// Error message; empty on success.
         error: &'static str,
     },
-    /// Success of `lock`.
+    /// `lock` succeeded.
     Lock,
-    /// Answer to `lease`.
+    /// Reply to `lease`.
     Lease {
-        /// Of the request.
+        /// Serial number of the renewal that this reply confirms.
         serial: u64,
-        /// How long the lease holds from when the request was sent, in milliseconds.
+        /// Lease duration in milliseconds, counted from when the mover sent the renewal.
         lease_ms: u64,
     },
-    /// Any failure.
+    /// A command failed.
     Error {
-        /// `ehlo`, `recv`, `done`, `lock`.
+        /// The failed command: `ehlo`, `recv`, `done` or `lock`.
         command: &'static str,
-        /// As C gives it: 22 or 17, negative for a bad lock value.
+        /// The C coordinatool's value: EINVAL (22) or EEXIST (17), negated for an invalid lock value.
         status: i32,
-        /// C's text.
+        /// The C coordinatool's error message.
         error: &'static str,
     },
 }
 
-/// What a mover of ours learns in the answer to its `ehlo`. Empty towards C.
+/// Protocol extensions in the `ehlo` reply. Empty for C peers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EhloReply {
-    /// The lease granted, in milliseconds from when the `ehlo` was sent; 0 for a peer that knows no leases.
+    /// Lease duration in milliseconds, counted from when the `ehlo` was sent; 0 if the peer does not support
+    /// leases.
     pub lease_ms: u64,
-    /// Requests of its `hai_list` that are another mover's by now, or have ended: it must stop them without telling the
-    /// MDT.
+    /// Requests in the mover's `hai_list` that have completed or now belong to another mover. The mover must
+    /// stop them without reporting to the MDT.
     pub refused: Vec<RequestKey>,
 }
 
-/// A running answer to `status`.
+/// Identifies a `status` reply that is being streamed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StatusCursor(pub u64);

@@ -1,107 +1,114 @@
-//! Listings of the MDTs, and what comes of comparing them with the requests that are here.
+//! Input and result of reconciliation, which compares the MDTs' request listings with the coordinator's
+//! requests.
 
 use serde::{Deserialize, Serialize};
 
 use super::action::ActionItem;
 
-/// A step of a reconciliation. `coordinatool_hsm_core::Effect::Operator` follows the last one, and one that is refused.
+/// One step of a reconciliation. The coordinator emits `coordinatool_hsm_core::Effect::Operator` after the
+/// last step or a rejected step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reconcile {
-    /// A listing is about to be read. What is admitted later is not missed in it.
+    /// Starts reading a listing. Requests admitted after this step are not expected to appear in it.
     Begin(Listing),
-    /// Its next records.
+    /// The next records of the listing.
     Part(Vec<Listed>),
-    /// So many records were left out, since other file systems' MDTs printed them.
+    /// The number of records that were skipped because they came from MDTs of other file systems.
     Elsewhere(u64),
-    /// That was all of it.
+    /// The listing is complete.
     End,
-    /// It was cut off: nothing comes of it. The reason is for the log and the answer.
+    /// The listing is incomplete and is discarded. The reason appears in the log and the response.
     Abort(String),
 }
 
-/// What is known of a listing before it is read.
+/// Properties of a listing that are known before it is read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listing {
-    /// Where it comes from, for the report.
+    /// Origin of the listing, shown in the report.
     pub source: String,
-    /// Whether it shows all MDTs. If not, only requests of sequences that appear in it are missed.
+    /// Whether the listing covers all MDTs. If not, a request counts as missing only if its FID sequence
+    /// appears in the listing.
     pub all_mdts: bool,
-    /// What may be adopted.
     pub adopt: Adopt,
 }
 
-/// Which requests may be adopted.
+/// Selects the listed requests that the coordinator may adopt if it does not have them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Adopt {
-    /// None.
+    /// Adopt no requests.
     Nothing,
-    /// All, since there is no other agent.
+    /// Adopt all requests, because no other HSM agent is registered.
     All,
-    /// Those of the agent with this UUID, and those of which the listing does not say whose they are (`actions`).
+    /// Adopt requests of the HSM agent with this UUID, and requests listed without an agent (as in
+    /// `hsm/actions`).
     Agent(Box<str>),
 }
 
-/// A record of a listing.
+/// One record of an MDT's listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listed {
-    /// The request, with as much of its data as was printed.
+    /// The request, with only the part of its user data that Lustre printed.
     pub item: ActionItem,
-    /// Whether there may be more data than was printed.
+    /// Whether the user data may be longer than the printed part.
     pub truncated: bool,
-    /// How far it is.
     pub status: ListedStatus,
-    /// UUID of the agent that runs it; empty if it was not printed.
+    /// UUID of the HSM agent that runs the request; empty if the listing omits it.
     pub agent: Box<str>,
 }
 
-/// How far a listed request is.
+/// The state of a request according to the MDT's listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ListedStatus {
-    /// Not given to an agent yet: it will come.
+    /// The MDT has not sent it to an HSM agent yet.
     Waiting,
-    /// Given to an agent.
+    /// The MDT has sent it to an HSM agent.
     Started,
-    /// Given to an agent, and cancelled since.
+    /// It was cancelled after the MDT sent it to an HSM agent.
     Cancelling,
-    /// Ended by a user, a purge or a timeout.
+    /// It was cancelled by a user, a purge or a timeout.
     Cancelled,
-    /// Ended in another way.
+    /// It succeeded or failed.
     Ended,
 }
 
-/// What came of a reconciliation; also what the API and the command line show of it.
+/// The result of a reconciliation, as the API and the command line show it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Reconciled {
-    /// Of the listing.
+    /// Origin of the listing.
     pub source: String,
-    /// Records, cancels included.
+    /// Number of records in the listing, including cancel requests.
     pub listed: u64,
-    /// Of these: known here.
+    /// Listed requests that the coordinator has.
     pub known: u64,
-    /// Of these: not given to an agent yet, so not expected here.
+    /// Listed requests that the MDT has not sent to an HSM agent yet, so the coordinator is not expected to
+    /// have them.
     pub waiting: u64,
-    /// Of these: another agent's.
+    /// Listed requests that belong to another HSM agent.
     pub elsewhere: u64,
-    /// Of these: another file system's, and left out.
+    /// Records that were skipped because they belong to another file system.
     pub other_file_systems: u64,
-    /// Of these: known here, but with another action or archive id. What is here stays.
+    /// Listed requests that the coordinator has with a different action or archive id. The coordinator keeps
+    /// its version.
     pub different: u64,
-    /// Started there, unknown here, and adopted.
+    /// Requests listed as started that the coordinator did not have and has adopted.
     pub adopted: u64,
-    /// Started there and unknown here, but the MDT does not know it: it ended meanwhile, or is left from before a restart of
-    /// the MDT.
+    /// Requests listed as started that neither the coordinator nor the MDT has. They completed in the
+    /// meantime or predate an MDT restart.
     pub stale: u64,
-    /// Here, and not listed or listed as ended, but the MDT knows it.
+    /// The coordinator's requests that are unlisted or listed as completed, but that the MDT confirms are
+    /// still active.
     pub alive: u64,
-    /// Here, and neither listed nor known to the MDT: waits for the MDT to send it again, or is requested again.
+    /// The coordinator's requests that are unlisted and unknown to the MDT. They wait for the MDT to resend
+    /// them, or are resubmitted.
     pub forgotten: u64,
-    /// Here, listed as ended and unknown to the MDT, or listed as cancelled: ended here as well.
+    /// Requests that the coordinator dropped, because they are listed as cancelled, or listed as completed
+    /// and unknown to the MDT.
     pub dropped: u64,
-    /// The MDT could not be asked.
+    /// Requests for which the query to the MDT failed.
     pub undecided: u64,
-    /// Left to the next reconciliation, since there were too many.
+    /// Differences deferred to the next reconciliation because there were too many.
     pub left: u64,
-    /// The first differences, in words.
+    /// Descriptions of the first few differences.
     pub examples: Vec<String>,
 }

@@ -2,37 +2,31 @@
 
 use super::action::{ActionItem, RequestKey};
 
-/// Name of the record that is in a store while what it held is suspect: a daemon that stops before movers could claim what
-/// they have leaves it, and the next one must not take that stop for a clean one.
+/// Name of the record that marks a store's content as possibly incomplete. It remains if the daemon stops
+/// before the movers have claimed their running requests, so that the next daemon does not treat that stop as
+/// a clean shutdown.
 pub const SETTLING: &str = "settling";
 
-/// One change of the durable state.
+/// One change to the durable state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreOp {
-    /// A request was admitted. Its data is the original, not what `archive_on_hosts_ch` made of it.
+    /// A request was admitted. It has its original user data, before any rewriting by `archive_on_hosts_ch`.
     Put(ActionItem),
-    /// A mover was given the request.
+    /// A request was assigned to a mover.
     Assign {
-        /// Which request.
         key: RequestKey,
         /// The mover's id.
         mover: String,
     },
-    /// The request is nobody's again.
-    Unassign {
-        /// Which request.
-        key: RequestKey,
-    },
-    /// The request has ended.
-    Remove {
-        /// Which request.
-        key: RequestKey,
-    },
-    /// A small fact that is no request and must survive a restart: a mover that is drained, a failed request.
+    /// A request is no longer assigned to a mover.
+    Unassign { key: RequestKey },
+    /// A request has completed.
+    Remove { key: RequestKey },
+    /// A small key-value record that must survive a restart, such as a drained mover or a failed request.
     Note {
-        /// What it is about: `kind/name`, as `drain/mover0`.
+        /// The key, in the form `kind/name`, for example `drain/mover0`.
         name: String,
-        /// What is to be known; `None` forgets it.
+        /// The value; `None` deletes the record.
         value: Option<String>,
     },
 }

@@ -1,33 +1,34 @@
-//! What a mover is configured with.
+//! Configuration of the mover state machine.
 
 use std::time::Duration;
 
 use lustreapi_sys::hal::ItemLength;
 
-/// What a mover is configured with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShimConfig {
     /// Mover id.
     pub client_id: String,
-    /// Name of the mounted file system, told to the daemon.
+    /// Name of the mounted file system, which is sent to the daemon.
     pub fsname: String,
-    /// Archive ids that the copytool registered for; empty for all.
+    /// Archive ids that the copytool registered for; empty means all.
     pub archive_ids: Vec<u32>,
-    /// Archives that may run at the same time; `None` for no limit.
+    /// Maximum number of concurrent archive requests; `None` means unlimited.
     pub max_archive: Option<u32>,
-    /// Restores that may run at the same time.
+    /// Maximum number of concurrent restore requests.
     pub max_restore: Option<u32>,
-    /// Removes that may run at the same time.
+    /// Maximum number of concurrent remove requests.
     pub max_remove: Option<u32>,
-    /// The copytool's buffer, in bytes (`hal_size`).
+    /// Size of the copytool's buffer in bytes (`hal_size`).
     pub max_bytes: u32,
-    /// How `hai_len` counts the data.
+    /// Whether `hai_len` includes the padding after the user data.
     pub item_length: ItemLength,
-    /// Keep asking for work although the copytool is not in recv: it waits for the descriptor of get_fd to become readable.
+    /// Request work even while the copytool is not in `llapi_hsm_copytool_recv`. Needed if it polls the
+    /// descriptor from `llapi_hsm_copytool_get_fd` instead.
     pub eager: bool,
-    /// How long the daemon may take to answer `ehlo`, and a connection to stand.
+    /// Timeout for establishing a connection, and for the daemon's reply to `ehlo`.
     pub handshake_timeout: Duration,
-    /// How long a copytool may sit on an action that it never began before the file is looked at; zero for ever.
+    /// How long the copytool may hold a request without beginning it before the shim checks that the file
+    /// still exists. Zero disables the check.
     pub begin_timeout: Duration,
 }
 

@@ -1,147 +1,115 @@
-//! What happens to the shim, and what it wants done.
+//! Inputs (events) and outputs (effects) of the mover state machine.
 
 use lustreapi_sys::Fid;
 
 use crate::action::{ActionItem, RequestKey};
 
-/// Something that happened outside.
+/// An input to the state machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event<'a> {
-    /// The answer to [`Effect::Resolve`]: how many addresses there are to try, numbered from 0. Zero when no name could be
-    /// resolved; the shim asks again later.
+    /// Result of [`Effect::Resolve`].
     Resolved {
-        /// Number of addresses.
+        /// Number of addresses found, which are indexed from 0. If it is zero, the shim retries the lookup
+        /// later.
         servers: usize,
     },
-    /// A connection asked for by [`Effect::Connect`] stands.
-    Connected {
-        /// Its number.
-        conn: u64,
-    },
-    /// A connection could not be made, or has ended. Ignored for a connection that was closed by [`Effect::Close`].
+    /// The connection requested by [`Effect::Connect`] is established.
+    Connected { conn: u64 },
+    /// A connection attempt failed or a connection was lost. Ignored for a connection closed by
+    /// [`Effect::Close`].
     Disconnected {
-        /// Its number.
         conn: u64,
-        /// Why, for the log.
+        /// The cause, for the log.
         reason: &'a str,
     },
-    /// Bytes from the daemon, cut anywhere.
-    Received {
-        /// From which connection.
-        conn: u64,
-        /// The bytes.
-        bytes: &'a [u8],
-    },
-    /// The copytool called recv and found no list: it wants work.
+    /// Bytes arrived from the daemon. They may start or end in the middle of a message.
+    Received { conn: u64, bytes: &'a [u8] },
+    /// The copytool called `llapi_hsm_copytool_recv` and no action list was available.
     WorkWanted,
-    /// The copytool began an action.
-    Begun {
-        /// Which.
-        key: RequestKey,
-    },
-    /// The copytool ended an action, and the MDT was told.
+    /// The copytool began a request.
+    Begun { key: RequestKey },
+    /// The copytool completed a request, and the result was reported to the MDT.
     Ended(End),
-    /// A restore found no usable copy, and the MDT was not told: the daemon tries another mover or reports the error.
+    /// A restore found no usable copy, and this was not reported to the MDT. The daemon tries another mover
+    /// or reports the error itself.
     Withheld(End),
-    /// An attempt was given up without telling the MDT: a begin was refused, or the end was withheld because the lease had
-    /// lapsed. The daemon gets the request back.
-    Abandoned {
-        /// Which.
-        key: RequestKey,
-    },
-    /// The answer to [`Effect::Probe`].
+    /// An attempt was abandoned without a report to the MDT, because its begin was rejected or the lease had
+    /// expired at its completion. The request is returned to the daemon.
+    Abandoned { key: RequestKey },
+    /// Result of [`Effect::Probe`].
     Probed {
-        /// Which.
         key: RequestKey,
-        /// Whether the file is gone.
+        /// Whether the file no longer exists.
         gone: bool,
     },
-    /// A deadline of [`super::Shim::next_deadline`] has come. Harmless at any other time.
+    /// The deadline from [`super::Shim::next_deadline`] has passed. Extra ticks are harmless.
     Tick,
 }
 
-/// How an action ended.
+/// The completion of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct End {
-    /// Which request.
     pub key: RequestKey,
-    /// The data FID that the copytool was given, under which the daemon knows the request.
+    /// The data FID that the copytool received. The daemon identifies the request by it.
     pub dfid: Fid,
-    /// 0 or a positive errno: the copytool's, else that of the real end.
+    /// 0 or a positive errno. This is the copytool's error if it has one, otherwise the result of the real
+    /// `llapi_hsm_action_end`.
     pub status: i32,
-    /// The copytool succeeded, and the status is that of the real end: the MDT does not know.
+    /// The copytool succeeded but the real `llapi_hsm_action_end` failed with `status`, so the MDT has not
+    /// recorded the completion.
     pub unheard: bool,
-    /// Whether this acknowledges a cancel: the cancelled action may still be running and will end as well.
+    /// Whether this acknowledges a cancel request. The cancelled request may still be running, and then
+    /// completes separately.
     pub cancel: bool,
 }
 
-/// Something to be done outside, in order.
+/// An output of the state machine. The caller must perform effects in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// Find the addresses of the configured servers; [`Event::Resolved`] follows.
+    /// Resolve the configured server names, then send [`Event::Resolved`].
     Resolve,
-    /// Connect; [`Event::Connected`] or [`Event::Disconnected`] follows.
+    /// Open a connection, then send [`Event::Connected`] or [`Event::Disconnected`].
     Connect {
-        /// Number of the new connection, never used twice.
+        /// Id of the new connection. Ids are never reused.
         conn: u64,
-        /// Which address.
+        /// Index of the resolved address.
         server: usize,
     },
-    /// Send bytes.
-    Send {
-        /// To which connection.
-        conn: u64,
-        /// All of them, in order.
-        bytes: Vec<u8>,
-    },
-    /// Close a connection, connected or not. No event follows.
-    Close {
-        /// Which.
-        conn: u64,
-    },
-    /// The daemon gave the request to another mover, or it has ended: whatever attempt is under way must stop, and its end
-    /// must not reach the MDT.
-    Refused {
-        /// Which.
-        key: RequestKey,
-    },
-    /// The daemon handed out the request again: new begins are welcome, attempts begun before stay dead.
-    Revived {
-        /// Which.
-        key: RequestKey,
-    },
-    /// Find out whether the file of a request that the copytool never began still exists; [`Event::Probed`] follows.
-    Probe {
-        /// Which.
-        key: RequestKey,
-    },
-    /// The copytool silently dropped a request: tell the MDT that it failed with this errno. Any later begin must be refused ([`Effect::Refused`] comes with it).
+    /// Send all of these bytes, in order, on the connection.
+    Send { conn: u64, bytes: Vec<u8> },
+    /// Close a connection or abort a connection attempt. No event follows.
+    Close { conn: u64 },
+    /// The request has completed or the daemon has assigned it to another mover. Any running attempt must
+    /// stop, and its result must not reach the MDT.
+    Refused { key: RequestKey },
+    /// The daemon dispatched a refused request again. New attempts may begin, but earlier attempts stay
+    /// blocked.
+    Revived { key: RequestKey },
+    /// Check whether the file of a request that the copytool never began still exists, then send
+    /// [`Event::Probed`].
+    Probe { key: RequestKey },
+    /// Report to the MDT that a request failed with `errno`, because the copytool silently dropped it. It
+    /// comes with [`Effect::Refused`], which blocks any later begin.
     EndAtLustre {
-        /// The request.
         item: Box<ActionItem>,
         /// A positive errno.
         errno: i32,
     },
-    /// Say something.
-    Log {
-        /// How important it is.
-        level: Level,
-        /// What.
-        text: String,
-    },
+    /// Write a log message.
+    Log { level: Level, text: String },
 }
 
-/// Importance of a log line: Lustre's levels.
+/// Severity of a log message, using Lustre's levels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Level {
-    /// Something is lost or will not work.
+    /// Something was lost or cannot work.
     Error,
-    /// Something is wrong but is dealt with.
+    /// A problem that the library handles itself.
     Warn,
-    /// Worth knowing in normal times.
+    /// A notable event in normal operation.
     Normal,
-    /// Each step.
+    /// Each processing step.
     Info,
-    /// Each message.
+    /// Each protocol message.
     Debug,
 }

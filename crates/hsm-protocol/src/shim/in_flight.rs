@@ -1,4 +1,4 @@
-//! The actions that the copytool holds, and the ends that the daemon has not acknowledged.
+//! Tracks the requests that the copytool holds and the completions that the daemon has not acknowledged.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -8,121 +8,129 @@ use coordinatool_base::time::Mono;
 use super::event::End;
 use crate::action::{ActionItem, RequestKey};
 
-/// An action that the daemon handed out and that has not ended.
+/// A request that the daemon dispatched to this mover and that has not completed.
 #[derive(Debug)]
-struct Flight {
+struct HeldRequest {
     item: ActionItem,
     stage: Stage,
-    /// How often it was due since the copytool last did anything, and what [`Flights::moves`] was then.
+    /// How many begin timeouts expired since the copytool's last activity, and the value of
+    /// [`InFlight::activity_count`] at that time.
     idle: (u32, u64),
 }
 
-/// How far the copytool has come with an action.
+/// The copytool's progress on a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// Received, not read by the copytool yet.
+    /// Received from the daemon, but not yet read by the copytool.
     Waiting,
-    /// Read by the copytool; looked at again at this time if it has not begun by then.
+    /// Read by the copytool. The request is probed at this time unless it has begun.
     Taken(Mono),
-    /// Begun.
     Begun,
 }
 
-/// An end on its way to the daemon.
+/// A completion that the daemon has not acknowledged.
 #[derive(Debug)]
 struct Unacked {
     end: End,
-    /// The MDT was not told of this end.
+    /// The completion was not reported to the MDT.
     withheld: bool,
-    /// What to claim it with at the next `ehlo`; `None` when the copytool still runs the request (a cancel was
-    /// acknowledged) or the daemon never told us about it.
+    /// The item to claim in the next `ehlo`. `None` if the copytool is still running the request (this
+    /// completion acknowledges a cancel) or the daemon never dispatched it.
     item: Option<ActionItem>,
 }
 
-/// The table of actions and the queue of ends.
+/// The requests in flight and the queue of unacknowledged completions.
 #[derive(Debug, Default)]
-pub(super) struct Flights {
-    flights: BTreeMap<RequestKey, Flight>,
+pub(super) struct InFlight {
+    requests: BTreeMap<RequestKey, HeldRequest>,
     unacked: VecDeque<Unacked>,
-    /// How many of `unacked`, from the front, were sent on the present connection.
+    /// Number of entries at the front of `unacked` that were sent on the current connection.
     sent: usize,
-    /// How often the copytool took, began or ended something.
-    moves: u64,
+    /// Incremented whenever the copytool reads a list, begins a request or completes one.
+    activity_count: u64,
 }
 
-impl Flights {
-    /// Takes an item that the daemon sent. Returns whether to hand it to the copytool: not if that has it already.
+impl InFlight {
+    /// Records an item from the daemon. Returns whether to pass it to the copytool, which is false for a
+    /// duplicate.
     pub(super) fn arrive(&mut self, item: &ActionItem) -> bool {
-        // A second hand-out of something that was taken and never begun replaces the first: the copytool dropped it.
+        // If the copytool read the request but never began it, assume that it dropped the request and accept
+        // the new dispatch.
         let is_new = !self.holds(&item.key()) || self.dropped(&item.key()).is_some();
         if is_new {
-            self.flights
-                .insert(item.key(), Flight { item: item.clone(), stage: Stage::Waiting, idle: (0, 0) });
+            self.requests
+                .insert(item.key(), HeldRequest { item: item.clone(), stage: Stage::Waiting, idle: (0, 0) });
         }
         is_new
     }
 
-    /// The copytool has read the list with these requests.
+    /// Records that the copytool has read a list with these requests.
     pub(super) fn taken(
         &mut self,
         now: Mono,
         begin_timeout: Duration,
         keys: impl Iterator<Item = RequestKey>,
     ) {
-        self.moves += 1;
+        self.activity_count += 1;
         for key in keys {
-            if let Some(flight) = self.flights.get_mut(&key)
-                && flight.stage == Stage::Waiting
+            if let Some(request) = self.requests.get_mut(&key)
+                && request.stage == Stage::Waiting
             {
-                flight.stage = Stage::Taken(now + begin_timeout);
+                request.stage = Stage::Taken(now + begin_timeout);
             }
         }
     }
 
-    /// The copytool has begun.
+    /// Records that the copytool has begun a request.
     pub(super) fn begun(&mut self, key: &RequestKey) {
-        self.moves += 1;
-        if let Some(flight) = self.flights.get_mut(key) {
-            flight.stage = Stage::Begun;
+        self.activity_count += 1;
+        if let Some(request) = self.requests.get_mut(key) {
+            request.stage = Stage::Begun;
         }
     }
 
-    /// How often in a row this request was due while the copytool did nothing at all. Not a time: a process that was stopped
-    /// finds it all gone when it goes on.
-    pub(super) fn idle_times(&self, key: &RequestKey) -> u32 {
-        let begun = || self.flights.values().any(|flight| flight.stage == Stage::Begun);
-        match self.flights.get(key) {
-            Some(Flight { idle: (times, moves), .. }) if *moves == self.moves && !begun() => *times,
+    /// Returns how many consecutive begin timeouts of this request expired while the copytool was completely
+    /// idle. This is a count rather than a duration, because a process that resumes after being suspended
+    /// would see any duration as expired.
+    pub(super) fn idle_timeouts(&self, key: &RequestKey) -> u32 {
+        let begun = || self.requests.values().any(|request| request.stage == Stage::Begun);
+        match self.requests.get(key) {
+            Some(HeldRequest { idle: (times, activity_count), .. })
+                if *activity_count == self.activity_count && !begun() =>
+            {
+                *times
+            }
             _ => 0,
         }
     }
 
-    /// The copytool has ended: the end waits to be sent.
+    /// Queues a completion for sending to the daemon.
     pub(super) fn ended(&mut self, end: End, withheld: bool) {
-        self.moves += 1;
-        let item = if end.cancel { None } else { self.flights.remove(&end.key).map(|flight| flight.item) };
+        self.activity_count += 1;
+        let item = if end.cancel { None } else { self.requests.remove(&end.key).map(|request| request.item) };
         self.unacked.push_back(Unacked { end, withheld, item });
     }
 
-    /// Forgets a request without an end. Returns its item.
+    /// Removes a request without a completion and returns its item.
     pub(super) fn forget(&mut self, key: &RequestKey) -> Option<ActionItem> {
-        self.flights.remove(key).map(|flight| flight.item)
+        self.requests.remove(key).map(|request| request.item)
     }
 
-    /// Forgets the ends of a request that is not ours any more.
+    /// Discards the queued completions of a request that no longer belongs to this mover.
     pub(super) fn forget_ends(&mut self, key: &RequestKey) {
         self.sent -= self.unacked.iter().take(self.sent).filter(|unacked| unacked.end.key == *key).count();
         self.unacked.retain(|unacked| unacked.end.key != *key);
     }
 
-    /// The next end that is to be sent on this connection, and whether it was withheld from the MDT. It counts as sent.
+    /// Returns the next unsent completion and whether it was withheld from the MDT, and marks it as sent on
+    /// this connection.
     pub(super) fn next_unsent(&mut self) -> Option<(End, bool)> {
         let unacked = self.unacked.get(self.sent)?;
         self.sent += 1;
         Some((unacked.end, unacked.withheld))
     }
 
-    /// The daemon answered the oldest end that was sent.
+    /// Removes and returns the oldest sent completion, which the daemon has just acknowledged.
     pub(super) fn acknowledged(&mut self) -> Option<End> {
         if self.sent == 0 {
             return None;
@@ -131,69 +139,74 @@ impl Flights {
         self.unacked.pop_front().map(|unacked| unacked.end)
     }
 
-    /// The connection is gone: all ends are to be sent again.
+    /// Marks all completions as unsent, so that the next connection resends them.
     pub(super) fn disconnected(&mut self) {
         self.sent = 0;
     }
 
-    /// What to claim at the next `ehlo`: all that the copytool holds, and what has ended without the daemon knowing.
+    /// Returns the requests to claim in the next `ehlo`: those the copytool holds, and those with an
+    /// unacknowledged completion.
     pub(super) fn claims(&self) -> impl Iterator<Item = &ActionItem> {
         let ended = self.unacked.iter().filter_map(|unacked| unacked.item.as_ref());
-        let ended = ended.filter(|item| !self.flights.contains_key(&item.key()));
-        self.flights.values().map(|flight| &flight.item).chain(ended)
+        let ended = ended.filter(|item| !self.requests.contains_key(&item.key()));
+        self.requests.values().map(|request| &request.item).chain(ended)
     }
 
-    /// Whether the copytool holds this request.
+    /// Returns whether the copytool holds this request.
     pub(super) fn holds(&self, key: &RequestKey) -> bool {
-        self.flights.contains_key(key)
+        self.requests.contains_key(key)
     }
 
-    /// Whether the copytool holds this request and has not begun it.
+    /// Returns whether the copytool holds this request and has not begun it.
     pub(super) fn awaits_begin(&self, key: &RequestKey) -> bool {
-        self.flights.get(key).is_some_and(|flight| flight.stage != Stage::Begun)
+        self.requests.get(key).is_some_and(|request| request.stage != Stage::Begun)
     }
 
-    /// The item of a request that was taken and never begun.
+    /// Returns the item if the copytool has read the request but not begun it.
     pub(super) fn dropped(&self, key: &RequestKey) -> Option<&ActionItem> {
-        self.flights
+        self.requests
             .get(key)
-            .filter(|flight| matches!(flight.stage, Stage::Taken(_)))
-            .map(|flight| &flight.item)
+            .filter(|request| matches!(request.stage, Stage::Taken(_)))
+            .map(|request| &request.item)
     }
 
-    /// The requests that were taken and not begun by now; each is due again after `begin_timeout`.
+    /// Returns the requests whose begin timeout has expired, and restarts that timeout.
     pub(super) fn overdue(&mut self, now: Mono, begin_timeout: Duration) -> Vec<RequestKey> {
         let mut due = Vec::new();
-        for (key, flight) in &mut self.flights {
-            if let Stage::Taken(at) = &mut flight.stage
+        for (key, request) in &mut self.requests {
+            if let Stage::Taken(at) = &mut request.stage
                 && *at <= now
             {
                 *at = now + begin_timeout;
-                let (times, moves) = flight.idle;
-                flight.idle = if moves == self.moves { (times + 1, moves) } else { (1, self.moves) };
+                let (times, activity_count) = request.idle;
+                request.idle = if activity_count == self.activity_count {
+                    (times + 1, activity_count)
+                } else {
+                    (1, self.activity_count)
+                };
                 due.push(*key);
             }
         }
         due
     }
 
-    /// When the next request that was taken should have begun.
+    /// Returns the earliest begin deadline.
     pub(super) fn next_overdue(&self) -> Option<Mono> {
-        self.flights
+        self.requests
             .values()
-            .filter_map(|flight| match flight.stage {
+            .filter_map(|request| match request.stage {
                 Stage::Taken(at) => Some(at),
                 Stage::Waiting | Stage::Begun => None,
             })
             .min()
     }
 
-    /// How many requests the copytool holds.
+    /// Returns the number of requests that the copytool holds.
     pub(super) fn len(&self) -> usize {
-        self.flights.len()
+        self.requests.len()
     }
 
-    /// How many ends are not acknowledged.
+    /// Returns the number of unacknowledged completions.
     pub(super) fn unacknowledged(&self) -> usize {
         self.unacked.len()
     }

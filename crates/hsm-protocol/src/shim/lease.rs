@@ -1,30 +1,31 @@
-//! The mover's lease: how long it may go on working without hearing from the daemon.
+//! The mover's lease, which limits how long it may keep working without a reply from the daemon.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, earlier};
 
-/// The shortest pause between renewals, however short the lease: a server that grants a millisecond must not keep us busy.
-const MIN_PAUSE: Duration = Duration::from_millis(100);
+/// Lower bound on the renewal interval, so that a very short lease cannot cause a busy loop.
+const MIN_RENEWAL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A lease is counted from when the message that the daemon answered was *sent*, so that it never ends later here than
-/// there, whatever the network does.
+/// A lease is counted from when the mover *sent* the message that the daemon confirmed. It therefore never
+/// expires later on the mover than on the daemon, regardless of network delays.
 #[derive(Debug, Default)]
 pub(super) struct Lease {
-    /// Until when it holds; `None` when the daemon grants none.
+    /// Expiry time; `None` if the daemon grants no leases.
     until: Option<Mono>,
-    /// What the daemon last granted.
+    /// The lease duration that the daemon last granted.
     granted: Duration,
-    /// Next renewal, on a connection whose `ehlo` was answered with a lease.
+    /// Time of the next renewal. Set only while connected to a daemon that granted a lease.
     renew_at: Option<Mono>,
     serial: u64,
-    /// Renewals not answered on this connection, oldest first: serial, and when it was sent.
+    /// Serial number and send time of each unconfirmed renewal on this connection, oldest first.
     pending: VecDeque<(u64, Mono)>,
 }
 
 impl Lease {
-    /// `ehlo`, sent at `sent`, was answered with a lease (zero for none).
+    /// Starts the lease granted in reply to an `ehlo` that was sent at `sent`. A zero duration means no
+    /// lease.
     pub(super) fn granted(&mut self, sent: Mono, granted: Duration) {
         self.pending.clear();
         self.granted = granted;
@@ -33,24 +34,24 @@ impl Lease {
             self.renew_at = None;
         } else {
             self.until = Some(sent + granted);
-            self.renew_at = Some(sent + self.pause());
+            self.renew_at = Some(sent + self.renewal_interval());
         }
     }
 
-    /// Whether to send a renewal now: its serial number.
+    /// Returns the serial number of a new renewal if one is due.
     pub(super) fn renewal(&mut self, now: Mono) -> Option<u64> {
         self.renew_at.filter(|at| *at <= now)?;
         self.serial += 1;
         self.pending.push_back((self.serial, now));
-        self.renew_at = Some(now + self.pause());
+        self.renew_at = Some(now + self.renewal_interval());
         Some(self.serial)
     }
 
-    fn pause(&self) -> Duration {
-        (self.granted / 3).max(MIN_PAUSE)
+    fn renewal_interval(&self) -> Duration {
+        (self.granted / 3).max(MIN_RENEWAL_INTERVAL)
     }
 
-    /// The daemon answered the renewal with this number.
+    /// Extends the lease after the daemon confirmed the renewal with this serial number.
     pub(super) fn renewed(&mut self, serial: u64, granted: Duration) {
         let Some(position) = self.pending.iter().position(|(number, _)| *number == serial) else { return };
         let (_, sent) = self.pending[position];
@@ -59,24 +60,25 @@ impl Lease {
         self.until = Some(self.until.map_or(sent + granted, |until| until.max(sent + granted)));
     }
 
-    /// When a connection that does not answer renewals is given up: a third of the lease is left then to find another.
-    pub(super) fn silent_at(&self) -> Option<Mono> {
+    /// Returns when to close a connection that does not confirm renewals. A third of the lease then remains
+    /// for reconnecting.
+    pub(super) fn reply_deadline(&self) -> Option<Mono> {
         self.pending.front().map(|(_, sent)| *sent + self.granted / 3)
     }
 
-    /// The connection is gone; the lease runs on until it lapses.
+    /// Stops renewals after a disconnect. The lease stays valid until it expires.
     pub(super) fn disconnected(&mut self) {
         self.pending.clear();
         self.renew_at = None;
     }
 
-    /// Until when the lease holds.
+    /// Returns the expiry time.
     pub(super) fn until(&self) -> Option<Mono> {
         self.until
     }
 
-    /// When there is something to do.
+    /// Returns the time of the next renewal or renewal timeout.
     pub(super) fn next_deadline(&self) -> Option<Mono> {
-        earlier(self.renew_at, self.silent_at())
+        earlier(self.renew_at, self.reply_deadline())
     }
 }

@@ -1,4 +1,4 @@
-//! Which server to connect to, and when to try again.
+//! Server selection and reconnect backoff.
 
 use std::time::Duration;
 
@@ -6,25 +6,26 @@ use coordinatool_base::time::Mono;
 
 use super::event::Effect;
 
-/// Pause after the first round of failures; each further round adds as much, up to [`MAX_PAUSE`].
-const PAUSE: Duration = Duration::from_secs(1);
-/// The longest pause between two rounds, the C library's only one.
-const MAX_PAUSE: Duration = Duration::from_secs(5);
+/// Delay after every server has failed once. Each further failed round adds this amount, up to
+/// [`MAX_BACKOFF`].
+const BACKOFF_STEP: Duration = Duration::from_secs(1);
+/// Maximum delay between two rounds. The C library always uses this delay.
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// Addresses older than this are resolved again after a failed round.
-const ADDRESS_AGE: Duration = Duration::from_secs(30);
+const MAX_ADDRESS_AGE: Duration = Duration::from_secs(30);
 
 /// State of the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
-    /// Not connected; the next attempt starts then.
+    /// Not connected. The next attempt starts at `retry_at`.
     Idle { retry_at: Mono },
     /// Names are being resolved.
     Resolving,
-    /// A connection was asked for.
+    /// A connection attempt is in progress.
     Connecting { conn: u64, deadline: Mono },
-    /// `ehlo` was sent.
+    /// `ehlo` was sent and its reply is pending.
     Handshake { conn: u64, sent: Mono, deadline: Mono },
-    /// `ehlo` was answered.
+    /// The handshake succeeded.
     Ready { conn: u64, since: Mono },
 }
 
@@ -34,25 +35,25 @@ pub(super) struct Link {
     pub(super) state: State,
     servers: usize,
     resolved_at: Mono,
-    /// Server of the present or next attempt.
+    /// Index of the server for the current or next attempt.
     current: usize,
-    /// Attempts that failed since one last succeeded.
+    /// Number of failed attempts since the last successful one.
     failures: u32,
-    conns: u64,
-    /// Spreads movers that lost the same server.
-    spread: Duration,
+    last_conn: u64,
+    /// Per-mover extra delay, so that movers that lost the same server do not all reconnect simultaneously.
+    jitter: Duration,
 }
 
 impl Link {
-    pub(super) fn new(spread: Duration) -> Self {
+    pub(super) fn new(jitter: Duration) -> Self {
         Self {
             state: State::Idle { retry_at: Mono(0) },
             servers: 0,
             resolved_at: Mono(0),
             current: 0,
             failures: 0,
-            conns: 0,
-            spread,
+            last_conn: 0,
+            jitter,
         }
     }
 
@@ -64,7 +65,7 @@ impl Link {
         }
         let round_failed =
             self.servers > 0 && self.failures > 0 && (self.failures as usize).is_multiple_of(self.servers);
-        if self.servers == 0 || (round_failed && now.since(self.resolved_at) >= ADDRESS_AGE) {
+        if self.servers == 0 || (round_failed && now.since(self.resolved_at) >= MAX_ADDRESS_AGE) {
             self.state = State::Resolving;
             return Some(Effect::Resolve);
         }
@@ -72,23 +73,23 @@ impl Link {
     }
 
     fn connect(&mut self, now: Mono, timeout: Duration) -> Effect {
-        self.conns += 1;
-        let conn = self.conns;
+        self.last_conn += 1;
+        let conn = self.last_conn;
         self.state = State::Connecting { conn, deadline: now + timeout };
         Effect::Connect { conn, server: self.current }
     }
 
-    /// Names were resolved to so many addresses.
+    /// Handles a name lookup that returned `servers` addresses.
     pub(super) fn resolved(&mut self, now: Mono, servers: usize, timeout: Duration) -> Option<Effect> {
         if self.state != State::Resolving {
             return None;
         }
         self.resolved_at = now;
         if servers == 0 {
-            // Keep what was known before: a name server that is away need not stop us.
+            // Keep the previous addresses, so that a DNS outage does not prevent reconnecting.
             self.failures = self.failures.saturating_add(1);
             if self.servers == 0 {
-                self.state = State::Idle { retry_at: now + self.pause(self.failures) };
+                self.state = State::Idle { retry_at: now + self.backoff(self.failures) };
                 return None;
             }
         } else {
@@ -98,12 +99,12 @@ impl Link {
         Some(self.connect(now, timeout))
     }
 
-    /// The present connection or attempt has failed: when to try again.
+    /// Schedules the next attempt after the current connection or attempt has failed.
     pub(super) fn failed(&mut self, now: Mono) {
         let retry_at = if let State::Ready { since, .. } = self.state {
             self.failures = 0;
-            // One that knew us and failed at once perhaps always will.
-            now + if now.since(since) >= MAX_PAUSE { self.spread } else { self.pause(1) }
+            // Back off if the connection failed soon after its handshake, because that may happen every time.
+            now + if now.since(since) >= MAX_BACKOFF { self.jitter } else { self.backoff(1) }
         } else {
             self.failures = self.failures.saturating_add(1);
             if self.servers > 1 {
@@ -111,17 +112,17 @@ impl Link {
             }
             let rounds = self.failures / u32::try_from(self.servers.max(1)).unwrap_or(u32::MAX);
             let mid_round = self.servers > 1 && !(self.failures as usize).is_multiple_of(self.servers);
-            if mid_round { now } else { now + self.pause(rounds) }
+            if mid_round { now } else { now + self.backoff(rounds) }
         };
         self.state = State::Idle { retry_at };
     }
 
-    /// `ehlo` was answered.
+    /// Records that the handshake succeeded.
     pub(super) fn ready(&mut self, now: Mono, conn: u64) {
         self.state = State::Ready { conn, since: now };
     }
 
-    /// Number of the present connection, whatever its state.
+    /// Returns the id of the current connection, in any state.
     pub(super) fn conn(&self) -> Option<u64> {
         match self.state {
             State::Idle { .. } | State::Resolving => None,
@@ -131,7 +132,7 @@ impl Link {
         }
     }
 
-    /// Number of the connection on which requests may be sent.
+    /// Returns the id of the connection if its handshake has succeeded.
     pub(super) fn ready_conn(&self) -> Option<u64> {
         match self.state {
             State::Ready { conn, .. } => Some(conn),
@@ -139,7 +140,7 @@ impl Link {
         }
     }
 
-    /// When there is something to do.
+    /// Returns the time of the next attempt or connection timeout.
     pub(super) fn next_deadline(&self) -> Option<Mono> {
         match self.state {
             State::Idle { retry_at } => Some(retry_at),
@@ -148,7 +149,7 @@ impl Link {
         }
     }
 
-    fn pause(&self, rounds: u32) -> Duration {
-        (PAUSE * rounds.clamp(1, 5)).min(MAX_PAUSE) + self.spread
+    fn backoff(&self, rounds: u32) -> Duration {
+        (BACKOFF_STEP * rounds.clamp(1, 5)).min(MAX_BACKOFF) + self.jitter
     }
 }

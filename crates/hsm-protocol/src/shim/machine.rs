@@ -1,4 +1,4 @@
-//! The state machine itself.
+//! Event handling of the mover state machine.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -8,10 +8,11 @@ use lustreapi_sys::hal::{Item, ListBuilder};
 
 use super::config::ShimConfig;
 use super::event::{Effect, Event, Level};
-use super::in_flight::Flights;
+use super::in_flight::InFlight;
 use super::lease::Lease;
 use super::link::{Link, State};
 use crate::action::{Action, ActionItem, RequestKey};
+use crate::errno::{self, EALREADY, EIO, ENOENT};
 use crate::message::{Ehlo, Features};
 use crate::wire::client::{Failure, ReceivedList, ReplyError, ServerMessage};
 use crate::wire::{DecodeError, Decoder, Limits, client};
@@ -23,18 +24,18 @@ enum SessionError {
     Decode(DecodeError),
     #[error(transparent)]
     Reply(ReplyError),
-    #[error("the server refuses us: {0}")]
+    #[error("the coordinator rejected this mover's handshake: {0}")]
     EhloRefused(Failure),
-    #[error("the server gives no work: {0}")]
+    #[error("the coordinator rejected the request for work: {0}")]
     RecvRefused(Failure),
-    #[error("the server does not prolong the lease: {0}")]
+    #[error("the coordinator rejected the lease renewal: {0}")]
     LeaseRefused(Failure),
-    #[error("the server sends work that was not asked for")]
+    #[error("the coordinator sent work that this mover did not request")]
     UnrequestedWork,
-    #[error("the server sends work for file system {received}, not {expected}")]
+    #[error("the coordinator sent work for file system {received}, but this mover serves {expected}")]
     WrongFileSystem { received: String, expected: String },
     /// Holds the name of the command.
-    #[error("unexpected answer to {0} from the server")]
+    #[error("unexpected {0} reply from the coordinator")]
     UnexpectedReply(&'static str),
 }
 
@@ -44,57 +45,55 @@ pub struct Shim {
     config: ShimConfig,
     link: Link,
     decoder: Decoder,
-    flights: Flights,
-    /// Received, not yet read by the copytool.
+    in_flight: InFlight,
+    /// Lists received from the daemon that the copytool has not read yet.
     lists: VecDeque<ReceivedList>,
     lease: Lease,
-    /// The copytool called recv and has got nothing yet.
-    wanted: bool,
-    /// A `recv` is not answered yet on this connection.
-    asked: bool,
-    /// Requests that were refused and not handed out again.
+    /// The copytool called `llapi_hsm_copytool_recv` and has not received a list yet.
+    work_wanted: bool,
+    /// A `recv` on this connection is waiting for its reply.
+    recv_pending: bool,
+    /// Requests that were refused and have not been dispatched to this mover again.
     refused: BTreeSet<RequestKey>,
-    /// When to reconnect so that requests that were given up are seen to be free.
+    /// When to reconnect in order to return abandoned requests. The daemon releases them because the new
+    /// `ehlo` does not claim them.
     give_back_at: Option<Mono>,
-    /// Why the last attempt to connect failed, so that it is said once and not every few seconds.
+    /// Cause of the last failed connection attempt. Repeats of it are logged only at debug level.
     last_failure: String,
 }
 
-/// How long to gather abandoned requests before reconnecting without them.
+/// How long to collect abandoned requests before reconnecting to return them.
 const GIVE_BACK_DELAY: Duration = Duration::from_millis(500);
 
-/// What the daemon and the MDT are told about the request of a file that is gone.
-const ENOENT: i32 = 2;
-/// What the daemon is told about a request that an idle copytool has dropped.
-const EIO: i32 = 5;
-/// What the MDT is told about an ARCHIVE of those.
-const EALREADY: i32 = 114;
-/// A copytool that begins and ends nothing for this many `begin_timeout`s has no queue of its own.
-const IDLE_TIMES: u32 = 10;
-/// What a copytool acknowledges a cancel with that it cannot carry out.
-const ENOSYS: i32 = 38;
+/// If the copytool is idle for this many `begin_timeout` periods, it has dropped the requests that it has not
+/// begun. They cannot be waiting in an internal queue.
+const MAX_IDLE_TIMEOUTS: u32 = 10;
+/// The status with which a copytool acknowledges a cancel request that it cannot perform.
+const CANCEL_UNSUPPORTED: i32 = errno::ENOSYS;
 
 impl Shim {
-    /// A mover that is not connected yet: the first [`Event::Tick`] starts it.
+    /// Creates a disconnected mover. The first [`Event::Tick`] starts connecting.
     pub fn new(config: ShimConfig) -> Self {
-        // Up to a quarter of a second, by the mover's name, so that movers do not all come back at once.
+        // Derive up to 250 ms of jitter from the mover id, so that movers do not all reconnect
+        // simultaneously.
         let hash = config.client_id.bytes().fold(5381u64, |h, b| h.wrapping_mul(33) ^ u64::from(b));
         Self {
             link: Link::new(Duration::from_millis(hash % 250)),
             decoder: Decoder::new(Self::limits(&config)),
             config,
-            flights: Flights::default(),
+            in_flight: InFlight::default(),
             lists: VecDeque::new(),
             lease: Lease::default(),
-            wanted: false,
-            asked: false,
+            work_wanted: false,
+            recv_pending: false,
             refused: BTreeSet::new(),
             give_back_at: None,
             last_failure: String::new(),
         }
     }
 
-    /// Items cost more as JSON than in a list: names of fields, and six bytes for some characters.
+    /// Returns decoder limits well above the copytool's buffer size. Items are larger as JSON, which adds
+    /// field names and escapes some characters as six bytes.
     fn limits(config: &ShimConfig) -> Limits {
         Limits {
             message_bytes: (config.max_bytes as usize).saturating_mul(8).max(8 << 20),
@@ -102,12 +101,12 @@ impl Shim {
         }
     }
 
-    /// Takes one event and appends to `effects` what follows from it.
+    /// Processes one event and appends the resulting effects to `effects`.
     pub fn handle(&mut self, now: Mono, event: Event<'_>, effects: &mut Vec<Effect>) {
         match event {
             Event::Resolved { servers } => {
                 if servers == 0 {
-                    self.complain("cannot resolve the name of the server", effects);
+                    self.log_connect_failure("cannot resolve its host name", effects);
                 }
                 effects.extend(self.link.resolved(now, servers, self.config.handshake_timeout));
             }
@@ -118,21 +117,22 @@ impl Shim {
                 }
             }
             Event::Received { conn, bytes } => self.received(now, conn, bytes, effects),
-            Event::WorkWanted => self.wanted = true,
-            Event::Begun { key } => self.flights.begun(&key),
-            // The end of an attempt that was refused after it ended is of no interest to the daemon.
+            Event::WorkWanted => self.work_wanted = true,
+            Event::Begun { key } => self.in_flight.begun(&key),
+            // The request was refused before this completion was processed, so the daemon does not expect it.
             Event::Ended(end) | Event::Withheld(end) if self.refused.contains(&end.key) => {}
             Event::Ended(end) => {
-                self.flights.ended(end, false);
-                if end.cancel && end.status != ENOSYS {
+                self.in_flight.ended(end, false);
+                if end.cancel && end.status != CANCEL_UNSUPPORTED {
                     self.cancel_acknowledged(end.key, effects);
                 }
             }
-            Event::Withheld(end) => self.flights.ended(end, true),
+            Event::Withheld(end) => self.in_flight.ended(end, true),
             Event::Abandoned { key } => {
-                if self.flights.forget(&key).is_some() {
+                if self.in_flight.forget(&key).is_some() {
                     self.refused.insert(key);
-                    // An `ehlo` that is yet to be sent says it; one that was sent has claimed the request.
+                    // A future `ehlo` omits the request. If the current `ehlo` was already sent, only a
+                    // reconnect can return the request.
                     if matches!(self.link.state, State::Handshake { .. } | State::Ready { .. }) {
                         self.give_back_at = self.give_back_at.or(Some(now + GIVE_BACK_DELAY));
                     }
@@ -148,29 +148,29 @@ impl Shim {
         self.advance(now, effects);
     }
 
-    /// What time and state ask for, after every event.
+    /// Runs after every event: handles timeouts, reconnects and sends pending messages.
     fn advance(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         let is_due = |at: Option<Mono>| at.is_some_and(|at| at <= now);
-        let given_up = match self.link.state {
-            State::Connecting { deadline, .. } if deadline <= now => Some("connecting takes too long"),
-            State::Handshake { deadline, .. } if deadline <= now => Some("no answer to ehlo"),
-            State::Ready { .. } if is_due(self.lease.silent_at()) => {
-                Some("no answer to a renewal of the lease")
+        let close_reason = match self.link.state {
+            State::Connecting { deadline, .. } if deadline <= now => Some("connection attempt timed out"),
+            State::Handshake { deadline, .. } if deadline <= now => Some("no reply to the handshake (ehlo)"),
+            State::Ready { .. } if is_due(self.lease.reply_deadline()) => Some("no reply to a lease renewal"),
+            State::Ready { .. } if is_due(self.give_back_at) => {
+                Some("closed the connection to return abandoned requests")
             }
-            State::Ready { .. } if is_due(self.give_back_at) => Some("reconnecting to give requests back"),
             _ => None,
         };
-        if let Some((conn, reason)) = self.link.conn().zip(given_up) {
+        if let Some((conn, reason)) = self.link.conn().zip(close_reason) {
             effects.push(Effect::Close { conn });
             self.drop_connection(now, reason, effects);
         }
         effects.extend(self.link.attempt(now, self.config.handshake_timeout));
         if let Some(conn) = self.link.ready_conn() {
             let mut bytes = Vec::new();
-            while let Some((end, withheld)) = self.flights.next_unsent() {
+            while let Some((end, withheld)) = self.in_flight.next_unsent() {
                 let write = if withheld {
                     client::write_withheld
-                } else if end.cancel && end.status == ENOSYS {
+                } else if end.cancel && end.status == CANCEL_UNSUPPORTED {
                     client::write_goes_on
                 } else if end.unheard && !end.cancel {
                     client::write_unheard
@@ -182,35 +182,39 @@ impl Shim {
             if let Some(serial) = self.lease.renewal(now) {
                 client::write_lease(serial, &mut bytes);
             }
-            if (self.wanted || self.config.eager) && !self.asked && self.lists.is_empty() {
+            if (self.work_wanted || self.config.eager) && !self.recv_pending && self.lists.is_empty() {
                 let limit = |max: Option<u32>| max.map_or(-1, |max| i32::try_from(max).unwrap_or(i32::MAX));
                 let ShimConfig { max_archive, max_restore, max_remove, max_bytes, .. } = self.config;
                 let archive = limit(max_archive);
                 let restore = limit(max_restore);
                 let remove = limit(max_remove);
                 client::write_recv(archive, restore, remove, max_bytes, &mut bytes);
-                self.asked = true;
+                self.recv_pending = true;
             }
             if !bytes.is_empty() {
                 effects.push(Effect::Send { conn, bytes });
             }
         }
         if !self.config.begin_timeout.is_zero() {
-            let overdue = self.flights.overdue(now, self.config.begin_timeout);
+            let overdue = self.in_flight.overdue(now, self.config.begin_timeout);
             effects.extend(overdue.into_iter().map(|key| Effect::Probe { key }));
         }
     }
 
     fn connected(&mut self, now: Mono, conn: u64, effects: &mut Vec<Effect>) {
-        let State::Connecting { conn: present, .. } = self.link.state else { return };
-        if present != conn {
+        let State::Connecting { conn: current, .. } = self.link.state else { return };
+        if current != conn {
             return;
         }
         self.decoder = Decoder::new(Self::limits(&self.config));
         let mut bytes = Vec::new();
-        let claims: Vec<ActionItem> = self.flights.claims().cloned().collect();
+        let claims: Vec<ActionItem> = self.in_flight.claims().cloned().collect();
         if !claims.is_empty() {
-            log(effects, Level::Info, format!("claiming {} requests from before", claims.len()));
+            log(
+                effects,
+                Level::Info,
+                format!("claiming {} requests from the previous connection", claims.len()),
+            );
         }
         let ehlo = Ehlo {
             id: Some(self.config.client_id.clone()),
@@ -244,7 +248,7 @@ impl Shim {
         }
     }
 
-    /// Takes one message of the daemon. An error ends the connection.
+    /// Handles one message from the daemon. The caller closes the connection on error.
     fn message(
         &mut self,
         now: Mono,
@@ -253,7 +257,7 @@ impl Shim {
     ) -> Result<(), SessionError> {
         match (self.link.state, message) {
             (State::Handshake { conn, sent, .. }, ServerMessage::Ehlo(Ok(reply))) => {
-                log(effects, Level::Info, "the server knows us".to_owned());
+                log(effects, Level::Info, "the coordinator accepted the handshake".to_owned());
                 self.last_failure.clear();
                 self.link.ready(now, conn);
                 self.lease.granted(sent, Duration::from_millis(reply.lease_ms));
@@ -261,7 +265,7 @@ impl Shim {
                     self.refuse(&key, effects);
                 }
             }
-            // C answers an ehlo with bad archive ids as if it were a done.
+            // The C coordinatool rejects an `ehlo` with invalid archive ids by sending a `done` error.
             (
                 State::Handshake { .. },
                 ServerMessage::Ehlo(Err(failure)) | ServerMessage::Done(Err(failure)),
@@ -269,8 +273,8 @@ impl Shim {
                 return Err(SessionError::EhloRefused(failure));
             }
             (State::Ready { .. }, ServerMessage::Recv(Ok(list))) => {
-                if !self.asked {
-                    // Whoever sends lists unasked could fill our memory with them.
+                if !self.recv_pending {
+                    // Accepting unsolicited lists would let the server exhaust this process's memory.
                     return Err(SessionError::UnrequestedWork);
                 }
                 if *list.fsname != *self.config.fsname {
@@ -279,7 +283,7 @@ impl Shim {
                         expected: self.config.fsname.clone(),
                     });
                 }
-                self.asked = false;
+                self.recv_pending = false;
                 self.arrived(list, effects);
             }
             (State::Ready { .. }, ServerMessage::Recv(Err(failure))) => {
@@ -298,27 +302,32 @@ impl Shim {
     }
 
     fn acknowledged(&mut self, outcome: Result<(), Failure>, effects: &mut Vec<Effect>) {
-        let (level, text) = match (self.flights.acknowledged(), outcome) {
-            (Some(end), Ok(())) => (Level::Debug, format!("the server knows that {} has ended", end.key)),
-            // Sending it again would get the same answer.
-            (Some(end), Err(failure)) => {
-                (Level::Error, format!("the server does not take the end of {}: {failure}", end.key))
+        let (level, text) = match (self.in_flight.acknowledged(), outcome) {
+            (Some(end), Ok(())) => {
+                (Level::Debug, format!("the coordinator acknowledged the completion of {}", end.key))
             }
-            (None, _) => (Level::Warn, "the server acknowledges an end that was not sent".to_owned()),
+            // Do not resend the completion: it would be rejected again.
+            (Some(end), Err(failure)) => {
+                (Level::Error, format!("the coordinator rejected the completion of {}: {failure}", end.key))
+            }
+            (None, _) => (
+                Level::Warn,
+                "the coordinator acknowledged a completion that this mover did not send".to_owned(),
+            ),
         };
         log(effects, level, text);
     }
 
-    /// Takes a list: what the copytool has already is not given to it twice.
+    /// Queues a received list for the copytool, without the requests that the copytool already holds.
     fn arrived(&mut self, mut work: ReceivedList, effects: &mut Vec<Effect>) {
         work.items.retain(|item| {
             if item.action == Action::Cancel {
                 return true;
             }
             let key = item.key();
-            let is_new = self.flights.arrive(item);
+            let is_new = self.in_flight.arrive(item);
             if !is_new {
-                let text = format!("{} was sent again while it is running: ignored", item.fid);
+                let text = format!("ignoring a duplicate request for {}: it is already running", item.fid);
                 log(effects, Level::Warn, text);
             } else if self.refused.remove(&key) {
                 effects.push(Effect::Revived { key });
@@ -332,44 +341,51 @@ impl Shim {
     }
 
     fn refuse(&mut self, key: &RequestKey, effects: &mut Vec<Effect>) {
-        self.flights.forget_ends(key);
-        if self.flights.forget(key).is_some() {
-            log(effects, Level::Warn, format!("{key} is not ours any more: its attempt is stopped"));
+        self.in_flight.forget_ends(key);
+        if self.in_flight.forget(key).is_some() {
+            log(effects, Level::Warn, format!("{key} is no longer assigned to this mover; stopping it"));
             self.refused.insert(*key);
             effects.push(Effect::Refused { key: *key });
         }
     }
 
-    /// The MDT and the daemon take the request for cancelled, so it must not begin any more.
+    /// Prevents a request from beginning once the MDT and the daemon consider it cancelled.
     fn cancel_acknowledged(&mut self, key: RequestKey, effects: &mut Vec<Effect>) {
-        if self.flights.awaits_begin(&key) {
-            self.flights.forget(&key);
+        if self.in_flight.awaits_begin(&key) {
+            self.in_flight.forget(&key);
             self.refused.insert(key);
             effects.push(Effect::Refused { key });
         } else {
-            // The library blocked new attempts before it acknowledged the cancel. None is pending, so the block can go.
+            // The library blocked new attempts before it acknowledged the cancel. No attempt is pending, so
+            // lift the block.
             effects.push(Effect::Revived { key });
         }
     }
 
-    /// Whether the copytool took a request and returned silently: its file is gone, which is nothing unusual for a REMOVE, or
-    /// the copytool does nothing at all, for so long that the request is not in a queue of its own.
+    /// Returns whether the copytool has silently dropped a request that it read. This is assumed if the file
+    /// no longer exists (except for a REMOVE, where that is normal), or if the copytool has been idle for too
+    /// long to have the request in an internal queue.
     fn was_dropped(&self, key: &RequestKey, gone: bool) -> bool {
-        let Some(item) = self.flights.dropped(key) else { return false };
-        gone && item.action != Action::Remove || self.flights.idle_times(key) >= IDLE_TIMES
+        let Some(item) = self.in_flight.dropped(key) else { return false };
+        gone && item.action != Action::Remove || self.in_flight.idle_timeouts(key) >= MAX_IDLE_TIMEOUTS
     }
 
-    /// A request that the copytool has dropped: nobody else will end it.
+    /// Fails a request that the copytool has dropped, because nothing else would complete it.
     fn end_dropped(&mut self, key: &RequestKey, gone: bool, effects: &mut Vec<Effect>) {
-        let Some(item) = self.flights.dropped(key) else { return };
+        let Some(item) = self.in_flight.dropped(key) else { return };
         let item = Box::new(item.clone());
         let status = if gone && item.action != Action::Remove { ENOENT } else { EIO };
-        // An ARCHIVE that fails may make a file dirty that somebody archived meanwhile, unless it fails with this.
+        // A failed ARCHIVE can mark a file dirty that another request has archived in the meantime. EALREADY
+        // avoids that.
         let errno = if status == EIO && item.action == Action::Archive { EALREADY } else { status };
-        let why = if status == ENOENT { "its file is gone" } else { "the copytool is idle" };
-        log(effects, Level::Warn, format!("{key} was taken but never begun, and {why}: ended"));
+        let why = if status == ENOENT { "its file no longer exists" } else { "the copytool is idle" };
+        log(
+            effects,
+            Level::Warn,
+            format!("failing request {key}: the copytool received it but never began it, and {why}"),
+        );
         let end = super::End { key: *key, dfid: item.dfid, status, unheard: false, cancel: false };
-        self.flights.ended(end, false);
+        self.in_flight.ended(end, false);
         self.refused.insert(*key);
         effects.push(Effect::Refused { key: *key });
         effects.push(Effect::EndAtLustre { item, errno });
@@ -377,35 +393,36 @@ impl Shim {
 
     fn drop_connection(&mut self, now: Mono, reason: &str, effects: &mut Vec<Effect>) {
         if self.link.ready_conn().is_some() {
-            log(effects, Level::Warn, format!("lost the server: {reason}; reconnecting"));
+            log(effects, Level::Warn, format!("disconnected from the coordinator: {reason}; reconnecting"));
         } else {
-            self.complain(reason, effects);
+            self.log_connect_failure(reason, effects);
         }
         self.link.failed(now);
-        self.flights.disconnected();
+        self.in_flight.disconnected();
         self.lease.disconnected();
-        self.asked = false;
+        self.recv_pending = false;
     }
 
-    fn complain(&mut self, reason: &str, effects: &mut Vec<Effect>) {
+    fn log_connect_failure(&mut self, reason: &str, effects: &mut Vec<Effect>) {
         let level = if self.last_failure == reason { Level::Debug } else { Level::Warn };
-        log(effects, level, format!("cannot connect: {reason}; trying again"));
+        log(effects, level, format!("cannot connect to the coordinator: {reason}; retrying"));
         reason.clone_into(&mut self.last_failure);
     }
 
-    /// When [`Event::Tick`] is wanted at the latest.
+    /// Returns the latest time at which the caller must send [`Event::Tick`].
     pub fn next_deadline(&self) -> Option<Mono> {
-        let overdue = if self.config.begin_timeout.is_zero() { None } else { self.flights.next_overdue() };
+        let overdue = if self.config.begin_timeout.is_zero() { None } else { self.in_flight.next_overdue() };
         let give_back = self.link.ready_conn().and(self.give_back_at);
         let connection = earlier(self.link.next_deadline(), self.lease.next_deadline());
         earlier(connection, earlier(overdue, give_back))
     }
 
-    /// The next action list for the copytool, ready for it to read. Call [`Event::WorkWanted`] when there is none.
+    /// Returns the next action list in the binary format that the copytool reads. If there is none, send
+    /// [`Event::WorkWanted`].
     pub fn take_list(&mut self, now: Mono) -> Option<Vec<u8>> {
         while let Some(mut work) = self.lists.pop_front() {
-            // What was refused meanwhile is not handed out.
-            work.items.retain(|item| item.action == Action::Cancel || self.flights.holds(&item.key()));
+            // Skip requests that were refused after the list arrived.
+            work.items.retain(|item| item.action == Action::Cancel || self.in_flight.holds(&item.key()));
             if work.items.is_empty() {
                 continue;
             }
@@ -428,52 +445,54 @@ impl Shim {
                 });
             }
             let requests = work.items.iter().filter(|item| item.action != Action::Cancel);
-            self.flights.taken(now, self.config.begin_timeout, requests.map(ActionItem::key));
-            self.wanted = false;
+            self.in_flight.taken(now, self.config.begin_timeout, requests.map(ActionItem::key));
+            self.work_wanted = false;
             return Some(list.finish());
         }
         None
     }
 
-    /// Whether [`Self::take_list`] has something to give.
+    /// Returns whether a list is queued for [`Self::take_list`].
     pub fn has_list(&self) -> bool {
         !self.lists.is_empty()
     }
 
-    /// Asks for work from now on whether or not the copytool is in recv: it polls a descriptor instead.
+    /// Requests work from now on even while the copytool is not in `llapi_hsm_copytool_recv`. For copytools
+    /// that poll a descriptor.
     pub fn set_eager(&mut self) {
         self.config.eager = true;
     }
 
-    /// Until when the lease holds. `None` when the daemon grants no leases, and work need not stop.
+    /// Returns when the lease expires. `None` means that the daemon grants no leases, so work never has to
+    /// stop.
     pub fn lease_until(&self) -> Option<Mono> {
         self.lease.until()
     }
 
-    /// Whether the daemon has answered `ehlo` on the present connection.
+    /// Returns whether the handshake on the current connection has succeeded.
     pub fn is_ready(&self) -> bool {
         self.link.ready_conn().is_some()
     }
 
-    /// Number of the present connection, whatever its state.
+    /// Returns the id of the current connection, in any state.
     pub fn conn(&self) -> Option<u64> {
         self.link.conn()
     }
 
-    /// Whether an attempt at this request may go on, or begin: it is among those that the daemon gave to this mover and has
-    /// not been refused.
+    /// Returns whether an attempt at this request may begin or continue: the daemon dispatched it to this
+    /// mover and has not refused it since.
     pub fn holds(&self, key: &RequestKey) -> bool {
-        self.flights.holds(key)
+        self.in_flight.holds(key)
     }
 
-    /// Actions handed to the copytool or about to be, not ended.
+    /// Returns the number of requests that were received and have not completed.
     pub fn in_flight(&self) -> usize {
-        self.flights.len()
+        self.in_flight.len()
     }
 
-    /// Ends that the daemon has not acknowledged.
+    /// Returns the number of completions that the daemon has not acknowledged.
     pub fn unacknowledged(&self) -> usize {
-        self.flights.unacknowledged()
+        self.in_flight.unacknowledged()
     }
 }
 

@@ -1,9 +1,9 @@
-//! The mover's side of the protocol, as a pure state machine: what `libcoordinatool_client.so` does between a copytool
-//! and the daemon.
+//! The mover's side of the protocol as a pure state machine. `libcoordinatool_client.so` runs it between a
+//! copytool and the daemon.
 //!
-//! [`Shim`] is handed [`Event`]s with the time and answers with [`Effect`]s. It keeps the connection, the actions that the
-//! copytool holds, the ends that the daemon has not acknowledged, and the lease. Sockets, pipes, clocks and the real
-//! liblustreapi are the shell's (the `preload` crate) or the simulator's.
+//! [`Shim`] takes [`Event`]s with the current time and returns [`Effect`]s. It tracks the connection, the
+//! requests that the copytool holds, the completions that the daemon has not acknowledged, and the lease. The
+//! caller (the `preload` crate or the simulator) provides sockets, pipes, clocks and the real liblustreapi.
 
 mod config;
 pub mod event;

@@ -1,4 +1,4 @@
-//! Tests of the wire format as a whole.
+//! Tests of the wire format across encoder and decoder.
 
 mod wire_client;
 mod wire_decoder;

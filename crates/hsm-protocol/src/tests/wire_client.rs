@@ -1,4 +1,5 @@
-//! The mover's side: the members and the order of the C client, and what it makes of both servers' answers.
+//! Tests of the client side: it writes the same members in the same order as the C client, and parses replies
+//! of both servers.
 
 use crate::action::{Action, ActionItem, RequestKey};
 use crate::message::{Done, Ehlo, EhloReply, Features, Lock, Message, Recv, Reply, WorkList};
@@ -28,7 +29,7 @@ const ITEM: &str = concat!(
 );
 
 #[test]
-fn requests_are_the_c_client_s_bytes() {
+fn messages_match_the_c_client_byte_for_byte() {
     assert_eq!(written(|out| write_ehlo(&Ehlo::default(), out)), r#"{"command": "ehlo"}"#);
     let ehlo = Ehlo {
         id: Some("m0".into()),
@@ -84,7 +85,7 @@ fn requests_are_the_c_client_s_bytes() {
 }
 
 #[test]
-fn the_daemon_reads_what_the_client_writes() {
+fn client_messages_round_trip() {
     let ehlo = Ehlo {
         id: Some("m\"0\"".into()),
         fsname: Some("testfs0".into()),
@@ -118,7 +119,7 @@ fn the_daemon_reads_what_the_client_writes() {
 }
 
 #[test]
-fn the_client_reads_what_the_daemon_writes() {
+fn daemon_replies_round_trip() {
     let refused = vec![RequestKey { cookie: u64::MAX, fid: Fid::new(1, u32::MAX, 0) }];
     let ehlo = EhloReply { lease_ms: 60_000, refused };
     let failure = |status, error: &str| Failure { status, error: error.into() };
@@ -148,7 +149,7 @@ fn the_client_reads_what_the_daemon_writes() {
 }
 
 #[test]
-fn work_travels_whole_and_exactly_to_those_who_announced_it() {
+fn binary_data_is_sent_only_to_peers_that_support_it() {
     let items = vec![item(b"tag=a"), item(b"\xff\0"), ActionItem { action: Action::Cancel, ..item(b"") }];
     let mut work = WorkList { archive_id: 0, flags: 4, items: items.clone(), binary_data: true };
     let json = written(|out| write_work(&work, "testfs0", out));
@@ -167,22 +168,25 @@ fn work_travels_whole_and_exactly_to_those_who_announced_it() {
 }
 
 #[test]
-fn answers_that_are_none_say_why() {
+fn invalid_replies_give_specific_errors() {
     let cases = [
-        (r#"{"command": "recv"}"#, "answer to recv without `hsm_action_list`"),
-        (r#"{"command": "recv", "hsm_action_list": 3}"#, "answer to recv without `hsm_action_list`"),
-        (r#"{"hsm_action_list": {"list": []}, "command": "recv"}"#, "list of version 0, only 1 is known"),
+        (r#"{"command": "recv"}"#, "the recv reply has no `hsm_action_list`"),
+        (r#"{"command": "recv", "hsm_action_list": 3}"#, "the recv reply has no `hsm_action_list`"),
+        (
+            r#"{"hsm_action_list": {"list": []}, "command": "recv"}"#,
+            "unsupported action list version 0; expected 1",
+        ),
         (
             r#"{"hsm_action_list": {"hal_version": 1, "list": []}, "command": "recv"}"#,
-            "answer to recv without `hal_fsname`",
+            "the recv reply has no `hal_fsname`",
         ),
         (
             r#"{"hsm_action_list": {"hal_version": 1, "hal_fsname": "a", "list": 1}, "command": "recv"}"#,
-            "answer to recv without `list`",
+            "the recv reply has no `list`",
         ),
         (
             r#"{"hsm_action_list": {"hal_version": 1, "hal_fsname": "a", "list": [{}]}, "command": "recv"}"#,
-            "item 0 of the list: `hai_action` is missing",
+            "invalid item 0 in the action list: `hai_action` is missing",
         ),
         (r#"{"command": "hello"}"#, "unknown command `hello`"),
         (r#"{"status": 22}"#, "unknown command ``"),

@@ -1,10 +1,12 @@
-//! The decoder takes any stream apart the same way, however it is cut, and never holds more than it must.
+//! Tests that the decoder's output does not depend on how the stream is split, and that its memory use is
+//! bounded.
 
 use crate::wire::decoder::Found;
 use crate::wire::{DecodeError, Decoder, Limits};
 use proptest::prelude::*;
 
-/// All objects of a stream pushed in pieces that end at `cuts`, and how it ended.
+/// Decodes a stream that is split at the offsets in `cuts`. Returns the objects, and the number of pending
+/// bytes or the error.
 fn objects(stream: &[u8], cuts: &[usize], limits: Limits) -> (Vec<Vec<u8>>, Result<usize, DecodeError>) {
     let mut decoder = Decoder::new(limits);
     let mut out = Vec::new();
@@ -24,10 +26,11 @@ fn objects(stream: &[u8], cuts: &[usize], limits: Limits) -> (Vec<Vec<u8>>, Resu
     (out, Ok(decoder.pending_bytes()))
 }
 
-/// C: "half an object; one space; a trailing newline; a top-level `3`: all other clients hang while connected". Here each
-/// of them is either nothing or an error, at once.
+/// In the C server, half an object, a single space, a trailing newline or a top-level `3` blocks all other
+/// clients while that peer is connected. This decoder never blocks: it waits for more input or fails
+/// immediately.
 #[test]
-fn streams_end_as_the_table_says() {
+fn streams_give_the_expected_objects_and_errors() {
     let unexpected = |byte, at| DecodeError::Unexpected { found: Found(byte), at };
     let not_object = |byte, at| DecodeError::NotAnObject { found: Found(byte), at };
     let limits = Limits { message_bytes: 40, depth: 4 };
@@ -72,7 +75,7 @@ fn streams_end_as_the_table_says() {
 }
 
 #[test]
-fn errors_say_what_and_where_and_stay() {
+fn errors_include_the_position_and_are_permanent() {
     let mut decoder = Decoder::new(Limits::default());
     decoder.push(b"{} nonsense");
     assert!(decoder.next_object().unwrap().is_some());
@@ -81,12 +84,12 @@ fn errors_say_what_and_where_and_stay() {
     decoder.push(b"{}");
     assert_eq!(decoder.next_object(), Err(error));
     let error = objects(b"{\"a\":\x07", &[], Limits::default()).1.unwrap_err();
-    assert_eq!(error.to_string(), "no JSON: unexpected byte 0x07 at byte 5");
+    assert_eq!(error.to_string(), "invalid JSON: unexpected byte 0x07 at byte 5");
 }
 
-/// C allocates 1 MiB for each message; a big one here leaves nothing behind.
+/// The C server allocates 1 MiB per message. This decoder releases its buffer after a large message.
 #[test]
-fn memory_goes_back_after_a_big_message() {
+fn memory_is_released_after_a_large_message() {
     let mut decoder = Decoder::new(Limits { message_bytes: 16 << 20, depth: 8 });
     let big = format!("{{\"a\": \"{}\"}}", "x".repeat(8 << 20));
     for piece in big.as_bytes().chunks(64 << 10) {
@@ -98,7 +101,8 @@ fn memory_goes_back_after_a_big_message() {
     assert!(decoder.capacity() <= 64 << 10, "{}", decoder.capacity());
 }
 
-/// An endless message takes no more memory than the limit and a read, doubled by the growth of the buffer.
+/// An unterminated message uses at most twice the size limit plus one read, because the buffer grows by
+/// doubling.
 #[test]
 fn an_endless_message_is_cut_off() {
     let mut decoder = Decoder::new(Limits { message_bytes: 1 << 20, depth: 8 });
@@ -119,7 +123,7 @@ fn an_endless_message_is_cut_off() {
     assert_eq!(decoder.capacity(), 0);
 }
 
-/// JSON objects as text, with strings full of brackets, quotes and escapes.
+/// Generates JSON objects whose strings contain many brackets, quotes and escapes.
 fn object() -> impl Strategy<Value = String> {
     let leaf = prop_oneof![
         any::<i64>().prop_map(|n| n.to_string()),
@@ -141,7 +145,7 @@ fn object() -> impl Strategy<Value = String> {
     value.prop_map(|value| if value.starts_with('{') { value } else { format!("{{\"v\":{value} }}") })
 }
 
-/// Pieces of objects, good ones and others, together as long as several blocks of 64 bytes.
+/// Generates valid and invalid JSON fragments that together span several 64-byte blocks.
 fn pieces() -> impl Strategy<Value = String> {
     let piece = prop_oneof![
         8 => Just("{\"hai_cookie\": 123456, \"hai_fid\": {\"f_seq\": 8589935617, \"f_oid\": 1}, \"hai_gid\": "),
@@ -152,9 +156,9 @@ fn pieces() -> impl Strategy<Value = String> {
     prop::collection::vec(piece, 0..40).prop_map(|pieces| pieces.concat())
 }
 
-/// What follows a brace may stand in the next block.
+/// The byte after an opening brace may be in the next block.
 #[test]
-fn a_brace_at_any_place_is_followed_by_a_quote_or_its_end() {
+fn the_byte_after_a_brace_is_checked_at_every_offset() {
     for pad in 0..130 {
         for next in ["1", ",", "{", "[", "]", "}, ", "\"x\": 1}, ", " 1", " }, ", " \"x\": 1}, "] {
             let stream =
@@ -168,9 +172,9 @@ fn a_brace_at_any_place_is_followed_by_a_quote_or_its_end() {
 }
 
 proptest! {
-    /// Single bytes are looked at one by one, many at once in blocks.
+    /// Input pushed byte by byte takes the scalar path, while input pushed all at once is scanned in blocks.
     #[test]
-    fn blocks_and_bytes_say_the_same(
+    fn block_and_byte_scanning_agree(
         stream in pieces(),
         message_bytes in 100usize..1000,
         depth in 2usize..10,
@@ -196,7 +200,7 @@ proptest! {
     }
 
     #[test]
-    fn garbage_ends_the_same_way_however_it_is_cut(
+    fn garbage_gives_the_same_result_for_any_split(
         stream in "[{}\\[\\]\"\\\\:, a1\n]{0,60}",
         cuts in prop::collection::vec(0usize..60, 0..10),
     ) {

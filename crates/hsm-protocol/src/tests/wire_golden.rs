@@ -1,4 +1,4 @@
-//! What a real C server said, byte for byte: `tests/data/golden/` holds recorded sessions.
+//! Byte-for-byte comparisons with sessions recorded from a real C server (`tests/data/golden/`).
 
 use crate::message::{Message, Reply, WorkList};
 use crate::wire::{
@@ -10,16 +10,16 @@ const T0: &str = include_str!("../../../../tests/data/golden/t0-both-sides.txt")
 const T1: &str = include_str!("../../../../tests/data/golden/t1-protocol-status-cancel-queue.txt");
 const T2: &str = include_str!("../../../../tests/data/golden/t2-nonutf8-dup-partial.txt");
 const T7: &str = include_str!("../../../../tests/data/golden/t7-batch-hostmapping.txt");
-/// What the C server and the C library said to each other over a real Lustre (2.17), as the server logged it.
+/// Traffic between the C server and the C library on a real Lustre 2.17, taken from the server's log.
 const REAL: &str = include_str!("../../../../tests/data/golden/real-lustre-journal.txt");
 
-/// The answers in a session: in t0 after `S> `, in the others after a label.
+/// Returns the server's replies in a session. They follow `S> ` in t0 and a label in the other transcripts.
 fn answers(session: &str) -> impl Iterator<Item = &str> {
     session.lines().filter_map(|line| {
         let at = line.find("{\"")?;
         let (label, answer) = line.split_at(at);
         let ours = label.is_empty() || label == "S> " || label.ends_with(": ") && !label.starts_with("C>");
-        // Redis keeps items without spaces.
+        // Skip redis dumps, whose items contain no spaces.
         (ours && answer.contains("\"command\": ")).then(|| answer.trim_end())
     })
 }
@@ -28,7 +28,7 @@ fn text(bytes: Vec<u8>) -> String {
     String::from_utf8(bytes).unwrap()
 }
 
-/// Writes with our server what we understood of an answer.
+/// Parses a reply and encodes it again with our encoder. Returns `None` for `status` replies.
 fn rewritten(answer: &str) -> Option<String> {
     let mut out = Vec::new();
     let failed = |command, failure: &crate::wire::Failure| {
@@ -58,14 +58,14 @@ fn rewritten(answer: &str) -> Option<String> {
         ServerMessage::Recv(Err(failure)) => failed("recv", &failure),
         ServerMessage::Done(Err(failure)) => failed("done", &failure),
         ServerMessage::Lock(Err(failure)) => failed("lock", &failure),
-        ServerMessage::Lease(lease) => panic!("C knows no leases: {lease:?}"),
+        ServerMessage::Lease(lease) => panic!("unexpected lease reply from the C server: {lease:?}"),
     };
     write_reply(&reply, &mut out);
     Some(text(out))
 }
 
 #[test]
-fn our_answers_are_the_c_servers_bytes() {
+fn replies_match_the_c_server_byte_for_byte() {
     let mut seen = 0;
     for answer in answers(T1).chain(answers(T7)).chain(answers(T2)).filter(|a| a.ends_with('}')) {
         if let Some(ours) = rewritten(answer) {
@@ -73,11 +73,11 @@ fn our_answers_are_the_c_servers_bytes() {
             seen += 1;
         }
     }
-    assert_eq!(seen, 19, "the sessions hold this many answers other than status");
+    assert_eq!(seen, 19, "wrong number of non-status replies in the sessions");
 }
 
 #[test]
-fn what_the_c_server_and_its_movers_said_over_a_real_lustre() {
+fn a_c_session_on_a_real_lustre_is_reproduced() {
     let mut answered = 0;
     let mut asked = std::collections::BTreeMap::new();
     for line in REAL.lines() {
@@ -112,15 +112,15 @@ fn what_the_c_server_and_its_movers_said_over_a_real_lustre() {
         };
         *asked.entry(kind).or_insert(0) += 1;
     }
-    assert_eq!(answered, 30, "answers other than status");
+    assert_eq!(answered, 30, "wrong number of non-status replies");
     let asked: Vec<_> = asked.into_iter().collect();
     assert_eq!(asked, [("done", 13), ("ehlo", 10), ("recv", 11), ("status", 6)]);
 }
 
-/// In t0 the items came through `queue` with `hai_data` before `hal_archive_id`, and C kept the order of its sender. We
-/// always write the order of the items that C made itself (t1, t7).
+/// In t0 the items were submitted through `queue` with `hai_data` before `hal_archive_id`, and the C server
+/// preserved that order. We always use the member order of items that the C server creates itself (t1, t7).
 #[test]
-fn queued_items_are_answered_in_the_order_of_c_s_own_items() {
+fn queued_items_are_written_in_the_c_server_member_order() {
     let mut seen = 0;
     for answer in answers(T0) {
         let Some(ours) = rewritten(answer) else { continue };
@@ -132,15 +132,15 @@ fn queued_items_are_answered_in_the_order_of_c_s_own_items() {
         assert_eq!(ours, want);
         seen += 1;
     }
-    assert_eq!(seen, 9, "t0 holds this many answers other than status");
+    assert_eq!(seen, 9, "wrong number of non-status replies in t0");
 }
 
 #[test]
-fn what_the_client_of_t0_sent_is_understood() {
+fn client_messages_of_session_t0_are_parsed() {
     let mut kinds = Vec::new();
     for line in T0.lines().filter_map(|line| line.strip_prefix("C> ")) {
         if !line.ends_with('}') {
-            continue; // The transcript cut the long one.
+            continue; // The transcript truncates the long message.
         }
         kinds.push(match parse_message(line.as_bytes()).unwrap() {
             Message::Ehlo(ehlo) => {
@@ -165,7 +165,7 @@ fn what_the_client_of_t0_sent_is_understood() {
     assert_eq!(kinds.join(" "), want);
 }
 
-/// `hgetall coordinatool_requests` of the C server.
+/// The input is the output of `hgetall coordinatool_requests` on the C server's redis.
 #[test]
 fn items_in_redis_keep_their_bytes() {
     let items: Vec<&str> = T1.lines().filter(|line| line.starts_with("{\"hai_action\":")).collect();
@@ -178,9 +178,9 @@ fn items_in_redis_keep_their_bytes() {
     }
 }
 
-/// `coordinatool-client -v -v` on a pipe: indented by jansson.
+/// The expected text is the piped output of the C `coordinatool-client -v -v`, which jansson indents.
 #[test]
-fn indentation_is_jansson_s() {
+fn indentation_matches_jansson() {
     let start = T1.find("{\n  \"command\": \"status\"").unwrap();
     let end = start + T1[start..].find("\n}Got status reply").unwrap() + 2;
     let shown = &T1[start..end];
@@ -192,7 +192,7 @@ fn indentation_is_jansson_s() {
 }
 
 #[test]
-fn a_whole_session_comes_apart_however_it_is_cut() {
+fn a_session_is_decoded_for_any_chunk_size() {
     let stream: String = answers(T1).chain(answers(T7)).collect();
     let want: Vec<&str> = answers(T1).chain(answers(T7)).collect();
     for size in [1, 2, 3, 7, 64, 1000, stream.len()] {
@@ -204,7 +204,7 @@ fn a_whole_session_comes_apart_however_it_is_cut() {
                 got.push(text(object.to_vec()));
             }
         }
-        assert_eq!(got, want, "in pieces of {size} bytes");
+        assert_eq!(got, want, "chunk size {size}");
         assert_eq!(decoder.pending_bytes(), 0);
     }
 }

@@ -1,4 +1,5 @@
-//! What peers may send to the daemon, and what it makes of it: as sloppy as C, except where that loses data.
+//! Tests of the daemon's message parser, which is as lenient as the C server except where that would lose
+//! data.
 
 use crate::action::Action;
 use crate::message::{Done, Ehlo, Features, Lock, Message, Queue, Recv};
@@ -9,7 +10,8 @@ fn parse(json: &str) -> Message {
     parse_message(json.as_bytes()).unwrap_or_else(|error| panic!("{json}: {error}"))
 }
 
-/// An item as the C server writes it, with `{}` replaced.
+/// Returns an item as the C server writes it, with the members in `changes` replaced. An empty value removes
+/// the member.
 fn item(changes: &[(&str, &str)]) -> String {
     let fid = r#"{"f_seq": 8589935617, "f_oid": 1, "f_ver": 0}"#;
     let mut members = vec![
@@ -43,7 +45,7 @@ fn queue(items: &[String]) -> Queue {
 }
 
 #[test]
-fn absent_and_odd_members_count_as_c_counts_them() {
+fn missing_and_mistyped_members_are_treated_as_in_c() {
     let all = Recv { max_archive: None, max_restore: None, max_remove: None, max_bytes: 1 << 20 };
     let done = |cookie, status| Message::Done(Done { cookie, dfid: Fid::new(1, 4, 0), status });
     let unheard = |cookie, status| Message::Unheard(Done { cookie, dfid: Fid::new(1, 4, 0), status });
@@ -66,13 +68,13 @@ fn absent_and_odd_members_count_as_c_counts_them() {
         (format!(r#"{{"command":"done","archive_id":2,"hai_cookie":1,{key},"status":16}}"#), done(1, 16)),
         (format!(r#"{{"command":"done","hai_cookie":1,{key},"status":-1}}"#), done(1, -1)),
         (format!(r#"{{"command":"done","hai_cookie":1,{key},"status":4294967296}}"#), done(1, i32::MAX)),
-        // A C mover sends the lower half of cookie 0x80000001, sign and all.
+        // A C mover sends cookie 0x80000001 as a signed 32-bit integer.
         (format!(r#"{{"command":"done","hai_cookie":-2147483647,{key}}}"#), done(0xffff_ffff_8000_0001, 0)),
         (format!(r#"{{"command":"done",{key},"hai_cookie":18446744073709551615}}"#), done(u64::MAX, 0)),
         (format!(r#"{{"command":"done","hai_cookie":1,{key},"status":38,"goes_on":1}}"#), Message::GoesOn),
         (format!(r#"{{"command":"done","hai_cookie":1,{key},"status":2,"unheard":1}}"#), unheard(1, 2)),
         (format!(r#"{{"command":"done","hai_cookie":1,{key},"status":2,"unheard":0}}"#), done(1, 2)),
-        // A success that the MDT did not take is none.
+        // `unheard` is ignored if the status is 0.
         (format!(r#"{{"command":"done","hai_cookie":1,{key},"status":0,"unheard":1}}"#), done(1, 0)),
         (r#"{"command":"done","hai_cookie":12345}"#.into(), Message::DoneIncomplete),
         (format!(r#"{{"command":"done","hai_cookie":"1",{key}}}"#), Message::DoneIncomplete),
@@ -95,7 +97,7 @@ fn absent_and_odd_members_count_as_c_counts_them() {
             r#"{"command":"queue","fsname":"a\u0000b","hsm_action_items":[]}"#.into(),
             Message::Queue(Queue { fsname: Some("a".into()), items: Some(vec![]), bad_items: 0 }),
         ),
-        // Of a member that comes twice the last one counts, as with jansson.
+        // If a member appears twice, the last one wins, as with jansson.
         (
             r#"{"command":"recv","command":"lock","locked":1,"locked":0}"#.into(),
             Message::Lock(Some(Lock::Unlocked)),
@@ -107,7 +109,7 @@ fn absent_and_odd_members_count_as_c_counts_them() {
 }
 
 #[test]
-fn ehlo_says_who_and_what() {
+fn ehlo_members_are_parsed() {
     let features = Features { binary_data: true, lease: true };
     let cases = [
         (r#"{"command":"ehlo"}"#, Ehlo::default()),
@@ -142,7 +144,7 @@ fn ehlo_says_who_and_what() {
 }
 
 #[test]
-fn what_c_answers_by_closing_is_an_error() {
+fn messages_that_make_c_disconnect_are_errors() {
     let long = format!("{{\"command\":\"ehlo\",\"id\":\"{}\"}}", "x".repeat(1025));
     let many = format!("{{\"command\":\"ehlo\",\"archive_ids\":[{}1]}}", "1,".repeat(1024));
     let cases = [
@@ -228,8 +230,8 @@ fn bad_items_are_named_and_good_ones_are_kept() {
     }
 }
 
-/// C: `REMOVE` with archive id 0 aborted the server, and its redis recovery refused to start ("hai did not contain
-/// archive_id").
+/// In the C server, a `REMOVE` with archive id 0 caused an abort, and recovery from redis then failed with
+/// "hai did not contain archive_id".
 #[test]
 fn a_remove_may_have_archive_id_zero() {
     let queue = queue(&[item(&[("hai_action", "22"), ("hal_archive_id", "0")])]);
@@ -256,7 +258,7 @@ fn numbers_of_either_sign_are_the_same_bits() {
 }
 
 #[test]
-fn members_that_nobody_knows_travel_with_the_item() {
+fn unknown_members_are_preserved() {
     let json = item(&[("x", r#"{ "b" : [1, 2.50, "c , d"] }"#), ("y\\u0041\\n", "null"), ("timestamp", "7")]);
     let items = queue(&[json]).items.unwrap();
     assert_eq!(&*items[0].extra, r#""x":{"b":[1,2.50,"c , d"]},"yA\n":null"#);
@@ -267,9 +269,9 @@ fn members_that_nobody_knows_travel_with_the_item() {
     assert!(text.ends_with(tail), "{text}");
 }
 
-/// C: "non-UTF-8 data: request dropped (ENOMEM)".
+/// The C server drops a request with non-UTF-8 user data (ENOMEM).
 #[test]
-fn data_of_any_bytes_travels_exactly_between_our_programs() {
+fn binary_user_data_round_trips() {
     use crate::wire::{Accept, ItemStyle, parse_item, write_item};
     let mut item = queue(&[item(&[])]).items.unwrap().remove(0);
     let cases: [(&[u8], &str, &str); 3] = [
@@ -292,9 +294,9 @@ fn data_of_any_bytes_travels_exactly_between_our_programs() {
     }
 }
 
-/// C: "non-array hsm_action_items -> success with nothing queued".
+/// The C server reports success and queues nothing if `hsm_action_items` is not an array.
 #[test]
-fn items_that_are_no_array_are_an_empty_list() {
+fn non_array_items_count_as_an_empty_list() {
     for items in ["3", "{}", "\"x\"", "null", r#"{"hai_action": 20}"#] {
         let json = format!("{{\"command\":\"queue\",\"hsm_action_items\":{items}}}");
         let want = Queue { fsname: None, items: Some(vec![]), bad_items: 0 };
@@ -302,12 +304,13 @@ fn items_that_are_no_array_are_an_empty_list() {
     }
 }
 
-/// C: "100 MB array of ints as hsm_action_items: hang + 2 GB memory". Here each is one bad item and nothing is kept.
+/// A 100 MB integer array in `hsm_action_items` makes the C server hang and use 2 GB. Our parser counts each
+/// element as a bad item and stores none.
 #[test]
 fn a_long_array_of_integers_is_only_counted() {
     let n = 300_000;
     let json = format!("{{\"command\":\"queue\",\"hsm_action_items\":[{}1]}}", "1,".repeat(n - 1));
-    let Message::Queue(queue) = parse(&json) else { panic!("not a queue") };
+    let Message::Queue(queue) = parse(&json) else { panic!("expected a queue message") };
     assert_eq!((queue.items.unwrap().capacity(), queue.bad_items), (0, n));
 }
 

@@ -1,5 +1,5 @@
-//! The side of movers and of `coordinatool-client`: writes requests with the members and the order of the C client, reads
-//! answers of both servers.
+//! The client side of the protocol, used by movers and the command line. It writes the same members in the
+//! same order as the C client, and parses replies from both our server and the C server.
 
 use coordinatool_base::json::{ObjectWriter, push_array, push_int};
 use lustreapi_sys::Fid;
@@ -8,11 +8,11 @@ use serde::de::MapAccess;
 
 use super::EXTENSION_VERSION;
 use super::item::{Accept, ItemError, ItemSeed, ItemStyle, next_fid, write_fid, write_item};
-use super::value::{Any, Each, Integer, Member, Number, Text, next, skip, whole};
+use super::value::{Any, Each, Integer, Member, Number, Text, next, parse_complete, skip};
 use crate::action::{ActionItem, RequestKey};
 use crate::message::{Ehlo, EhloReply, Features, Lock};
 
-/// Appends `ehlo`. Names and lists that are empty are left out, as are the extensions when no feature is set.
+/// Appends `ehlo`. Empty names and lists are omitted, as are the extensions if no feature is set.
 pub fn write_ehlo(ehlo: &Ehlo, out: &mut Vec<u8>) {
     let mut object = ObjectWriter::new(out, true);
     object
@@ -38,7 +38,7 @@ pub fn write_ehlo(ehlo: &Ehlo, out: &mut Vec<u8>) {
     object.end();
 }
 
-/// Appends `recv`. Limits of -1 mean none.
+/// Appends `recv`. A limit of -1 means unlimited.
 pub fn write_recv(max_archive: i32, max_restore: i32, max_remove: i32, max_bytes: u32, out: &mut Vec<u8>) {
     ObjectWriter::new(out, true)
         .string("command", b"recv")
@@ -56,24 +56,26 @@ fn begin_done(cookie: u64, dfid: Fid, status: i32, out: &mut Vec<u8>) -> ObjectW
     object
 }
 
-/// Appends `done`, with all 64 bits of the cookie (C movers cut it to 32).
+/// Appends `done` with the full 64-bit cookie (C movers truncate it to 32 bits).
 pub fn write_done(cookie: u64, dfid: Fid, status: i32, out: &mut Vec<u8>) {
     begin_done(cookie, dfid, status, out).end();
 }
 
-/// Appends `done` of a mover that cannot cancel what it was told to cancel: it goes on with that. A C server takes it for
-/// the end, as from a C mover; ours knows by the extra member that it is none.
+/// Appends a `done` which reports that the copytool cannot cancel the request and keeps running it. A C
+/// server treats it as a completion, as it would from a C mover. Our server recognizes the `goes_on` member.
 pub fn write_goes_on(cookie: u64, dfid: Fid, status: i32, out: &mut Vec<u8>) {
     begin_done(cookie, dfid, status, out).int("goes_on", 1).end();
 }
 
-/// Appends `done` of a copytool that succeeded while the MDT did not take its end: `status` is what the MDT said. A C server
-/// takes it for any failure; ours knows by the extra member that the work is done.
+/// Appends a `done` which reports that the copytool succeeded but the MDT did not accept the completion;
+/// `status` is the MDT's error. A C server treats it as an ordinary failure. Our server recognizes from the
+/// `unheard` member that the work was done.
 pub fn write_unheard(cookie: u64, dfid: Fid, status: i32, out: &mut Vec<u8>) {
     begin_done(cookie, dfid, status, out).int("unheard", 1).end();
 }
 
-/// Appends `done` of a restore that found no usable copy, and whose error the library has not reported to the MDT.
+/// Appends `done` for a restore that found no usable copy and whose error the library has not reported to the
+/// MDT.
 pub fn write_withheld(cookie: u64, dfid: Fid, status: i32, out: &mut Vec<u8>) {
     begin_done(cookie, dfid, status, out).int("withheld", 1).end();
 }
@@ -93,21 +95,23 @@ pub fn write_status(verbose: i64, out: &mut Vec<u8>) {
     ObjectWriter::new(out, true).string("command", b"status").int("verbose", verbose).end();
 }
 
-/// Appends `lease`, which only servers that granted one in `ehlo` understand (C closes the connection).
+/// Appends `lease`. Send it only to a server that granted a lease in its `ehlo` reply; a C server closes the
+/// connection.
 pub fn write_lease(serial: u64, out: &mut Vec<u8>) {
     ObjectWriter::new(out, true).string("command", b"lease").wide("serial", serial).end();
 }
 
-/// Writes one `queue` bit by bit: the caller may send and empty the buffer between any two calls.
+/// Writes one `queue` message incrementally. The caller may send and clear the buffer between any two calls.
 #[derive(Debug)]
 pub struct QueueWriter {
     items: usize,
 }
 
 impl QueueWriter {
-    /// Begins the message. With a file system the server refuses the items if it serves another one.
+    /// Starts the message. If `fsname` is given, a server for another file system rejects the items.
     ///
-    /// The name is sent as `fsname`, which servers check. The C client sends it as `hal_fsname`, which none reads.
+    /// The name is sent as `fsname`, which servers check. The C client sends it as `hal_fsname`, which no
+    /// server reads.
     pub fn begin(fsname: Option<&str>, out: &mut Vec<u8>) -> Self {
         ObjectWriter::new(out, true)
             .string_or_nothing("fsname", fsname.unwrap_or_default().as_bytes())
@@ -116,7 +120,6 @@ impl QueueWriter {
         Self { items: 0 }
     }
 
-    /// Adds an item.
     pub fn item(&mut self, item: &ActionItem, out: &mut Vec<u8>) {
         if self.items > 0 {
             out.extend_from_slice(b", ");
@@ -125,108 +128,96 @@ impl QueueWriter {
         write_item(item, ItemStyle::WIRE_EXACT, out);
     }
 
-    /// Items so far.
+    /// Returns the number of items written so far.
     pub fn len(&self) -> usize {
         self.items
     }
 
-    /// Whether there is no item yet.
     pub fn is_empty(&self) -> bool {
         self.items == 0
     }
 
-    /// Ends the message. The server acts only now.
+    /// Finishes the message. The server processes no item before this.
     pub fn end(self, out: &mut Vec<u8>) {
         out.extend_from_slice(b"], \"command\": \"queue\"}");
     }
 }
 
-/// A server's refusal.
+/// An error reply from the server.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{} (status {status})", if error.is_empty() { "no detail" } else { error })]
+#[error("{} (status {status})", if error.is_empty() { "no error message" } else { error })]
 pub struct Failure {
-    /// Never 0. An errno, of either sign.
+    /// A nonzero errno, which may be positive or negative.
     pub status: i64,
-    /// What the server said, may be empty.
+    /// The server's error message, possibly empty.
     pub error: String,
 }
 
-/// A list of work.
+/// An action list received from the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReceivedList {
-    /// Archive id of all items.
+    /// Archive id shared by all items.
     pub archive_id: u32,
-    /// Flags of all items.
+    /// Flags shared by all items.
     pub flags: u64,
-    /// Name of the file system.
     pub fsname: String,
-    /// In the order of the server; cancels among them.
+    /// The requests in the server's order, including cancel requests.
     pub items: Vec<ActionItem>,
 }
 
-/// An answer of a server.
+/// A reply from the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ServerMessage {
-    /// To `ehlo`. A server that grants no lease gives 0 for it: C, and ours where the peer announced no feature.
+    /// Reply to `ehlo`. The lease is 0 if the server grants none: a C server never does, and ours does not if
+    /// the peer announced no features.
     Ehlo(Result<EhloReply, Failure>),
-    /// To `recv`.
     Recv(Result<ReceivedList, Failure>),
-    /// To `done`. C also answers an `ehlo` with bad archive ids so.
+    /// Reply to `done`. A C server also uses it to reject an `ehlo` with invalid archive ids.
     Done(Result<(), Failure>),
-    /// To `queue`. Even with a failure some items may have been taken.
+    /// Reply to `queue`. Some items may have been queued even if it reports a failure.
     Queue {
-        /// How many were queued.
+        /// Number of requests that were queued.
         enqueued: u64,
-        /// How many the server knew already.
+        /// Number of requests that were skipped as duplicates.
         skipped: u64,
-        /// What went wrong.
         failure: Option<Failure>,
     },
-    /// To `lock`.
     Lock(Result<(), Failure>),
-    /// To `status`: what it says is read from, or shown as, the object itself.
+    /// Reply to `status`. Callers read or display its content from the raw JSON object.
     Status(Result<(), Failure>),
-    /// To `lease`.
     Lease(Result<LeaseReply, Failure>),
 }
 
-/// A prolonged lease.
+/// Confirmation of a lease renewal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaseReply {
-    /// Of the request.
+    /// Serial number of the renewal.
     pub serial: u64,
-    /// Milliseconds from when that request was sent.
+    /// Lease duration in milliseconds, counted from when the renewal was sent.
     pub lease_ms: u64,
 }
 
-/// Why an answer is none. The connection is out of step and must be closed.
+/// An invalid reply. The connection is out of sync and must be closed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplyError {
-    /// No JSON after all.
     #[error("invalid JSON from the server: {0}")]
     Json(#[from] serde_json::Error),
-    /// No object, no `command`, or none that we know.
-    #[error("answer of the server with unknown command `{0}`")]
+    /// The reply is not an object, or its `command` is missing or unknown.
+    #[error("the server's reply has the unknown command `{0}`")]
     UnknownCommand(String),
-    /// The answer to `recv` has no list, and no error either.
-    #[error("answer to recv without `{0}`")]
+    /// The reply to `recv` has neither a complete list nor an error.
+    #[error("the recv reply has no `{0}`")]
     NoList(&'static str),
-    /// A list of another version.
-    #[error("list of version {0}, only {HAL_VERSION} is known")]
+    #[error("unsupported action list version {0}; expected {HAL_VERSION}")]
     ListVersion(i64),
-    /// An item that cannot be understood. As a mover cannot tell the server which one, it takes none of the list.
-    #[error("item {index} of the list: {error}")]
-    Item {
-        /// Which.
-        index: usize,
-        /// Why.
-        error: ItemError,
-    },
+    /// An item is invalid. The protocol cannot reject a single item, so the mover rejects the whole list.
+    #[error("invalid item {index} in the action list: {error}")]
+    Item { index: usize, error: ItemError },
 }
 
-/// Reads one answer of a server.
+/// Parses one reply from a server.
 pub fn parse_reply(object: &[u8]) -> Result<ServerMessage, ReplyError> {
-    let fields = whole(object, Any(Fields::default()))?;
+    let fields = parse_complete(object, Any(Fields::default()))?;
     fields.ok_or_else(|| ReplyError::UnknownCommand(String::new()))?.message()
 }
 
@@ -303,7 +294,7 @@ struct ListFields {
     archive_id: u32,
     flags: u64,
     fsname: Option<Box<str>>,
-    /// All items, or the first bad one.
+    /// All items, or the error for the first invalid one.
     items: Option<Result<Vec<ActionItem>, ReplyError>>,
 }
 
@@ -342,7 +333,7 @@ impl ListFields {
     }
 }
 
-/// What a server of ours adds to its answer to `ehlo`.
+/// Parses the extensions that our server adds to its `ehlo` reply.
 impl<'de> Member<'de> for EhloReply {
     fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
         match key {

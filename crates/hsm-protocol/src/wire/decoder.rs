@@ -1,67 +1,48 @@
-//! Takes a byte stream apart into top-level JSON objects.
+//! Splits a byte stream into top-level JSON objects.
 //!
-//! The decoder goes over each byte once, whatever way the stream was cut, and keeps no more than the object that is not
-//! complete yet. It finds where objects end; what they mean is read by [`super::request`] and [`super::client`].
+//! The decoder scans each byte once, regardless of how reads split the stream, and buffers only the
+//! incomplete object. It only finds object boundaries; [`super::request`] and [`super::client`] parse the
+//! content.
 
 use std::fmt;
 
 use super::scan::{BLOCK, Block};
 
-/// Bounds on what a peer may send.
+/// Limits on the messages that a peer may send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of one object.
+    /// Maximum size of one object in bytes.
     pub message_bytes: usize,
-    /// How deep objects and arrays may be nested, the outermost object included.
+    /// Maximum nesting depth of objects and arrays, including the outermost object.
     pub depth: usize,
 }
 
 impl Default for Limits {
-    /// 128 MiB, which is about 400,000 requests in one `queue` (the C client sends all it reads in one message), and 128
-    /// levels.
+    /// Allows 128 levels and 128 MiB, which is about 400,000 requests in one `queue`. The C client sends all
+    /// of its input in one message.
     fn default() -> Self {
         Self { message_bytes: 128 << 20, depth: 128 }
     }
 }
 
-/// Why a stream cannot be read any further. Positions count from the first byte of the connection.
+/// An unrecoverable stream error. `at` is a byte offset from the start of the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// Something else than an object at the top level.
+    /// A top-level value is not an object.
     #[error("expected a JSON object at byte {at}, found {found}")]
-    NotAnObject {
-        /// What was there.
-        found: Found,
-        /// Where.
-        at: u64,
-    },
-    /// A byte that cannot be at its place in any JSON text.
-    #[error("no JSON: unexpected {found} at byte {at}")]
-    Unexpected {
-        /// What was there.
-        found: Found,
-        /// Where.
-        at: u64,
-    },
+    NotAnObject { found: Found, at: u64 },
+    /// A byte that is invalid at this position in any JSON text.
+    #[error("invalid JSON: unexpected {found} at byte {at}")]
+    Unexpected { found: Found, at: u64 },
     /// An object longer than [`Limits::message_bytes`].
     #[error("message longer than {limit} bytes at byte {at}")]
-    TooLong {
-        /// The limit.
-        limit: usize,
-        /// Where it was passed.
-        at: u64,
-    },
+    TooLong { limit: usize, at: u64 },
     /// An object nested deeper than [`Limits::depth`].
     #[error("message nested deeper than {limit} levels at byte {at}")]
-    TooDeep {
-        /// The limit.
-        limit: usize,
-        /// Where it was passed.
-        at: u64,
-    },
+    TooDeep { limit: usize, at: u64 },
 }
 
-/// A byte as shown in an error.
+/// Formats a byte for an error message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Found(pub u8);
 
@@ -74,32 +55,32 @@ impl fmt::Display for Found {
     }
 }
 
-/// What a byte means outside of strings.
+/// The role of a byte outside strings.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Class {
-    /// Part of a number or of a literal, or a separator: of no interest here.
+    /// Part of a number or literal, or a separator. It does not affect object boundaries.
     Plain,
-    White,
+    Whitespace,
     Quote,
     Open,
     Close,
-    /// In no JSON text outside of a string.
-    Never,
+    /// Not valid JSON outside a string.
+    Invalid,
 }
 
 const CLASSES: [Class; 256] = {
-    let mut table = [Class::Never; 256];
+    let mut table = [Class::Invalid; 256];
     let mut byte = 0;
     while byte < table.len() {
         table[byte] = match byte as u8 {
             b'0'..=b'9' | b'+' | b'-' | b'.' | b'E' | b',' | b':' => Class::Plain,
             // The letters of `true`, `false` and `null`.
             b't' | b'r' | b'u' | b'e' | b'f' | b'a' | b'l' | b's' | b'n' => Class::Plain,
-            b' ' | b'\t' | b'\n' | b'\r' => Class::White,
+            b' ' | b'\t' | b'\n' | b'\r' => Class::Whitespace,
             b'"' => Class::Quote,
             b'{' | b'[' => Class::Open,
             b'}' | b']' => Class::Close,
-            _ => Class::Never,
+            _ => Class::Invalid,
         };
         byte += 1;
     }
@@ -110,7 +91,7 @@ fn class(byte: u8) -> Class {
     CLASSES[usize::from(byte)]
 }
 
-/// Where the scan stopped.
+/// The scanner's position in the JSON syntax.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     /// Between objects.
@@ -123,49 +104,48 @@ enum State {
     Escape,
 }
 
-/// How deep the objects are nested that are known by heart.
-const KNOWN_DEPTH: usize = 2;
+/// Maximum nesting depth of the messages that the fast path parses.
+const FAST_PATH_DEPTH: usize = 2;
 
-/// Buffers kept between messages are not larger than this.
-const KEEP: usize = 64 << 10;
+/// Buffer capacity that may be retained between messages.
+const MAX_RETAINED_BYTES: usize = 64 << 10;
 
-/// The decoder of one connection and direction.
+/// Decodes one direction of one connection.
 #[derive(Debug)]
 pub struct Decoder {
     limits: Limits,
     buffer: Vec<u8>,
-    /// Bytes of `buffer` that were handed out already.
-    taken: usize,
-    /// Bytes of `buffer` that were looked at.
+    /// Length of the prefix of `buffer` that was already returned to the caller.
+    consumed: usize,
+    /// Length of the prefix of `buffer` that was already scanned.
     scanned: usize,
-    /// Bytes that were dropped from the front of `buffer` so far.
+    /// Total number of bytes removed from the front of `buffer`.
     dropped: u64,
     state: State,
-    /// Closing brackets that are due, innermost last.
+    /// Stack of expected closing brackets, innermost last.
     open: Vec<u8>,
-    /// The last byte was `{`: only a member or the end may follow.
-    fresh: bool,
+    /// The last token was `{`, so only a key or `}` may follow.
+    after_open_brace: bool,
     failed: Option<DecodeError>,
 }
 
 impl Decoder {
-    /// A decoder at the start of a stream.
     pub fn new(limits: Limits) -> Self {
         Self {
             limits,
             buffer: Vec::new(),
-            taken: 0,
+            consumed: 0,
             scanned: 0,
             dropped: 0,
             state: State::Between,
             open: Vec::new(),
-            fresh: false,
+            after_open_brace: false,
             failed: None,
         }
     }
 
-    /// Appends what was read. The caller takes all objects out before it pushes more, so that the memory in use stays
-    /// below one message and one read.
+    /// Appends received bytes. Call [`Self::next_object`] until it returns `None` before pushing again, so
+    /// that memory use stays below one message plus one read.
     pub fn push(&mut self, bytes: &[u8]) {
         if self.failed.is_some() {
             return;
@@ -174,20 +154,20 @@ impl Decoder {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The next complete object, `None` when more bytes are needed. White space between objects is skipped. After an
-    /// error the stream is lost and the same error comes again.
+    /// Returns the next complete object, or `None` if more bytes are needed. Whitespace between objects is
+    /// skipped. After an error, every call returns that error.
     pub fn next_object(&mut self) -> Result<Option<&[u8]>, DecodeError> {
         if let Some(error) = self.failed {
             return Err(error);
         }
         match self.scan() {
             Ok(Some(end)) => {
-                let start = self.taken;
-                self.taken = end;
+                let start = self.consumed;
+                self.consumed = end;
                 Ok(Some(&self.buffer[start..end]))
             }
             Ok(None) => {
-                // The memory of a long message that has been taken is not kept until more comes.
+                // Release the memory of a large consumed message now instead of at the next push.
                 self.compact();
                 Ok(None)
             }
@@ -200,10 +180,11 @@ impl Decoder {
         }
     }
 
-    /// What `read` knows by heart at the front of what is left, without a look for its end. `read` must take one whole
-    /// object, of at most [`KNOWN_DEPTH`] levels, and say how long it is.
+    /// Runs the fast-path parser `read` on the unscanned bytes, without first searching for the end of the
+    /// object. `read` must parse one complete object of at most [`FAST_PATH_DEPTH`] levels and return its
+    /// length.
     pub(super) fn next_known<T>(&mut self, read: impl FnOnce(&[u8]) -> Option<(T, usize)>) -> Option<T> {
-        if self.state != State::Between || self.failed.is_some() || self.limits.depth < KNOWN_DEPTH {
+        if self.state != State::Between || self.failed.is_some() || self.limits.depth < FAST_PATH_DEPTH {
             return None;
         }
         let (known, length) = read(&self.buffer[self.scanned..])?;
@@ -211,16 +192,17 @@ impl Decoder {
             return None;
         }
         self.scanned += length;
-        self.taken = self.scanned;
+        self.consumed = self.scanned;
         Some(known)
     }
 
-    /// Bytes of an object that is not complete. Not zero at the end of a stream means that the peer stopped midway.
+    /// Returns the size of the incomplete object. A nonzero value at the end of the stream means that the
+    /// peer disconnected mid-message.
     pub fn pending_bytes(&self) -> usize {
-        if self.state == State::Between { 0 } else { self.buffer.len() - self.taken }
+        if self.state == State::Between { 0 } else { self.buffer.len() - self.consumed }
     }
 
-    /// Memory held for the stream.
+    /// Returns the buffer's capacity in bytes.
     pub fn capacity(&self) -> usize {
         self.buffer.capacity()
     }
@@ -232,21 +214,22 @@ impl Decoder {
     /// Finds the end of the current object.
     fn scan(&mut self) -> Result<Option<usize>, DecodeError> {
         let mut i = self.scanned;
-        // Where something unusual is in a block, its bytes are looked at one by one.
+        // A block that the block scanner cannot handle is scanned byte by byte, and block scanning resumes at
+        // this offset.
         let mut blocks_from = i;
         while i < self.buffer.len() {
-            // Bytes beyond the limit are not looked at, so that it does not depend on how the stream was cut which of two
-            // errors comes.
+            // Never scan beyond the size limit, so that the reported error does not depend on how the stream
+            // was split.
             let stop = match self.state {
                 State::Between => self.buffer.len(),
-                _ => self.buffer.len().min(self.taken.saturating_add(self.limits.message_bytes)),
+                _ => self.buffer.len().min(self.consumed.saturating_add(self.limits.message_bytes)),
             };
             if i >= stop {
                 let limit = self.limits.message_bytes;
                 return Err(DecodeError::TooLong { limit, at: self.position(stop) });
             }
             if i >= blocks_from && matches!(self.state, State::Value | State::Text) {
-                let (at, end) = self.blocks(i, stop)?;
+                let (at, end) = self.scan_blocks(i, stop)?;
                 if end {
                     self.scanned = at;
                     self.state = State::Between;
@@ -261,13 +244,13 @@ impl Decoder {
             let rest = &self.buffer[i..stop];
             match self.state {
                 State::Between => {
-                    let Some(skip) = rest.iter().position(|b| class(*b) != Class::White) else {
+                    let Some(skip) = rest.iter().position(|b| class(*b) != Class::Whitespace) else {
                         i = self.buffer.len();
-                        self.taken = i;
+                        self.consumed = i;
                         break;
                     };
                     i += skip;
-                    self.taken = i;
+                    self.consumed = i;
                     if rest[skip] != b'{' {
                         return Err(DecodeError::NotAnObject {
                             found: Found(rest[skip]),
@@ -288,12 +271,14 @@ impl Decoder {
                     i += 1;
                 }
                 State::Value => {
-                    let Some(skip) = rest.iter().position(|b| class(*b) != Class::Plain || self.fresh) else {
+                    let Some(skip) =
+                        rest.iter().position(|b| class(*b) != Class::Plain || self.after_open_brace)
+                    else {
                         i = stop;
                         continue;
                     };
                     i += skip;
-                    if self.structure(rest[skip], i)? {
+                    if self.scan_structural_byte(rest[skip], i)? {
                         self.scanned = i + 1;
                         self.state = State::Between;
                         return Ok(Some(i + 1));
@@ -306,52 +291,53 @@ impl Decoder {
         Ok(None)
     }
 
-    /// Takes as many blocks as have nothing unusual in them. Returns where the next one starts, or where the object ends if
-    /// it does.
-    fn blocks(&mut self, from: usize, stop: usize) -> Result<(usize, bool), DecodeError> {
+    /// Scans whole blocks until one needs byte-by-byte handling. Returns the offset reached and whether the
+    /// object ends there.
+    fn scan_blocks(&mut self, from: usize, stop: usize) -> Result<(usize, bool), DecodeError> {
         let mut i = from;
         while let Some(bytes) = self.buffer[i..stop].first_chunk::<BLOCK>() {
             let block = Block::of(bytes);
             let strings = block.strings(self.state == State::Text);
             let braces = block.braces & !strings;
             let unusual = block.backslashes | !(strings | block.usual) | (braces << 1 & !block.quotes);
-            if unusual != 0 || self.fresh {
+            if unusual != 0 || self.after_open_brace {
                 break;
             }
             let mut brackets = block.brackets & !strings;
             while brackets != 0 {
                 let at = i + brackets.trailing_zeros() as usize;
                 brackets &= brackets - 1;
-                let end = self.structure(self.buffer[at], at)?;
-                // Behind each brace is a quote, unless that is in the next block.
-                self.fresh = false;
+                let end = self.scan_structural_byte(self.buffer[at], at)?;
+                // The check above guarantees a quote after each `{`, unless that byte is in the next block.
+                self.after_open_brace = false;
                 if end {
                     return Ok((at + 1, true));
                 }
             }
-            self.fresh = braces >> (BLOCK - 1) != 0;
+            self.after_open_brace = braces >> (BLOCK - 1) != 0;
             self.state = if strings >> (BLOCK - 1) != 0 { State::Text } else { State::Value };
             i += BLOCK;
         }
         Ok((i, false))
     }
 
-    /// Takes a byte outside of strings that is no plain one. Returns whether it ends the object.
-    fn structure(&mut self, byte: u8, at: usize) -> Result<bool, DecodeError> {
+    /// Handles a byte outside strings that is not `Class::Plain`. Returns whether it closes the top-level
+    /// object.
+    fn scan_structural_byte(&mut self, byte: u8, at: usize) -> Result<bool, DecodeError> {
         let unexpected = DecodeError::Unexpected { found: Found(byte), at: self.position(at) };
         let kind = class(byte);
-        if self.fresh && !matches!(byte, b'"' | b'}') && kind != Class::White {
+        if self.after_open_brace && !matches!(byte, b'"' | b'}') && kind != Class::Whitespace {
             return Err(unexpected);
         }
         match kind {
-            // Plain bytes come here only right after `{`, where they are refused above.
-            Class::White | Class::Plain => return Ok(false),
+            // A plain byte gets here only directly after `{`, and that case is rejected above.
+            Class::Whitespace | Class::Plain => return Ok(false),
             Class::Quote => self.state = State::Text,
             Class::Open => {
                 if self.open.len() >= self.limits.depth {
                     return Err(DecodeError::TooDeep { limit: self.limits.depth, at: self.position(at) });
                 }
-                // In ASCII, a closing brace or bracket is two after its opening one.
+                // In ASCII, each closing brace or bracket is its opening character plus 2.
                 self.open.push(byte + 2);
             }
             Class::Close => {
@@ -359,25 +345,26 @@ impl Decoder {
                     return Err(unexpected);
                 }
             }
-            Class::Never => return Err(unexpected),
+            Class::Invalid => return Err(unexpected),
         }
-        self.fresh = byte == b'{';
+        self.after_open_brace = byte == b'{';
         Ok(self.open.is_empty())
     }
 
-    /// Drops what was handed out, at a cost that each byte bears at most once.
+    /// Removes consumed bytes from the buffer. It waits until they are at least half of the buffer, so the
+    /// amortized cost per byte is constant.
     fn compact(&mut self) {
-        let left = self.buffer.len() - self.taken;
-        if left > self.taken && left > 0 {
+        let left = self.buffer.len() - self.consumed;
+        if left > self.consumed && left > 0 {
             return;
         }
-        self.buffer.copy_within(self.taken.., 0);
+        self.buffer.copy_within(self.consumed.., 0);
         self.buffer.truncate(left);
-        self.dropped += self.taken as u64;
-        self.scanned -= self.taken;
-        self.taken = 0;
-        if self.buffer.capacity() > KEEP && left < self.buffer.capacity() / 4 {
-            self.buffer.shrink_to(left.max(KEEP));
+        self.dropped += self.consumed as u64;
+        self.scanned -= self.consumed;
+        self.consumed = 0;
+        if self.buffer.capacity() > MAX_RETAINED_BYTES && left < self.buffer.capacity() / 4 {
+            self.buffer.shrink_to(left.max(MAX_RETAINED_BYTES));
         }
     }
 }

@@ -1,7 +1,8 @@
-//! `hsm_action_item` objects: one request as it stands in `queue`, `ehlo`, the answer to `recv`, and in redis.
+//! The JSON form of one request (`hsm_action_item`), used in `queue`, `ehlo`, `recv` replies and redis.
 //!
-//! Written items always carry every field, in the order in which the C server writes the ones that Lustre handed to it.
-//! (C echoes an item that came through `queue` in the order of its sender. Readers do not look at the order.)
+//! Items are always written with every field, in the order that the C server uses for requests from Lustre.
+//! For an item submitted through `queue`, the C server preserves the sender's order instead. Parsers ignore
+//! the order.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -11,66 +12,63 @@ use serde::de::{DeserializeSeed, Deserializer, MapAccess};
 use serde_json::value::RawValue;
 
 use super::layout;
-use super::value::{Any, Integer, Member, Number, Text, next, skip, whole};
+use super::value::{Any, Integer, Member, Number, Text, next, parse_complete, skip};
 use crate::action::{Action, ActionItem};
 
-/// Which items a reader takes.
+/// Selects the items that the parser accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Accept {
-    /// Requests handed in by peers: archive, restore, remove, with an archive id. `REMOVE` may have 0, if it says so.
+    /// Requests that peers may submit: archive, restore and remove, with an archive id. Only `REMOVE` may
+    /// have id 0, and must state it explicitly.
     Requests,
-    /// All that a server may send, cancels included; `hal_archive_id` and `hal_flags` may be missing.
+    /// Any item that a server may send, including cancel requests. `hal_archive_id` and `hal_flags` are
+    /// optional.
     Anything,
 }
 
-/// Why an item is not taken.
+/// The reason why an item is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ItemError {
-    /// Something else than an object.
-    #[error("the item is not an object")]
+    #[error("the item is not a JSON object")]
     NotAnObject,
-    /// A field that must be there is not.
     #[error("`{0}` is missing")]
     Missing(&'static str),
-    /// A field has another type.
     #[error("`{field}` is not {expected}")]
-    WrongType {
-        /// Which.
-        field: &'static str,
-        /// What it should be.
-        expected: &'static str,
-    },
-    /// An action that cannot be asked for.
-    #[error("`hai_action` {0} is none that can be queued")]
+    WrongType { field: &'static str, expected: &'static str },
+    #[error("`hai_action` {0} is not an action that can be queued")]
     BadAction(u32),
-    /// A member that we do not know holds what no C program would read (an integer beyond 64 bits, say). Echoed to a C
-    /// mover it would cost that its connection.
-    #[error("the unknown member `{0}` holds what the C programs cannot read")]
+    /// An unknown member has a value that the C programs cannot parse, such as an integer beyond 64 bits.
+    /// Echoing it to a C mover would break that mover's connection.
+    #[error("the unknown member `{0}` has a value that the C coordinatool cannot parse")]
     Unreadable(String),
-    /// Archive id 0 for anything but a `REMOVE`.
+    /// The archive id is missing, or is 0 for an action other than `REMOVE`.
     #[error("`hal_archive_id` is missing or zero")]
     NoArchiveId,
 }
 
-/// How an item is written.
+/// Formatting options for an item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ItemStyle {
-    /// `", "` and `": "` as on the wire; otherwise `","` and `":"` as C stores items in redis.
+    /// Use the separators `", "` and `": "`, as on the wire. Otherwise use `","` and `":"`, as the C server
+    /// does in redis.
     pub spaced: bool,
-    /// Add `hai_data_b64` with the exact data where it is not UTF-8 and `hai_data` cannot hold it.
+    /// Add `hai_data_b64` with the exact user data if that data is not UTF-8 and so does not fit in
+    /// `hai_data`.
     pub binary_data: bool,
 }
 
 impl ItemStyle {
-    /// On the wire, to a peer that may not know our extensions.
+    /// For a peer that may not support our extensions.
     pub const WIRE: Self = Self { spaced: true, binary_data: false };
-    /// On the wire, between programs of ours. Harmless towards C, which keeps and echoes members it does not know.
+    /// For messages between our own programs. It is also safe with the C server, which preserves and echoes
+    /// unknown members.
     pub const WIRE_EXACT: Self = Self { spaced: true, binary_data: true };
-    /// As in C's redis.
+    /// The format that the C server uses in redis.
     pub const STORED: Self = Self { spaced: false, binary_data: false };
 }
 
-/// What stands before the value of a member, `SPACED` or not: of the first of an object, or of a later one.
+/// Expands to the text that precedes a member's value, with or without spaces depending on `SPACED`. The
+/// `first` form also opens the object.
 macro_rules! label {
     (first $key:literal) => {
         if SPACED { concat!("{\"", $key, "\": ") } else { concat!("{\"", $key, "\":") }
@@ -87,7 +85,7 @@ fn number(label: &str, value: i64, out: &mut Vec<u8>) {
     push_int(out, value);
 }
 
-/// Appends `{"f_seq":..,"f_oid":..,"f_ver":..}`, signed as C packs it.
+/// Appends `{"f_seq":..,"f_oid":..,"f_ver":..}` with signed values, as the C coordinatool does.
 pub(super) fn write_fid<const SPACED: bool>(fid: Fid, out: &mut Vec<u8>) {
     number(label!(first "f_seq"), fid.seq as i64, out);
     number(label!("f_oid"), i64::from(fid.oid as i32), out);
@@ -95,8 +93,8 @@ pub(super) fn write_fid<const SPACED: bool>(fid: Fid, out: &mut Vec<u8>) {
     out.push(b'}');
 }
 
-/// Appends the numbers of an item. Most of what the daemon writes are items: labels are constants with their separators, and
-/// the second FID is copied where it is the first.
+/// Appends the numeric members of an item. This is the daemon's hottest output path, so labels are constants
+/// that include their separators, and the data FID's text is copied from the FID's if they are equal.
 fn write_numbers<const SPACED: bool>(item: &ActionItem, out: &mut Vec<u8>) {
     number(label!(first "hai_action"), i64::from(item.action.hsma()), out);
     out.extend_from_slice(label!("hai_fid").as_bytes());
@@ -117,7 +115,7 @@ fn write_numbers<const SPACED: bool>(item: &ActionItem, out: &mut Vec<u8>) {
     number(label!("hal_flags"), item.flags as i64, out);
 }
 
-/// Appends an item. `timestamp` is left out when it is 0.
+/// Appends an item. `timestamp` is omitted if it is 0.
 pub fn write_item(item: &ActionItem, style: ItemStyle, out: &mut Vec<u8>) {
     let numbers = if style.spaced { write_numbers::<true> } else { write_numbers::<false> };
     numbers(item, out);
@@ -133,14 +131,14 @@ pub fn write_item(item: &ActionItem, style: ItemStyle, out: &mut Vec<u8>) {
     object.int_or_nothing("timestamp", item.timestamp).end();
 }
 
-/// Reads one item from its JSON text, as C keeps it in redis.
+/// Parses one item from its JSON text, as the C server stores it in redis.
 ///
-/// The outer error says that it is no JSON, the inner one what is wrong with the item.
+/// The outer error means invalid JSON, and the inner error means an invalid item.
 pub fn parse_item(json: &[u8], accept: Accept) -> Result<Result<ActionItem, ItemError>, serde_json::Error> {
-    whole(json, ItemSeed(accept))
+    parse_complete(json, ItemSeed(accept))
 }
 
-/// A FID that may be damaged.
+/// The members of a FID object, not yet validated.
 #[derive(Debug, Default)]
 pub(super) struct FidFields {
     seq: Number,
@@ -166,8 +164,9 @@ impl<'de> Member<'de> for FidFields {
 }
 
 impl FidFields {
-    /// C demands exactly these three members. Numbers that need more than their 32 bits are refused, where C cuts them
-    /// and ends up with another file.
+    /// Returns the FID if the object has exactly these three members, as the C coordinatool requires. A value
+    /// that overflows its 32-bit field is rejected; the C coordinatool truncates it and so refers to the
+    /// wrong file.
     pub(super) fn fid(self) -> Option<Fid> {
         if self.unknown {
             return None;
@@ -176,15 +175,15 @@ impl FidFields {
     }
 }
 
-/// Reads a FID; `None` for whatever is none.
+/// Parses the next value as a FID. Returns `None` if it is not a valid FID.
 pub(super) fn next_fid<'de, A: MapAccess<'de>>(map: &mut A) -> Result<Option<Fid>, A::Error> {
     Ok(next(map, FidFields::default())?.and_then(FidFields::fid))
 }
 
-/// A field: missing, or there with a good or bad value.
+/// `None` if the field is missing, `Some(None)` if its value is invalid.
 type Field<T> = Option<Option<T>>;
 
-/// What was found of an item so far. Of a member that comes twice the last counts, as with jansson.
+/// The members of an item parsed so far. If a member appears twice, the last one wins, as with jansson.
 #[derive(Debug, Default)]
 struct ItemFields {
     action: Field<u32>,
@@ -218,7 +217,7 @@ impl<'de> Member<'de> for ItemFields {
                 let text = next(map, Text)?;
                 self.exact_data = Some(text.and_then(|t| BASE64.decode(t.as_bytes()).ok()).map(Vec::into));
             }
-            // C takes anything that is no integer for 0 in these three.
+            // The C coordinatool treats a non-integer as 0 in these three members.
             "hal_archive_id" => {
                 let number = next(map, Integer)?;
                 let id = number.signed().map(|id| u32::try_from(id).ok());
@@ -239,7 +238,7 @@ impl<'de> Member<'de> for ItemFields {
                 push_string(&mut text, key.as_bytes());
                 text.push(b':');
                 layout::compact(value.get().as_bytes(), &mut text);
-                // Only UTF-8 was put together.
+                // This cannot fail, because every appended part is UTF-8.
                 self.extra = String::from_utf8(text).unwrap_or_default();
             }
         }
@@ -247,7 +246,7 @@ impl<'de> Member<'de> for ItemFields {
     }
 }
 
-fn need<T>(value: Field<T>, field: &'static str, expected: &'static str) -> Result<T, ItemError> {
+fn required<T>(value: Field<T>, field: &'static str, expected: &'static str) -> Result<T, ItemError> {
     value.ok_or(ItemError::Missing(field))?.ok_or(ItemError::WrongType { field, expected })
 }
 
@@ -258,28 +257,28 @@ impl ItemFields {
         }
         const FID: &str = "an object of f_seq, f_oid and f_ver";
         const INT: &str = "an integer";
-        let number = need(self.action, "hai_action", INT)?;
+        let number = required(self.action, "hai_action", INT)?;
         let action = Action::from_hsma(number).ok_or(ItemError::BadAction(number))?;
-        let fid = need(self.fid, "hai_fid", FID)?;
-        let dfid = need(self.dfid, "hai_dfid", FID)?;
-        let extent_offset = need(self.extent_offset, "hai_extent_offset", INT)?;
-        let extent_length = need(self.extent_length, "hai_extent_length", INT)?;
-        let cookie = need(self.cookie, "hai_cookie", INT)?;
-        let gid = need(self.gid, "hai_gid", INT)?;
-        let text = need(self.data, "hai_data", "a string")?;
+        let fid = required(self.fid, "hai_fid", FID)?;
+        let dfid = required(self.dfid, "hai_dfid", FID)?;
+        let extent_offset = required(self.extent_offset, "hai_extent_offset", INT)?;
+        let extent_length = required(self.extent_length, "hai_extent_length", INT)?;
+        let cookie = required(self.cookie, "hai_cookie", INT)?;
+        let gid = required(self.gid, "hai_gid", INT)?;
+        let text = required(self.data, "hai_data", "a string")?;
         let data = match self.exact_data {
             None => text,
-            exact => need(exact, "hai_data_b64", "base64")?,
+            exact => required(exact, "hai_data_b64", "base64")?,
         };
         let archive_id = match self.archive_id {
             None => None,
-            id => Some(need(id, "hal_archive_id", "an archive id")?),
+            id => Some(required(id, "hal_archive_id", "an archive id")?),
         };
         if accept == Accept::Requests {
             if action == Action::Cancel {
                 return Err(ItemError::BadAction(number));
             }
-            // A REMOVE of an unlinked file has archive id 0 at the MDT.
+            // The MDT uses archive id 0 for a REMOVE of an unlinked file.
             if archive_id.is_none() || archive_id == Some(0) && action != Action::Remove {
                 return Err(ItemError::NoArchiveId);
             }
@@ -301,7 +300,7 @@ impl ItemFields {
     }
 }
 
-/// Reads an item as part of a message.
+/// Deserializes an item nested in a message.
 #[derive(Clone, Copy)]
 pub(super) struct ItemSeed(pub(super) Accept);
 

@@ -1,6 +1,6 @@
-//! White space of JSON texts: removed for stores, as jansson writes it on the wire, indented for people.
+//! Reformats JSON whitespace: compact for stores, spaced like jansson for the wire, and indented for display.
 
-/// The pieces of a text: each string with its quotes, and each other byte that is no white space.
+/// Splits JSON text into tokens. Each quoted string is one token, and so is every other non-whitespace byte.
 fn tokens(mut rest: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let start = rest.iter().position(|byte| !matches!(byte, b' ' | b'\t' | b'\n' | b'\r'))?;
@@ -9,7 +9,8 @@ fn tokens(mut rest: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Length of the string that `bytes` starts with, quotes included; all of `bytes` when it does not end.
+/// Returns the length, including quotes, of the string at the start of `bytes`, or `bytes.len()` if it is
+/// unterminated.
 fn string_end(bytes: &[u8]) -> usize {
     let mut i = 1;
     while let Some(skip) = bytes.get(i..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) {
@@ -22,8 +23,8 @@ fn string_end(bytes: &[u8]) -> usize {
     bytes.len()
 }
 
-/// Whether jansson, with the flags of the C programs, reads a JSON value that serde_json took as a raw one: it refuses
-/// numbers out of range, halves of surrogate pairs, and NUL in keys.
+/// Returns whether jansson, with the flags that the C programs use, can parse this raw JSON value. It rejects
+/// out-of-range numbers, unpaired surrogates and NUL in keys.
 pub(super) fn readable_by_c(json: &str) -> bool {
     if serde_json::from_str::<serde_json::Value>(json).is_err() {
         return false;
@@ -44,13 +45,14 @@ pub(super) fn readable_by_c(json: &str) -> bool {
     integer_fits(&number)
 }
 
-/// Whether digits are no integer beyond 64 bits. (`e` alone comes from `true` and the like.)
+/// Returns false only if `digits` is an integer that overflows `i64`. A lone `e` comes from `true` or
+/// `false`.
 fn integer_fits(digits: &str) -> bool {
     let integer = digits.bytes().any(|b| b.is_ascii_digit()) && !digits.contains(['.', 'e', 'E']);
     !integer || digits.parse::<i64>().is_ok()
 }
 
-/// Appends a JSON text without white space.
+/// Appends JSON text without whitespace.
 pub fn compact(json: &[u8], out: &mut Vec<u8>) {
     tokens(json).for_each(|token| out.extend_from_slice(token));
 }
@@ -65,11 +67,11 @@ pub fn spaced(json: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// Appends a JSON text indented by two spaces per level, as jansson does with `JSON_INDENT(2)`, which is how
-/// `coordinatool-client` shows replies. No newline at the end.
+/// Appends JSON text indented by two spaces per level, without a final newline. This matches jansson's
+/// `JSON_INDENT(2)`, which the C client uses to print replies.
 pub fn indented(json: &[u8], out: &mut Vec<u8>) {
     let mut depth = 0usize;
-    // An opening bracket is followed by a line of its own only if it is not closed at once.
+    // An opening bracket is followed by a line break unless the object or array is empty.
     let mut opened = false;
     let line = |out: &mut Vec<u8>, depth: usize| {
         out.push(b'\n');
@@ -121,7 +123,7 @@ mod tests {
 
     /// Checked against jansson 2.14.
     #[test]
-    fn values_that_jansson_refuses_are_known() {
+    fn values_that_jansson_rejects_are_detected() {
         let good = [
             "1",
             "-9223372036854775808",
@@ -147,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_json_does_no_harm() {
+    fn invalid_json_does_not_panic() {
         for json in ["", "\"", "\"\\", "}}}]]", "{[", "\"a\\"] {
             for layout in [compact, spaced, indented] {
                 with(layout, json);

@@ -1,13 +1,15 @@
-//! The mover protocol: JSON objects over TCP, without any separator, as the C coordinatool speaks it.
+//! Encoding of the mover protocol: JSON objects over TCP with no separator, compatible with the C
+//! coordinatool.
 //!
-//! - [`decoder`] takes a stream apart into objects, whatever way it was cut;
-//! - [`request`] and [`reply`] are the daemon's side, [`client`] is the side of movers and of `coordinatool-client`;
-//! - [`item`] is a request inside of messages and in stores;
-//! - [`outbox`] keeps what a peer is to be sent until it may be seen;
-//! - [`text`] and [`layout`] write JSON as jansson does.
+//! - [`decoder`] splits a byte stream into objects.
+//! - [`request`] and [`reply`] implement the daemon's side; [`client`] implements the side of movers and the
+//!   command line.
+//! - [`item`] encodes an HSM request inside messages and stores.
+//! - [`outbox`] holds outgoing data until its commit is durable.
+//! - [`layout`] formats JSON as jansson, the C coordinatool's JSON library, does.
 //!
-//! Our extensions are optional members, announced in `ehlo` as
-//! `"coordinatool": {"version": 1, "binary_data": true, "lease": true}`. Nothing here does I/O.
+//! Our extensions are optional members, announced in `ehlo` as `"coordinatool": {"version": 1, "binary_data":
+//! true, "lease": true}`. This module does no I/O.
 
 pub mod client;
 pub mod decoder;
@@ -26,5 +28,5 @@ pub use item::{Accept, ItemError, ItemStyle, parse_item, write_item};
 pub use reply::{write_reply, write_work};
 pub use request::{RequestError, next_known, parse_message, parse_message_with};
 
-/// Version of our extensions of the protocol.
+/// Version of our protocol extensions.
 pub const EXTENSION_VERSION: i64 = 1;

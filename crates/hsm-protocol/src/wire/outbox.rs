@@ -1,40 +1,41 @@
-//! What one peer is to be sent: in order, each part once its commit is durable.
+//! The send queue of one connection. Data is sent in order, and only after the store commit that it depends
+//! on is durable.
 
 use std::collections::VecDeque;
 
 use super::write_reply;
 use crate::message::{Reply, StatusCursor};
 
-/// About how many bytes are made ready for one write, and how much of a running answer is produced at a time.
+/// Approximate number of bytes prepared per write, and produced per step of a streamed reply.
 pub const SLICE: usize = 64 << 10;
 
-/// One part of what a peer is sent.
+/// An entry of the send queue.
 #[derive(Debug)]
 enum Part {
-    /// Ready to go.
+    /// Encoded data.
     Bytes(Vec<u8>),
-    /// The answer to `queue`: it may have to be changed when its commit fails.
+    /// A `queue` reply. It stays unencoded, because it becomes an error if its commit fails.
     Queue(Reply),
-    /// A long answer, produced while it is sent.
+    /// A `status` reply, which is generated incrementally while it is sent.
     Status(StatusCursor),
-    /// The connection ends here.
+    /// Closes the connection with this reason.
     Close(&'static str),
 }
 
-/// What comes next.
+/// The next step for the connection's writer.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Next<'a> {
-    /// These bytes, to be taken off with [`Outbox::wrote`].
+    /// Write these bytes, then call [`Outbox::wrote`].
     Write(&'a [u8]),
-    /// More of this answer has to be produced, with [`Outbox::feed`].
+    /// Generate more of this `status` reply with [`Outbox::feed`].
     Produce(StatusCursor),
-    /// Nothing until something is added or a commit is durable.
+    /// Wait until more data is queued or a commit becomes durable.
     Wait,
-    /// The connection is to be closed.
+    /// Close the connection with this reason.
     Close(&'static str),
 }
 
-/// The queue of one connection.
+/// The send queue of one connection.
 #[derive(Debug, Default)]
 pub struct Outbox {
     parts: VecDeque<(u64, Part)>,
@@ -44,22 +45,21 @@ pub struct Outbox {
 }
 
 impl Outbox {
-    /// Bytes that wait, without the parts of answers that are not produced yet.
+    /// Returns the number of unsent bytes, excluding replies that have not been encoded yet.
     pub fn bytes(&self) -> usize {
         self.queued + self.ready.len() - self.written
     }
 
-    /// Whether nothing is left to be sent.
     pub fn is_empty(&self) -> bool {
         self.parts.is_empty() && self.written == self.ready.len()
     }
 
-    /// Parts that wait.
+    /// Returns the number of queued entries.
     pub fn parts(&self) -> usize {
         self.parts.len()
     }
 
-    /// Adds what `write` writes, to be sent once `commit` is durable.
+    /// Queues the output of `write`, to be sent once `commit` is durable.
     pub fn push(&mut self, commit: u64, write: impl FnOnce(&mut Vec<u8>)) {
         if let Some((last, Part::Bytes(bytes))) = self.parts.back_mut()
             && *last == commit
@@ -69,14 +69,14 @@ impl Outbox {
             self.queued += bytes.len() - before;
             return;
         }
-        let mut bytes = self.free_memory();
+        let mut bytes = self.recycled_buffer();
         write(&mut bytes);
         self.queued += bytes.len();
         self.parts.push_back((commit, Part::Bytes(bytes)));
     }
 
-    /// The memory of what was sent last, once all of that is sent.
-    fn free_memory(&mut self) -> Vec<u8> {
+    /// Returns the last send buffer for reuse if it has been fully written, otherwise a new buffer.
+    fn recycled_buffer(&mut self) -> Vec<u8> {
         if self.written < self.ready.len() {
             return Vec::new();
         }
@@ -86,24 +86,24 @@ impl Outbox {
         bytes
     }
 
-    /// Adds the answer to a `queue`.
+    /// Queues the reply to a `queue` message.
     pub fn push_queue(&mut self, commit: u64, reply: Reply) {
         self.parts.push_back((commit, Part::Queue(reply)));
     }
 
-    /// Adds a long answer.
+    /// Queues a streamed `status` reply.
     pub fn push_status(&mut self, commit: u64, cursor: StatusCursor) {
         self.parts.push_back((commit, Part::Status(cursor)));
     }
 
-    /// Ends the connection after what was added so far.
+    /// Closes the connection after all data queued so far.
     pub fn push_close(&mut self, commit: u64, reason: &'static str) {
         self.parts.push_back((commit, Part::Close(reason)));
     }
 
-    /// Makes the answers to `queue` that wait for `commit` say that it failed.
+    /// Turns the successful `queue` replies that depend on `commit` into errors, because that commit failed.
     pub fn fail(&mut self, commit: u64, errno: i32) {
-        for (_, part) in self.parts.iter_mut().filter(|(waits, _)| *waits == commit) {
+        for (_, part) in self.parts.iter_mut().filter(|(part_commit, _)| *part_commit == commit) {
             if let Part::Queue(Reply::Queue { status, error, enqueued, skipped }) = part
                 && *status == 0
             {
@@ -114,7 +114,7 @@ impl Outbox {
         }
     }
 
-    /// What to do next, where every commit up to `durable` is durable.
+    /// Returns the writer's next step, given that all commits up to `durable` are durable.
     pub fn next(&mut self, durable: u64) -> Next<'_> {
         if self.written == self.ready.len() {
             self.ready.clear();
@@ -144,13 +144,14 @@ impl Outbox {
         if self.ready.len() > self.written { Next::Write(&self.ready[self.written..]) } else { Next::Wait }
     }
 
-    /// Takes off what was written.
+    /// Marks this many bytes as written.
     pub fn wrote(&mut self, bytes: usize) {
         self.written += bytes;
         debug_assert!(self.written <= self.ready.len());
     }
 
-    /// Adds the next part of the answer that [`Next::Produce`] asked for.
+    /// Appends the next chunk of the reply after [`Next::Produce`]. `produce` returns true when the reply is
+    /// complete.
     pub fn feed(&mut self, produce: impl FnOnce(&mut Vec<u8>) -> bool) {
         debug_assert!(matches!(self.parts.front(), Some((_, Part::Status(_)))));
         if produce(&mut self.ready) {
@@ -158,7 +159,7 @@ impl Outbox {
         }
     }
 
-    /// The long answers that are not complete.
+    /// Returns the cursors of the unfinished `status` replies.
     pub fn statuses(&self) -> impl Iterator<Item = StatusCursor> {
         self.parts.iter().filter_map(|(_, part)| match part {
             Part::Status(cursor) => Some(*cursor),
@@ -174,7 +175,7 @@ mod tests {
     fn text(outbox: &mut Outbox, durable: u64) -> String {
         let mut all = String::new();
         while let Next::Write(bytes) = outbox.next(durable) {
-            // As a slow socket would: three bytes at a time.
+            // Simulate a slow socket that accepts three bytes at a time.
             let part = &bytes[..bytes.len().min(3)];
             all.push_str(std::str::from_utf8(part).unwrap());
             let len = part.len();
@@ -183,9 +184,10 @@ mod tests {
         all
     }
 
-    /// C acknowledges `queue` before redis has it: after a kill -9, 0 of 1000 requests were left.
+    /// The C server acknowledges `queue` before redis has stored it: after a `kill -9`, 0 of 1000 requests
+    /// remained.
     #[test]
-    fn nothing_passes_a_part_whose_commit_is_not_durable() {
+    fn an_entry_that_is_not_durable_blocks_later_entries() {
         let mut outbox = Outbox::default();
         outbox.push(0, |out| out.extend_from_slice(b"a"));
         outbox.push(3, |out| out.extend_from_slice(b"b"));
@@ -212,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn long_answers_are_produced_when_it_is_their_turn() {
+    fn status_replies_are_generated_in_queue_order() {
         let mut outbox = Outbox::default();
         outbox.push(0, |out| out.extend_from_slice(b"one"));
         outbox.push_status(0, StatusCursor(7));

@@ -1,4 +1,5 @@
-//! What the daemon answers: the bytes of the C server, which leaves out zeros and empty strings in replies, never in items.
+//! Encodes the daemon's replies byte for byte like the C server, which omits zeros and empty strings in
+//! replies but never in items.
 
 use coordinatool_base::json::{ObjectWriter, push_array};
 use lustreapi_sys::abi::HAL_VERSION;
@@ -7,10 +8,10 @@ use super::EXTENSION_VERSION;
 use super::item::{ItemStyle, write_fid, write_item};
 use crate::message::{EhloReply, Reply, WorkList};
 
-/// Appends a reply. Nothing separates it from the next one.
+/// Appends a reply, with no separator before the next one.
 pub fn write_reply(reply: &Reply, out: &mut Vec<u8>) {
     if *reply == Reply::Done {
-        // By far the most.
+        // Fast path for the most frequent reply.
         return out.extend_from_slice(b"{\"command\": \"done\"}");
     }
     let mut object = ObjectWriter::new(out, true);
@@ -46,7 +47,8 @@ pub fn write_reply(reply: &Reply, out: &mut Vec<u8>) {
     object.end();
 }
 
-/// A C peer gets neither a lease nor refusals, hence no member that it does not know.
+/// Writes our `ehlo` extensions. A C peer gets no lease and no refusals, so it never receives an unknown
+/// member.
 fn write_extensions(ehlo: &EhloReply, object: &mut ObjectWriter<'_>) {
     if *ehlo == EhloReply::default() {
         return;
@@ -63,9 +65,9 @@ fn write_extensions(ehlo: &EhloReply, object: &mut ObjectWriter<'_>) {
     ours.end();
 }
 
-/// Appends the answer to a `recv`.
+/// Appends the reply to a `recv`.
 pub fn write_work(list: &WorkList, fsname: &str, out: &mut Vec<u8>) {
-    // Most items take less.
+    // 400 bytes covers the fixed members of a typical item.
     out.reserve(128 + list.items.iter().map(|item| 400 + item.data.len() + item.extra.len()).sum::<usize>());
     let style = if list.binary_data { ItemStyle::WIRE_EXACT } else { ItemStyle::WIRE };
     let mut reply = ObjectWriter::new(out, true);

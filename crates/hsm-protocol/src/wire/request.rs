@@ -1,4 +1,4 @@
-//! What peers ask the daemon.
+//! Parses the messages that peers send to the daemon.
 
 use lustreapi_sys::Fid;
 use serde::de::MapAccess;
@@ -6,52 +6,47 @@ use serde::de::MapAccess;
 use super::decoder::Decoder;
 use super::fast_path;
 use super::item::{Accept, ItemError, ItemSeed, next_fid};
-use super::value::{Any, Each, Flag, Integer, Member, Number, Text, next, skip, whole};
+use super::value::{Any, Each, Flag, Integer, Member, Number, Text, next, parse_complete, skip};
 use crate::action::ActionItem;
 use crate::message::{Done, Ehlo, Features, Lock, Message, Queue, Recv};
 
-/// Bytes of an id or of a file system's name. C knows no limit; host names have at most 64 characters.
-pub(super) const NAME_BYTES: usize = 1024;
-/// Archive ids in one `ehlo`: as many as Lustre allows for one agent (`LL_HSM_MAX_ARCHIVES_PER_AGENT`).
-const ARCHIVE_IDS: usize = 1024;
-/// `max_bytes` when it is not given (C 0.4).
+/// Maximum length of a mover id or file system name. The C server has no limit; host names have at most 64
+/// characters.
+pub(super) const MAX_NAME_BYTES: usize = 1024;
+/// Maximum number of archive ids in one `ehlo`. This is Lustre's limit per agent
+/// (`LL_HSM_MAX_ARCHIVES_PER_AGENT`).
+const MAX_ARCHIVE_IDS: usize = 1024;
+/// Default of `max_bytes`, as in the C coordinatool 0.4.
 const DEFAULT_MAX_BYTES: u64 = 1 << 20;
-/// `verbose` when it is not given: `LLAPI_MSG_NORMAL`.
+/// Default of `verbose`: `LLAPI_MSG_NORMAL`.
 const DEFAULT_VERBOSE: i64 = 4;
 
-/// Why a message cannot be answered: the connection is closed, as C does.
+/// An invalid message. The daemon closes the connection without a reply, as the C server does.
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
-    /// No JSON after all.
     #[error("invalid JSON: {0}")]
     Json(#[from] serde_json::Error),
-    /// Another JSON value than an object.
     #[error("the message is not a JSON object")]
     NotAnObject,
-    /// No `command`.
     #[error("the message has no `command`")]
     NoCommand,
-    /// `command` is a number or the like.
     #[error("`command` is not a string")]
     CommandNotString,
-    /// A command that nobody knows.
     #[error("unknown command `{0}`")]
     UnknownCommand(String),
-    /// An id or file system name of more than 1024 bytes.
     #[error("`{0}` is longer than 1024 bytes")]
     NameTooLong(&'static str),
-    /// More than 1024 archive ids.
     #[error("`archive_ids` has more than 1024 elements")]
     TooManyArchiveIds,
 }
 
-/// Reads one message of a peer.
+/// Parses one message from a peer.
 pub fn parse_message(object: &[u8]) -> Result<Message, RequestError> {
     parse_message_with(object, |_, _, _| ())
 }
 
-/// The same, telling `bad_item` of each request in it that could not be read: the member it was in
-/// (`hsm_action_items` or `hai_list`), its index there, and why. Good items are kept all the same, as C does.
+/// Like [`parse_message`], but calls `bad_item` for each invalid item with the name of its list
+/// (`hsm_action_items` or `hai_list`), its index and the error. Valid items are kept, as in the C server.
 pub fn parse_message_with(
     object: &[u8],
     bad_item: impl FnMut(&'static str, usize, &ItemError),
@@ -62,21 +57,22 @@ pub fn parse_message_with(
     }
 }
 
-/// The next message, where it is one of those that come over and over, written as usual. [`Decoder::next_object`] has any.
+/// Parses the next message with the fast path, if it is a `done` or `recv` in the standard formatting. On
+/// `None`, fall back to [`Decoder::next_object`].
 pub fn next_known(decoder: &mut Decoder) -> Option<Message> {
     decoder.next_known(fast_path::front)
 }
 
-/// Reads any message.
+/// Parses a message with the general JSON parser.
 pub(super) fn parse_any(
     object: &[u8],
     mut bad_item: impl FnMut(&'static str, usize, &ItemError),
 ) -> Result<Message, RequestError> {
-    let fields = whole(object, Any(Fields { bad_item: Some(&mut bad_item), ..Fields::default() }))?;
+    let fields = parse_complete(object, Any(Fields { bad_item: Some(&mut bad_item), ..Fields::default() }))?;
     fields.ok_or(RequestError::NotAnObject)?.message()
 }
 
-/// Archive ids of a list: C takes what is no array for an empty one.
+/// The parsed `archive_ids` member. As in the C server, a value that is not an array counts as an empty list.
 #[derive(Debug, Default)]
 struct ArchiveIds {
     ids: Vec<u32>,
@@ -86,32 +82,33 @@ struct ArchiveIds {
 
 impl ArchiveIds {
     fn push(&mut self, number: Number) {
-        // As C: whatever is no integer counts as 0, which is no id.
+        // As in the C server, a non-integer counts as 0, which is an invalid id.
         match number.signed().and_then(|id| i32::try_from(id).ok()) {
-            Some(id) if id > 0 && self.ids.len() < ARCHIVE_IDS => self.ids.push(id as u32),
+            Some(id) if id > 0 && self.ids.len() < MAX_ARCHIVE_IDS => self.ids.push(id as u32),
             Some(id) if id > 0 => self.too_many = true,
             _ => self.bad = true,
         }
     }
 }
 
-/// Our extensions in `ehlo`.
+/// Parses our extensions in `ehlo`.
 impl<'de> Member<'de> for Features {
     fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
         match key {
             "binary_data" => self.binary_data = next(map, Flag)?,
             "lease" => self.lease = next(map, Flag)?,
-            // Versions only ever add members, so there is nothing to compare.
+            // Newer versions only add members, so `version` needs no check.
             _ => skip(map)?,
         }
         Ok(())
     }
 }
 
-/// Is told of each item that cannot be read, as in [`parse_message_with`].
+/// Callback for each invalid item; see [`parse_message_with`].
 type BadItem<'f> = &'f mut dyn FnMut(&'static str, usize, &ItemError);
 
-/// All members that any command has: the command itself may come last, as in the C client's `queue`.
+/// The union of the members of all commands. It is needed because `command` may come last, as in the C
+/// client's `queue`.
 #[derive(Default)]
 struct Fields<'f> {
     bad_item: Option<BadItem<'f>>,
@@ -170,7 +167,8 @@ impl<'de> Member<'de> for Fields<'_> {
 }
 
 impl Fields<'_> {
-    /// A list of items, and how many were bad; as in C, what is no array counts as an empty one.
+    /// Parses a list, and returns its valid items and the number of invalid ones. As in the C server, a value
+    /// that is not an array counts as an empty list.
     fn items<'de, A: MapAccess<'de>>(
         &mut self,
         map: &mut A,
@@ -182,8 +180,8 @@ impl Fields<'_> {
         let take = |item| match item {
             Ok(item) => good.push(item),
             Err(error) => {
-                if let Some(tell) = &mut self.bad_item {
-                    tell(member, good.len() + bad, &error);
+                if let Some(report) = &mut self.bad_item {
+                    report(member, good.len() + bad, &error);
                 }
                 bad += 1;
             }
@@ -204,7 +202,7 @@ impl Fields<'_> {
                 let (items, bad_items) = self.items.unzip();
                 Ok(Message::Queue(Queue { fsname, items, bad_items: bad_items.unwrap_or(0) }))
             }
-            // Absent and of another type both count as 0, which unlocks.
+            // A missing or non-integer value counts as 0, which unlocks.
             "lock" => Ok(Message::Lock(match signed(self.locked, 0) {
                 0 => Some(Lock::Unlocked),
                 1 => Some(Lock::Locked),
@@ -234,7 +232,7 @@ impl Fields<'_> {
     }
 
     fn recv(&self) -> Recv {
-        // Negative, absent and no integer all mean no limit.
+        // A negative, missing or non-integer value means unlimited.
         let limit = |value| u32::try_from(signed(value, -1).min(i64::from(u32::MAX))).ok();
         Recv {
             max_archive: limit(self.max_archive),
@@ -253,7 +251,7 @@ impl Fields<'_> {
         if is_set(self.goes_on) {
             return Message::GoesOn;
         }
-        // No error may become a success by being cut to 32 bits.
+        // Clamp instead of truncating, so that an error never turns into 0 (success).
         let status = status.clamp(i64::from(i32::MIN), i64::from(i32::MAX)) as i32;
         let done = Done { cookie, dfid, status };
         if status != 0 && is_set(self.unheard) {
@@ -267,15 +265,15 @@ impl Fields<'_> {
 }
 
 fn signed(number: Number, default: i64) -> i64 {
-    // Above i64: C would have read it as negative, if at all.
+    // A value above `i64::MAX` wraps to a negative one, which is how the C programs represent it.
     number.wide().map_or(default, |value| value as i64)
 }
 
-/// A name as C sees it: up to the first NUL.
+/// Truncates a name at the first NUL, as C strings do, and checks its length.
 fn name(text: Option<Box<str>>, member: &'static str) -> Result<Option<String>, RequestError> {
     let Some(text) = text else { return Ok(None) };
     let text = text.split('\0').next().unwrap_or_default();
-    if text.len() > NAME_BYTES {
+    if text.len() > MAX_NAME_BYTES {
         return Err(RequestError::NameTooLong(member));
     }
     Ok(Some(text.to_owned()))

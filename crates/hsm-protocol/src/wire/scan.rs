@@ -1,23 +1,24 @@
-//! Looks at a JSON text 64 bytes at a time.
+//! Classifies JSON text with SIMD instructions, 64 bytes at a time.
 //!
-//! Most of what is sent are numbers, and strings without escapes. Of such bytes only quotes and brackets matter to whoever
-//! looks for the end of an object, and a few instructions find these in many bytes at once.
+//! Most traffic consists of numbers and strings without escapes. In such text, only quotes and brackets
+//! determine where an object ends, and a few instructions locate them in a whole block.
 
 use wide::{CmpEq, CmpGt, CmpLt, i8x16};
 
-/// Bytes that are looked at together.
+/// Size of a block in bytes.
 pub(super) const BLOCK: usize = 64;
 
-/// What is in a block: one bit for each byte, the lowest for the first.
+/// Bit masks for one block, with one bit per byte. The lowest bit is the first byte.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Block {
     pub(super) quotes: u64,
     pub(super) backslashes: u64,
-    /// `{`.
+    /// Opening braces.
     pub(super) braces: u64,
-    /// Braces and brackets of all kinds.
+    /// Opening and closing braces and square brackets.
     pub(super) brackets: u64,
-    /// Brackets, quotes, digits, spaces, and `+,-.:`. Outside of strings anything else needs a closer look.
+    /// Brackets, quotes, digits, spaces and `+,-.:`. Any other byte outside a string requires the
+    /// byte-by-byte scanner.
     pub(super) usual: u64,
 }
 
@@ -29,7 +30,7 @@ impl Block {
         for (i, part) in parts.iter().enumerate() {
             let bytes = i8x16::new(part.map(|byte| byte as i8));
             let is = |byte: u8| bytes.cmp_eq(i8x16::splat(byte as i8));
-            // This bit tells brackets from braces, and is in both kinds of braces.
+            // Setting bit 0x20 maps `[` and `]` to `{` and `}`, so two comparisons find all four.
             let braced = bytes | i8x16::splat(0x20);
             let brackets = braced.cmp_eq(i8x16::splat(b'{' as i8)) | braced.cmp_eq(i8x16::splat(b'}' as i8));
             let from_plus_to_colon =
@@ -39,15 +40,15 @@ impl Block {
             block.backslashes |= bits(is(b'\\'));
             block.braces |= bits(is(b'{'));
             block.brackets |= bits(brackets);
-            // The slash is between them.
+            // Exclude `/`, which is within the range from `+` to `:`.
             block.usual |= bits(from_plus_to_colon) & !bits(is(b'/')) | bits(is(b' '));
         }
         block.usual |= block.quotes | block.brackets;
         block
     }
 
-    /// The bytes of strings, from the quote that opens one up to the byte before that which closes it, where no quote is
-    /// escaped. `inside`: the block begins in a string.
+    /// Returns the mask of bytes inside strings, including the opening quote and excluding the closing quote.
+    /// It assumes that no quote is escaped. `inside` is true if the block starts within a string.
     pub(super) fn strings(&self, inside: bool) -> u64 {
         let mut bits = self.quotes;
         for shift in [1, 2, 4, 8, 16, 32] {
@@ -62,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_byte_is_known_at_each_place() {
+    fn every_byte_is_classified_at_every_position() {
         for byte in 0..=u8::MAX {
             for at in 0..BLOCK {
                 let mut bytes = [b'x'; BLOCK];

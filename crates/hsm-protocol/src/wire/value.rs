@@ -1,24 +1,26 @@
-//! Reads single JSON values as C does: a value of the wrong type is no syntax error, its reader decides.
+//! Lenient JSON value readers that mimic the C coordinatool: a value of the wrong type is not a parse error,
+//! and the caller decides how to treat it.
 
 use std::borrow::Cow;
 use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
-/// Any JSON value, of which only integers matter.
+/// A JSON value that is expected to be an integer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Number {
     /// An integer up to `i64::MAX`.
     Signed(i64),
-    /// An integer above: C's writers send such numbers as negative ones and its readers refuse these; we take both.
+    /// An integer above `i64::MAX`. The C programs write such values as negative numbers and reject this
+    /// form; we accept both.
     Unsigned(u64),
-    /// Anything else, or nothing.
+    /// A missing value or a non-integer.
     #[default]
     Other,
 }
 
 impl Number {
-    /// As jansson's `I` gives it: 64 bits, signed or not.
+    /// Returns the 64 bits of a signed or unsigned integer, like jansson's `I` format.
     pub(super) fn wide(self) -> Option<u64> {
         match self {
             Self::Signed(value) => Some(value as u64),
@@ -27,7 +29,7 @@ impl Number {
         }
     }
 
-    /// A signed integer.
+    /// Returns the value if it fits in `i64`.
     pub(super) fn signed(self) -> Option<i64> {
         match self {
             Self::Signed(value) => Some(value),
@@ -35,7 +37,8 @@ impl Number {
         }
     }
 
-    /// 32 bits, which C packs as an int: what is 2^31 and more goes out negative.
+    /// Returns a 32-bit value in signed or unsigned form. The C programs write it as an `int`, so values from
+    /// 2^31 arrive as negative numbers.
     pub(super) fn narrow(self) -> Option<u32> {
         match self {
             Self::Signed(value) => match i32::try_from(value) {
@@ -46,13 +49,13 @@ impl Number {
         }
     }
 
-    /// Whether it is an integer at all.
     pub(super) fn is_integer(self) -> bool {
         self != Self::Other
     }
 }
 
-/// Takes the types of values whose methods it has. All others are passed over, and give the default.
+/// Reads the JSON types whose methods it overrides. A value of any other type is skipped and yields the
+/// default.
 pub(super) trait Reader<'de>: Sized {
     type Value: Default;
 
@@ -77,7 +80,7 @@ pub(super) trait Reader<'de>: Sized {
     }
 }
 
-/// Gives any JSON value to a [`Reader`].
+/// Adapts a [`Reader`] to serde, accepting any JSON value.
 #[derive(Clone)]
 pub(super) struct Any<R>(pub(super) R);
 
@@ -143,7 +146,7 @@ impl Reader<'_> for Integer {
     }
 }
 
-/// Reads a string, `None` for any other value.
+/// Reads a string. Yields `None` for any other value.
 pub(super) struct Text;
 
 impl Reader<'_> for Text {
@@ -154,7 +157,7 @@ impl Reader<'_> for Text {
     }
 }
 
-/// Reads a boolean, `false` for any other value.
+/// Reads a boolean. Yields `false` for any other value.
 pub(super) struct Flag;
 
 impl Reader<'_> for Flag {
@@ -165,7 +168,8 @@ impl Reader<'_> for Flag {
     }
 }
 
-/// Reads each element of an array with a seed, and gives it to a function. `false` for other values.
+/// Deserializes each array element with the seed `S` and passes it to `F`. Yields whether the value was an
+/// array.
 pub(super) struct Each<S, F>(pub(super) S, pub(super) F);
 
 impl<'de, S: DeserializeSeed<'de> + Clone, F: FnMut(S::Value)> Reader<'de> for Each<S, F> {
@@ -179,13 +183,14 @@ impl<'de, S: DeserializeSeed<'de> + Clone, F: FnMut(S::Value)> Reader<'de> for E
     }
 }
 
-/// Is filled from the members of an object. As a [`Reader`] it gives `None` for other values.
+/// A type that is filled from the members of a JSON object. As a [`Reader`], it yields `None` for a
+/// non-object.
 pub(super) trait Member<'de> {
-    /// Takes the value of `key` out of `map`.
+    /// Consumes the value of `key` from `map`.
     fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error>;
 }
 
-/// A key, without a copy where the text has no escapes.
+/// An object key, borrowed from the input unless it contains escapes.
 #[derive(serde::Deserialize)]
 #[serde(transparent)]
 struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
@@ -209,13 +214,16 @@ pub(super) fn next<'de, A: MapAccess<'de>, R: Reader<'de>>(
     map.next_value_seed(Any(reader))
 }
 
-/// Passes over the value of a member.
+/// Skips the value of a member.
 pub(super) fn skip<'de, A: MapAccess<'de>>(map: &mut A) -> Result<(), A::Error> {
     map.next_value::<IgnoredAny>().map(drop)
 }
 
-/// Reads a JSON text that has one value, and nothing behind it.
-pub(super) fn whole<'de, S: DeserializeSeed<'de>>(json: &'de [u8], seed: S) -> serde_json::Result<S::Value> {
+/// Parses JSON text that contains exactly one value and no trailing data.
+pub(super) fn parse_complete<'de, S: DeserializeSeed<'de>>(
+    json: &'de [u8],
+    seed: S,
+) -> serde_json::Result<S::Value> {
     let mut d = serde_json::Deserializer::from_slice(json);
     let value = seed.deserialize(&mut d)?;
     d.end().map(|()| value)

@@ -1,6 +1,6 @@
-//! The machine against a server played with the daemon's side of the codec.
+//! Tests of the mover state machine against a mock server that uses the daemon's encoder and decoder.
 
-mod ends;
+mod completions;
 mod leases;
 mod properties;
 mod servers;
@@ -35,44 +35,44 @@ fn end(n: u32, status: i32) -> End {
     End { key: key(n), dfid: key(n).fid, status, unheard: false, cancel: false }
 }
 
-/// A machine, its clock, and what it asked for.
-struct Rig {
+/// Test fixture: a state machine, its clock and the effects that it has emitted.
+struct Fixture {
     shim: Shim,
     now: Mono,
     effects: Vec<Effect>,
     decoder: Decoder,
-    /// How many `recv` were seen on this connection and not answered.
+    /// Number of `recv` messages on this connection that have no reply yet.
     unanswered: usize,
 }
 
-impl Rig {
+impl Fixture {
     fn new(config: ShimConfig) -> Self {
         let config = ShimConfig { client_id: String::new(), fsname: "testfs0".into(), ..config };
-        let mut rig = Self {
+        let mut fixture = Self {
             shim: Shim::new(config),
             now: Mono(SECOND),
             effects: Vec::new(),
             decoder: Decoder::new(Limits::default()),
             unanswered: 0,
         };
-        rig.feed(Event::Tick);
-        rig
+        fixture.feed(Event::Tick);
+        fixture
     }
 
-    /// Connected, known, lease granted where asked for.
+    /// Returns a fixture that has completed the handshake with the given lease (zero for none).
     fn ready(config: ShimConfig, lease: Duration) -> Self {
-        let mut rig = Self::new(config);
-        rig.feed(Event::Resolved { servers: 1 });
-        rig.connect();
-        rig.welcome(lease, Vec::new());
-        rig
+        let mut fixture = Self::new(config);
+        fixture.feed(Event::Resolved { servers: 1 });
+        fixture.connect();
+        fixture.accept_handshake(lease, Vec::new());
+        fixture
     }
 
-    /// Ready without a lease, and with these archives under way.
+    /// Returns a connected fixture without a lease that is running these archive requests.
     fn running(numbers: &[u32]) -> Self {
-        let mut rig = Self::ready(ShimConfig::default(), Duration::ZERO);
-        rig.run(numbers);
-        rig
+        let mut fixture = Self::ready(ShimConfig::default(), Duration::ZERO);
+        fixture.run(numbers);
+        fixture
     }
 
     fn feed(&mut self, event: Event<'_>) {
@@ -84,23 +84,23 @@ impl Rig {
         self.feed(Event::Tick);
     }
 
-    /// What was asked for but for log lines, forgetting it.
-    fn asked(&mut self) -> Vec<Effect> {
+    /// Removes and returns the emitted effects, except log messages.
+    fn take_effects(&mut self) -> Vec<Effect> {
         let effects = std::mem::take(&mut self.effects);
         effects.into_iter().filter(|effect| !matches!(effect, Effect::Log { .. })).collect()
     }
 
-    /// The number of the connection that was asked for, and its server.
+    /// Returns the connection id and server index of the pending connection attempt.
     fn attempt(&mut self) -> (u64, usize) {
-        let asked = self.asked();
-        let found = asked.iter().find_map(|effect| match effect {
+        let effects = self.take_effects();
+        let found = effects.iter().find_map(|effect| match effect {
             Effect::Connect { conn, server } => Some((*conn, *server)),
             _ => None,
         });
-        found.unwrap_or_else(|| panic!("no connection asked for: {asked:?}"))
+        found.unwrap_or_else(|| panic!("expected a Connect effect, got {effects:?}"))
     }
 
-    /// The same; it stands now.
+    /// Completes the pending connection attempt. Returns its connection id and server index.
     fn connect(&mut self) -> (u64, usize) {
         let (conn, server) = self.attempt();
         self.decoder = Decoder::new(Limits::default());
@@ -113,9 +113,9 @@ impl Rig {
         self.shim.conn().unwrap()
     }
 
-    /// What was sent.
+    /// Decodes and returns the messages that the mover has sent since the last call.
     fn sent(&mut self) -> Vec<Message> {
-        for effect in self.asked() {
+        for effect in self.take_effects() {
             if let Effect::Send { bytes, .. } = effect {
                 self.decoder.push(&bytes);
             }
@@ -139,7 +139,7 @@ impl Rig {
         self.receive(&bytes);
     }
 
-    fn welcome(&mut self, lease: Duration, refused: Vec<RequestKey>) -> Ehlo {
+    fn accept_handshake(&mut self, lease: Duration, refused: Vec<RequestKey>) -> Ehlo {
         let ehlo = self.sent().into_iter().find_map(|message| match message {
             Message::Ehlo(ehlo) => Some(ehlo),
             _ => None,
@@ -157,13 +157,13 @@ impl Rig {
         self.receive(&bytes);
     }
 
-    /// The copytool asks for work, and this is sent.
-    fn hand_out(&mut self, items: Vec<ActionItem>) {
+    /// Simulates the copytool requesting work and the server dispatching `items`.
+    fn dispatch(&mut self, items: Vec<ActionItem>) {
         self.feed(Event::WorkWanted);
         self.work(items);
     }
 
-    /// Takes the next list, as the copytool does: cookies in its order.
+    /// Reads the next list as the copytool does, and returns its cookies in order.
     fn take(&mut self) -> Vec<u64> {
         let bytes = self.shim.take_list(self.now).unwrap_or_default();
         if bytes.is_empty() {
@@ -172,22 +172,22 @@ impl Rig {
         ActionList::parse(&bytes).unwrap().items.iter().map(|item| item.cookie).collect()
     }
 
-    /// Hands out and begins these archives.
+    /// Dispatches and begins these archive requests.
     fn run(&mut self, numbers: &[u32]) {
-        self.hand_out(numbers.iter().map(|n| item(Action::Archive, *n)).collect());
+        self.dispatch(numbers.iter().map(|n| item(Action::Archive, *n)).collect());
         self.take();
         for n in numbers {
             self.feed(Event::Begun { key: key(*n) });
         }
     }
 
-    /// Loses the connection and gets another.
+    /// Disconnects and reconnects. Returns the cookies claimed in the new `ehlo`.
     fn reconnect(&mut self, lease: Duration, refused: Vec<RequestKey>) -> Vec<u64> {
         let conn = self.conn();
         self.feed(Event::Disconnected { conn, reason: "test" });
         self.wait(Duration::from_secs(6));
         self.connect();
-        let ehlo = self.welcome(lease, refused);
+        let ehlo = self.accept_handshake(lease, refused);
         ehlo.hai_list.unwrap_or_default().iter().map(|item| item.cookie).collect()
     }
 

@@ -1,27 +1,27 @@
-//! Asking for work and reading what comes.
+//! Tests of requesting work and decoding the replies.
 
 use super::*;
 
 #[test]
-fn work_is_asked_for_once_and_only_when_wanted() {
+fn work_is_requested_once_and_only_when_needed() {
     for eager in [false, true] {
-        let mut rig = Rig::ready(ShimConfig { eager, ..ShimConfig::default() }, Duration::ZERO);
-        assert_eq!(recvs(&rig.sent()), usize::from(eager));
-        rig.feed(Event::WorkWanted);
-        rig.feed(Event::WorkWanted);
-        assert_eq!(recvs(&rig.sent()), usize::from(!eager));
-        rig.work(vec![item(Action::Archive, 1)]);
-        assert_eq!(recvs(&rig.sent()), 0);
-        assert_eq!(rig.take(), [1]);
-        rig.feed(Event::Tick);
-        assert_eq!(recvs(&rig.sent()), usize::from(eager));
+        let mut fixture = Fixture::ready(ShimConfig { eager, ..ShimConfig::default() }, Duration::ZERO);
+        assert_eq!(recvs(&fixture.sent()), usize::from(eager));
+        fixture.feed(Event::WorkWanted);
+        fixture.feed(Event::WorkWanted);
+        assert_eq!(recvs(&fixture.sent()), usize::from(!eager));
+        fixture.work(vec![item(Action::Archive, 1)]);
+        assert_eq!(recvs(&fixture.sent()), 0);
+        assert_eq!(fixture.take(), [1]);
+        fixture.feed(Event::Tick);
+        assert_eq!(recvs(&fixture.sent()), usize::from(eager));
     }
 }
 
 #[test]
-fn lists_are_read_whatever_way_they_are_cut() {
+fn lists_are_decoded_for_any_chunk_size() {
     for size in [1, 2, 3, 7, 64, 10_000] {
-        let mut rig = Rig::ready(ShimConfig { eager: true, ..ShimConfig::default() }, Duration::ZERO);
+        let mut fixture = Fixture::ready(ShimConfig { eager: true, ..ShimConfig::default() }, Duration::ZERO);
         for n in 1..4 {
             let mut bytes = Vec::new();
             let items = vec![item(Action::Archive, n), item(Action::Remove, n + 10)];
@@ -31,41 +31,41 @@ fn lists_are_read_whatever_way_they_are_cut() {
                 &mut bytes,
             );
             bytes.extend_from_slice(b" \n");
-            bytes.chunks(size).for_each(|chunk| rig.receive(chunk));
-            assert_eq!(rig.take(), [u64::from(n), u64::from(n) + 10], "in pieces of {size}");
-            assert!(rig.take().is_empty());
-            rig.feed(Event::Tick);
+            bytes.chunks(size).for_each(|chunk| fixture.receive(chunk));
+            assert_eq!(fixture.take(), [u64::from(n), u64::from(n) + 10], "chunk size {size}");
+            assert!(fixture.take().is_empty());
+            fixture.feed(Event::Tick);
         }
     }
 }
 
 #[test]
-fn lengths_are_padded_unless_exact_ones_are_asked_for() {
+fn item_lengths_are_padded_unless_configured_as_exact() {
     for (item_length, want) in [(ItemLength::Padded, 80), (ItemLength::Exact, 75)] {
-        let mut rig = Rig::ready(ShimConfig { item_length, ..ShimConfig::default() }, Duration::ZERO);
-        rig.hand_out(vec![item(Action::Archive, 1)]);
-        let bytes = rig.shim.take_list(rig.now).unwrap();
+        let mut fixture = Fixture::ready(ShimConfig { item_length, ..ShimConfig::default() }, Duration::ZERO);
+        fixture.dispatch(vec![item(Action::Archive, 1)]);
+        let bytes = fixture.shim.take_list(fixture.now).unwrap();
         assert_eq!(u32::from_ne_bytes(bytes[40..44].try_into().unwrap()), want);
     }
 }
 
 #[test]
-fn what_is_running_is_not_handed_out_twice() {
-    let mut rig = Rig::running(&[1]);
-    rig.hand_out(vec![item(Action::Archive, 1), item(Action::Archive, 2)]);
-    assert_eq!(rig.take(), [2]);
-    // Taken and never begun: dropped by the copytool, so it is welcome again.
-    rig.hand_out(vec![item(Action::Archive, 2)]);
-    assert_eq!(rig.take(), [2]);
+fn a_running_request_is_not_delivered_twice() {
+    let mut fixture = Fixture::running(&[1]);
+    fixture.dispatch(vec![item(Action::Archive, 1), item(Action::Archive, 2)]);
+    assert_eq!(fixture.take(), [2]);
+    // The copytool read this request but never began it, so a second dispatch is accepted.
+    fixture.dispatch(vec![item(Action::Archive, 2)]);
+    assert_eq!(fixture.take(), [2]);
 }
 
 #[test]
-fn any_nonsense_of_the_server_ends_the_connection_only() {
-    let unasked: &[u8] =
+fn an_invalid_reply_closes_the_connection_but_keeps_requests() {
+    let unsolicited: &[u8] =
         b"{\"command\": \"recv\", \"hsm_action_list\": {\"hal_version\": 1, \"hal_archive_id\": 1, \
         \"hal_flags\": 0, \"hal_fsname\": \"testfs0\", \"list\": []}}";
     let cases: [&[u8]; 8] = [
-        unasked,
+        unsolicited,
         b"3",
         b"[]",
         b"{\"command\": \"dance\"}",
@@ -75,28 +75,33 @@ fn any_nonsense_of_the_server_ends_the_connection_only() {
         b"{\"command\": \"lease\", \"status\": 22}",
     ];
     for bytes in cases {
-        let mut rig = Rig::running(&[1]);
-        let conn = rig.conn();
-        rig.receive(bytes);
-        assert!(rig.asked().contains(&Effect::Close { conn }), "{}", String::from_utf8_lossy(bytes));
-        rig.wait(Duration::from_secs(6));
-        rig.connect();
-        assert_eq!(rig.welcome(Duration::ZERO, Vec::new()).hai_list.unwrap().len(), 1);
+        let mut fixture = Fixture::running(&[1]);
+        let conn = fixture.conn();
+        fixture.receive(bytes);
+        assert!(
+            fixture.take_effects().contains(&Effect::Close { conn }),
+            "{}",
+            String::from_utf8_lossy(bytes)
+        );
+        fixture.wait(Duration::from_secs(6));
+        fixture.connect();
+        assert_eq!(fixture.accept_handshake(Duration::ZERO, Vec::new()).hai_list.unwrap().len(), 1);
     }
 }
 
-/// A copytool would take the items for files of its own file system; a name with a NUL moves them in its eyes.
+/// The copytool would treat the items as files of its own file system. A NUL in the name would also make it
+/// read the items at the wrong offset.
 #[test]
-fn work_for_another_file_system_is_not_taken() {
+fn work_for_another_file_system_is_rejected() {
     for (fsname, taken) in [("testfs0", true), ("testfs1", false), ("testfs0\\u0000", false), ("", false)] {
-        let mut rig = Rig::ready(ShimConfig::default(), Duration::ZERO);
-        rig.feed(Event::WorkWanted);
-        let conn = rig.conn();
+        let mut fixture = Fixture::ready(ShimConfig::default(), Duration::ZERO);
+        fixture.feed(Event::WorkWanted);
+        let conn = fixture.conn();
         let list = format!(
             "{{\"command\": \"recv\", \"hsm_action_list\": {{\"hal_version\": 1, \"hal_archive_id\": 1, \
              \"hal_flags\": 0, \"hal_fsname\": \"{fsname}\", \"list\": []}}}}"
         );
-        rig.receive(list.as_bytes());
-        assert_eq!(!rig.asked().contains(&Effect::Close { conn }), taken, "{fsname:?}");
+        fixture.receive(list.as_bytes());
+        assert_eq!(!fixture.take_effects().contains(&Effect::Close { conn }), taken, "{fsname:?}");
     }
 }

@@ -1,4 +1,5 @@
-//! Requests exactly as C and we write them: `SPACED` on the wire, without blanks in redis.
+//! Fast parser for items in the exact formatting of the C coordinatool and our programs: with spaces
+//! (`SPACED`) on the wire, without them in redis.
 
 use lustreapi_sys::Fid;
 
@@ -14,7 +15,7 @@ pub(super) fn fid<const SPACED: bool>(text: &mut Text<'_>) -> Option<Fid> {
     Some(Fid::new(seq, oid, ver))
 }
 
-/// Reads the members that every request has, and leaves its object open.
+/// Parses the mandatory members of an item, without consuming the closing brace.
 pub(super) fn members<const SPACED: bool>(text: &mut Text<'_>) -> Option<ActionItem> {
     let action = Action::from_hsma(text.number(label!(first "hai_action"))?.narrow()?)?;
     text.literal(label!("hai_fid"))?;
@@ -22,7 +23,7 @@ pub(super) fn members<const SPACED: bool>(text: &mut Text<'_>) -> Option<ActionI
     let mut item = ActionItem::new(action, fid::<SPACED>(text)?, 0, 0);
     let written = &from[..from.len() - text.rest().len()];
     text.literal(label!("hai_dfid"))?;
-    // Most are the same again.
+    // The data FID usually equals the FID, and then it need not be parsed again.
     if text.literal(written).is_none() {
         item.dfid = fid::<SPACED>(text)?;
     }
@@ -30,7 +31,7 @@ pub(super) fn members<const SPACED: bool>(text: &mut Text<'_>) -> Option<ActionI
     item.extent_length = text.number(label!("hai_extent_length"))?.wide()?;
     item.cookie = text.number(label!("hai_cookie"))?.wide()?;
     item.gid = text.number(label!("hai_gid"))?.wide()?;
-    // Some add what belongs to the whole list at the end.
+    // Some writers put `hai_data` before the list-level members `hal_archive_id` and `hal_flags`.
     let before = match text.literal(label!("hai_data")) {
         Some(()) => Some(text.string()?),
         None => None,
@@ -42,11 +43,11 @@ pub(super) fn members<const SPACED: bool>(text: &mut Text<'_>) -> Option<ActionI
     (action != Action::Cancel && item.archive_id != 0).then_some(item)
 }
 
-/// Reads a request that is written as usual in redis.
+/// Parses an item in the standard redis formatting.
 pub fn stored(all: &[u8]) -> Option<ActionItem> {
     let mut text = Text::new(all);
     let mut item = members::<false>(&mut text)?;
-    // The other reader takes what no clock shows for none.
+    // Leave negative timestamps to the general parser, which treats them as missing.
     item.timestamp = text.number(",\"timestamp\":")?.signed().filter(|timestamp| *timestamp >= 0)?;
     text.last("}")?;
     Some(item)
@@ -54,7 +55,7 @@ pub fn stored(all: &[u8]) -> Option<ActionItem> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::TRICKY;
+    use super::super::tests::EDGE_CASES;
     use super::*;
     use crate::wire::item::{Accept, parse_item};
 
@@ -70,14 +71,14 @@ mod tests {
     }
 
     #[test]
-    fn what_c_wrote_is_read_here() {
+    fn items_stored_by_c_use_the_fast_path() {
         assert!(stored(TEXT.as_bytes()).is_some());
         assert_eq!(stored(TEXT.as_bytes()), slow(TEXT.as_bytes()));
     }
 
-    /// Values that readers could take for different things, in place of each number and of the string.
+    /// Substitutes each edge-case value for each number and for the string.
     #[test]
-    fn both_readers_say_the_same() {
+    fn fast_and_general_parsers_agree() {
         let mut places = Vec::new();
         let mut at = 0;
         while let Some(found) = TEXT[at..].find("\":") {
@@ -89,21 +90,21 @@ mod tests {
             at = from;
         }
         assert_eq!(places.len(), 15);
-        let mut quick = 0;
+        let mut fast_path_hits = 0;
         for place in places {
-            for value in TRICKY.iter().map(|value| value.as_bytes()).chain([&b"\"\xff\""[..]]) {
+            for value in EDGE_CASES.iter().map(|value| value.as_bytes()).chain([&b"\"\xff\""[..]]) {
                 let text = [&TEXT.as_bytes()[..place.start], value, &TEXT.as_bytes()[place.end..]].concat();
                 if let Some(found) = stored(&text) {
-                    quick += 1;
+                    fast_path_hits += 1;
                     assert_eq!(Some(found), slow(&text), "{}", String::from_utf8_lossy(&text));
                 }
             }
         }
-        assert!(quick > 100, "{quick}");
+        assert!(fast_path_hits > 100, "{fast_path_hits}");
     }
 
     #[test]
-    fn anything_else_is_left_to_the_other_reader() {
+    fn other_formatting_falls_back_to_the_general_parser() {
         for end in 0..TEXT.len() {
             assert_eq!(stored(&TEXT.as_bytes()[..end]), None);
         }

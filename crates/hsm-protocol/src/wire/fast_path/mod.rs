@@ -1,5 +1,5 @@
-//! The messages that come over and over, exactly as the C library and our programs write them. Whatever differs by a byte is
-//! left to the reader of all JSON.
+//! Fast parsers for the most frequent messages, in the exact formatting that the C library and our programs
+//! write. Any other input falls back to the general JSON parser.
 
 pub mod item;
 mod queue;
@@ -8,7 +8,7 @@ mod text;
 use self::text::Text;
 use crate::message::{Done, Message, Recv};
 
-/// Reads a `done`, a `recv` or a `queue`, if it is written as usual.
+/// Parses a `done`, `recv` or `queue` in the standard formatting.
 pub(super) fn message(object: &[u8]) -> Option<Message> {
     match front(object) {
         Some((message, length)) => (length == object.len()).then_some(message),
@@ -16,7 +16,8 @@ pub(super) fn message(object: &[u8]) -> Option<Message> {
     }
 }
 
-/// Reads a `done` or a `recv` at the front of a stream, if all of it is there and written as usual. Returns its length too.
+/// Parses a complete `done` or `recv` in the standard formatting at the start of `bytes`. Returns the message
+/// and its length.
 pub(super) fn front(bytes: &[u8]) -> Option<(Message, usize)> {
     let mut text = Text::new(bytes);
     text.literal("{\"command\": \"")?;
@@ -38,7 +39,7 @@ fn done(text: &mut Text<'_>) -> Option<Message> {
 }
 
 fn recv(text: &mut Text<'_>) -> Option<Message> {
-    // Negative is no limit; one beyond 32 bits is for the other reader.
+    // A negative value means unlimited. A value beyond 32 bits falls back to the general parser.
     let limit = |value: i64| if value < 0 { Some(None) } else { u32::try_from(value).ok().map(Some) };
     let max_archive = limit(text.number("recv\", \"max_archive\": ")?.signed()?)?;
     let max_restore = limit(text.number(", \"max_restore\": ")?.signed()?)?;
@@ -57,8 +58,8 @@ mod tests {
     use super::super::request::{next_known, parse_any};
     use super::*;
 
-    /// Values that readers could take for different things.
-    pub(super) const TRICKY: &[&str] = &[
+    /// Edge-case values on which the two parsers could disagree.
+    pub(super) const EDGE_CASES: &[&str] = &[
         "0",
         "-0",
         "00",
@@ -133,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn what_our_library_sends_is_read_here() {
+    fn mover_library_messages_use_the_fast_path() {
         let mut out = Vec::new();
         write_done(0x617d_23ef, Fid::new(0x2_0000_5223, 0xffff_1cce, 0), -5, &mut out);
         assert!(message(&out).is_some(), "{}", String::from_utf8_lossy(&out));
@@ -142,17 +143,17 @@ mod tests {
         assert!(message(&out).is_some(), "{}", String::from_utf8_lossy(&out));
     }
 
-    /// Numbers that readers could take for different things, in each place of each message.
+    /// Substitutes each edge-case value for each number in each message.
     #[test]
-    fn both_readers_say_the_same() {
-        let mut quick = 0;
+    fn fast_and_general_parsers_agree() {
+        let mut fast_path_hits = 0;
         let mut check = |text: String| {
             if let Some(found) = message(text.as_bytes()) {
-                quick += 1;
+                fast_path_hits += 1;
                 assert_eq!(Some(found), parse_any(text.as_bytes(), |_, _, _| ()).ok(), "{text}");
             }
         };
-        for number in TRICKY {
+        for number in EDGE_CASES {
             check(done_text(number, "1", "1", "1", "0"));
             check(done_text("1", number, "1", "1", "0"));
             check(done_text("1", "1", number, "1", "0"));
@@ -164,10 +165,10 @@ mod tests {
                 check(recv_text(all));
             }
         }
-        assert!(quick > 50, "{quick}");
+        assert!(fast_path_hits > 50, "{fast_path_hits}");
     }
 
-    /// What a decoder finds in a stream that comes in two parts.
+    /// Decodes a stream that arrives in two parts. `known` enables the fast path.
     fn found(stream: &[u8], cut: usize, limits: Limits, known: bool) -> (Vec<Message>, Option<DecodeError>) {
         let mut decoder = Decoder::new(limits);
         let mut messages = Vec::new();
@@ -189,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_at_the_front_of_a_stream_is_what_stands_there() {
+    fn the_fast_path_does_not_change_stream_decoding() {
         let done = done_text("7", "8589935617", "1", "0", "0");
         let recv = recv_text(["-1", "16", "0", "1048576"]);
         let status = "{\"command\": \"status\"}";
@@ -215,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_left_to_the_other_reader() {
+    fn other_formatting_falls_back_to_the_general_parser() {
         let done = done_text("1", "1", "1", "1", "0");
         let recv = recv_text(["1"; 4]);
         let others = [

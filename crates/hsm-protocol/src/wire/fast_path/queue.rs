@@ -1,16 +1,17 @@
-//! `queue` exactly as `coordinatool-client` writes it: most of what the daemon reads. Whatever differs by a byte, and every
-//! message with a request that is not taken, is left to the reader of all JSON.
+//! Fast parser for `queue` messages in the exact formatting of our command line, which make up most of the
+//! daemon's input. Any other formatting, and any message with an invalid item, falls back to the general JSON
+//! parser.
 
 use super::item;
 use super::text::Text;
 use crate::action::ActionItem;
 use crate::message::{Message, Queue};
-use crate::wire::request::NAME_BYTES;
+use crate::wire::request::MAX_NAME_BYTES;
 
-/// No item is shorter.
-const LEAST_ITEM: usize = 256;
+/// Lower bound on the encoded size of an item.
+const MIN_ITEM_BYTES: usize = 256;
 
-/// Reads a `queue`, if it is written as usual.
+/// Parses a `queue` in the standard formatting.
 pub(super) fn message(object: &[u8]) -> Option<Message> {
     let mut text = Text::new(object);
     let mut command = false;
@@ -18,13 +19,13 @@ pub(super) fn message(object: &[u8]) -> Option<Message> {
     let mut items = None;
     text.literal("{")?;
     loop {
-        // Of a member that comes twice the last counts: the other reader knows which that is.
+        // Leave duplicate members to the general parser, where the last one wins.
         if text.literal("\"hsm_action_items\": [").is_some() {
             if items.replace(list(&mut text)?).is_some() {
                 return None;
             }
         } else if text.literal("\"fsname\": ").is_some() {
-            let name = text.string().filter(|name| name.len() <= NAME_BYTES)?;
+            let name = text.string().filter(|name| name.len() <= MAX_NAME_BYTES)?;
             if fsname.replace(name.to_owned()).is_some() {
                 return None;
             }
@@ -40,9 +41,9 @@ pub(super) fn message(object: &[u8]) -> Option<Message> {
     command.then_some(Message::Queue(Queue { fsname, items, bad_items: 0 }))
 }
 
-/// The items of a list that has been opened, and its end.
+/// Parses the items after a list's opening bracket, and the closing bracket.
 fn list(text: &mut Text<'_>) -> Option<Vec<ActionItem>> {
-    let mut items = Vec::with_capacity(text.rest().len() / LEAST_ITEM);
+    let mut items = Vec::with_capacity(text.rest().len() / MIN_ITEM_BYTES);
     if text.literal("]").is_some() {
         return Some(items);
     }
@@ -61,7 +62,7 @@ fn list(text: &mut Text<'_>) -> Option<Vec<ActionItem>> {
 mod tests {
     use lustreapi_sys::Fid;
 
-    use super::super::tests::TRICKY;
+    use super::super::tests::EDGE_CASES;
     use super::*;
     use crate::action::Action;
     use crate::wire::client::QueueWriter;
@@ -94,8 +95,9 @@ mod tests {
         String::from_utf8(out).unwrap()
     }
 
-    /// What is read here is what the other reader makes of it. Returns whether it was read here.
-    fn same(text: &str) -> bool {
+    /// Asserts that the fast path, if it accepts `text`, agrees with the general parser. Returns whether it
+    /// accepted `text`.
+    fn check_parsers_agree(text: &str) -> bool {
         let found = message(text.as_bytes());
         let quick = found.is_some();
         if quick {
@@ -105,44 +107,48 @@ mod tests {
     }
 
     #[test]
-    fn what_our_client_sends_is_read_here() {
+    fn command_line_messages_use_the_fast_path() {
         let all: [&[&[u8]]; 4] = [&[], &[b""], &[b"tag=n0"], &[b"a, b]}", "\u{e9}\u{1f600}".as_bytes()]];
         for data in all {
             for fsname in [None, Some("testfs0")] {
-                assert!(same(&queue(fsname, data)));
+                assert!(check_parsers_agree(&queue(fsname, data)));
             }
         }
         let usual = queue(None, &[b"tag=n0"]);
         let last = usual
             .replace(", \"hai_data\": \"tag=n0\"", "")
             .replace("9, \"hal", "9, \"hai_data\": \"t\", \"hal");
-        assert!(last != usual && same(&last));
+        assert!(last != usual && check_parsers_agree(&last));
         let first =
             usual.replace(", \"command\": \"queue\"", "").replace("{\"hsm", "{\"command\": \"queue\", \"hsm");
-        assert!(first != usual && same(&first));
+        assert!(first != usual && check_parsers_agree(&first));
     }
 
-    /// Numbers and strings that readers could take for different things, in each place where there is one.
+    /// Substitutes each edge-case value for each value in the message.
     #[test]
-    fn both_readers_say_the_same() {
+    fn fast_and_general_parsers_agree() {
         let usual = queue(Some("testfs0"), &[b"one", b"two"]);
         let mut quick = 0;
         let mut all = 0;
         for (at, _) in usual.match_indices("\": ") {
             let value = at + 3;
             let len = usual[value..].find([',', '}']).unwrap();
-            for new in TRICKY {
+            for new in EDGE_CASES {
                 all += 1;
-                quick += usize::from(same(&format!("{}{new}{}", &usual[..value], &usual[value + len..])));
+                quick += usize::from(check_parsers_agree(&format!(
+                    "{}{new}{}",
+                    &usual[..value],
+                    &usual[value + len..]
+                )));
             }
         }
-        assert!(quick > 200 && all > 2 * quick, "{quick} of {all}");
+        assert!(quick > 200 && all > 2 * quick, "the fast path accepted {quick} of {all} inputs");
     }
 
     #[test]
-    fn anything_else_is_left_to_the_other_reader() {
+    fn other_formatting_falls_back_to_the_general_parser() {
         let usual = queue(Some("testfs0"), &[b"one", b"two"]);
-        let long = "n".repeat(NAME_BYTES + 1);
+        let long = "n".repeat(MAX_NAME_BYTES + 1);
         let others = [
             usual.replace(": ", ":"),
             usual.replace(", \"command\": \"queue\"", ""),
@@ -161,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_message_is_none() {
+    fn a_truncated_message_is_not_parsed() {
         let usual = queue(Some("testfs0"), &[b"one", b"two"]);
         for cut in 0..usual.len() {
             assert_eq!(message(&usual.as_bytes()[..cut]), None, "{cut}");
