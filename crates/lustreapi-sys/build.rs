@@ -1,4 +1,4 @@
-//! With the feature `bindgen`: the types of the system's Lustre headers, for `lustreapi_sys::system`.
+//! Generates `lustreapi_sys::system` from the installed Lustre headers if the feature `bindgen` is enabled.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
@@ -34,6 +34,9 @@ fn generate() {
         .map_err(|error| error.to_string())
         .and_then(|bindings| bindings.write_to_file(out).map_err(|error| error.to_string()));
     if let Err(error) = made {
-        println!("cargo::error=the headers in {include} cannot be read: {}", error.replace('\n', " "));
+        println!(
+            "cargo::error=cannot generate bindings from the headers in {include}: {}",
+            error.replace('\n', " ")
+        );
     }
 }

@@ -1,12 +1,13 @@
-//! The text of `hsm/active_requests` and `hsm/actions` on an MDS, line by line.
+//! Line parser for the MDS parameters `hsm/active_requests` and `hsm/actions`.
 //!
-//! Both are lists of `key=value` words (Lustre mdt_coordinator.c, the same from 2.10 to master). `active_requests` shows
-//! what was handed to a copytool, `actions` everything in the log. Of the data a user passed, both print at most the first
-//! [`PRINTED_DATA`] bytes; only `actions` says how many there were. `lctl get_param` puts `mdt.NAME.hsm.PARAMETER=` in
-//! front: on a line of its own, or before the only record. Others put more there, see `lctl_prefix.rs`.
+//! Both consist of `key=value` words (Lustre mdt_coordinator.c, unchanged from 2.10 to master).
+//! `active_requests` lists the requests that were sent to a copytool, and `actions` lists the whole action
+//! log. Both print at most the first [`PRINTED_DATA`] bytes of a request's user data, and only `actions`
+//! gives its full length. `lctl get_param` adds `mdt.NAME.hsm.PARAMETER=`, either on its own line or in front
+//! of the only record. `lctl_prefix.rs` handles that and the prefixes of other tools.
 //!
-//! A line is read at a time, so that any number of them fits in memory, and only whole records count: what is missing may have
-//! said that the request was cancelled.
+//! Parsing line by line keeps memory use independent of the listing's size. Incomplete records are rejected,
+//! because the missing part may have marked the request as cancelled.
 
 use std::fmt;
 
@@ -15,73 +16,69 @@ use lustreapi_sys::Fid;
 
 use super::lctl_prefix::{self, Headings};
 
-/// How many bytes of a request's data Lustre prints at most.
+/// Maximum number of bytes of a request's user data that Lustre prints.
 pub const PRINTED_DATA: usize = 5;
 
 const ACTIONS: [Action; 4] = [Action::Archive, Action::Restore, Action::Remove, Action::Cancel];
 
-/// How much of a bad value an error quotes.
-const QUOTED: usize = 80;
+/// Maximum number of characters of an invalid value that an error message quotes.
+const MAX_QUOTED_CHARS: usize = 80;
 
-/// What a line says.
+/// A parsed line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Line {
-    /// Nothing: blank, the name of a parameter alone, or another parameter than a list of requests.
+    /// A line without a request: blank, only a parameter name, or part of a parameter that is not a request
+    /// list.
     Empty,
-    /// A request.
     Record(Box<Record>),
 }
 
-/// A request as the MDT shows it.
+/// A request as listed by the MDT.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// The request. Its data is what was printed, see [`Record::data`]; its timestamp is 0.
+    /// The request, with timestamp 0. Its user data may be truncated; see [`Record::data`].
     pub item: ActionItem,
-    /// Whether that is all of the data.
     pub data: Data,
-    /// How far the request is.
     pub state: State,
 }
 
-/// Whether the printed data is all there is.
+/// Whether the printed user data is complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Data {
-    /// All of it.
+    /// The data is complete.
     Whole,
-    /// As many bytes as Lustre prints at most, from a list that does not say how many there were.
+    /// The data has the maximum printed length, and the listing does not give the real length.
     MaybeCut,
-    /// There were this many bytes.
+    /// The data is truncated; this is its real length in bytes.
     CutFrom(u32),
 }
 
-/// How far a request is, according to the list it was read from.
+/// The state of a request, which depends on the parameter that listed it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum State {
-    /// `active_requests`: given to a copytool and not ended.
+    /// From `active_requests`: the request was sent to a copytool and has not completed.
     Active {
-        /// A user wants it stopped.
+        /// A user has asked to cancel the request.
         canceled: bool,
-        /// The client mount that runs the copytool; empty if it was not printed.
+        /// UUID of the client mount that runs the copytool; empty if the line omits it.
         uuid: Box<str>,
-        /// Bytes done so far.
+        /// Number of bytes copied so far.
         done: u64,
     },
-    /// `actions`: the status of the record in the log.
+    /// From `actions`: the status of the record in the action log.
     Logged(LogStatus),
 }
 
-/// Status of a record in the log (`ARS_*`).
+/// Status of a record in the MDT's action log (`ARS_*`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogStatus {
-    /// Not yet given to a copytool.
+    /// Not yet sent to a copytool.
     Waiting,
-    /// Given to a copytool.
+    /// Sent to a copytool.
     Started,
-    /// Ended with an error.
     Failed,
-    /// Ended by a user or by a timeout.
+    /// Cancelled by a user or by a timeout.
     Canceled,
-    /// Ended well.
     Succeed,
 }
 
@@ -95,51 +92,43 @@ impl LogStatus {
     ];
 }
 
-/// What is wrong with a line.
+/// The reason why a line cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LineError {
-    /// Bytes that are no text.
-    #[error("not text")]
+    #[error("the line is not valid UTF-8 text")]
     NotText,
-    /// Not the format at all: no word with `=`.
-    #[error("expected words of `key=value`, found `{0}`")]
+    /// The line contains no `key=value` word.
+    #[error("expected `key=value` fields, found `{0}`")]
     NoWords(String),
-    /// A word is missing that every record has.
+    /// A mandatory field is missing.
     #[error("`{0}=` is missing")]
     Missing(&'static str),
-    /// The first or the last word of a record is missing.
+    /// The first or last field of the record is missing.
     #[error("`{0}=` is missing: the line was cut off, or wrapped by an editor or a mail program")]
     Torn(&'static str),
-    /// Two records in one line, or something else that is not one record.
+    /// A field is repeated, for example because two records share one line.
     #[error("`{0}=` appears twice")]
     Twice(&'static str),
-    /// A value cannot be read.
+    /// A value is invalid.
     #[error("`{key}={value}`: expected {expected}")]
     Bad {
-        /// The word's key.
         key: &'static str,
-        /// Its value, cut if it is long.
+        /// The value, truncated if it is long.
         value: String,
-        /// What would be right.
         expected: &'static str,
     },
-    /// Less was passed than is printed.
-    #[error("`datalen={datalen}`, but {printed} bytes of data are there")]
-    DataLength {
-        /// What the line says.
-        datalen: u32,
-        /// What it prints.
-        printed: usize,
-    },
+    /// The line prints more user data than its `datalen` field allows.
+    #[error("`datalen={datalen}`, but the line contains {printed} bytes of data")]
+    DataLength { datalen: u32, printed: usize },
 }
 
-/// Where each value that matters is in a line.
+/// The values found in one line, indexed like [`KEYS`].
 #[derive(Default)]
 struct Words<'a> {
     found: [Option<&'a str>; KEYS.len()],
 }
 
-/// The words that are read; others are skipped.
+/// The keys that the parser uses. All others are skipped.
 const KEYS: [&str; 15] = [
     "fid",
     "dfid",
@@ -159,7 +148,7 @@ const KEYS: [&str; 15] = [
 ];
 
 impl<'a> Words<'a> {
-    /// Splits a line at blanks, except inside brackets.
+    /// Splits a line at spaces and tabs outside brackets.
     fn split(line: &'a str) -> Result<Self, LineError> {
         let mut words = Self::default();
         let mut rest = line.trim_start();
@@ -189,13 +178,13 @@ impl<'a> Words<'a> {
         KEYS.iter().position(|known| *known == key).and_then(|index| self.found[index])
     }
 
-    fn need(&self, key: &'static str) -> Result<&'a str, LineError> {
+    fn required(&self, key: &'static str) -> Result<&'a str, LineError> {
         self.get(key).ok_or(LineError::Missing(key))
     }
 
-    /// A value in brackets, without them.
+    /// Returns a bracketed value without its brackets.
     fn bracketed(&self, key: &'static str, expected: &'static str) -> Result<&'a str, LineError> {
-        let value = self.need(key)?;
+        let value = self.required(key)?;
         let inside = value.strip_prefix('[').and_then(|value| value.strip_suffix(']'));
         inside.ok_or_else(|| bad(key, value, expected))
     }
@@ -207,12 +196,12 @@ impl<'a> Words<'a> {
     }
 
     fn hex(&self, key: &'static str) -> Result<u64, LineError> {
-        let value = self.need(key)?;
+        let value = self.required(key)?;
         hex(value).ok_or_else(|| bad(key, value, "a number such as 0x0"))
     }
 
     fn decimal<N: std::str::FromStr>(&self, key: &'static str) -> Result<N, LineError> {
-        let value = self.need(key)?;
+        let value = self.required(key)?;
         let digits = !value.starts_with('+');
         let number = value.parse().ok().filter(|_| digits);
         number.ok_or_else(|| bad(key, value, "a decimal number"))
@@ -220,7 +209,7 @@ impl<'a> Words<'a> {
 }
 
 fn quote(value: &str) -> String {
-    let mut quoted: String = value.chars().take(QUOTED).collect();
+    let mut quoted: String = value.chars().take(MAX_QUOTED_CHARS).collect();
     if quoted.len() < value.len() {
         quoted.push_str("...");
     }
@@ -231,7 +220,7 @@ fn bad(key: &'static str, value: &str, expected: &'static str) -> LineError {
     LineError::Bad { key, value: quote(value), expected }
 }
 
-/// A number as `%#llx` prints it: zero is `0x0` in the kernel and `0` in glibc.
+/// Parses a number printed with `%#llx`. The kernel prints zero as `0x0` and glibc as `0`.
 fn hex(text: &str) -> Option<u64> {
     match text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
         Some(digits) if !digits.starts_with('+') => u64::from_str_radix(digits, 16).ok(),
@@ -240,7 +229,7 @@ fn hex(text: &str) -> Option<u64> {
     }
 }
 
-/// Pairs of hexadecimal digits.
+/// Decodes pairs of hexadecimal digits.
 fn hex_bytes(text: &str) -> Option<Box<[u8]>> {
     let digits = text.as_bytes();
     if !digits.len().is_multiple_of(2) {
@@ -251,18 +240,19 @@ fn hex_bytes(text: &str) -> Option<Box<[u8]>> {
     digits.chunks_exact(2).map(pair).collect()
 }
 
-/// Reads the lines of a list one after the other: whose requests they are may stand above them.
+/// Parses consecutive lines of a listing. It is stateful because a heading on an earlier line may name the
+/// MDT of the records below it.
 #[derive(Debug, Default)]
 pub struct Lines {
     headings: Headings,
 }
 
 impl Lines {
-    /// Reads the next line, with or without what ends it. Returns the file system whose MDT printed it as well, where the list
-    /// names it.
+    /// Parses the next line, with or without its line terminator. Also returns the name of the MDT's file
+    /// system if the listing provides it.
     ///
     /// # Errors
-    /// As [`parse_line`].
+    /// See [`parse_line`].
     pub fn read(&mut self, line: &[u8]) -> Result<(Line, Option<&str>), LineError> {
         let line = self.headings.decode(line);
         let line = lctl_prefix::Line::split(std::str::from_utf8(&line).map_err(|_| LineError::NotText)?);
@@ -272,37 +262,38 @@ impl Lines {
     }
 }
 
-/// Reads one line on its own, with or without what ends it.
+/// Parses a single line, with or without its line terminator.
 ///
 /// # Errors
-/// Says which word is missing or cannot be read. A line with an error holds no request that could be used.
+/// Fails with the field that is missing or invalid. No part of such a line can be used.
 pub fn parse_line(line: &[u8]) -> Result<Line, LineError> {
     Lines::default().read(line).map(|(line, _)| line)
 }
 
-/// Reads what Lustre printed.
+/// Parses Lustre's own text, after any prefix has been removed.
 fn parse_text(line: &str) -> Result<Line, LineError> {
     if line.is_empty() {
         return Ok(Line::Empty);
     }
     let words = Words::split(line)?;
-    // `done=` is the last word in all versions of Lustre, `data=` that of a record of the log.
+    // Check the first and last fields to detect truncation. In every Lustre version the last one is `done=`
+    // in `active_requests` and `data=` in `actions`.
     let logged = ["lrh", "datalen", "status"].into_iter().any(|key| words.get(key).is_some());
     for key in ["fid", if logged { "data" } else { "done" }] {
         words.get(key).ok_or(LineError::Torn(key))?;
     }
 
-    let action = words.need("action")?;
+    let action = words.required("action")?;
     let action = ACTIONS
         .into_iter()
         .find(|known| known.name() == action)
         .ok_or_else(|| bad("action", action, "ARCHIVE, RESTORE, REMOVE or CANCEL"))?;
-    let cookie = words.need("compound/cookie")?;
+    let cookie = words.required("compound/cookie")?;
     let cookie = cookie
         .split_once('/')
         .and_then(|(compound, cookie)| hex(compound).and(hex(cookie)))
         .ok_or_else(|| bad("compound/cookie", cookie, "two numbers such as 0x0/0x617d23ef"))?;
-    let extent = words.need("extent")?;
+    let extent = words.required("extent")?;
     let (extent_offset, extent_length) = extent
         .split_once('-')
         .and_then(|(offset, length)| Some((hex(offset)?, hex(length)?)))
@@ -328,7 +319,7 @@ fn parse_text(line: &str) -> Result<Line, LineError> {
     };
 
     let state = if logged {
-        let status = words.need("status")?;
+        let status = words.required("status")?;
         let found = LogStatus::NAMES.iter().find(|(name, _)| *name == status);
         let expected = "WAITING, STARTED, FAILED, CANCELED or SUCCEED";
         State::Logged(found.map(|(_, status)| *status).ok_or_else(|| bad("status", status, expected))?)

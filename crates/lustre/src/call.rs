@@ -1,4 +1,4 @@
-//! One call on an MDT, made by a thread that may wait for it.
+//! A single blocking call to an MDT, executed on a worker thread.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -16,27 +16,27 @@ use super::link::FromLustre;
 use super::mount::Mount;
 use super::sys;
 
-/// Flags that a user may give. `HSM_REQ_BLOCKING` is the kernel's own, for a reader that waits for just that restore.
+/// Flags that user space may set. `HSM_REQ_BLOCKING` is reserved for the kernel, which sets it when a reader
+/// is blocked on the restore.
 const USER_FLAGS: u64 = HSM_FORCE_ACTION | HSM_GHOST_COPY;
 
-/// Something that is asked of an MDT.
 #[derive(Debug)]
 pub(super) enum Call {
-    /// To end a request with a positive errno.
+    /// Completes a request with a positive errno.
     End(Box<ActionItem>, i32),
-    /// Anything else.
+    /// Any other call.
     Ask(LustreCall),
 }
 
-/// What calls are to one another.
+/// The scheduling class of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Ends free places at the MDT and are few.
+    /// Completions are rare, and they free request slots on the MDT.
     End,
-    /// Keepalives come in thousands and can wait for a while.
+    /// Keepalives come in thousands and tolerate some delay.
     KeepAlive,
-    /// States and requests open files and take locks on the MDT.
-    Question,
+    /// State queries and new requests open files and take locks on the MDT.
+    Query,
 }
 
 impl Call {
@@ -44,11 +44,11 @@ impl Call {
         match self {
             Self::End(..) => Kind::End,
             Self::Ask(LustreCall::KeepAlive { .. }) => Kind::KeepAlive,
-            Self::Ask(_) => Kind::Question,
+            Self::Ask(_) => Kind::Query,
         }
     }
 
-    /// The file's own FID: it decides which MDT gets the call.
+    /// Returns the file's own FID, which determines the MDT that receives the call.
     pub(super) fn fid(&self) -> Fid {
         match self {
             Self::End(item, _) => item.fid,
@@ -56,7 +56,7 @@ impl Call {
         }
     }
 
-    /// What to tell when the call was not even made.
+    /// Returns the result to report if the call could not be made at all.
     pub(super) fn failed(&self, errno: i32) -> FromLustre {
         match self {
             Self::End(item, _) => FromLustre::Ended { key: item.key(), errno },
@@ -64,25 +64,25 @@ impl Call {
         }
     }
 
-    /// Makes the call, which waits while the MDT is away, and says what to tell.
-    pub(super) fn make(&self, mount: &Mount) -> FromLustre {
+    /// Executes the call and returns its result. Blocks while the MDT is unavailable.
+    pub(super) fn execute(&self, mount: &Mount) -> FromLustre {
         match self {
-            Self::End(item, with) => {
+            Self::End(item, status) => {
                 let key = item.key();
-                tracing::debug!(%key, errno = with, "ending at lustre");
-                let errno = errno_of(sys::copy_end(mount.root(), &mut end_of(item, *with)));
+                tracing::debug!(%key, errno = status, "reporting the request's completion to the MDT");
+                let errno = errno_of(sys::copy_end(mount.root(), &mut end_of(item, *status)));
                 if errno != 0 {
                     let error = io::Error::from_raw_os_error(errno);
                     tracing::info!(%key, "hsm_action_end failed: {error}");
                 }
                 FromLustre::Ended { key, errno }
             }
-            Self::Ask(call) => FromLustre::Answered(ask(call, mount)),
+            Self::Ask(call) => FromLustre::Answered(query(call, mount)),
         }
     }
 }
 
-fn ask(call: &LustreCall, mount: &Mount) -> LustreAnswer {
+fn query(call: &LustreCall, mount: &Mount) -> LustreAnswer {
     let errno = |error| errno_of(Err(error));
     match *call {
         LustreCall::KeepAlive { key, .. } => {
@@ -105,7 +105,7 @@ fn ask(call: &LustreCall, mount: &Mount) -> LustreAnswer {
     }
 }
 
-/// 0 or a positive errno.
+/// Returns 0 or a positive errno.
 fn errno_of(result: io::Result<()>) -> i32 {
     match result {
         Ok(()) => 0,
@@ -131,8 +131,9 @@ fn end_of(item: &ActionItem, errno: i32) -> hsm_copy {
     }
 }
 
-/// Under the file's own FID, which leads to the right MDT and binds no restore; of no bytes, which leaves those that the
-/// mover reported alone (Lustre mdt_coordinator.c, `mdt_hsm_update_request_state`).
+/// Builds a keepalive. It uses the file's own FID, which selects the right MDT and does not bind a restore to
+/// a data FID. Its length is zero, which preserves the progress that the mover reported (Lustre
+/// mdt_coordinator.c, `mdt_hsm_update_request_state`).
 fn keepalive_of(key: RequestKey) -> hsm_progress {
     hsm_progress {
         hp_fid: key.fid.into(),
@@ -155,13 +156,13 @@ fn released(fid: Fid, mount: &Mount) -> io::Result<Option<String>> {
         return Ok(None);
     }
     let path = sys::path_of(mount.root(), fid).unwrap_or_else(|error| {
-        tracing::warn!(%fid, "cannot find its path: {error}");
+        tracing::warn!(%fid, "cannot find the path of a released file: {error}");
         String::new()
     });
     Ok(Some(path))
 }
 
-/// `None` if it is longer than a Lustre takes.
+/// Encodes the `HSM_REQUEST` argument. Returns `None` if it exceeds Lustre's size limit.
 fn request_of(item: &ActionItem) -> Option<Vec<u8>> {
     let action = match item.action {
         Action::Archive => HUA_ARCHIVE,
@@ -201,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_carries_all_but_what_only_the_kernel_may_say() {
+    fn a_request_keeps_everything_except_kernel_only_flags() {
         let bytes = request_of(&item(b"tag=a")).unwrap();
         assert_eq!(bytes[0..4], HUA_REMOVE.to_ne_bytes());
         assert_eq!(bytes[4..8], 3u32.to_ne_bytes());

@@ -1,4 +1,5 @@
-//! Calls on the MDTs: each goes to the threads of its MDT, so that one that is away holds up nobody else.
+//! Asynchronous calls to the MDTs. Each MDT has its own threads, so an unavailable MDT does not delay calls
+//! to the others.
 
 use std::io;
 use std::sync::{Arc, Weak};
@@ -9,16 +10,17 @@ use parking_lot::Mutex;
 
 use super::call::Call;
 use super::link::{CurrentMount, FromLustre, Tell};
-use super::mdt_queue::Make;
-use super::mdt_router::{Find, Router};
+use super::mdt_queue::Execute;
+use super::mdt_router::{FindMdt, Router};
 use super::mount::Mount;
 use super::sys;
 
-/// Makes calls on the MDTs. Nothing here blocks.
+/// Submits calls to the MDTs. No method blocks.
 pub struct Calls {
     mount: CurrentMount,
-    /// What the router knows the MDTs of. It must not keep a file system busy that was unmounted.
-    known: Mutex<Weak<Mount>>,
+    /// The mount for which the router has cached MDT locations. The reference is weak so that it does not
+    /// keep an unmounted file system busy.
+    routed_mount: Mutex<Weak<Mount>>,
     router: Router,
 }
 
@@ -29,50 +31,55 @@ impl std::fmt::Debug for Calls {
 }
 
 impl Calls {
-    /// Starts the threads that find out which MDT files are on, since that may wait as well; the others start when they are
-    /// needed.
-    pub fn start(mount: CurrentMount, tell: Tell) -> io::Result<Self> {
-        let make: Make = {
+    /// Starts the threads that look up each file's MDT, because that lookup can block too. Per-MDT threads
+    /// start on demand.
+    pub fn start(mount: CurrentMount, notify: Tell) -> io::Result<Self> {
+        let execute: Execute = {
             let mount = mount.clone();
-            let tell = Arc::clone(&tell);
+            let notify = Arc::clone(&notify);
             Arc::new(move |call: &Call| {
-                let answer = call.make(&mount.get());
+                let answer = call.execute(&mount.get());
                 if let FromLustre::Answered(LustreAnswer::KeptAlive { errno: libc::ENOENT, .. }) = answer {
                     mount.doubt();
                 }
-                tell(answer);
+                notify(answer);
             })
         };
-        let find: Find = {
+        let find: FindMdt = {
             let mount = mount.clone();
             Arc::new(move |fid| {
                 let found = sys::mdt_index(mount.get().root(), fid);
-                found.inspect_err(|error| tracing::debug!(%fid, "no MDT index: {error}")).ok()
+                found
+                    .inspect_err(
+                        |error| tracing::debug!(%fid, "cannot find the MDT that holds the file: {error}"),
+                    )
+                    .ok()
             })
         };
-        let known = Mutex::new(Arc::downgrade(&mount.get()));
-        Ok(Self { mount, known, router: Router::start(find, make, tell)? })
+        let routed_mount = Mutex::new(Arc::downgrade(&mount.get()));
+        Ok(Self { mount, routed_mount, router: Router::start(find, execute, notify)? })
     }
 
-    /// Ends a request with a positive errno. [`super::link::FromLustre::Ended`] follows, with EAGAIN if too much waits for
-    /// that MDT already.
+    /// Completes a request with a positive errno. The result arrives as [`super::link::FromLustre::Ended`],
+    /// with EAGAIN if that MDT's queue is full.
     pub fn end(&self, item: ActionItem, errno: i32) {
         self.route(Call::End(Box::new(item), errno));
     }
 
-    /// Begins a call. [`super::link::FromLustre::Answered`] follows, with EAGAIN if too much waits for that MDT already.
+    /// Submits a call. The result arrives as [`super::link::FromLustre::Answered`], with EAGAIN if that MDT's
+    /// queue is full.
     pub fn ask(&self, call: LustreCall) {
         self.route(Call::Ask(call));
     }
 
     fn route(&self, call: Call) {
         let mount = Arc::downgrade(&self.mount.get());
-        let mut known = self.known.lock();
-        if !known.ptr_eq(&mount) {
+        let mut routed_mount = self.routed_mount.lock();
+        if !routed_mount.ptr_eq(&mount) {
             self.router.forget();
-            *known = mount;
+            *routed_mount = mount;
         }
-        drop(known);
+        drop(routed_mount);
         self.router.route(call);
     }
 }

@@ -1,16 +1,16 @@
-//! A listing of the MDTs' requests as steps of a reconciliation.
+//! Converts a listing of the MDTs' requests into reconciliation steps.
 
 use coordinatool_hsm_protocol::reconcile::{Listed, ListedStatus, Reconcile};
 
 use super::active_requests::{Data, LogStatus, Record, State};
 use super::listing::{Reader, Summary};
 
-/// Records in one step: the loop has other things to do.
-const SLICE: usize = 256;
-/// Bytes that are read for one step, which cannot hold many more records.
-const BYTES: usize = 64 << 10;
+/// Maximum number of records per step, so that one step does not hold up the daemon's event loop.
+const MAX_RECORDS_PER_STEP: usize = 256;
+/// Number of input bytes parsed at a time. They hold roughly one step's worth of records at most.
+const CHUNK_BYTES: usize = 64 << 10;
 
-/// Makes steps of the bytes of a listing.
+/// Converts the bytes of a listing into steps incrementally.
 #[derive(Debug)]
 pub struct Feed {
     reader: Reader,
@@ -18,65 +18,70 @@ pub struct Feed {
 }
 
 impl Feed {
-    /// A listing of the MDTs of this file system.
+    /// Creates a converter for a listing of the file system `fsname`.
     pub fn new(fsname: &str) -> Self {
         Self { reader: Reader::new(fsname), records: Vec::new() }
     }
 
-    /// Takes the next bytes, of any number, and hands out the steps that follow from them.
+    /// Parses the next bytes, of any length, and returns the steps that are now complete.
     pub fn push(&mut self, bytes: &[u8]) -> Vec<Reconcile> {
         let mut steps = Vec::new();
-        for part in bytes.chunks(BYTES) {
+        for part in bytes.chunks(CHUNK_BYTES) {
             self.reader.push(part, &mut self.records);
-            self.hand_out(SLICE, &mut steps);
+            self.flush_records(MAX_RECORDS_PER_STEP, &mut steps);
         }
         steps
     }
 
-    /// That was all of it. The last step is [`Reconcile::End`], or [`Reconcile::Abort`] if it was no whole listing.
+    /// Ends the input. The last step is [`Reconcile::End`], or [`Reconcile::Abort`] if the listing is
+    /// truncated or invalid.
     pub fn finish(mut self) -> (Vec<Reconcile>, Summary) {
         let (summary, whole) = self.reader.finish(&mut self.records);
         self.reader = Reader::new("");
         let mut steps = Vec::new();
-        self.hand_out(1, &mut steps);
+        self.flush_records(1, &mut steps);
         if summary.elsewhere > 0 {
             steps.push(Reconcile::Elsewhere(summary.elsewhere));
         }
         let first = || {
-            let (line, what) =
-                summary.complaints.first().map_or((0, ""), |(line, what)| (*line, what.as_str()));
-            format!("line {line}: {what}")
+            let (line, error) =
+                summary.complaints.first().map_or((0, ""), |(line, error)| (*line, error.as_str()));
+            format!("line {line}: {error}")
         };
         steps.push(if !whole {
             Reconcile::Abort(format!(
-                "the listing is cut off: {} lines, in the last one {}",
+                "the listing is cut off after {} lines: {}",
                 summary.lines,
                 last(&summary)
             ))
         } else if summary.bad > 0 && summary.records == 0 {
-            Reconcile::Abort(format!("no line of the listing is one of a request: {}", first()))
+            Reconcile::Abort(format!("the listing contains no valid request record: {}", first()))
         } else {
             Reconcile::End
         });
         if summary.bad > 0 {
-            tracing::warn!(lines = summary.bad, "lines of a listing that cannot be read: {}", first());
+            tracing::warn!(
+                lines = summary.bad,
+                "skipped invalid lines in the MDT's request listing; the first is {}",
+                first()
+            );
         }
         (steps, summary)
     }
 
-    fn hand_out(&mut self, at_least: usize, steps: &mut Vec<Reconcile>) {
+    fn flush_records(&mut self, at_least: usize, steps: &mut Vec<Reconcile>) {
         if self.records.len() < at_least {
             return;
         }
         let mut records = std::mem::take(&mut self.records).into_iter().peekable();
         while records.peek().is_some() {
-            steps.push(Reconcile::Part(records.by_ref().take(SLICE).map(listed).collect()));
+            steps.push(Reconcile::Part(records.by_ref().take(MAX_RECORDS_PER_STEP).map(listed).collect()));
         }
     }
 }
 
 fn last(summary: &Summary) -> &str {
-    summary.complaints.last().map_or("the end is missing", |(_, what)| what.as_str())
+    summary.complaints.last().map_or("the last line is incomplete", |(_, error)| error.as_str())
 }
 
 fn listed(record: Record) -> Listed {
@@ -116,14 +121,14 @@ mod tests {
         steps.extend(feed.finish().0);
         let last = steps.pop().unwrap();
         let parts = steps.into_iter().flat_map(|step| match step {
-            Reconcile::Part(records) if records.len() <= SLICE => records,
+            Reconcile::Part(records) if records.len() <= MAX_RECORDS_PER_STEP => records,
             other => panic!("{other:?}"),
         });
         (parts.collect(), last)
     }
 
     #[test]
-    fn records_say_how_far_they_are_and_whose() {
+    fn records_carry_their_status_and_agent() {
         let (listed, last) = feed(&format!("{}{}", active(1, "74616700"), active(2, "7461673D61")));
         assert_eq!(last, Reconcile::End);
         let short: Vec<_> = listed.iter().map(|l| (l.status, l.truncated, &*l.agent)).collect();
@@ -138,16 +143,17 @@ mod tests {
     }
 
     #[test]
-    fn many_records_come_in_slices_and_in_order() {
+    fn records_are_split_into_steps_in_order() {
         let text: String = (1..=2000).map(|oid| active(oid, "")).collect();
         let (listed, last) = feed(&text);
         assert_eq!(last, Reconcile::End);
         assert!(listed.iter().map(|l| u64::from(l.item.fid.oid)).eq(1..=2000));
     }
 
-    /// What is not listed is taken for gone, so half a listing must not pass for a whole one.
+    /// A request that is missing from the listing is assumed to be gone, so a partial listing must never
+    /// count as complete.
     #[test]
-    fn what_is_no_whole_listing_comes_to_nothing() {
+    fn an_incomplete_listing_aborts_the_reconciliation() {
         let whole = format!("{}{}", active(1, ""), active(2, ""));
         for text in [&whole[..whole.len() - 30], "bash: lctl: command not found\n", "\x01"] {
             assert!(matches!(feed(text).1, Reconcile::Abort(_)), "{text:?}");

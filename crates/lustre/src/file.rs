@@ -1,5 +1,5 @@
-//! Files as their owner has them on any client node: what HSM knows of them, and requests about them. No daemon is needed and
-//! no privilege.
+//! Queries the HSM state of files and submits HSM requests for them. This works for a file's owner on any
+//! Lustre client, without the daemon or privileges.
 
 use std::collections::HashMap;
 use std::io;
@@ -14,43 +14,39 @@ use rustix::io::Errno;
 
 use super::sys;
 
-/// What HSM knows of a file.
+/// The HSM state of a file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HsmFile {
-    /// Which one.
     pub fid: Fid,
-    /// `HS_*`.
+    /// `HS_*` flags.
     pub flags: u32,
-    /// The archive that has its copy; 0 for none.
+    /// Id of the archive that holds the file's copy; 0 if there is none.
     pub archive_id: u32,
-    /// Its length in bytes.
+    /// File size in bytes.
     pub size: u64,
-    /// The device that it is on, as `stat` has it.
+    /// Device number (`st_dev`).
     pub device: u64,
 }
 
-/// Why nothing is known of a file.
+/// The reason why a file's HSM state cannot be read. The messages are meant to follow the file's path.
 #[derive(Debug, thiserror::Error)]
 pub enum LookError {
-    /// It cannot be opened.
     #[error("{}", text(.0))]
     Open(io::Error),
-    /// It is a directory.
     #[error("is a directory")]
     Directory,
-    /// It is a device, a pipe or a socket.
+    /// The path is a device, a FIFO or a socket.
     #[error("is not a regular file")]
     Special,
-    /// It is on something else.
     #[error("is not in a Lustre file system")]
     NotLustre,
-    /// Lustre refuses to say.
-    #[error("Lustre does not say its state: {}", text(.0))]
+    /// An ioctl or `stat` call failed.
+    #[error("cannot read its HSM state: {}", text(.0))]
     Ask(io::Error),
 }
 
 impl LookError {
-    /// The system's error, where there is one.
+    /// Returns the underlying errno, if any.
     pub fn errno(&self) -> Option<i32> {
         match self {
             Self::Open(error) | Self::Ask(error) => error.raw_os_error(),
@@ -59,7 +55,7 @@ impl LookError {
     }
 }
 
-/// An error without its number.
+/// Formats an I/O error without the `(os error N)` suffix.
 pub fn text(error: &io::Error) -> String {
     let text = error.to_string();
     match text.split_once(" (os error") {
@@ -75,7 +71,8 @@ pub fn text(error: &io::Error) -> String {
 pub(super) fn open_for_ioctl(path: &Path, more_flags: OFlags) -> Result<OwnedFd, Errno> {
     let flags = OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOCTTY | more_flags;
     match rustix::fs::open(path, flags | OFlags::RDONLY, Mode::empty()) {
-        // NOCTTY with ASYNC is `O_LOV_DELAY_CREATE` (lustre_user.h): a file without OST objects does not get any.
+        // NOCTTY with ASYNC is `O_LOV_DELAY_CREATE` (lustre_user.h), which prevents the open from allocating
+        // OST objects.
         Err(Errno::ACCESS) if path.is_file() => {
             rustix::fs::open(path, flags | OFlags::WRONLY | OFlags::ASYNC, Mode::empty())
                 .map_err(|_| Errno::ACCESS)
@@ -92,10 +89,11 @@ fn open(path: &Path) -> Result<OwnedFd, LookError> {
         Ok(metadata) if !metadata.is_file() => LookError::Special,
         _ => LookError::Open(errno.into()),
     })?;
-    // Only the type: the size would cost a query to the OSTs.
-    let about = statx(&file, "", AtFlags::EMPTY_PATH, StatxFlags::TYPE).map(|about| about.stx_mode.into());
-    // Linux has statx(2) from 4.11.
-    let mode = about.or_else(|_| fstat(&file).map(|stat| stat.st_mode));
+    // Request only the file type, because the size would require a query to the OSTs.
+    let attributes =
+        statx(&file, "", AtFlags::EMPTY_PATH, StatxFlags::TYPE).map(|attributes| attributes.stx_mode.into());
+    // Fall back to `fstat` on kernels before 4.11, which lack statx(2).
+    let mode = attributes.or_else(|_| fstat(&file).map(|stat| stat.st_mode));
     match FileType::from_raw_mode(mode.map_err(|errno| LookError::Ask(errno.into()))?) {
         FileType::RegularFile => Ok(file),
         FileType::Directory => Err(LookError::Directory),
@@ -103,21 +101,21 @@ fn open(path: &Path) -> Result<OwnedFd, LookError> {
     }
 }
 
-fn refused(error: io::Error) -> LookError {
+fn classify_ioctl_error(error: io::Error) -> LookError {
     match error.raw_os_error() {
         Some(libc::ENOTTY | libc::ENOSYS | libc::EOPNOTSUPP) => LookError::NotLustre,
         _ => LookError::Ask(error),
     }
 }
 
-/// Looks at a file; symbolic links are followed.
+/// Reads the HSM state of a file. Symbolic links are followed.
 ///
 /// # Errors
 /// See [`LookError`].
 pub fn look(path: &Path) -> Result<HsmFile, LookError> {
     let file = open(path)?;
-    let state = sys::state_get(file.as_fd()).map_err(refused)?;
-    let fid = sys::fid_of(file.as_fd()).map_err(refused)?;
+    let state = sys::state_get(file.as_fd()).map_err(classify_ioctl_error)?;
+    let fid = sys::fid_of(file.as_fd()).map_err(classify_ioctl_error)?;
     let stat = fstat(&file).map_err(|errno| LookError::Ask(errno.into()))?;
     // After a restore, `stat` may go on returning the size that the client cached while the file was released (seen on
     // 2.17.57). A seek to the end always queries the OSTs (`ll_file_seek`, llite/file.c), but would block during a restore.
@@ -129,15 +127,15 @@ pub fn look(path: &Path) -> Result<HsmFile, LookError> {
     Ok(HsmFile { fid, flags: state.hus_states, archive_id: state.hus_archive_id, size, device: stat.st_dev })
 }
 
-/// How many bytes the request of a file has moved, or `None` if its MDT has no request for it. Costs the MDT a look through all
-/// its requests (`mdt_hsm_get_action`, mdt/mdt_hsm_cdt_client.c).
+/// Returns how many bytes the file's current request has copied, or `None` if its MDT has no request for it.
+/// This makes the MDT scan all its requests (`mdt_hsm_get_action`, mdt/mdt_hsm_cdt_client.c).
 ///
 /// # Errors
 /// See [`LookError`].
 pub fn under_way(path: &Path) -> Result<Option<u64>, LookError> {
-    let action = sys::current_action(open(path)?.as_fd()).map_err(refused)?;
+    let action = sys::current_action(open(path)?.as_fd()).map_err(classify_ioctl_error)?;
     let moved = match { action.hca_location }.length {
-        // Until it runs, that is what is to be moved.
+        // Until the request runs, the field holds the requested length (the whole file) rather than progress.
         u64::MAX => 0,
         length => length,
     };
@@ -151,13 +149,14 @@ pub fn mark_dirty(path: &Path) -> io::Result<()> {
     sys::set_flags(file.as_fd(), HS_DIRTY)
 }
 
-/// How many files one request may have with so many bytes of data: [`MAX_LEN`]. `None` if the data alone is too long.
+/// Returns how many files fit in one request with `data` bytes of user data, given the limit [`MAX_LEN`].
+/// Returns `None` if not even one fits.
 pub fn most_files(data: usize) -> Option<usize> {
-    let room = (MAX_LEN - 1).checked_sub(size_of::<lustreapi_sys::abi::hsm_request>() + data)?;
-    Some(room / size_of::<hsm_user_item>()).filter(|most| *most > 0)
+    let available_bytes = (MAX_LEN - 1).checked_sub(size_of::<lustreapi_sys::abi::hsm_request>() + data)?;
+    Some(available_bytes / size_of::<hsm_user_item>()).filter(|max_files| *max_files > 0)
 }
 
-/// The mounted file systems of some files, and where to hand in requests for them.
+/// Groups files by Lustre mount, and keeps an open directory per mount for submitting requests.
 #[derive(Debug, Default)]
 pub struct Mounts {
     by_directory: HashMap<PathBuf, usize>,
@@ -166,17 +165,17 @@ pub struct Mounts {
 
 #[derive(Debug)]
 struct Mount {
-    /// Of its metadata device, which each mount has of its own.
+    /// Name of the mount's metadata device, which is unique to each mount.
     name: String,
     device: u64,
     directory: OwnedFd,
 }
 
 impl Mounts {
-    /// The mount that a file is in: a number for [`Self::request`].
+    /// Returns the index of the mount that contains a file, for use with [`Self::request`].
     ///
     /// # Errors
-    /// When no directory above the file may be read.
+    /// Fails if none of the file's parent directories is readable.
     pub fn of(&mut self, path: &Path, file: &HsmFile) -> io::Result<usize> {
         let directory = path.parent().unwrap_or(path);
         if let Some(at) = self.by_directory.get(directory)
@@ -186,7 +185,8 @@ impl Mounts {
         }
         let real = path.canonicalize()?;
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        // Any directory of the file system takes requests (`ll_dir_ioctl`, llite/dir.c): the nearest that may be read.
+        // Any directory of the file system accepts requests (`ll_dir_ioctl`, llite/dir.c), so use the nearest
+        // readable one.
         let opened = real.ancestors().skip(1).map(|above| rustix::fs::open(above, flags, Mode::empty()));
         let opened = opened.into_iter().find(|opened| !matches!(opened, Err(Errno::ACCESS)));
         let opened = opened.unwrap_or(Err(Errno::ACCESS))?;
@@ -195,29 +195,29 @@ impl Mounts {
         if at == self.mounts.len() {
             self.mounts.push(Mount { name, device: file.device, directory: opened });
         }
-        // A link may lead anywhere.
+        // Do not cache the result for a symbolic link, which may point to another file system.
         if !path.is_symlink() {
             self.by_directory.insert(directory.to_owned(), at);
         }
         Ok(at)
     }
 
-    /// Hands in a request for files of one mount. An MDT stops at the first file that it refuses; those before it are requested
-    /// then, those behind it are not (`mdt_hsm_register_hal`, mdt/mdt_hsm_cdt_client.c).
+    /// Submits a request for files of one mount. The MDT stops at the first file that it rejects: earlier
+    /// files are submitted and later ones are not (`mdt_hsm_register_hal`, mdt/mdt_hsm_cdt_client.c).
     ///
     /// # Errors
-    /// The MDT's answer.
+    /// Returns the MDT's error.
     pub fn request(&self, mount: usize, request: &UserRequest<'_>) -> io::Result<()> {
         let directory = &self.mounts.get(mount).ok_or(io::ErrorKind::NotFound)?.directory;
-        hand_in(directory.as_fd(), request)
+        submit(directory.as_fd(), request)
     }
 }
 
-/// Hands in a request at any directory of a file system.
-pub(super) fn hand_in(directory: BorrowedFd<'_>, request: &UserRequest<'_>) -> io::Result<()> {
+/// Submits a request through any directory of the file system.
+pub(super) fn submit(directory: BorrowedFd<'_>, request: &UserRequest<'_>) -> io::Result<()> {
     let mut bytes = request.bytes().ok_or_else(|| io::Error::from_raw_os_error(libc::E2BIG))?;
     match sys::request(directory, &mut bytes) {
-        // The MDT's policy is NonBlockingRestore: it is requested.
+        // With the MDT policy NonBlockingRestore, ENODATA means that the restore was submitted.
         Err(error) if error.raw_os_error() == Some(libc::ENODATA) => Ok(()),
         result => result,
     }
@@ -228,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_file_of_a_lustre_is_told() {
+    fn paths_that_are_not_lustre_files_give_specific_errors() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("file");
         std::fs::write(&file, "").unwrap();
@@ -250,17 +250,17 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_as_long_as_lustre_takes_and_no_longer() {
+    fn the_file_count_matches_the_request_size_limit() {
         let files = [(Fid::new(0x400, 1, 0), 0, u64::MAX); 64];
         for data in [0, 5, 1000, 1649] {
-            let most = most_files(data).unwrap();
+            let max_files = most_files(data).unwrap();
             let fits = |count: usize| {
                 let data = vec![0; data];
                 let request =
                     UserRequest { action: 11, archive_id: 0, flags: 0, files: &files[..count], data: &data };
                 request.bytes().is_some()
             };
-            assert!(fits(most) && !fits(most + 1), "{data}");
+            assert!(fits(max_files) && !fits(max_files + 1), "{data}");
         }
         assert_eq!((most_files(0), most_files(1650), most_files(9999)), (Some(52), None, None));
     }

@@ -1,10 +1,11 @@
-//! The state of the registration and of the guard against a second daemon, as `status` reports it.
+//! The state of the copytool registration and of the guard against a second daemon, as `ctool hsm status`
+//! reports it.
 
 use std::time::Instant;
 
 use super::guard::Claim;
 
-/// Written by the threads that talk to Lustre and read by the API.
+/// Written by the threads that access Lustre, and read by the API.
 #[derive(Debug, Clone, Default)]
 pub struct Health {
     /// Set while the daemon is not registered with the MDTs.
@@ -13,7 +14,7 @@ pub struct Health {
     pub registered_at: Option<Instant>,
     /// Indexes of the MDTs whose HSM coordinator is stopped.
     pub stopped_mdts: Vec<u32>,
-    /// The reason why a second daemon could not be detected.
+    /// Set to the cause if the guard cannot currently detect a second daemon.
     pub unguarded: Option<String>,
     /// The latest daemon that was refused because this one is running, and when.
     pub refused: Option<(Claim, Instant)>,

@@ -1,15 +1,18 @@
-//! The registration as copytool, and the thread that reads the kernel's pipe and does nothing else.
+//! The daemon's copytool registration, and the thread dedicated to reading the kernel (KUC) pipe.
 //!
-//! While the pipe is full the kernel waits with a global semaphore held, which stops every MDT; so nothing here may wait
-//! for anything but the pipe itself. Calls that may take long, since they ask every MDT, are made by a thread of their own
-//! while this one reads.
+//! While the pipe is full, the kernel blocks with a global semaphore held, which stalls every MDT. The reader
+//! must therefore never block on anything but the pipe. Slow calls, which contact every MDT, run on a
+//! separate thread while the reader continues.
 //!
-//! To Lustre a registration belongs to the client mount (`obd_uuid`), not to whoever made it. Hence:
-//! - An MDT that knows a copytool of this mount keeps its archive ids, and says that the new one is registered
-//!   (mdt_hsm_cdt_agent.c `mdt_hsm_agent_register`, mdc_request.c `mdc_iocontrol`): what is there ends first.
-//! - Versions after 2.17.0 end all registrations of the mount when a root is closed through which one was made
-//!   (llite/file.c `ll_hsm_agent_deregister`): what was registered through a root ends before the root is closed.
-//! - An MDT may have forgotten us without a word: `registration_check.rs` decides when to renew the registration.
+//! Lustre ties a registration to the client mount (`obd_uuid`), not to the process that made it. This has
+//! three consequences:
+//! - If an MDT already has a copytool for this mount, it keeps the old archive ids but reports success for
+//!   the new registration (mdt_hsm_cdt_agent.c `mdt_hsm_agent_register`, mdc_request.c `mdc_iocontrol`). So
+//!   always unregister first.
+//! - Versions after 2.17.0 remove all registrations of the mount when a root descriptor that was used to
+//!   register is closed (llite/file.c `ll_hsm_agent_deregister`). So unregister through a descriptor before
+//!   closing it.
+//! - An MDT can drop the registration without notice. `registration_check.rs` decides when to renew it.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -23,24 +26,25 @@ use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 
 use super::link::{CurrentMount, FromLustre, Tell};
 use super::mount::{Mount, MountError};
-use super::pipe::{Got, Pipe};
-use super::registration_check::Watch;
+use super::pipe::{Pipe, ReadOutcome};
+use super::registration_check::RegistrationWatch;
 use crate::mount;
 
-/// Pauses between attempts to register.
-const FIRST_BACKOFF: Duration = Duration::from_millis(50);
-const LAST_BACKOFF: Duration = Duration::from_secs(10);
-/// How long a start waits for the MDTs. Movers are served without them.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// How long a registration that nobody told to end has for that.
-const LAST_WORDS: Duration = Duration::from_secs(2);
+/// Initial and maximum delay between registration attempts.
+const MIN_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
+/// How long startup waits for the registration. After that, the daemon serves movers while registration
+/// continues.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long dropping a running [`Copytool`] waits for it to unregister.
+const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 const RUN: u8 = 0;
-/// The registration is being ended: the end of the pipe is expected.
-const LEAVE: u8 = 1;
-/// No longer registered: read what is left, then end.
+/// Unregistration is in progress, so end-of-file on the pipe is expected.
+const UNREGISTER: u8 = 1;
+/// Unregistration is complete: read the remaining data, then exit.
 const DRAIN: u8 = 2;
-/// Another process goes on reading: end where a frame ends.
+/// Another process takes over the pipe: exit at the next frame boundary.
 const HAND_OVER: u8 = 3;
 
 /// A registered copytool.
@@ -48,20 +52,20 @@ const HAND_OVER: u8 = 3;
 pub struct Copytool {
     mount: CurrentMount,
     control: Arc<Control>,
-    /// Ends with the pipe, if it was to be handed over.
+    /// The reader thread. It returns the pipe after a handover.
     thread: Option<JoinHandle<Option<OwnedFd>>>,
-    _watch: Watch,
+    _watch: RegistrationWatch,
 }
 
-/// What the thread that reads is told.
+/// State shared with the reader thread, used to control it.
 #[derive(Debug)]
 pub(super) struct Control {
     state: AtomicU8,
-    /// Whether there is a registration to end.
+    /// Whether a registration currently exists.
     registered: AtomicBool,
-    /// Whether to register anew.
+    /// Set to make the reader renew the registration.
     renew: AtomicBool,
-    /// When a list came last, in milliseconds since `start`.
+    /// When the last action list arrived, in milliseconds since `start`.
     last_list: std::sync::atomic::AtomicU64,
     start: Instant,
     wake: OwnedFd,
@@ -85,7 +89,7 @@ impl Control {
     }
 
     fn wake(&self) {
-        // A full counter wakes as well.
+        // The write fails only if the eventfd counter is full, and then the reader wakes anyway.
         let _ = rustix::io::write(&self.wake, &1u64.to_ne_bytes());
     }
 
@@ -93,29 +97,31 @@ impl Control {
         self.state.load(Ordering::Acquire)
     }
 
-    /// Waits for one of `pipes`, for [`Control::wake`], or for so long.
+    /// Blocks until one of `pipes` is readable, [`Control::wake`] is called, or `time` has passed.
     fn wait<'a>(&'a self, pipes: impl IntoIterator<Item = BorrowedFd<'a>>, time: Option<Duration>) {
         let limit = time.and_then(|time| Timespec::try_from(time).ok());
         let mut fds = vec![PollFd::from_borrowed_fd(self.wake.as_fd(), PollFlags::IN)];
         fds.extend(pipes.into_iter().map(|pipe| PollFd::from_borrowed_fd(pipe, PollFlags::IN)));
         let _ = poll(&mut fds, limit.as_ref());
-        // What is told is looked at in any case; a counter left alone would wake us for ever.
+        // Reset the eventfd, or every later poll would return immediately. The caller rechecks all flags
+        // anyway.
         let _ = rustix::io::read(&self.wake, &mut [0; 8]);
     }
 
-    /// Has the registration made anew.
+    /// Makes the reader renew the registration.
     pub(super) fn renew(&self) {
         self.renew.store(true, Ordering::Release);
         self.wake();
     }
 
-    /// Whether the registration is as it should be, as far as we know.
+    /// Returns whether the daemon is registered and not shutting down. An MDT may still have dropped the
+    /// registration unnoticed.
     pub(super) fn is_registered(&self) -> bool {
         self.registered.load(Ordering::Acquire) && self.state() == RUN
     }
 
-    /// For how long no list has come.
-    pub(super) fn quiet(&self) -> Duration {
+    /// Returns the time since the last action list or registration.
+    pub(super) fn idle_time(&self) -> Duration {
         let last = Duration::from_millis(self.last_list.load(Ordering::Relaxed));
         self.start.elapsed().saturating_sub(last)
     }
@@ -127,182 +133,191 @@ impl Control {
 }
 
 impl Copytool {
-    /// Registers and starts the reader. Where an MDT does not take part yet, since it is away or its coordinator is stopped,
-    /// the reader goes on trying.
+    /// Registers and starts the reader thread. If an MDT is unavailable or its coordinator is stopped, the
+    /// reader keeps retrying in the background.
     ///
     /// # Errors
-    /// When the file system refuses the registration for another reason.
-    pub fn start(mount: CurrentMount, archive_ids: Vec<u32>, tell: Tell) -> Result<Self, MountError> {
-        Self::replace(Vec::new(), mount, archive_ids, tell)
+    /// Fails if the file system rejects the registration for any other reason.
+    pub fn start(mount: CurrentMount, archive_ids: Vec<u32>, notify: Tell) -> Result<Self, MountError> {
+        Self::replace(Vec::new(), mount, archive_ids, notify)
     }
 
-    /// The same in place of what earlier runs have left registered through these roots.
+    /// Like [`Copytool::start`], but first removes the registrations that earlier daemon processes made
+    /// through the root descriptors in `old`.
     pub fn replace(
         old: Vec<OwnedFd>,
         mount: CurrentMount,
         archive_ids: Vec<u32>,
-        tell: Tell,
+        notify: Tell,
     ) -> Result<Self, MountError> {
-        let (said, first) = sync_channel(1);
-        let copytool = Self::read(mount, archive_ids, tell, Begin::Register { old, said })?;
-        match first.recv_timeout(PATIENCE) {
+        let (first_result, first) = sync_channel(1);
+        let copytool = Self::read(mount, archive_ids, notify, Startup::Register { old, first_result })?;
+        match first.recv_timeout(STARTUP_TIMEOUT) {
             Ok(registered) => registered?,
             Err(RecvTimeoutError::Timeout) => {
-                tracing::warn!("an MDT does not answer: the copytool registers when it does");
+                tracing::warn!(
+                    "copytool registration is delayed because an MDT is not responding; it will \
+                     complete when the MDT responds"
+                );
             }
             Err(RecvTimeoutError::Disconnected) => {}
         }
         Ok(copytool)
     }
 
-    /// Goes on reading for an earlier run, which left its registration, through the root of `mount`, and the pipe.
+    /// Takes over the registration of a previous daemon process, which passed on its pipe and the root
+    /// descriptor of `mount`.
     pub fn adopt(
         mount: CurrentMount,
         archive_ids: Vec<u32>,
-        tell: Tell,
+        notify: Tell,
         pipe: OwnedFd,
     ) -> Result<Self, MountError> {
-        tracing::info!("took over the registration of the lustre copytool");
+        tracing::info!("took over the Lustre copytool registration from the previous daemon process");
         // An administrator who restarts the daemon expects that to repair a lost registration.
         mount.doubt();
-        Self::read(mount, archive_ids, tell, Begin::GoOn(pipe))
+        Self::read(mount, archive_ids, notify, Startup::Resume(pipe))
     }
 
     fn read(
         mount: CurrentMount,
         archive_ids: Vec<u32>,
-        tell: Tell,
-        begin: Begin,
+        notify: Tell,
+        startup: Startup,
     ) -> Result<Self, MountError> {
         let current = mount.get();
         let failed = |source: io::Error| MountError::Register { path: current.path().to_owned(), source };
         let control = Arc::new(Control::new().map_err(failed)?);
-        control.registered.store(matches!(begin, Begin::GoOn(_)), Ordering::Release);
-        let watch = Watch::start(mount.clone(), Arc::clone(&control)).map_err(failed)?;
-        let keeper = Keeper { mount: mount.clone(), archive_ids, control: Arc::clone(&control), tell };
-        let thread = std::thread::Builder::new().name("kuc".into()).spawn(move || keeper.run(begin));
+        control.registered.store(matches!(startup, Startup::Resume(_)), Ordering::Release);
+        let watch = RegistrationWatch::start(mount.clone(), Arc::clone(&control)).map_err(failed)?;
+        let reader = PipeReader { mount: mount.clone(), archive_ids, control: Arc::clone(&control), notify };
+        let thread = std::thread::Builder::new().name("kuc".into()).spawn(move || reader.run(startup));
         let thread = thread.map_err(failed)?;
         Ok(Self { mount, control, thread: Some(thread), _watch: watch })
     }
 
-    /// Unregisters without losing what the kernel has written already: the reader goes on while the kernel is told, then
-    /// empties the pipe. [`FromLustre::Stopped`] follows, later or never if an MDT is away.
+    /// Unregisters without losing lists that the kernel has already written: the reader continues during the
+    /// ioctl and then drains the pipe. [`FromLustre::Stopped`] follows, but an unavailable MDT can delay it
+    /// indefinitely.
     pub fn stop(&mut self) {
         let mount = self.mount.get();
-        self.control.enter(LEAVE);
+        self.control.enter(UNREGISTER);
         if !self.control.registered.load(Ordering::Acquire) {
             return self.control.enter(DRAIN);
         }
         let control = Arc::clone(&self.control);
         let unregister = move || {
             if let Err(error) = mount.unregister() {
-                tracing::warn!("cannot unregister the lustre copytool: {error}");
+                tracing::warn!("cannot unregister the Lustre copytool: {error}");
             }
             control.enter(DRAIN);
         };
         if let Err(error) = std::thread::Builder::new().name("unregister".into()).spawn(unregister) {
-            tracing::warn!("cannot unregister the lustre copytool: {error}");
+            tracing::warn!("cannot unregister the Lustre copytool: {error}");
             self.control.enter(DRAIN);
         }
     }
 
-    /// Ends the reader where a frame ends, without a word to the kernel. [`FromLustre::Stopped`] follows, then
-    /// [`Copytool::take_registration`].
+    /// Stops the reader at a frame boundary and leaves the registration in place. Call
+    /// [`Copytool::take_registration`] after [`FromLustre::Stopped`] arrives.
     pub fn hand_over(&self) {
         self.control.enter(HAND_OVER);
     }
 
-    /// What another process needs to go on, after [`Copytool::hand_over`]: the pipe and the root of the mount. `None` when
-    /// the file system was lost meanwhile.
+    /// Returns the pipe and the mount's root descriptor after [`Copytool::hand_over`], so that another
+    /// process can continue. Returns `None` if the file system was lost in the meantime.
     pub fn take_registration(&mut self) -> Option<(OwnedFd, OwnedFd)> {
         let pipe = self.thread.take()?.join().ok()??;
         match self.mount.get().clone_root() {
             Ok(root) => Some((pipe, root)),
             Err(error) => {
-                tracing::warn!("the registration cannot be handed over: {error}");
+                tracing::warn!("cannot pass the copytool registration to the next daemon process: {error}");
                 None
             }
         }
     }
 
-    /// Whether the reader has ended.
+    /// Returns whether the reader thread has exited.
     pub fn is_finished(&self) -> bool {
         self.thread.as_ref().is_none_or(JoinHandle::is_finished)
     }
 }
 
-/// A daemon that cannot go on leaves no registration behind: the MDTs would send to nobody.
+/// Unregisters if the daemon exits on an error. Otherwise the MDTs would keep sending requests that no
+/// process reads.
 impl Drop for Copytool {
     fn drop(&mut self) {
         if self.control.state() != RUN || self.is_finished() {
             return;
         }
         self.stop();
-        let end = Instant::now() + LAST_WORDS;
+        let end = Instant::now() + UNREGISTER_TIMEOUT;
         while !self.is_finished() && Instant::now() < end {
             std::thread::sleep(Duration::from_millis(2));
         }
     }
 }
 
-/// How the thread that reads begins.
-enum Begin {
-    /// With a pipe that is registered.
-    GoOn(OwnedFd),
-    /// It registers.
+/// The reader thread's starting point.
+enum Startup {
+    /// Continue with a pipe that is already registered.
+    Resume(OwnedFd),
+    /// Make a new registration.
     Register {
-        /// Roots through which others have.
+        /// Root descriptors of earlier registrations, which are removed first.
         old: Vec<OwnedFd>,
-        /// Is told whether it works, or may work later.
-        said: SyncSender<Result<(), MountError>>,
+        /// Receives `Ok` if the first attempt succeeded or will be retried, and the error otherwise.
+        first_result: SyncSender<Result<(), MountError>>,
     },
 }
 
-struct Keeper {
+struct PipeReader {
     mount: CurrentMount,
     archive_ids: Vec<u32>,
     control: Arc<Control>,
-    tell: Tell,
+    notify: Tell,
 }
 
-impl Keeper {
-    fn run(self, begin: Begin) -> Option<OwnedFd> {
-        let pipe = match begin {
-            Begin::GoOn(pipe) => Some(Pipe::new(pipe)),
-            Begin::Register { old, said } => {
+impl PipeReader {
+    fn run(self, startup: Startup) -> Option<OwnedFd> {
+        let pipe = match startup {
+            Startup::Resume(pipe) => Some(Pipe::new(pipe)),
+            Startup::Register { old, first_result } => {
                 old.into_iter().for_each(mount::end_registration);
-                self.register_first(&said)
+                self.register_first(&first_result)
             }
         };
         let pipe = pipe.and_then(|pipe| self.keep_reading(pipe));
-        (self.tell)(FromLustre::Stopped);
+        (self.notify)(FromLustre::Stopped);
         pipe
     }
 
-    /// Says what came of the first attempt, and goes on if it may still work.
-    fn register_first(&self, said: &SyncSender<Result<(), MountError>>) -> Option<Pipe> {
-        // Whoever started us may have lost patience.
-        let say = |result| drop(said.try_send(result));
+    /// Makes the first registration attempt, sends its result, and retries if the error is transient.
+    fn register_first(&self, first_result: &SyncSender<Result<(), MountError>>) -> Option<Pipe> {
+        // The caller may have timed out and dropped the receiver.
+        let report = |result| drop(first_result.try_send(result));
         match self.register(&self.mount.get(), None) {
             Ok(pipe) => {
                 tracing::info!("Registered lustre copytool");
-                say(Ok(()));
+                report(Ok(()));
                 Some(pipe)
             }
             Err(error) if error.may_pass() => {
                 let text = error.to_string();
-                tracing::warn!("{text}; no requests come from lustre until then; trying again");
-                say(Ok(()));
+                tracing::warn!(
+                    "{text}; retrying; no requests arrive from Lustre until registration succeeds"
+                );
+                report(Ok(()));
                 self.register_again(text)
             }
             Err(error) => {
-                say(Err(error));
+                report(Err(error));
                 None
             }
         }
     }
 
-    /// Reads until told to stop. Returns the pipe if it is to be handed over.
+    /// Reads the pipe until the reader is stopped. Returns the pipe after a handover.
     fn keep_reading(&self, mut pipe: Pipe) -> Option<OwnedFd> {
         loop {
             let state = self.control.state();
@@ -314,17 +329,18 @@ impl Keeper {
                 continue;
             }
             match pipe.read(&mut |list| self.list(list)) {
-                Got::Some => {}
-                Got::Nothing if state == DRAIN => return None,
-                Got::Nothing => self.control.wait(Some(pipe.as_fd()), None),
-                Got::End(_) if state != RUN => return None,
-                Got::End(why) => {
+                ReadOutcome::Data => {}
+                ReadOutcome::Empty if state == DRAIN => return None,
+                ReadOutcome::Empty => self.control.wait(Some(pipe.as_fd()), None),
+                ReadOutcome::Closed(_) if state != RUN => return None,
+                ReadOutcome::Closed(why) => {
                     self.control.registered.store(false, Ordering::Release);
                     self.mount.health().note_unregistered(Some(why.clone()));
                     let mount = self.mount.get();
                     tracing::error!(
-                        "{}: {why}: no more requests come from lustre; movers are served, and the copytool registers \
-                         again when the file system is back",
+                        "lost the copytool registration on {}: {why}; no new requests arrive from \
+                             Lustre; the daemon keeps serving movers and registers again when the file \
+                             system is back",
                         mount.path().display()
                     );
                     drop(pipe);
@@ -336,29 +352,32 @@ impl Keeper {
 
     fn list(&self, list: Vec<u8>) {
         self.control.note_list();
-        (self.tell)(FromLustre::List(list));
+        (self.notify)(FromLustre::List(list));
     }
 
-    /// Ends the registration and makes another one.
+    /// Replaces the registration with a new one.
     fn renew(&self, mut pipe: Pipe) -> Option<Pipe> {
         let mount = self.mount.get();
         self.control.registered.store(false, Ordering::Release);
         let renewed = self.register(&mount, Some(&mut pipe));
-        while pipe.read(&mut |list| self.list(list)) == Got::Some {}
+        while pipe.read(&mut |list| self.list(list)) == ReadOutcome::Data {}
         drop(pipe);
         match renewed {
             Ok(pipe) => Some(pipe),
             Err(error) => {
-                let said = error.to_string();
-                tracing::error!("{said}; no requests come from lustre until then; trying again");
-                self.register_again(said)
+                let last_error = error.to_string();
+                tracing::error!(
+                    "{last_error}; retrying; no requests arrive from Lustre until registration succeeds"
+                );
+                self.register_again(last_error)
             }
         }
     }
 
-    /// Tries until it works or it is told to stop. What was said last is not said again.
-    fn register_again(&self, mut said: String) -> Option<Pipe> {
-        let mut backoff = FIRST_BACKOFF;
+    /// Retries until registration succeeds or the reader is stopped. An error equal to `last_error` is not
+    /// logged again.
+    fn register_again(&self, mut last_error: String) -> Option<Pipe> {
+        let mut backoff = MIN_BACKOFF;
         loop {
             self.control.wait(None, Some(backoff));
             if self.control.state() != RUN {
@@ -371,22 +390,22 @@ impl Keeper {
                 }
                 Err(error) => {
                     let text = error.to_string();
-                    if text != said {
-                        tracing::warn!("{text}; trying again");
-                        said = text;
+                    if text != last_error {
+                        tracing::warn!("{text}; retrying");
+                        last_error = text;
                     }
                 }
             }
-            backoff = (backoff * 2).min(LAST_BACKOFF);
+            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 
-    /// Opens the mount point again and registers through it. An error is recorded in the mount's health by the step that fails.
+    /// Reopens the mount point and registers through it. Any error is also recorded in the mount's health.
     fn reopen_and_register(&self) -> Result<Pipe, MountError> {
         let old = self.mount.get();
-        // Before it is closed.
+        // Unregister before the old root descriptor is closed; see the module documentation.
         if let Err(error) = old.unregister() {
-            tracing::debug!("the old registration: {error}");
+            tracing::debug!("cannot remove the old copytool registration: {error}");
         }
         let mount = Mount::open(old.path(), Some(old.fsname()))
             .inspect_err(|error| self.mount.health().note_unregistered(Some(error.to_string())))?;
@@ -408,7 +427,8 @@ impl Keeper {
         let (read_end, write_end) = Mount::pipe().map_err(failed)?;
         let mut pipe = Pipe::new(read_end);
         let pipes = old.into_iter().chain([&mut pipe]).collect();
-        self.reading(pipes, || mount.register_pipe(write_end, &self.archive_ids)).map_err(failed)?;
+        self.call_while_reading(pipes, || mount.register_pipe(write_end, &self.archive_ids))
+            .map_err(failed)?;
         self.control.note_list();
         self.control.registered.store(true, Ordering::Release);
         {
@@ -418,15 +438,15 @@ impl Keeper {
             // A stopped coordinator would have rejected the registration.
             health.stopped_mdts.clear();
         }
-        if [LEAVE, DRAIN].contains(&self.control.state()) {
-            // Too late: nobody else would end it.
-            self.reading(vec![&mut pipe], || mount.unregister()).map_err(failed)?;
+        if [UNREGISTER, DRAIN].contains(&self.control.state()) {
+            // Shutdown began during the registration, so `stop` did not see it. Undo it here.
+            self.call_while_reading(vec![&mut pipe], || mount.unregister()).map_err(failed)?;
         }
         Ok(pipe)
     }
 
-    /// Makes a call that may wait for an MDT, on another thread, and reads meanwhile.
-    fn reading<T: Send>(
+    /// Runs a blocking MDT call on another thread, and keeps reading `pipes` until it returns.
+    fn call_while_reading<T: Send>(
         &self,
         mut pipes: Vec<&mut Pipe>,
         call: impl FnOnce() -> io::Result<T> + Send,
@@ -444,14 +464,14 @@ impl Keeper {
                 let mut is_idle = true;
                 pipes.retain_mut(|pipe| {
                     let got = pipe.read(&mut |list| self.list(list));
-                    is_idle &= got == Got::Nothing;
-                    !matches!(got, Got::End(_))
+                    is_idle &= got == ReadOutcome::Empty;
+                    !matches!(got, ReadOutcome::Closed(_))
                 });
                 if is_idle {
-                    self.control.wait(pipes.iter().map(|pipe| pipe.as_fd()), Some(LAST_BACKOFF));
+                    self.control.wait(pipes.iter().map(|pipe| pipe.as_fd()), Some(MAX_BACKOFF));
                 }
             }
-            thread.join().map_err(|_| io::Error::other("the thread that registers has died"))?
+            thread.join().map_err(|_| io::Error::other("the registration thread panicked"))?
         })
     }
 }
@@ -467,34 +487,34 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mount = CurrentMount::new(Mount::for_tests(dir.path()));
         let control = Arc::new(Control::new().unwrap());
-        let keeper = Keeper { mount, archive_ids: Vec::new(), control, tell: Arc::new(drop) };
-        let recorded = || keeper.mount.health().unregistered.clone().unwrap().error;
+        let reader = PipeReader { mount, archive_ids: Vec::new(), control, notify: Arc::new(drop) };
+        let recorded = || reader.mount.health().unregistered.clone().unwrap().error;
 
-        let error = keeper.reopen_and_register().err().unwrap();
+        let error = reader.reopen_and_register().err().unwrap();
         assert!(matches!(error, MountError::NotLustre { .. }), "{error}");
         assert_eq!(recorded(), Some(error.to_string()));
 
-        let error = keeper.register(&keeper.mount.get(), None).err().unwrap();
+        let error = reader.register(&reader.mount.get(), None).err().unwrap();
         assert!(matches!(error, MountError::Register { .. }), "{error}");
         assert_eq!(recorded(), Some(error.to_string()));
     }
 
-    /// The kernel may have something to say while an MDT keeps a call waiting.
+    /// The kernel may write to the pipe while a call is blocked on an MDT.
     #[test]
-    fn what_comes_during_a_call_is_read() {
+    fn the_pipe_is_read_during_a_blocking_call() {
         let dir = tempfile::tempdir().unwrap();
         let mount = CurrentMount::new(Mount::for_tests(dir.path()));
-        let (told, lists) = sync_channel(1);
-        let tell: Tell = Arc::new(move |message| drop(told.send(message)));
-        let keeper =
-            Keeper { mount, archive_ids: Vec::new(), control: Arc::new(Control::new().unwrap()), tell };
+        let (sender, lists) = sync_channel(1);
+        let notify: Tell = Arc::new(move |message| drop(sender.send(message)));
+        let reader =
+            PipeReader { mount, archive_ids: Vec::new(), control: Arc::new(Control::new().unwrap()), notify };
         let (read_end, write_end) = pipe_with(PipeFlags::NONBLOCK).unwrap();
         let frame = lustreapi_sys::kuc::frame(2, lustreapi_sys::abi::HMT_ACTION_LIST, b"list").unwrap();
         let call = move || {
             rustix::io::write(&write_end, &frame).unwrap();
             lists.recv_timeout(Duration::from_secs(60)).map_err(io::Error::other)
         };
-        let heard = keeper.reading(vec![&mut Pipe::new(read_end)], call).unwrap();
-        assert_eq!(heard, FromLustre::List(b"list".to_vec()));
+        let received = reader.call_while_reading(vec![&mut Pipe::new(read_end)], call).unwrap();
+        assert_eq!(received, FromLustre::List(b"list".to_vec()));
     }
 }

@@ -1,38 +1,39 @@
-//! What stands before Lustre's own text in a line of a saved list.
+//! Parses the prefixes that tools add in front of Lustre's text in a saved listing.
 //!
-//! `lctl get_param` prints `mdt.NAME.hsm.PARAMETER=` before a value, `-p` the path instead; `grep` and `tail` put a path there
-//! as well, `clush` and `pdsh` the host, a mail program a quotation mark. Only these names say whose requests are listed: FIDs
-//! and cookies of two file systems may well be the same.
+//! `lctl get_param` prints `mdt.NAME.hsm.PARAMETER=` before a value, or the path with `-p`. `grep` and `tail`
+//! add a path, `clush` and `pdsh` add the host name, and mail programs add `>`. Only these prefixes show
+//! which file system a request belongs to, because two file systems can have the same FIDs and cookies.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// Whoever mixes the lines of more hosts than this has other problems.
-const MOST_SOURCES: usize = 4096;
+/// Maximum number of sources (hosts or files) tracked per listing, to bound memory use.
+const MAX_SOURCES: usize = 4096;
 const BOM: &[u8] = "\u{feff}".as_bytes();
 
-/// A line in its parts.
+/// A line split into its prefixes and content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Line<'a> {
-    /// Who printed it, where the lines of several are mixed: `mds1:`.
+    /// The host or file that the line came from, such as `mds1:`, if the listing mixes several.
     source: &'a str,
-    /// The parameter, if it is named.
+    /// The parameter, if the line names one.
     pub(super) parameter: Option<Parameter<'a>>,
-    /// The rest: Lustre's text.
+    /// Lustre's own text.
     pub(super) text: &'a str,
 }
 
-/// The name of a parameter of an MDT.
+/// The name of an MDT parameter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Parameter<'a> {
-    /// `testfs0-MDT0000`.
+    /// For example `testfs0-MDT0000`.
     pub(super) mdt: &'a str,
-    /// `hsm.actions`, or `hsm/actions` as in a path.
+    /// For example `hsm.actions`, or `hsm/actions` if it comes from a path.
     pub(super) name: &'a str,
 }
 
 impl<'a> Parameter<'a> {
-    /// Finds `mdt.NAME.PARAMETER` or `mdt/NAME/PARAMETER`. Returns what is before it as well, and what is behind.
+    /// Finds `mdt.NAME.PARAMETER` or `mdt/NAME/PARAMETER`. Returns the text before it, the parameter and the
+    /// text after it.
     fn find(line: &'a str) -> Option<(&'a str, Self, &'a str)> {
         let is_name = |c: char| c.is_ascii_alphanumeric() || "_-".contains(c);
         line.match_indices("mdt").find_map(|(at, _)| {
@@ -48,24 +49,24 @@ impl<'a> Parameter<'a> {
         })
     }
 
-    /// Whether its value is a list of requests.
+    /// Returns whether the parameter's value is a list of requests.
     pub(super) fn is_list(self) -> bool {
         matches!(self.name.split_once(['.', '/']), Some(("hsm", "actions" | "active_requests")))
     }
 
-    /// The file system of its MDT: names of file systems may hold dashes themselves.
+    /// Returns the name of the MDT's file system, which may itself contain dashes.
     fn fsname(self) -> Option<&'a str> {
         self.mdt.rsplit_once("-MDT").map(|(fsname, _)| fsname)
     }
 }
 
-/// Where a record begins in a line, whatever is before it.
+/// Returns the offset at which a request record starts in the line.
 fn record(line: &str) -> Option<usize> {
     let fid = line.match_indices("fid=[").map(|(at, _)| at).find(|&at| !line[..at].ends_with('d'));
     line.find("lrh=[").into_iter().chain(fid).min()
 }
 
-/// The source without the number of the line, which `grep -n` adds.
+/// Removes the line number that `grep -n` appends to the source.
 fn unnumbered(source: &str) -> &str {
     let source = source.trim();
     let Some(numbered) = source.strip_suffix(':') else { return source };
@@ -74,19 +75,19 @@ fn unnumbered(source: &str) -> &str {
 }
 
 impl<'a> Line<'a> {
-    /// Takes a line apart.
+    /// Splits a line into source, parameter and text.
     pub(super) fn split(line: &'a str) -> Self {
         let line = line.trim();
         if line.starts_with("fid=[") || line.starts_with("lrh=[") {
             return Self { source: "", parameter: None, text: line };
         }
-        // A name that `tail` puts above the lines of each file.
+        // `tail` prints `==> PATH <==` above the lines of each file.
         let line = line.strip_prefix("==> ").and_then(|line| line.strip_suffix(" <==")).unwrap_or(line);
         let begin = record(line).unwrap_or(line.len());
         if let Some((before, parameter, text)) = Parameter::find(&line[..begin]) {
-            // Behind a path `grep -n` prints the number of the line.
+            // Skip the line number that `grep -n` prints after a path.
             let text = if begin < line.len() { &line[begin..] } else { text };
-            // The beginning of a path is no name of a host.
+            // Do not mistake the start of a path for a host name.
             let host = if before.ends_with('/') {
                 before.rsplit_once(' ').map_or("", |(host, _)| host)
             } else {
@@ -101,32 +102,32 @@ impl<'a> Line<'a> {
     }
 }
 
-/// Whose lines follow in a list: its headings stand above them.
+/// Tracks the headings of a listing, which name the MDT and parameter of the lines below them.
 #[derive(Debug, Default)]
 pub(super) struct Headings {
-    /// For each source: the file system, and whether requests are listed.
+    /// For each source, the file system of its latest heading and whether that parameter lists requests.
     last: BTreeMap<Box<str>, (Option<Box<str>>, bool)>,
-    /// UTF-16, as PowerShell and some editors save it.
-    wide: bool,
+    /// The listing is UTF-16, as saved by PowerShell and some editors.
+    is_utf16: bool,
 }
 
 impl Headings {
-    /// The bytes of a line without marks of their encoding. Of UTF-16 only what is ASCII stays right, as all of Lustre's text
-    /// is.
+    /// Removes byte order marks and converts UTF-16 to single bytes. The conversion is correct only for
+    /// ASCII, which covers all of Lustre's output.
     pub(super) fn decode<'a>(&mut self, line: &'a [u8]) -> Cow<'a, [u8]> {
-        self.wide |= line.starts_with(b"\xff\xfe") || line.starts_with(b"\xfe\xff");
-        if self.wide {
+        self.is_utf16 |= line.starts_with(b"\xff\xfe") || line.starts_with(b"\xfe\xff");
+        if self.is_utf16 {
             return line.iter().copied().filter(|byte| ![0, 0xfe, 0xff].contains(byte)).collect();
         }
         Cow::Borrowed(line.strip_prefix(BOM).unwrap_or(line))
     }
 
-    /// Notes what a line says of itself and of those after it. Returns the file system whose MDT printed it, as far as that can
-    /// be known, and whether it may be a request.
+    /// Records the line's heading, if it has one. Returns the file system that the line belongs to, if known,
+    /// and whether the line can be a request.
     pub(super) fn note(&mut self, line: &Line<'_>) -> (Option<&str>, bool) {
         if let Some(parameter) = line.parameter {
             let is_known = self.last.contains_key(line.source);
-            if is_known || self.last.len() < MOST_SOURCES {
+            if is_known || self.last.len() < MAX_SOURCES {
                 let now = (parameter.fsname().map(Into::into), parameter.is_list());
                 self.last.insert(line.source.into(), now);
             }
@@ -142,7 +143,7 @@ mod tests {
     const RECORD: &str = "fid=[0x200000500:0x1:0x0] dfid=[0x200000500:0x1:0x0] x=0";
 
     #[test]
-    fn whatever_programs_put_before_a_record_is_taken_off() {
+    fn tool_prefixes_are_removed_from_records() {
         let of = |mdt, name| Some(Parameter { mdt, name });
         for (before, source, parameter) in [
             ("", "", None),
@@ -169,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_record_is_left_alone() {
+    fn lines_without_a_record_keep_their_text() {
         for (line, parameter, text) in [
             ("mds1:", None, ""),
             ("ssh: connect to host mds1: no route", None, "ssh: connect to host mds1: no route"),
@@ -186,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_heading_counts_for_the_lines_of_its_source() {
+    fn a_heading_applies_to_the_lines_of_its_source() {
         let mut headings = Headings::default();
         let mut note = |line: &str| {
             let (fsname, list) = headings.note(&Line::split(line));
@@ -203,22 +204,26 @@ mod tests {
     }
 
     #[test]
-    fn marks_of_an_encoding_are_no_text() {
-        let wide = |text: &str, big| {
+    fn byte_order_marks_and_utf16_are_decoded() {
+        let utf16 = |text: &str, big| {
             let bytes = |unit: u16| if big { unit.to_be_bytes() } else { unit.to_le_bytes() };
             text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>()
         };
         for text in [
             format!("{RECORD}\r\n{RECORD}\r\n").into_bytes(),
             format!("\u{feff}{RECORD}\r\n{RECORD}\r\n").into_bytes(),
-            wide(&format!("\u{feff}{RECORD}\r\n{RECORD}\r\n"), false),
-            wide(&format!("\u{feff}{RECORD}\r\n{RECORD}\r\n"), true),
+            utf16(&format!("\u{feff}{RECORD}\r\n{RECORD}\r\n"), false),
+            utf16(&format!("\u{feff}{RECORD}\r\n{RECORD}\r\n"), true),
         ] {
             let mut headings = Headings::default();
             let lines = text.split(|byte| *byte == b'\n').map(|line| headings.decode(line).into_owned());
             let lines: Vec<String> = lines.map(|line| String::from_utf8(line).unwrap()).collect();
             assert_eq!(lines.iter().map(|line| line.trim()).collect::<Vec<_>>(), [RECORD, RECORD, ""]);
         }
-        assert_eq!(*Headings::default().decode(b"\0"), *b"\0", "a file that was damaged is not blank");
+        assert_eq!(
+            *Headings::default().decode(b"\0"),
+            *b"\0",
+            "NUL bytes in a damaged file must be preserved"
+        );
     }
 }

@@ -1,10 +1,10 @@
-//! Everything that touches Lustre.
+//! All of the daemon's and the command line's access to Lustre.
 //!
-//! The daemon makes plain ioctls on the mount's root and parses the kernel's pipe itself, so that nothing links to
-//! liblustreapi and one build serves all versions.
+//! The daemon issues ioctls on the mount's root directory and parses the kernel pipe itself. Nothing links to
+//! liblustreapi, so one build works with every Lustre version.
 //!
-//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
-//! stable names.
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
+//! exports the stable names.
 
 #![deny(unsafe_code)]
 
@@ -29,9 +29,9 @@ pub mod path;
 mod pipe;
 mod registration_check;
 mod released;
-#[allow(unsafe_code, reason = "the ioctls")]
+#[allow(unsafe_code, reason = "ioctls require unsafe code")]
 mod sys;
 pub mod tunables;
 
-/// The directory in the root of the file system where running daemons keep their claims.
+/// The directory in the file system's root where running daemons store their claim files.
 pub const GUARD_DIRECTORY: &str = ".coordinatool";

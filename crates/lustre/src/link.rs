@@ -1,4 +1,4 @@
-//! What the threads that talk to Lustre share, and what they tell the daemon's loop.
+//! State shared by the threads that access Lustre, and their messages to the daemon's event loop.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,28 +10,27 @@ use parking_lot::{Mutex, MutexGuard};
 use super::health::Health;
 use super::mount::Mount;
 
-/// What threads that talk to Lustre tell the loop.
+/// A message from a Lustre thread to the event loop.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FromLustre {
-    /// An action list, as bytes: [`super::list::read`] reads it.
+    /// A raw action list, to be parsed with [`super::list::read`].
     List(Vec<u8>),
-    /// A request was ended: the answer to `coordinatool_hsm_core::Effect::EndAtLustre`.
+    /// The result of `coordinatool_hsm_core::Effect::EndAtLustre`, which completes a request on the MDT.
     Ended {
-        /// Which.
         key: RequestKey,
         /// 0 or a positive errno.
         errno: i32,
     },
-    /// The answer to `coordinatool_hsm_core::Effect::AskLustre`.
+    /// The result of `coordinatool_hsm_core::Effect::AskLustre`.
     Answered(LustreAnswer),
-    /// The registration has ended as it was told to, and everything that was in the pipe has been handed over.
+    /// The pipe reader has stopped as requested, after delivering all lists that it read.
     Stopped,
 }
 
-/// Takes what threads tell the loop. Never blocks.
+/// Callback that delivers a message to the event loop. It must not block.
 pub type Tell = Arc<dyn Fn(FromLustre) + Send + Sync>;
 
-/// The mount as it is now: it is opened anew when the file system was mounted anew.
+/// Shared handle to the current mount, which is replaced when the file system is remounted.
 #[derive(Debug, Clone)]
 pub struct CurrentMount(Arc<Current>);
 
@@ -43,13 +42,11 @@ struct Current {
 }
 
 impl CurrentMount {
-    /// Begins with this one.
     pub fn new(mount: Mount) -> Self {
         let mount = Mutex::new(Arc::new(mount));
         Self(Arc::new(Current { mount, doubt: AtomicBool::new(false), health: Mutex::default() }))
     }
 
-    /// The mount to use now.
     pub fn get(&self) -> Arc<Mount> {
         Arc::clone(&self.0.mount.lock())
     }
@@ -58,18 +55,19 @@ impl CurrentMount {
         *self.0.mount.lock() = Arc::new(mount);
     }
 
-    /// The state of the registration and of the guard. Do not hold it across a call to Lustre.
+    /// Locks and returns the state of the registration and the guard. Do not hold the lock across a call to
+    /// Lustre.
     pub fn health(&self) -> MutexGuard<'_, Health> {
         self.0.health.lock()
     }
 
-    /// Asks for the registration to be renewed soon, because an MDT may have dropped it.
+    /// Requests a renewal of the registration soon, because an MDT may have dropped it.
     pub fn doubt(&self) {
         self.0.doubt.store(true, Ordering::Relaxed);
     }
 
-    /// Whether there was a doubt since the last question.
-    pub(super) fn take_doubt(&self) -> bool {
+    /// Returns whether [`Self::doubt`] was called since the last call, and clears the flag.
+    pub(super) fn take_renewal_request(&self) -> bool {
         self.0.doubt.swap(false, Ordering::Relaxed)
     }
 }

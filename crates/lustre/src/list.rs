@@ -1,16 +1,17 @@
-//! Action lists of the pipe as requests.
+//! Converts action lists from the kernel pipe into requests.
 
 use coordinatool_hsm_protocol::action::ActionItem;
 use lustreapi_sys::hal::{ActionList, HalError};
 
-/// The requests of a list. What cannot be read is logged and left out; everything else is kept.
+/// Returns the requests in a list. Invalid items are logged and skipped, and the valid ones are kept.
 pub fn read(bytes: &[u8], fsname: &str) -> Vec<ActionItem> {
     let mut cut;
     let list = match ActionList::parse(bytes) {
         Ok(list) => list,
         Err(error) => {
             tracing::error!(
-                "Could not read an action list of {} bytes: {error}: {}",
+                "cannot parse an action list of {} bytes from the kernel: {error}; its first bytes \
+                     are {}",
                 bytes.len(),
                 hex(bytes)
             );
@@ -18,7 +19,8 @@ pub fn read(bytes: &[u8], fsname: &str) -> Vec<ActionItem> {
                 HalError::ShortItem { index, .. } | HalError::BadItemLength { index, .. } => index,
                 HalError::ShortHeader(_) | HalError::BadVersion(_) => return Vec::new(),
             };
-            // Where the next item begins is unknown, but those before the bad one are fine.
+            // The items after the invalid one cannot be located. Lower `hal_count` and parse again to keep
+            // the items before it.
             cut = bytes.to_vec();
             let Some(count) = cut.get_mut(4..8) else { return Vec::new() };
             count.copy_from_slice(&good.to_ne_bytes());
@@ -39,7 +41,7 @@ pub fn read(bytes: &[u8], fsname: &str) -> Vec<ActionItem> {
         match ActionItem::from_list(&list, item) {
             Some(item) => items.push(item),
             None => tracing::error!(
-                "skipping action {} on {} (cookie {:#x}), which is none that we know",
+                "skipping a request with unknown action {} for {} (cookie {:#x})",
                 item.action,
                 item.fid,
                 item.cookie
@@ -49,7 +51,7 @@ pub fn read(bytes: &[u8], fsname: &str) -> Vec<ActionItem> {
     items
 }
 
-/// The first bytes, for the log.
+/// Formats the first 256 bytes as hexadecimal for the log.
 fn hex(bytes: &[u8]) -> String {
     let digits = bytes.iter().take(256).map(|byte| format!("{byte:02x}"));
     digits.chain((bytes.len() > 256).then(|| "..".to_owned())).collect()
@@ -89,24 +91,25 @@ mod tests {
 
     #[test]
     fn items_carry_the_flags_and_archive_id_of_their_list() {
-        // C drops data that is not UTF-8 with ENOMEM.
+        // The C coordinatool drops a request with non-UTF-8 data (ENOMEM).
         let items = read(&list(&[item(HSMA_RESTORE, 7, b"\xff\xfe")]), "testfs0");
         assert_eq!((items[0].archive_id, items[0].flags), (2, 4));
         assert_eq!(&*items[0].data, b"\xff\xfe");
         assert_eq!(items[0].timestamp, 0);
     }
 
-    /// C aborts on another list version, and its library loses a list whose item it cannot read.
+    /// The C server aborts on an unknown list version, and the C library loses the whole list if one item is
+    /// invalid.
     #[test]
-    fn what_is_bad_costs_nothing_else() {
+    fn an_invalid_item_does_not_discard_valid_ones() {
         let good = list(&[item(HSMA_ARCHIVE, 1, b"tag=a"), item(99, 2, b""), item(HSMA_ARCHIVE, 3, b"")]);
         assert_eq!(oids(&good), [1, 3]);
-        // The last item is cut off, or its length is wild.
+        // Truncate the last item, then corrupt its length.
         assert_eq!(oids(&good[..good.len() - 1]), [1]);
-        let mut wild = good.clone();
+        let mut corrupt = good.clone();
         let third = good.len() - 72;
-        wild[third..third + 4].copy_from_slice(&7u32.to_ne_bytes());
-        assert_eq!(oids(&wild), [1]);
+        corrupt[third..third + 4].copy_from_slice(&7u32.to_ne_bytes());
+        assert_eq!(oids(&corrupt), [1]);
         let mut version = good.clone();
         version[0] = 9;
         assert_eq!(oids(&version), [0; 0]);

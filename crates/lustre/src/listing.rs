@@ -1,54 +1,55 @@
-//! A listing of requests as it comes in, in parts of any size: what `lctl get_param mdt.*.hsm.actions` prints, or
-//! `active_requests`, of one MDT or of several, perhaps with some of their settings.
+//! Streaming parser for a request listing: the output of `lctl get_param mdt.*.hsm.actions` or
+//! `active_requests`, from one or more MDTs, optionally mixed with their HSM settings.
 //!
-//! Only what is not a whole line yet is kept, so a listing may be of any length.
+//! Only an incomplete line is buffered, so a listing can have any length.
 
 use super::active_requests::{Line, Lines, Record};
 use super::tunables::Tunables;
 
-/// Longest line. A record has about 400 bytes, whatever the user passed along.
+/// Maximum line length in bytes. A record has about 400 bytes regardless of its user data.
 pub const MAX_LINE: usize = 64 << 10;
-/// Bad lines that are remembered with what was wrong.
-const MOST_COMPLAINTS: usize = 5;
+/// Maximum number of invalid lines whose errors are kept.
+const MAX_REPORTED_ERRORS: usize = 5;
 
-/// Reads a listing.
+/// Parses a listing from chunks of any size.
 #[derive(Debug)]
 pub struct Reader {
     fsname: String,
     lines: Lines,
-    /// A line that is not whole yet.
+    /// The start of an incomplete line.
     rest: Vec<u8>,
-    /// The line is too long: it is skipped up to its end.
+    /// The current line is too long and is being skipped.
     skipping: bool,
     summary: Summary,
 }
 
-/// What was in a listing.
+/// Statistics about a parsed listing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// Lines, blank ones included.
+    /// Number of lines, including blank ones.
     pub lines: u64,
-    /// Requests.
+    /// Number of requests of this file system.
     pub records: u64,
-    /// Requests of other file systems, which are left out: their FIDs and cookies may be those of ours.
+    /// Number of requests of other file systems. They are skipped because their FIDs and cookies can collide
+    /// with ours.
     pub elsewhere: u64,
-    /// Lines that could not be read.
+    /// Number of invalid lines.
     pub bad: u64,
-    /// The first of these: number of the line and what is wrong with it.
+    /// Line number and error of the first few invalid lines.
     pub complaints: Vec<(u64, String)>,
-    /// Settings that were among the lines.
+    /// MDT settings found in the listing.
     pub tunables: Tunables,
 }
 
 impl Reader {
-    /// Of the MDTs of this file system.
+    /// Creates a parser that keeps the requests of the file system `fsname`.
     pub fn new(fsname: &str) -> Self {
         let summary = Summary::default();
         let lines = Lines::default();
         Self { fsname: fsname.to_owned(), lines, rest: Vec::new(), skipping: false, summary }
     }
 
-    /// Takes the next bytes and appends the requests of the lines that are whole now.
+    /// Parses the next bytes and appends the requests of all completed lines to `records`.
     pub fn push(&mut self, bytes: &[u8], records: &mut Vec<Record>) {
         let mut rest = bytes;
         while let Some(end) = memchr::memchr(b'\n', rest) {
@@ -63,7 +64,7 @@ impl Reader {
                 let mut whole = std::mem::take(&mut self.rest);
                 whole.extend_from_slice(line);
                 self.line(&whole, records);
-                // Keep the memory.
+                // Reuse the allocation.
                 whole.clear();
                 self.rest = whole;
             }
@@ -76,11 +77,12 @@ impl Reader {
             self.rest = Vec::new();
             self.skipping = true;
             self.summary.lines += 1;
-            self.complain(format!("longer than {MAX_LINE} bytes"));
+            self.record_error(format!("the line is longer than {MAX_LINE} bytes"));
         }
     }
 
-    /// The last line may lack its end, but not more than that. Returns what was in the listing, and whether it was whole.
+    /// Ends the input. Returns the summary and whether the listing is complete, which requires that an
+    /// unterminated last line is valid.
     pub fn finish(mut self, records: &mut Vec<Record>) -> (Summary, bool) {
         let last = std::mem::take(&mut self.rest);
         let before = self.summary.bad;
@@ -94,7 +96,7 @@ impl Reader {
     fn line(&mut self, line: &[u8], records: &mut Vec<Record>) {
         self.summary.lines += 1;
         if line.len() > MAX_LINE {
-            return self.complain(format!("longer than {MAX_LINE} bytes"));
+            return self.record_error(format!("the line is longer than {MAX_LINE} bytes"));
         }
         match self.lines.read(line) {
             Ok((Line::Empty, _)) => {
@@ -107,14 +109,14 @@ impl Reader {
                 self.summary.records += 1;
                 records.push(*record);
             }
-            Err(error) => self.complain(error.to_string()),
+            Err(error) => self.record_error(error.to_string()),
         }
     }
 
-    fn complain(&mut self, what: String) {
+    fn record_error(&mut self, error: String) {
         self.summary.bad += 1;
-        if self.summary.complaints.len() < MOST_COMPLAINTS {
-            self.summary.complaints.push((self.summary.lines, what));
+        if self.summary.complaints.len() < MAX_REPORTED_ERRORS {
+            self.summary.complaints.push((self.summary.lines, error));
         }
     }
 }
@@ -137,14 +139,14 @@ mod tests {
     }
 
     #[test]
-    fn a_listing_may_come_in_any_parts() {
+    fn a_listing_is_parsed_for_any_chunk_size() {
         let text = format!(
             "mdt.lus-MDT0000.hsm.actions=\n{RECORD}\nmdt.lus-MDT0000.hsm.active_request_timeout=60\n\n\
              mdt.lus-MDT0001.hsm.actions={RECORD}\n{RECORD}"
         );
         for part in [1, 7, 4096] {
             let (records, summary, whole) = read(&text, part);
-            assert_eq!((records.len(), summary.records, summary.lines), (3, 3, 6), "parts of {part}");
+            assert_eq!((records.len(), summary.records, summary.lines), (3, 3, 6), "chunk size {part}");
             assert_eq!((summary.bad, whole), (0, true));
             assert_eq!(summary.tunables.shortest_timeout(), Some(Duration::from_secs(60)));
         }
@@ -161,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_off_is_not_whole() {
+    fn a_truncated_listing_is_incomplete() {
         let text = format!("{RECORD}\n{}", &RECORD[..100]);
         let (records, summary, whole) = read(&text, 4096);
         assert_eq!((records.len(), summary.bad, whole), (1, 1, false));
@@ -169,16 +171,17 @@ mod tests {
         assert_eq!(summary.complaints[0].0, 2);
     }
 
-    /// A name cut short is a name as well: only what follows it shows that there is more.
+    /// A truncated UUID still looks valid, so only the `done=` field after it proves that the line is
+    /// complete.
     #[test]
-    fn an_active_request_is_whole_with_what_is_done_of_it() {
+    fn an_active_request_is_complete_only_with_its_done_field() {
         for (end, whole) in [(ACTIVE.len(), true), (ACTIVE.len() - 7, false), (ACTIVE.len() - 20, false)] {
             assert_eq!(read(&ACTIVE[..end], 4096).2, whole, "{}", &ACTIVE[..end]);
         }
     }
 
     #[test]
-    fn bad_lines_cost_nothing_else() {
+    fn invalid_lines_do_not_affect_other_lines() {
         let mut text = format!("ssh: hello\n{RECORD}\n");
         text.push_str(&"x".repeat(3 * MAX_LINE));
         text.push_str("\nWarning\n");
@@ -191,6 +194,6 @@ mod tests {
             assert_eq!(lines, [1, 3, 4]);
         }
         let long = "x".repeat(2 * MAX_LINE);
-        assert!(!read(&long, 1000).2, "it has no end");
+        assert!(!read(&long, 1000).2, "an overlong unterminated line must make the listing incomplete");
     }
 }

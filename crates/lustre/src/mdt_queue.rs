@@ -1,8 +1,9 @@
-//! The way to one MDT: queues with a bound, and the threads that empty them.
+//! Bounded call queues for one MDT, and the threads that execute the calls.
 //!
-//! Each call waits while the MDT is away and holds one of this client's places for changes there (`max_mod_rpcs_in_flight`,
-//! 7 by default, which movers on this node need as well), so threads are few: two for ends and keepalives, one for
-//! everything else, which cannot hold up an end that way.
+//! A call blocks while the MDT is unavailable, and it occupies one of this client's modifying RPC slots
+//! (`max_mod_rpcs_in_flight`, 7 by default), which movers on this node also need. There are therefore few
+//! threads: two for completions and keepalives, and a separate one for all other calls, so that those cannot
+//! delay a completion.
 
 use std::collections::VecDeque;
 use std::io;
@@ -13,79 +14,79 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::call::{Call, Kind};
 
-/// Threads for ends and keepalives.
+/// Number of threads for completions and keepalives.
 const END_THREADS: usize = 2;
-/// Threads for states and requests.
-const QUESTION_THREADS: usize = 1;
+/// Number of threads for state queries and new requests.
+const QUERY_THREADS: usize = 1;
 
-/// Most calls of each kind that wait. The core bounds what it has under way; this bounds it once more, so that an MDT that
-/// is away for hours costs no memory.
-const MOST_ENDS: usize = 65_536;
-const MOST_KEEPALIVES: usize = 4_096;
-const MOST_QUESTIONS: usize = 4_096;
+/// Queue limits per kind of call. The core already limits its outstanding calls; this second limit keeps
+/// memory bounded if an MDT is down for hours.
+const MAX_QUEUED_ENDS: usize = 65_536;
+const MAX_QUEUED_KEEPALIVES: usize = 4_096;
+const MAX_QUEUED_QUERIES: usize = 4_096;
 
-/// From one keepalive to the next: 10,000 a second to one MDT, whatever `keepalive_rate` says.
-const KEEPALIVE_GAP: Duration = Duration::from_micros(100);
+/// Minimum interval between keepalives. It caps them at 10,000 per second per MDT, regardless of
+/// `keepalive_rate`.
+const MIN_KEEPALIVE_INTERVAL: Duration = Duration::from_micros(100);
 
-/// Makes one call and tells what came of it.
-pub(super) type Make = Arc<dyn Fn(&Call) + Send + Sync>;
+/// Executes one call and reports its result.
+pub(super) type Execute = Arc<dyn Fn(&Call) + Send + Sync>;
 
-/// The way to one MDT.
+/// The call queues of one MDT. Dropping it stops their threads.
 #[derive(Debug)]
 pub(super) struct MdtQueue(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
     queues: Mutex<Queues>,
-    for_ends: Condvar,
-    for_questions: Condvar,
+    ends_ready: Condvar,
+    queries_ready: Condvar,
 }
 
 #[derive(Debug, Default)]
 struct Queues {
     ends: VecDeque<Call>,
     keepalives: VecDeque<Call>,
-    /// When the next keepalive may go.
+    /// Earliest time for the next keepalive.
     keepalive_at: Option<Instant>,
-    questions: VecDeque<Call>,
+    queries: VecDeque<Call>,
     closed: bool,
 }
 
-/// What a thread is to do.
+/// The next step for a worker thread.
 #[derive(Debug)]
 enum Next {
-    Make(Call),
-    /// Nothing, for so long.
+    Execute(Call),
+    /// Sleep for this long, or until a call is queued.
     Pause(Duration),
     Wait,
 }
 
 impl MdtQueue {
-    /// Starts its threads.
-    pub(super) fn start(make: &Make) -> io::Result<Self> {
+    /// Creates the queues and starts their threads.
+    pub(super) fn start(execute: &Execute) -> io::Result<Self> {
         let mdt_queue = Self(Arc::default());
-        for (name, count, kind) in
-            [("mdt", END_THREADS, Kind::End), ("mdt-ask", QUESTION_THREADS, Kind::Question)]
+        for (name, count, kind) in [("mdt", END_THREADS, Kind::End), ("mdt-ask", QUERY_THREADS, Kind::Query)]
         {
             for _ in 0..count {
                 let shared = Arc::clone(&mdt_queue.0);
-                let make = Arc::clone(make);
-                // Those that were started end with the queue.
-                std::thread::Builder::new().name(name.into()).spawn(move || shared.serve(kind, &make))?;
+                let execute = Arc::clone(execute);
+                // If a spawn fails, dropping the queue stops the threads that have already started.
+                std::thread::Builder::new().name(name.into()).spawn(move || shared.serve(kind, &execute))?;
             }
         }
         Ok(mdt_queue)
     }
 
-    /// Queues a call. Hands it back if too many wait.
+    /// Queues a call, or returns it if its queue is full.
     pub(super) fn push(&self, call: Call) -> Result<(), Call> {
         let mut queues = self.0.queues.lock();
-        let (queue, most, wake) = match call.kind() {
-            Kind::End => (&mut queues.ends, MOST_ENDS, &self.0.for_ends),
-            Kind::KeepAlive => (&mut queues.keepalives, MOST_KEEPALIVES, &self.0.for_ends),
-            Kind::Question => (&mut queues.questions, MOST_QUESTIONS, &self.0.for_questions),
+        let (queue, limit, wake) = match call.kind() {
+            Kind::End => (&mut queues.ends, MAX_QUEUED_ENDS, &self.0.ends_ready),
+            Kind::KeepAlive => (&mut queues.keepalives, MAX_QUEUED_KEEPALIVES, &self.0.ends_ready),
+            Kind::Query => (&mut queues.queries, MAX_QUEUED_QUERIES, &self.0.queries_ready),
         };
-        if queue.len() >= most {
+        if queue.len() >= limit {
             return Err(call);
         }
         queue.push_back(call);
@@ -97,16 +98,16 @@ impl MdtQueue {
 impl Drop for MdtQueue {
     fn drop(&mut self) {
         self.0.queues.lock().closed = true;
-        self.0.for_ends.notify_all();
-        self.0.for_questions.notify_all();
+        self.0.ends_ready.notify_all();
+        self.0.queries_ready.notify_all();
     }
 }
 
 impl Queues {
-    /// What a thread for ends and keepalives is to do.
+    /// Returns the next step for a thread that handles completions and keepalives. Completions go first.
     fn next(&mut self, now: Instant) -> Next {
         if let Some(end) = self.ends.pop_front() {
-            return Next::Make(end);
+            return Next::Execute(end);
         }
         match self.keepalive_at {
             Some(at) if at > now && !self.keepalives.is_empty() => return Next::Pause(at - now),
@@ -114,8 +115,8 @@ impl Queues {
         }
         match self.keepalives.pop_front() {
             Some(call) => {
-                self.keepalive_at = Some(now + KEEPALIVE_GAP);
-                Next::Make(call)
+                self.keepalive_at = Some(now + MIN_KEEPALIVE_INTERVAL);
+                Next::Execute(call)
             }
             None => Next::Wait,
         }
@@ -123,18 +124,19 @@ impl Queues {
 }
 
 impl Shared {
-    /// Makes questions, or ends and keepalives, until the queue is dropped.
-    fn serve(&self, kind: Kind, make: &Make) {
+    /// Worker loop: executes calls of this kind until the queue is dropped. Completions and keepalives share
+    /// their workers.
+    fn serve(&self, kind: Kind, execute: &Execute) {
         let mut queues = self.queues.lock();
         while !queues.closed {
             let (next, wake) = match kind {
-                Kind::Question => {
-                    (queues.questions.pop_front().map_or(Next::Wait, Next::Make), &self.for_questions)
+                Kind::Query => {
+                    (queues.queries.pop_front().map_or(Next::Wait, Next::Execute), &self.queries_ready)
                 }
-                Kind::End | Kind::KeepAlive => (queues.next(Instant::now()), &self.for_ends),
+                Kind::End | Kind::KeepAlive => (queues.next(Instant::now()), &self.ends_ready),
             };
             match next {
-                Next::Make(call) => MutexGuard::unlocked(&mut queues, || make(&call)),
+                Next::Execute(call) => MutexGuard::unlocked(&mut queues, || execute(&call)),
                 Next::Pause(gap) => _ = wake.wait_for(&mut queues, gap),
                 Next::Wait => wake.wait(&mut queues),
             }
@@ -170,26 +172,26 @@ mod tests {
         Call::End(Box::new(item), libc::ECANCELED)
     }
 
-    /// Each has a file of that number.
+    /// Returns a test call's cookie, which equals its file's object id.
     fn cookie(call: &Call) -> u64 {
         call.fid().oid.into()
     }
 
-    /// A queue whose calls say that they began and end when they are let.
+    /// Returns a queue whose calls report their start and then block until the test releases them.
     fn mdt_queue() -> (MdtQueue, mpsc::Receiver<(Kind, u64)>, mpsc::Sender<()>) {
         let (began, calls) = mpsc::channel();
         let (release, gate) = mpsc::channel::<()>();
         let gate = Mutex::new(gate);
-        let make: Make = Arc::new(move |call| {
+        let execute: Execute = Arc::new(move |call| {
             let _ = began.send((call.kind(), cookie(call)));
-            // One waits with the lock, the others for it: each is let by one message.
+            // One thread waits on the channel and the others on its lock, so each message releases one call.
             let _ = gate.lock().recv();
         });
-        (MdtQueue::start(&make).unwrap(), calls, release)
+        (MdtQueue::start(&execute).unwrap(), calls, release)
     }
 
     #[test]
-    fn two_calls_are_under_way_and_questions_have_a_thread_of_their_own() {
+    fn two_calls_run_concurrently_and_queries_have_their_own_thread() {
         let (mdt_queue, calls, release) = mdt_queue();
         for number in 1..=5 {
             mdt_queue.push(keepalive(number)).unwrap();
@@ -197,9 +199,10 @@ mod tests {
         let mut first = [calls.recv().unwrap(), calls.recv().unwrap()];
         first.sort_by_key(|(_, cookie)| *cookie);
         assert_eq!(first, [(Kind::KeepAlive, 1), (Kind::KeepAlive, 2)]);
-        // Both threads are busy, as with an MDT that is away: a question is asked all the same, an end is next.
+        // Both threads are blocked, as with an unavailable MDT. A query still runs, and a completion goes
+        // ahead of the keepalives.
         mdt_queue.push(state(6)).unwrap();
-        assert_eq!(calls.recv().unwrap(), (Kind::Question, 6));
+        assert_eq!(calls.recv().unwrap(), (Kind::Query, 6));
         mdt_queue.push(state(7)).unwrap();
         mdt_queue.push(end(8)).unwrap();
         assert_eq!(calls.try_recv(), Err(mpsc::TryRecvError::Empty));
@@ -208,40 +211,40 @@ mod tests {
         }
         let later: Vec<_> = (0..5).map(|_| calls.recv().unwrap()).collect();
         let place = |cookie| later.iter().position(|(_, other)| *other == cookie);
-        assert!(place(8) < place(3), "an end goes before keepalives: {later:?}");
+        assert!(place(8) < place(3), "a completion must run before queued keepalives: {later:?}");
         assert!(place(7).is_some());
     }
 
     #[test]
-    fn what_is_too_much_comes_back() {
+    fn a_full_queue_returns_the_call() {
         let (mdt_queue, calls, _release) = mdt_queue();
-        let fill = |make: &dyn Fn(u64) -> Call, busy: u64| {
+        let fill = |execute: &dyn Fn(u64) -> Call, busy: u64| {
             for number in 0..busy {
-                mdt_queue.push(make(number)).unwrap();
+                mdt_queue.push(execute(number)).unwrap();
                 calls.recv().unwrap();
             }
             let mut taken = 0;
-            while mdt_queue.push(make(taken)).is_ok() {
+            while mdt_queue.push(execute(taken)).is_ok() {
                 taken += 1;
             }
             taken as usize
         };
-        assert_eq!(fill(&end, 2), MOST_ENDS);
-        assert_eq!(fill(&state, 1), MOST_QUESTIONS);
-        assert_eq!(fill(&keepalive, 0), MOST_KEEPALIVES);
+        assert_eq!(fill(&end, 2), MAX_QUEUED_ENDS);
+        assert_eq!(fill(&state, 1), MAX_QUEUED_QUERIES);
+        assert_eq!(fill(&keepalive, 0), MAX_QUEUED_KEEPALIVES);
     }
 
     #[test]
-    fn keepalives_keep_a_distance_that_ends_do_not_wait_for() {
+    fn keepalives_are_rate_limited_but_completions_are_not() {
         let mut queues = Queues::default();
         queues.keepalives.extend([keepalive(1), keepalive(2)]);
         let now = Instant::now();
-        assert!(matches!(queues.next(now), Next::Make(call) if cookie(&call) == 1));
-        assert!(matches!(queues.next(now), Next::Pause(gap) if gap == KEEPALIVE_GAP));
+        assert!(matches!(queues.next(now), Next::Execute(call) if cookie(&call) == 1));
+        assert!(matches!(queues.next(now), Next::Pause(gap) if gap == MIN_KEEPALIVE_INTERVAL));
         queues.ends.push_back(end(3));
-        assert!(matches!(queues.next(now), Next::Make(call) if cookie(&call) == 3));
-        let later = now + KEEPALIVE_GAP;
-        assert!(matches!(queues.next(later), Next::Make(call) if cookie(&call) == 2));
+        assert!(matches!(queues.next(now), Next::Execute(call) if cookie(&call) == 3));
+        let later = now + MIN_KEEPALIVE_INTERVAL;
+        assert!(matches!(queues.next(later), Next::Execute(call) if cookie(&call) == 2));
         assert!(matches!(queues.next(later), Next::Wait));
     }
 }

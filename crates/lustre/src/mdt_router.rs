@@ -1,7 +1,7 @@
-//! Finds out which MDT a call is for, and hands it to that MDT's threads.
+//! Routes each call to the queue of the MDT that holds its file.
 //!
-//! Where a sequence of FIDs is must be asked of the kernel, which may have to ask an MDT that is away. So calls wait for their
-//! own sequence only, and several sequences are looked up at a time.
+//! The kernel maps a FID sequence to its MDT, and that lookup can block on an unavailable MDT. A call
+//! therefore waits only for the lookup of its own sequence, and several lookups run concurrently.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -13,72 +13,73 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::call::Call;
 use super::link::Tell;
-use super::mdt_queue::{Make, MdtQueue};
+use super::mdt_queue::{Execute, MdtQueue};
 
-/// Sequences that are looked up at a time.
-const FIND_THREADS: usize = 4;
-/// Sequences remembered with their MDT. One sequence is some 100,000 files of one client.
-const MAX_KNOWN: usize = 100_000;
-/// Calls that wait until it is known which MDT they are for.
-const MOST_WAITING: usize = 8_192;
-/// Stands for files whose MDT cannot be told: the kernel finds the way, but they share threads.
+/// Number of concurrent sequence lookups.
+const LOOKUP_THREADS: usize = 4;
+/// Maximum number of cached sequences. One sequence covers about 100,000 files created by one client.
+const MAX_CACHED_SEQUENCES: usize = 100_000;
+/// Maximum number of calls that wait for a sequence lookup.
+const MAX_WAITING_CALLS: usize = 8_192;
+/// Pseudo index for files whose MDT lookup failed. The kernel still routes their calls correctly, but they
+/// share one queue.
 const ANY_MDT: u32 = u32::MAX;
 
-/// Finds the index of the MDT that holds a file; none if the kernel cannot tell. May block.
-pub(super) type Find = Arc<dyn Fn(Fid) -> Option<u32> + Send + Sync>;
+/// Returns the index of the MDT that holds a file, or `None` if the lookup fails. May block.
+pub(super) type FindMdt = Arc<dyn Fn(Fid) -> Option<u32> + Send + Sync>;
 
-/// The way to all MDTs.
+/// Routes calls to the queues of all MDTs.
 pub(super) struct Router(Arc<Shared>);
 
 struct Shared {
-    find: Find,
-    make: Make,
-    tell: Tell,
+    find: FindMdt,
+    execute: Execute,
+    notify: Tell,
     state: Mutex<State>,
-    wanted: Condvar,
+    lookup_ready: Condvar,
 }
 
 #[derive(Default)]
 struct State {
-    /// MDT of each sequence.
-    known: BTreeMap<u64, u32>,
-    /// Counts how often everything was forgotten, so that what was asked before is not taken for new.
-    forgotten: u64,
-    /// Calls by the sequence that is being looked up.
+    /// Cache of the MDT index for each FID sequence.
+    mdt_by_sequence: BTreeMap<u64, u32>,
+    /// Incremented by [`Router::forget`], so that a lookup started before it is not cached.
+    cache_generation: u64,
+    /// Calls that wait for a lookup, by sequence.
     waiting: BTreeMap<u64, Vec<Call>>,
     waiting_calls: usize,
-    /// A file of each sequence that nobody looks up yet.
-    unknown: VecDeque<Fid>,
+    /// One FID of each sequence whose lookup has not started.
+    pending_lookups: VecDeque<Fid>,
     mdt_queues: BTreeMap<u32, MdtQueue>,
     closed: bool,
 }
 
 impl Router {
-    /// Starts the threads that look up sequences. Those of MDTs start when they are needed.
-    pub(super) fn start(find: Find, make: Make, tell: Tell) -> io::Result<Self> {
+    /// Starts the lookup threads. Per-MDT threads start on demand.
+    pub(super) fn start(find: FindMdt, execute: Execute, notify: Tell) -> io::Result<Self> {
         let state = Mutex::default();
-        let router = Self(Arc::new(Shared { find, make, tell, state, wanted: Condvar::new() }));
-        for _ in 0..FIND_THREADS {
+        let router = Self(Arc::new(Shared { find, execute, notify, state, lookup_ready: Condvar::new() }));
+        for _ in 0..LOOKUP_THREADS {
             let shared = Arc::clone(&router.0);
-            // Those that were started end with the router.
+            // If a spawn fails, dropping the router stops the threads that have already started.
             std::thread::Builder::new().name("mdt-find".into()).spawn(move || shared.serve())?;
         }
         Ok(router)
     }
 
-    /// Hands over a call. It is answered with EAGAIN if too much waits.
+    /// Queues a call. It fails with EAGAIN if the queue is full.
     pub(super) fn route(&self, call: Call) {
         let seq = call.fid().seq;
         let refused = {
             let mut state = self.0.state.lock();
-            match state.known.get(&seq).copied() {
-                Some(mdt) => state.send(mdt, call, &self.0.make).err(),
-                None if state.waiting_calls >= MOST_WAITING => Some(call),
+            match state.mdt_by_sequence.get(&seq).copied() {
+                Some(mdt) => state.send(mdt, call, &self.0.execute).err(),
+                None if state.waiting_calls >= MAX_WAITING_CALLS => Some(call),
                 None => {
                     state.waiting_calls += 1;
                     if !state.waiting.contains_key(&seq) {
-                        state.unknown.push_back(call.fid());
-                        self.0.wanted.notify_one();
+                        state.pending_lookups.push_back(call.fid());
+                        self.0.lookup_ready.notify_one();
                     }
                     state.waiting.entry(seq).or_default().push(call);
                     None
@@ -88,27 +89,27 @@ impl Router {
         self.0.refuse(refused);
     }
 
-    /// Forgets where sequences are: the file system was mounted anew, perhaps even made anew.
+    /// Clears the sequence cache, because the file system was remounted and may have been reformatted.
     pub(super) fn forget(&self) {
         let mut state = self.0.state.lock();
-        state.known.clear();
-        state.forgotten += 1;
+        state.mdt_by_sequence.clear();
+        state.cache_generation += 1;
     }
 }
 
 impl Drop for Router {
     fn drop(&mut self) {
         self.0.state.lock().closed = true;
-        self.0.wanted.notify_all();
+        self.0.lookup_ready.notify_all();
     }
 }
 
 impl State {
-    /// Hands the call back if too much waits for that MDT.
-    fn send(&mut self, mdt: u32, call: Call, make: &Make) -> Result<(), Call> {
+    /// Queues a call for an MDT, or returns it if the queue is full or cannot be started.
+    fn send(&mut self, mdt: u32, call: Call, execute: &Execute) -> Result<(), Call> {
         let mdt_queue = match self.mdt_queues.entry(mdt) {
             Entry::Occupied(mdt_queue) => mdt_queue.into_mut(),
-            Entry::Vacant(place) => match MdtQueue::start(make) {
+            Entry::Vacant(place) => match MdtQueue::start(execute) {
                 Ok(mdt_queue) => place.insert(mdt_queue),
                 Err(error) => {
                     tracing::error!("cannot start threads for MDT {mdt}: {error}");
@@ -119,16 +120,22 @@ impl State {
         mdt_queue.push(call)
     }
 
-    fn found(&mut self, seq: u64, mdt: Option<u32>, forgotten: u64, make: &Make) -> Vec<Call> {
-        if let Some(mdt) = mdt.filter(|_| forgotten == self.forgotten) {
-            if self.known.len() >= MAX_KNOWN {
-                self.known.clear();
+    fn finish_lookup(
+        &mut self,
+        seq: u64,
+        mdt: Option<u32>,
+        cache_generation: u64,
+        execute: &Execute,
+    ) -> Vec<Call> {
+        if let Some(mdt) = mdt.filter(|_| cache_generation == self.cache_generation) {
+            if self.mdt_by_sequence.len() >= MAX_CACHED_SEQUENCES {
+                self.mdt_by_sequence.clear();
             }
-            self.known.insert(seq, mdt);
+            self.mdt_by_sequence.insert(seq, mdt);
         }
         let calls = self.waiting.remove(&seq).unwrap_or_default();
         self.waiting_calls -= calls.len();
-        calls.into_iter().filter_map(|call| self.send(mdt.unwrap_or(ANY_MDT), call, make).err()).collect()
+        calls.into_iter().filter_map(|call| self.send(mdt.unwrap_or(ANY_MDT), call, execute).err()).collect()
     }
 }
 
@@ -136,21 +143,21 @@ impl Shared {
     fn serve(&self) {
         let mut state = self.state.lock();
         while !state.closed {
-            let Some(fid) = state.unknown.pop_front() else {
-                self.wanted.wait(&mut state);
+            let Some(fid) = state.pending_lookups.pop_front() else {
+                self.lookup_ready.wait(&mut state);
                 continue;
             };
-            let forgotten = state.forgotten;
+            let cache_generation = state.cache_generation;
             let mdt = MutexGuard::unlocked(&mut state, || (self.find)(fid));
-            let refused = state.found(fid.seq, mdt, forgotten, &self.make);
+            let refused = state.finish_lookup(fid.seq, mdt, cache_generation, &self.execute);
             MutexGuard::unlocked(&mut state, || self.refuse(refused));
         }
     }
 
     fn refuse(&self, calls: impl IntoIterator<Item = Call>) {
         for call in calls {
-            tracing::debug!(fid = %call.fid(), "too much waits for the MDT of this file");
-            (self.tell)(call.failed(libc::EAGAIN));
+            tracing::debug!(fid = %call.fid(), "rejecting a Lustre call: the queue for the file's MDT is full");
+            (self.notify)(call.failed(libc::EAGAIN));
         }
     }
 }
@@ -171,66 +178,66 @@ mod tests {
         Call::Ask(LustreCall::State { key: RequestKey { cookie, fid: Fid::new(seq, 1, 0) }, number: 0 })
     }
 
-    /// A router whose calls are told with ESTALE when they are made.
-    fn router(find: Find) -> (Router, Receiver<FromLustre>) {
-        let (send, told) = channel();
+    /// Returns a router whose executed calls all report ESTALE.
+    fn router(find: FindMdt) -> (Router, Receiver<FromLustre>) {
+        let (send, results) = channel();
         let made = send.clone();
-        let make: Make = Arc::new(move |call| drop(made.send(call.failed(libc::ESTALE))));
-        let tell: Tell = Arc::new(move |message| drop(send.send(message)));
-        (Router::start(find, make, tell).unwrap(), told)
+        let execute: Execute = Arc::new(move |call| drop(made.send(call.failed(libc::ESTALE))));
+        let notify: Tell = Arc::new(move |message| drop(send.send(message)));
+        (Router::start(find, execute, notify).unwrap(), results)
     }
 
-    fn next(told: &Receiver<FromLustre>) -> FromLustre {
-        told.recv_timeout(Duration::from_secs(60)).unwrap()
+    fn next(results: &Receiver<FromLustre>) -> FromLustre {
+        results.recv_timeout(Duration::from_secs(60)).unwrap()
     }
 
     #[test]
-    fn a_sequence_that_cannot_be_looked_up_holds_up_no_other() {
+    fn a_blocked_lookup_does_not_delay_other_sequences() {
         let (release, gate) = channel::<()>();
         let gate = Mutex::new(gate);
         let looked_up = Arc::new(AtomicU32::new(0));
         let count = Arc::clone(&looked_up);
-        let find: Find = Arc::new(move |fid| {
+        let find: FindMdt = Arc::new(move |fid| {
             count.fetch_add(1, Ordering::SeqCst);
             if fid.seq == 0x400 {
                 let _ = gate.lock().recv();
             }
             Some(0)
         });
-        let (router, told) = router(find);
+        let (router, results) = router(find);
         router.route(state_of(0x400, 1));
         router.route(state_of(0x400, 2));
         for cookie in 3..20 {
             router.route(state_of(0x500, cookie));
-            assert_eq!(next(&told), state_of(0x500, cookie).failed(libc::ESTALE));
+            assert_eq!(next(&results), state_of(0x500, cookie).failed(libc::ESTALE));
         }
         release.send(()).unwrap();
         for cookie in [1, 2] {
-            assert_eq!(next(&told), state_of(0x400, cookie).failed(libc::ESTALE));
+            assert_eq!(next(&results), state_of(0x400, cookie).failed(libc::ESTALE));
         }
-        assert_eq!(looked_up.load(Ordering::SeqCst), 2, "each was looked up once");
+        assert_eq!(looked_up.load(Ordering::SeqCst), 2, "each sequence must be looked up exactly once");
         router.forget();
         router.route(state_of(0x500, 20));
-        next(&told);
+        next(&results);
         assert_eq!(looked_up.load(Ordering::SeqCst), 3);
     }
 
     #[test]
-    fn what_is_too_much_is_refused_and_what_cannot_be_told_goes_all_the_same() {
+    fn excess_calls_are_rejected_and_calls_with_an_unknown_mdt_still_run() {
         let (release, gate) = channel::<()>();
         let gate = Mutex::new(gate);
-        let find: Find = Arc::new(move |_| {
+        let find: FindMdt = Arc::new(move |_| {
             let _ = gate.lock().recv();
             None
         });
-        let (router, told) = router(find);
-        for cookie in 0..=MOST_WAITING as u64 {
+        let (router, results) = router(find);
+        for cookie in 0..=MAX_WAITING_CALLS as u64 {
             router.route(state_of(0x400, cookie));
         }
-        assert_eq!(next(&told), state_of(0x400, MOST_WAITING as u64).failed(libc::EAGAIN));
+        assert_eq!(next(&results), state_of(0x400, MAX_WAITING_CALLS as u64).failed(libc::EAGAIN));
         release.send(()).unwrap();
-        // All of them are made, or refused because there are too many for one MDT.
-        let answers: Vec<_> = (0..MOST_WAITING).map(|_| next(&told)).collect();
+        // Every waiting call is either executed or rejected because the MDT's queue is full.
+        let answers: Vec<_> = (0..MAX_WAITING_CALLS).map(|_| next(&results)).collect();
         assert!(answers.contains(&state_of(0x400, 0).failed(libc::ESTALE)));
     }
 }

@@ -14,12 +14,12 @@ use rustix::pipe::PipeFlags;
 use super::mountinfo::{self, ClientMount};
 use super::sys;
 
-/// The pipe is made this large, so that the kernel blocks as late as possible.
-const PIPE_SIZE: usize = 1 << 20;
+/// Requested size of the kernel pipe. A large pipe makes it less likely that the kernel blocks.
+const PIPE_BYTES: usize = 1 << 20;
 /// The `f_type` of a Lustre client mount (`LL_SUPER_MAGIC` in lustre_user.h).
 const LUSTRE_SUPER_MAGIC: FsWord = 0x0bd0_0bd0;
 
-/// A mount point that is known to be a Lustre's.
+/// An open mount point that is verified to be a Lustre file system.
 #[derive(Debug)]
 pub struct Mount {
     path: PathBuf,
@@ -28,7 +28,7 @@ pub struct Mount {
     coherent_flock: bool,
 }
 
-/// Path of a file below the mount point, by its FID.
+/// Returns the `.lustre/fid` path of a file, relative to the mount point.
 pub fn by_fid(fid: Fid) -> String {
     format!(".lustre/fid/{}", fid.file_name())
 }
@@ -36,43 +36,24 @@ pub fn by_fid(fid: Fid) -> String {
 /// Why a mount point cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum MountError {
-    /// It cannot be opened.
     #[error("cannot open the mount point {path}: {source}")]
-    Open {
-        /// The mount point.
-        path: PathBuf,
-        /// What the system said.
-        source: io::Error,
-    },
-    /// Something else is mounted there.
+    Open { path: PathBuf, source: io::Error },
     #[error("cannot find a Lustre file system mounted at {path}: {source}")]
-    NotLustre {
-        /// The mount point.
-        path: PathBuf,
-        /// What the system said.
-        source: io::Error,
-    },
-    /// Another file system than the one that was named.
-    #[error("{path} is file system `{found}`, not `{told}` as fsname says")]
+    NotLustre { path: PathBuf, source: io::Error },
+    /// The mounted file system is not the configured one.
+    #[error("{path} is file system `{found}`, but the configured fsname is `{told}`")]
     OtherName {
-        /// The mount point.
         path: PathBuf,
-        /// The name of the file system there.
+        /// The name of the mounted file system.
         found: String,
         /// The name in the configuration.
         told: String,
     },
-    /// The file system does not take our registration.
-    #[error("cannot register as copytool of {path}: {source}{}", explain(.source))]
-    Register {
-        /// The mount point.
-        path: PathBuf,
-        /// What the system said.
-        source: io::Error,
-    },
+    #[error("cannot register as a copytool on {path}: {source}{}", registration_hint(.source))]
+    Register { path: PathBuf, source: io::Error },
 }
 
-fn explain(error: &io::Error) -> &'static str {
+fn registration_hint(error: &io::Error) -> &'static str {
     match error.raw_os_error() {
         Some(libc::EPERM) => " (CAP_SYS_ADMIN is needed, and the nodemap must allow hsm_ops)",
         Some(libc::ENXIO) => {
@@ -84,13 +65,14 @@ fn explain(error: &io::Error) -> &'static str {
 }
 
 impl MountError {
-    /// Whether a copytool has registered through the same open root already (Lustre llite/dir.c `copy_and_ct_start`; other
-    /// copytools of the mount are no hindrance).
+    /// Returns whether a copytool is already registered through the same root descriptor (Lustre llite/dir.c
+    /// `copy_and_ct_start`). Other copytools on the mount do not cause this error.
     pub fn is_registered_twice(&self) -> bool {
         self.is(libc::EEXIST)
     }
 
-    /// Whether it may work later: an MDT's coordinator is stopped.
+    /// Returns whether a retry may succeed: an MDT's coordinator is stopped, or an earlier registration still
+    /// exists.
     pub fn may_pass(&self) -> bool {
         self.is(libc::ENXIO) || self.is_registered_twice()
     }
@@ -101,13 +83,13 @@ impl MountError {
 }
 
 impl Mount {
-    /// Opens a mount point. `told` is the name the file system must have, if it was told.
-    pub fn open(path: &Path, told: Option<&str>) -> Result<Self, MountError> {
+    /// Opens a mount point. If `expected_name` is given, the file system must have that name.
+    pub fn open(path: &Path, expected_name: Option<&str>) -> Result<Self, MountError> {
         let open = |source: io::Error| MountError::Open { path: path.to_owned(), source };
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let root = rustix::fs::open(path, flags, Mode::empty()).map_err(|errno| open(errno.into()))?;
         let listed = mountinfo::client_mount_of(path);
-        let fs_type = || rustix::fs::fstatfs(&root).ok().map(|about| about.f_type);
+        let fs_type = || rustix::fs::fstatfs(&root).ok().map(|attributes| attributes.f_type);
         let coherent_flock = is_flock_coherent(listed.as_ref(), fs_type);
         let found = match listed {
             Some(mount) => mount.fsname,
@@ -120,22 +102,23 @@ impl Mount {
                 })?
             }
         };
-        if let Some(told) = told
-            && told != found
+        if let Some(expected) = expected_name
+            && expected != found
         {
-            return Err(MountError::OtherName { path: path.to_owned(), found, told: told.to_owned() });
+            return Err(MountError::OtherName { path: path.to_owned(), found, told: expected.to_owned() });
         }
         Ok(Self { path: path.to_owned(), fsname: found, root, coherent_flock })
     }
 
-    /// Any directory as if it were one.
+    /// Treats any directory as a Lustre mount.
     #[cfg(test)]
     pub(super) fn for_tests(path: &Path) -> Self {
         let root = std::fs::File::open(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         Self { path: path.to_owned(), fsname: "lus".into(), root: root.into(), coherent_flock: true }
     }
 
-    /// The mount whose root an earlier run had open, if that is still what is mounted at the same place.
+    /// Switches to the root descriptor inherited from the previous daemon process. Returns both unchanged if
+    /// that descriptor no longer refers to this mount.
     pub fn adopt(self, root: OwnedFd) -> Result<Self, (Self, OwnedFd)> {
         let id = |fd: BorrowedFd<'_>| rustix::fs::fstat(fd).map(|stat| (stat.st_dev, stat.st_ino)).ok();
         match (id(self.root()), id(root.as_fd())) {
@@ -144,43 +127,45 @@ impl Mount {
         }
     }
 
-    /// The open root, which keeps the registration.
+    /// Duplicates the root descriptor, which keeps the registration alive.
     pub fn clone_root(&self) -> io::Result<OwnedFd> {
         self.root.try_clone()
     }
 
-    /// The mount point.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Name of the file system.
     pub fn fsname(&self) -> &str {
         &self.fsname
     }
 
-    /// The open root.
+    /// Returns the descriptor of the mount's root directory.
     pub fn root(&self) -> BorrowedFd<'_> {
         self.root.as_fd()
     }
 
-    /// Opens a regular file by its FID, to be asked about. Nothing else is opened, since opening a device or a FIFO does
-    /// something. No data is touched: a released file stays released (`lfs hsm_state` opens it the same way).
+    /// Opens a regular file by FID for ioctls. Other file types are never opened, because opening a device or
+    /// FIFO has side effects. No data is read, so a released file stays released (`lfs hsm_state` opens it
+    /// the same way).
     ///
-    /// ENOENT only if there is no such file; not if `.lustre/fid` cannot be reached (EOPNOTSUPP, as below a subdirectory
-    /// mount) or the file goes away meanwhile (EAGAIN). EINVAL for what is no regular file.
+    /// # Errors
+    /// ENOENT strictly means that the file does not exist. The error is EOPNOTSUPP if `.lustre/fid` is
+    /// inaccessible (as on a subdirectory mount), EAGAIN if the file disappears during the call, and EINVAL
+    /// if it is not a regular file.
     pub fn open_file(&self, fid: Fid) -> io::Result<OwnedFd> {
-        const LOOK: OFlags = OFlags::PATH.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+        const PATH_FLAGS: OFlags = OFlags::PATH.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
         let other = |errno: i32| io::Error::from_raw_os_error(errno);
-        let by_fid = rustix::fs::openat(&self.root, ".lustre/fid", LOOK | OFlags::DIRECTORY, Mode::empty())
-            .map_err(|errno| match errno {
-            Errno::NOENT | Errno::NOTDIR | Errno::ACCESS => other(libc::EOPNOTSUPP),
-            errno => errno.into(),
-        })?;
-        let found = rustix::fs::openat(&by_fid, fid.file_name(), LOOK, Mode::empty())?;
-        // The type alone: sizes would ask the OSTs, which may be away.
-        let about = rustix::fs::statx(&found, "", AtFlags::EMPTY_PATH, StatxFlags::TYPE)?;
-        if FileType::from_raw_mode(about.stx_mode.into()) != FileType::RegularFile {
+        let by_fid =
+            rustix::fs::openat(&self.root, ".lustre/fid", PATH_FLAGS | OFlags::DIRECTORY, Mode::empty())
+                .map_err(|errno| match errno {
+                    Errno::NOENT | Errno::NOTDIR | Errno::ACCESS => other(libc::EOPNOTSUPP),
+                    errno => errno.into(),
+                })?;
+        let found = rustix::fs::openat(&by_fid, fid.file_name(), PATH_FLAGS, Mode::empty())?;
+        // Request only the file type. The size would require a query to the OSTs, which may be unavailable.
+        let attributes = rustix::fs::statx(&found, "", AtFlags::EMPTY_PATH, StatxFlags::TYPE)?;
+        if FileType::from_raw_mode(attributes.stx_mode.into()) != FileType::RegularFile {
             return Err(other(libc::EINVAL));
         }
         let again = format!("/proc/self/fd/{}", found.as_raw_fd());
@@ -191,8 +176,8 @@ impl Mount {
         })
     }
 
-    /// What its MDT still has to do for a file, and whether a copytool was told; `None` for nothing. The MDT looks through its
-    /// whole log for that (Lustre `mdt_hsm_get_action`).
+    /// Returns the file's pending HSM action, if any, and whether the MDT has sent it to a copytool. The MDT
+    /// scans its whole log for this (Lustre `mdt_hsm_get_action`).
     pub fn action_of(&self, fid: Fid) -> io::Result<Option<(Action, bool)>> {
         let current = sys::current_action(self.open_file(fid)?.as_fd())?;
         let action = match current.hca_action {
@@ -204,22 +189,23 @@ impl Mount {
         Ok(Some((action, current.hca_state != HPS_WAITING)))
     }
 
-    /// The project id of a regular file. Fails like [`Self::open_file`].
+    /// Returns the project id of a regular file. Fails like [`Self::open_file`].
     pub fn project_of(&self, fid: Fid) -> io::Result<u32> {
         sys::project_of(self.open_file(fid)?.as_fd())
     }
 
-    /// Index of the MDT that has a file, or would have it: it follows from the sequence of its FID. Waits while no MDT can say so.
+    /// Returns the index of the MDT for a FID. It depends only on the FID's sequence, so the file need not
+    /// exist. Blocks while no MDT can serve the lookup.
     pub fn mdt_of(&self, fid: Fid) -> io::Result<u32> {
         sys::mdt_index(self.root(), fid)
     }
 
-    /// Uuid of this client mount, as MDTs show it in `hsm/agents` and `hsm/active_requests`.
+    /// Returns the UUID of this client mount, as MDTs show it in `hsm/agents` and `hsm/active_requests`.
     pub fn uuid(&self) -> io::Result<String> {
         let device = sys::metadata_device(self.root())?;
         let client = device.replacen("-clilmv-", "-", 1);
         let mut last = io::Error::from(io::ErrorKind::NotFound);
-        // The second is where Lustre 2.10 has it.
+        // Lustre 2.10 has the file under `/proc`.
         for top in ["/sys/fs/lustre", "/proc/fs/lustre"] {
             let path = format!("{top}/llite/{client}/uuid");
             match std::fs::read_to_string(&path) {
@@ -230,23 +216,23 @@ impl Mount {
         Err(last)
     }
 
-    /// Whether other clients see the `flock` locks of this mount.
+    /// Returns whether other clients see the `flock` locks of this mount.
     pub(super) fn has_coherent_flock(&self) -> bool {
         self.coherent_flock
     }
 
-    /// A pipe for the kernel's messages, whose read end does not block: that and the write end.
+    /// Creates a pipe for the kernel's messages. Returns the non-blocking read end and the write end.
     pub(super) fn pipe() -> io::Result<(OwnedFd, OwnedFd)> {
         let (read_end, write_end) = rustix::pipe::pipe_with(PipeFlags::CLOEXEC)?;
         rustix::fs::fcntl_setfl(&read_end, OFlags::NONBLOCK)?;
-        if let Err(errno) = rustix::pipe::fcntl_setpipe_size(&read_end, PIPE_SIZE) {
-            tracing::debug!("the pipe keeps its size: {errno}");
+        if let Err(errno) = rustix::pipe::fcntl_setpipe_size(&read_end, PIPE_BYTES) {
+            tracing::debug!("cannot enlarge the kernel pipe; using the default size: {errno}");
         }
         Ok((read_end, write_end))
     }
 
-    /// Registers for these archive ids, all if there is none, in place of whoever has registered through this mount. Returns
-    /// the read end of the pipe, which does not block.
+    /// Registers as a copytool for these archive ids (all if empty), replacing any registration on this
+    /// mount. Returns the non-blocking read end of the pipe.
     pub fn register(&self, archive_ids: &[u32]) -> Result<OwnedFd, MountError> {
         let failed = |source| MountError::Register { path: self.path.clone(), source };
         let (read_end, write_end) = Self::pipe().map_err(failed)?;
@@ -254,39 +240,43 @@ impl Mount {
         Ok(read_end)
     }
 
-    /// The same with a pipe that somebody reads meanwhile: it blocks while an MDT is away.
+    /// Like [`Self::register`], with the caller's pipe. Blocks while an MDT is unavailable, so another thread
+    /// must read the pipe meanwhile.
     pub(super) fn register_pipe(&self, write_end: OwnedFd, archive_ids: &[u32]) -> io::Result<()> {
         if let Err(error) = self.unregister() {
-            tracing::debug!("cannot end what was registered before: {error}");
+            tracing::debug!("cannot remove the previous copytool registration: {error}");
         }
         sys::register(self.root(), write_end.as_fd(), archive_ids)
     }
 
-    /// Ends the registration. Blocks while an MDT is away; the pipe must be drained meanwhile.
+    /// Removes the registration. Blocks while an MDT is unavailable, so another thread must read the pipe
+    /// meanwhile.
     pub fn unregister(&self) -> io::Result<()> {
         sys::unregister(self.root())
     }
 }
 
-/// Ends what was registered through this root, which is closed then (see [`super::kuc`]). Blocks while an MDT is away.
+/// Removes the registration made through this root descriptor and then closes the descriptor (see
+/// [`super::kuc`]). Blocks while an MDT is unavailable.
 pub fn end_registration(root: OwnedFd) {
-    // It may be no root of a Lustre any more.
+    // A failure is expected if the file system has been unmounted since.
     if let Err(error) = sys::unregister(root.as_fd()) {
-        tracing::debug!("an old registration: {error}");
+        tracing::debug!("cannot remove the copytool registration of an earlier daemon process: {error}");
     }
 }
 
-/// Name of the Lustre file system that `path` is in, according to the kernel's list of mounts.
+/// Returns the name of the Lustre file system that contains `path`, according to the kernel's mount table.
 pub fn mounted_name(path: &Path) -> Option<String> {
     mountinfo::client_mount_of(path).map(|mount| mount.fsname)
 }
 
-/// Whether other clients see the `flock` locks of a mount. `listed` is its line in the kernel's mount table, and `fs_type`
-/// calls `fstatfs`, which on Lustre waits for the servers.
+/// Returns whether other clients see the `flock` locks of a mount. `listed` is its entry in the kernel's
+/// mount table. `fs_type` calls `fstatfs` and is lazy because that call waits for the Lustre servers.
 ///
-/// A Lustre mount needs the option `flock`, which is the default from Lustre 2.13 on; `localflock` makes locks succeed without
-/// the MDT being told. The embedded Lustre is a directory of a local file system, in which locks work. If the options of a
-/// real Lustre are unknown, for example without `/proc`, its locks are not trusted.
+/// A Lustre mount needs the option `flock`, which is the default since Lustre 2.13; with `localflock`, locks
+/// succeed without involving the MDT. The embedded Lustre is a directory on a local file system, where locks
+/// work. If the options of a real Lustre mount are unknown, for example without `/proc`, its locks are not
+/// trusted.
 fn is_flock_coherent(listed: Option<&ClientMount>, fs_type: impl FnOnce() -> Option<FsWord>) -> bool {
     match listed {
         Some(mount) => mount.coherent_flock,
@@ -294,7 +284,7 @@ fn is_flock_coherent(listed: Option<&ClientMount>, fs_type: impl FnOnce() -> Opt
     }
 }
 
-/// `testfs0` of `testfs0-clilmv-ffff8800deadbeef`. The name itself may hold dashes.
+/// Extracts `testfs0` from `testfs0-clilmv-ffff8800deadbeef`. The file system name may itself contain dashes.
 fn name_of_device(device: &str) -> Option<String> {
     let (name, _) = device.split_once("-clilmv").or_else(|| device.split_once("-MDT"))?;
     (!name.is_empty()).then(|| name.to_owned())
@@ -325,13 +315,13 @@ mod tests {
         let mount = Mount::for_tests(dir.path());
         let project =
             |oid| mount.project_of(Fid::new(0x400, oid, 0)).map_err(|error| error.raw_os_error().unwrap());
-        // Not every local file system has projects.
+        // Some local file systems do not support project ids.
         assert!(matches!(project(1), Ok(0) | Err(libc::ENOTTY | libc::EOPNOTSUPP)), "{:?}", project(1));
         assert_eq!(project(2), Err(libc::ENOENT));
     }
 
     #[test]
-    fn the_name_comes_from_the_metadata_device_otherwise() {
+    fn the_name_is_parsed_from_the_metadata_device() {
         let cases = [
             ("testfs0-clilmv-ffff8800deadbeef", Some("testfs0")),
             ("my-fs-clilmv-ffff8800deadbeef", Some("my-fs")),
@@ -345,20 +335,24 @@ mod tests {
     }
 
     #[test]
-    fn something_else_than_lustre_is_refused() {
+    fn a_non_lustre_directory_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         assert!(matches!(Mount::open(dir.path(), None), Err(MountError::NotLustre { .. })));
         assert!(matches!(Mount::open(&dir.path().join("missing"), None), Err(MountError::Open { .. })));
     }
 
-    /// "No such file" lets a REMOVE go ahead, so nothing else may look like it.
+    /// ENOENT allows a REMOVE to proceed, so no other failure may be reported as ENOENT.
     #[test]
-    fn only_regular_files_are_opened_and_only_missing_ones_are_missing() {
+    fn only_regular_files_are_opened_and_only_missing_ones_give_enoent() {
         let dir = tempfile::tempdir().unwrap();
         let mount = Mount::for_tests(dir.path());
         let open =
             |oid| mount.open_file(Fid::new(0x400, oid, 0)).map_err(|error| error.raw_os_error().unwrap());
-        assert_eq!(open(1).map(drop), Err(libc::EOPNOTSUPP), "no .lustre/fid, as in a subdirectory mount");
+        assert_eq!(
+            open(1).map(drop),
+            Err(libc::EOPNOTSUPP),
+            "a missing .lustre/fid must not be reported as ENOENT"
+        );
         let by_fid = dir.path().join(".lustre/fid");
         std::fs::create_dir_all(&by_fid).unwrap();
         std::fs::write(by_fid.join("0x400:0x1:0x0"), "x").unwrap();

@@ -16,25 +16,28 @@ pub(super) struct ClientMount {
     pub coherent_flock: bool,
 }
 
-/// The Lustre client mount that contains `path`. `None` also if the table cannot be read.
+/// Returns the Lustre client mount that contains `path`, or `None` if there is none or the mount table is
+/// unreadable.
 pub(super) fn client_mount_of(path: &Path) -> Option<ClientMount> {
     let path = std::fs::canonicalize(path).ok()?;
     innermost(&std::fs::read(MOUNTINFO).ok()?, &path)
 }
 
-/// A mount point for each mounted Lustre file system, by its name. Empty if the table cannot be read.
+/// Returns one mount point per mounted Lustre file system, by name. The map is empty if the mount table is
+/// unreadable.
 pub(super) fn client_mount_points() -> BTreeMap<String, PathBuf> {
     mount_points(&std::fs::read(MOUNTINFO).unwrap_or_default())
 }
 
-/// The innermost mount that contains `path`, if that is a Lustre client mount.
+/// Returns the innermost mount that contains `path`, if it is a Lustre client mount.
 fn innermost(table: &[u8], path: &Path) -> Option<ClientMount> {
     let containing = mounts(table).filter(|(point, _)| path.starts_with(point));
-    // Of several mounts on one point the last is on top, and `max_by_key` returns the last maximum.
+    // If several mounts share a mount point, the last one is visible, and `max_by_key` returns the last
+    // maximum.
     containing.max_by_key(|(point, _)| point.components().count())?.1
 }
 
-/// A mount of the root of a file system is preferred to a mount of a subdirectory.
+/// Picks one mount point per file system, preferring a mount of its root to a subdirectory mount.
 fn mount_points(table: &[u8]) -> BTreeMap<String, PathBuf> {
     let mut points = BTreeMap::new();
     for (point, client) in mounts(table) {
@@ -47,7 +50,7 @@ fn mount_points(table: &[u8]) -> BTreeMap<String, PathBuf> {
     points
 }
 
-/// Each mount point in the table, with the details of those that are Lustre client mounts.
+/// Returns each mount point in the table, with details if it is a Lustre client mount.
 fn mounts(table: &[u8]) -> impl Iterator<Item = (PathBuf, Option<ClientMount>)> {
     table.split(|byte| *byte == b'\n').filter_map(|line| {
         let mut fields = line.split(|byte| *byte == b' ');
@@ -62,8 +65,8 @@ fn mounts(table: &[u8]) -> impl Iterator<Item = (PathBuf, Option<ClientMount>)> 
     })
 }
 
-/// Parses a source such as `10.0.0.1@tcp:10.0.0.2@tcp:/testfs0/sub`. The targets of a server have the same file system type,
-/// but a device as their source, and give `None`.
+/// Parses a mount source such as `10.0.0.1@tcp:10.0.0.2@tcp:/testfs0/sub`. Returns `None` for a server
+/// target, which has the same file system type but a device as its source.
 fn parse_client(source: &[u8], options: &[u8]) -> Option<ClientMount> {
     let source = String::from_utf8_lossy(source);
     let (_, path) = source.rsplit_once(":/")?;
@@ -75,7 +78,7 @@ fn parse_client(source: &[u8], options: &[u8]) -> Option<ClientMount> {
     })
 }
 
-/// Undoes the octal escapes of mountinfo (`\040` for a blank).
+/// Decodes the octal escapes of mountinfo, such as `\040` for a space.
 fn unescape(field: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(field.len());
     let mut rest = field;

@@ -1,4 +1,5 @@
-//! FIDs of paths, as `lfs path2fid` finds them, and the directory through which a file is opened by its FID.
+//! Converts paths to FIDs like `lfs path2fid`, and locates the `.lustre/fid` directory for opening files by
+//! FID.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,44 +14,31 @@ use super::file::open_for_ioctl;
 use super::mount::Mount;
 use super::{mountinfo, sys};
 
-/// Below the root of a file system: has an entry for each FID, though it cannot be listed.
+/// Path of the by-FID directory, relative to the file system's root. It has an entry for every FID but cannot
+/// be listed.
 const BY_FID: &str = ".lustre/fid";
 
-/// Why a path has no FID.
+/// The reason why the FID of a path cannot be determined.
 #[derive(Debug, thiserror::Error)]
 pub enum PathError {
-    /// It cannot be opened.
     #[error("cannot open {}: {source}{}", path.display(), hint(source))]
-    Open {
-        /// The path.
-        path: PathBuf,
-        /// What the system says.
-        source: io::Error,
-    },
-    /// It is on something else.
-    #[error("{} is not in a Lustre file system; where that is not mounted, give the FID: [0x200000401:0x1:0x0]", path.display())]
-    NotLustre {
-        /// The path.
-        path: PathBuf,
-    },
-    /// Lustre refused.
+    Open { path: PathBuf, source: io::Error },
+    #[error("{} is not in a Lustre file system; if Lustre is not mounted on this host, give the file's FID \
+         instead, such as [0x200000401:0x1:0x0]", path.display())]
+    NotLustre { path: PathBuf },
+    /// The ioctl failed.
     #[error("cannot find the FID of {}: {source}", path.display())]
-    Ask {
-        /// The path.
-        path: PathBuf,
-        /// What the system says.
-        source: io::Error,
-    },
+    Ask { path: PathBuf, source: io::Error },
 }
 
 fn hint(error: &io::Error) -> &'static str {
     match error.raw_os_error() {
-        Some(libc::ELOOP) => " (a symbolic link: requests are for what it points to)",
+        Some(libc::ELOOP) => " (it is a symbolic link; give the path of its target)",
         _ => "",
     }
 }
 
-/// The FID of a file or directory. Opening does not restore a released file.
+/// Returns the FID of a file or directory. This does not restore a released file.
 ///
 /// # Errors
 /// See [`PathError`].
@@ -85,12 +73,14 @@ pub enum ByFidError {
     Unavailable(PathBuf),
 }
 
-/// The `.lustre/fid` directory of the named file system, or of the only one that is mounted.
+/// Returns the `.lustre/fid` directory of the named file system, or of the only mounted one.
 ///
-/// The same FID usually exists in every file system, so the working directory does not decide between several.
+/// If several are mounted, the working directory is not used to choose, because the same FID usually exists
+/// in all of them.
 pub fn by_fid_directory(fsname: Option<&str>) -> Result<PathBuf, ByFidError> {
     let mut mounts = mountinfo::client_mount_points();
-    // The embedded Lustre is not in the kernel's table.
+    // The embedded Lustre does not appear in the kernel's mount table, so look for it above the working
+    // directory.
     if let Ok(current) = std::env::current_dir()
         && let Some(root) = current.ancestors().filter(|above| above.join(BY_FID).is_dir()).last()
         && let Ok(mount) = Mount::open(root, None)
@@ -132,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_lustre_is_told() {
+    fn unusable_paths_give_specific_errors() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("file");
         std::fs::write(&file, "").unwrap();

@@ -1,4 +1,4 @@
-//! The read end of the kernel's pipe, and the frames that come through it.
+//! Reads the kernel (KUC) pipe and splits its data into frames.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
@@ -6,21 +6,21 @@ use lustreapi_sys::abi::{KUC_MAGIC, KUC_TRANSPORT_GENERIC, KUC_TRANSPORT_HSM};
 use lustreapi_sys::kuc::{Frame, HEADER_LEN, next_frame};
 use rustix::io::Errno;
 
-/// Bytes read at a time: as much as the pipe holds at most.
-const READ: usize = 1 << 20;
+/// Size of the read buffer, equal to the pipe's capacity.
+const READ_BUFFER_BYTES: usize = 1 << 20;
 
-/// What a look into the pipe has found.
+/// The result of one read from the pipe.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Got {
-    /// There may be more.
-    Some,
-    /// It is empty.
-    Nothing,
-    /// Nothing comes any more, and why.
-    End(String),
+pub(super) enum ReadOutcome {
+    /// Data was read, and more may be available.
+    Data,
+    /// The pipe is empty.
+    Empty,
+    /// No more data will arrive, for the given reason.
+    Closed(String),
 }
 
-/// A pipe that does not block, and what was read of a frame that is not whole yet.
+/// A non-blocking pipe and the buffered part of an incomplete frame.
 #[derive(Debug)]
 pub(super) struct Pipe {
     fd: OwnedFd,
@@ -29,25 +29,25 @@ pub(super) struct Pipe {
 }
 
 impl Pipe {
-    /// A frame begins at what is read first.
+    /// Wraps a pipe, which must be positioned at a frame boundary.
     pub(super) fn new(fd: OwnedFd) -> Self {
-        Self { fd, frames: Frames::default(), chunk: vec![0; READ] }
+        Self { fd, frames: Frames::default(), chunk: vec![0; READ_BUFFER_BYTES] }
     }
 
-    /// Reads once, and hands over each list that is whole.
-    pub(super) fn read(&mut self, list: &mut dyn FnMut(Vec<u8>)) -> Got {
+    /// Reads once and calls `list` for each complete action list.
+    pub(super) fn read(&mut self, list: &mut dyn FnMut(Vec<u8>)) -> ReadOutcome {
         match rustix::io::read(&self.fd, &mut self.chunk) {
-            Ok(0) => Got::End("the pipe of the kernel was closed".to_owned()),
+            Ok(0) => ReadOutcome::Closed("the kernel closed the copytool pipe".to_owned()),
             Ok(len) if self.frames.push(&self.chunk[..len], list) => {
-                Got::End("the file system is being unmounted".to_owned())
+                ReadOutcome::Closed("the file system is being unmounted".to_owned())
             }
-            Ok(_) | Err(Errno::INTR) => Got::Some,
-            Err(Errno::AGAIN) => Got::Nothing,
-            Err(errno) => Got::End(format!("cannot read the pipe of the kernel: {errno}")),
+            Ok(_) | Err(Errno::INTR) => ReadOutcome::Data,
+            Err(Errno::AGAIN) => ReadOutcome::Empty,
+            Err(errno) => ReadOutcome::Closed(format!("cannot read the kernel's copytool pipe: {errno}")),
         }
     }
 
-    /// Whether another process may go on reading.
+    /// Returns whether no partial frame is buffered, so that another process can take over the pipe.
     pub(super) fn is_between_frames(&self) -> bool {
         self.frames.bytes.is_empty()
     }
@@ -63,15 +63,15 @@ impl AsFd for Pipe {
     }
 }
 
-/// Bytes of the pipe that are not a whole frame yet.
+/// Buffers an incomplete frame.
 #[derive(Debug, Default)]
 struct Frames {
     bytes: Vec<u8>,
 }
 
 impl Frames {
-    /// Takes bytes as they come and hands over each list that is complete. Returns whether the kernel says that the file
-    /// system is being unmounted.
+    /// Appends bytes and calls `list` for each complete action list. Returns whether the kernel announced an
+    /// unmount.
     fn push(&mut self, more: &[u8], list: &mut dyn FnMut(Vec<u8>)) -> bool {
         self.bytes.extend_from_slice(more);
         let mut at = 0;
@@ -83,7 +83,10 @@ impl Frames {
                         Frame::ActionList(payload) => list(payload.to_vec()),
                         Frame::Shutdown => shutdown = true,
                         Frame::Other { transport, msgtype } => {
-                            tracing::debug!("skipping kernel message {msgtype} of transport {transport}");
+                            tracing::debug!(
+                                "skipping an unknown kernel message (type {msgtype}, transport \
+                                 {transport})"
+                            );
                         }
                     }
                     at += len;
@@ -92,7 +95,7 @@ impl Frames {
                 Err(error) => {
                     let rest = &self.bytes[at..];
                     let skip = (1..rest.len()).find(|skip| may_begin(&rest[*skip..])).unwrap_or(rest.len());
-                    tracing::error!("{error}: skipping {skip} bytes of the pipe");
+                    tracing::error!("{error}; skipping {skip} bytes of the copytool pipe");
                     at += skip;
                 }
             }
@@ -102,7 +105,8 @@ impl Frames {
     }
 }
 
-/// Whether a frame may begin here, as far as there are bytes to tell.
+/// Returns whether `bytes` could be the start of a valid frame, checking as much of the header as is
+/// available.
 fn may_begin(bytes: &[u8]) -> bool {
     let magic = KUC_MAGIC.to_ne_bytes();
     let known = bytes.len().min(magic.len());
@@ -123,9 +127,9 @@ mod tests {
         frame(KUC_TRANSPORT_HSM, HMT_ACTION_LIST, payload).unwrap()
     }
 
-    /// liblustreapi up to 2.17 loses a message that is read in two parts (LU-20183).
+    /// liblustreapi up to 2.17 loses a message that arrives in two reads (LU-20183).
     #[test]
-    fn frames_may_come_in_any_parts() {
+    fn frames_are_reassembled_for_any_chunk_size() {
         let bytes = [hal(&[1; 5000]), hal(b""), frame(9, 1, b"?").unwrap(), hal(&[2; 3])].concat();
         for part in [1, 7, 4096, bytes.len()] {
             let mut lists = Vec::new();
@@ -133,13 +137,13 @@ mod tests {
             for chunk in bytes.chunks(part) {
                 assert!(!frames.push(chunk, &mut |list| lists.push(list)));
             }
-            assert_eq!(lists, [vec![1; 5000], vec![], vec![2; 3]], "parts of {part}");
+            assert_eq!(lists, [vec![1; 5000], vec![], vec![2; 3]], "chunk size {part}");
             assert!(frames.bytes.is_empty());
         }
     }
 
     #[test]
-    fn bytes_that_are_no_frame_cost_only_themselves() {
+    fn garbage_between_frames_is_skipped() {
         let bytes = [hal(b"one"), b"rubbish\x1crubbish\x1c".to_vec(), hal(b"two")].concat();
         for part in [1, 3, bytes.len()] {
             let mut lists = Vec::new();
@@ -147,23 +151,29 @@ mod tests {
             for chunk in bytes.chunks(part) {
                 frames.push(chunk, &mut |list| lists.push(list));
             }
-            assert_eq!(lists, [b"one".to_vec(), b"two".to_vec()], "parts of {part}");
+            assert_eq!(lists, [b"one".to_vec(), b"two".to_vec()], "chunk size {part}");
         }
     }
 
-    /// C treats the end of the file system as success and spins on the closed pipe.
+    /// The C coordinatool treats an unmount as success and then spins on the closed pipe.
     #[test]
-    fn the_end_is_told_after_what_came_before() {
+    fn shutdown_is_reported_after_earlier_lists() {
         let (read_end, write_end) = pipe_with(PipeFlags::NONBLOCK).unwrap();
         let mut pipe = Pipe::new(read_end);
         let mut lists = Vec::new();
-        assert_eq!(pipe.read(&mut |list| lists.push(list)), Got::Nothing);
+        assert_eq!(pipe.read(&mut |list| lists.push(list)), ReadOutcome::Empty);
         rustix::io::write(&write_end, &hal(b"last")).unwrap();
-        assert_eq!(pipe.read(&mut |list| lists.push(list)), Got::Some);
+        assert_eq!(pipe.read(&mut |list| lists.push(list)), ReadOutcome::Data);
         assert_eq!(lists, [b"last"]);
         rustix::io::write(&write_end, &frame(KUC_TRANSPORT_GENERIC, KUC_MSG_SHUTDOWN, b"").unwrap()).unwrap();
-        assert_eq!(pipe.read(&mut |_| ()), Got::End("the file system is being unmounted".to_owned()));
+        assert_eq!(
+            pipe.read(&mut |_| ()),
+            ReadOutcome::Closed("the file system is being unmounted".to_owned())
+        );
         drop(write_end);
-        assert_eq!(pipe.read(&mut |_| ()), Got::End("the pipe of the kernel was closed".to_owned()));
+        assert_eq!(
+            pipe.read(&mut |_| ()),
+            ReadOutcome::Closed("the kernel closed the copytool pipe".to_owned())
+        );
     }
 }

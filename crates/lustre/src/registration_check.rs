@@ -30,24 +30,25 @@ use super::tunables::enable_advice;
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// The registration is renewed after this time without any request from Lustre.
 const MAX_IDLE: Duration = Duration::from_secs(30);
-/// With several MDTs it is renewed this often even under load, because a busy MDT hides the silence of another.
+/// With several MDTs, the registration is renewed this often even under load, because requests from one MDT can
+/// hide that another has dropped it.
 const MAX_AGE: Duration = Duration::from_secs(300);
-/// The least time between two renewals caused by a doubt, since an MDT restart raises many in a row.
+/// Minimum time between two renewals for [`Reason::Doubt`], because an MDT restart triggers many in a row.
 const MIN_DOUBT_INTERVAL: Duration = Duration::from_secs(30);
-/// The most directories that are opened to find one on each MDT.
+/// Maximum number of directories to open while searching for one on each MDT.
 const MAX_DIRECTORIES: usize = 1000;
 /// The time after which an incomplete search for directories is repeated.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Probes the MDTs until it is dropped.
 #[derive(Debug)]
-pub(super) struct Watch(#[expect(dead_code, reason = "dropping it ends the thread")] Sender<()>);
+pub(super) struct RegistrationWatch(#[expect(dead_code, reason = "dropping it stops the thread")] Sender<()>);
 
-impl Watch {
+impl RegistrationWatch {
     pub(super) fn start(mount: CurrentMount, control: Arc<Control>) -> io::Result<Self> {
         let (watch, dropped) = channel();
         let run = move || {
-            let mut rule = Rule::default();
+            let mut policy = RenewalPolicy::default();
             let mut directories = Directories::default();
             let start = Instant::now();
             while dropped.recv_timeout(PROBE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
@@ -68,8 +69,9 @@ impl Watch {
                 if !control.is_registered() {
                     continue;
                 }
-                let probe = Probe { mdts, stopped, doubt: mount.take_doubt(), idle: control.quiet() };
-                if let Some(reason) = rule.decide(start.elapsed(), probe) {
+                let probe =
+                    Probe { mdts, stopped, doubt: mount.take_renewal_request(), idle: control.idle_time() };
+                if let Some(reason) = policy.decide(start.elapsed(), probe) {
                     reason.log();
                     control.renew();
                 }
@@ -80,7 +82,7 @@ impl Watch {
     }
 }
 
-/// The indexes of the file system's MDTs. Blocks while one of them is down.
+/// Returns the indexes of the file system's MDTs. Blocks while one of them is down.
 fn active_mdts(mount: &Mount) -> io::Result<BTreeSet<u32>> {
     let mut mdts = BTreeSet::new();
     for index in 0..sys::mdt_table_size(mount.root())? {
@@ -91,7 +93,7 @@ fn active_mdts(mount: &Mount) -> io::Result<BTreeSet<u32>> {
     Ok(mdts)
 }
 
-/// The result of one round of probes, which every MDT has answered.
+/// The result of one probe round, in which every MDT responded.
 #[derive(Debug, Default)]
 struct Probe {
     mdts: BTreeSet<u32>,
@@ -108,7 +110,8 @@ struct Probe {
 enum Reason {
     CoordinatorRestarted,
     MdtAdded,
-    /// An MDT lost requests or listed no copytool, or the registration was inherited from the previous run.
+    /// The registration may be lost: an MDT lost requests or listed no copytool, or the previous daemon
+    /// process made the registration.
     Doubt,
     Idle,
     Age,
@@ -119,18 +122,21 @@ impl Reason {
         match self {
             Self::CoordinatorRestarted => {
                 tracing::warn!(
-                    "the HSM coordinators of all MDTs are running again: renewing the registration"
+                    "the HSM coordinators of all MDTs are running again; renewing the copytool \
+                         registration"
                 );
             }
-            Self::MdtAdded => tracing::info!("the file system has a new MDT: renewing the registration"),
-            Self::Doubt => tracing::info!("an MDT may have dropped the registration: renewing it"),
-            Self::Idle | Self::Age => tracing::debug!("renewing the registration as a precaution"),
+            Self::MdtAdded => {
+                tracing::info!("the file system has a new MDT; renewing the copytool registration")
+            }
+            Self::Doubt => tracing::info!("an MDT may have dropped the copytool registration; renewing it"),
+            Self::Idle | Self::Age => tracing::debug!("renewing the copytool registration as a precaution"),
         }
     }
 }
 
 #[derive(Debug, Default)]
-struct Rule {
+struct RenewalPolicy {
     /// The MDTs at the latest renewal, or at the first probe.
     mdts: Option<BTreeSet<u32>>,
     was_stopped: bool,
@@ -138,7 +144,7 @@ struct Rule {
     renewed_at: Option<Duration>,
 }
 
-impl Rule {
+impl RenewalPolicy {
     fn decide(&mut self, now: Duration, probe: Probe) -> Option<Reason> {
         self.doubt |= probe.doubt;
         let known = self.mdts.get_or_insert_with(|| probe.mdts.clone());
@@ -193,7 +199,7 @@ impl Directories {
         let mut next: VecDeque<PathBuf> = [PathBuf::from(".")].into();
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         while let Some(path) = next.pop_front() {
-            // It may be gone by now.
+            // The directory may have been deleted since it was listed.
             let Ok(directory) = rustix::fs::openat(mount.root(), &path, flags, Mode::empty()) else {
                 continue;
             };
@@ -221,8 +227,9 @@ impl Directories {
     }
 }
 
-/// Asks for the restore of a directory, for which there is never anything to be done: success, without a trace in any log,
-/// or EAGAIN if the coordinator does not run (Lustre mdt_hsm_cdt_client.c `mdt_hsm_add_actions`, `hsm_action_is_needed`).
+/// Probes an MDT's coordinator by requesting the restore of a directory, which never requires any work. The
+/// request succeeds without leaving a log record, or fails with EAGAIN if the coordinator is not running
+/// (Lustre mdt_hsm_cdt_client.c `mdt_hsm_add_actions`, `hsm_action_is_needed`).
 fn is_stopped(mount: &Mount, directory: Fid) -> bool {
     mount.restore(directory, b"").is_err_and(|error| error.raw_os_error() == Some(libc::EAGAIN))
 }
@@ -237,15 +244,15 @@ mod tests {
         let stopped = |mdts: &[u32]| Probe { stopped: mdts.to_vec(), ..healthy() };
         let doubt = || Probe { doubt: true, ..healthy() };
         let idle = |seconds| Probe { idle: Duration::from_secs(seconds), ..healthy() };
-        let mut rule = Rule::default();
+        let mut policy = RenewalPolicy::default();
         for (now, probe, expected) in [
             // An inherited registration is renewed at the first probe.
             (10, doubt(), Some(Reason::Doubt)),
-            // Never while a coordinator is stopped.
+            // There is no renewal while a coordinator is stopped.
             (20, stopped(&[0, 1]), None),
             (400, Probe { doubt: true, idle: MAX_AGE, ..stopped(&[1]) }, None),
             (410, healthy(), Some(Reason::CoordinatorRestarted)),
-            // A doubt that comes too soon is remembered.
+            // A renewal request that arrives within the minimum interval is deferred, not lost.
             (420, doubt(), None),
             (440, healthy(), Some(Reason::Doubt)),
             (460, idle(29), None),
@@ -257,7 +264,7 @@ mod tests {
             (790, healthy(), None),
             (2000, Probe { mdts: [0].into(), ..healthy() }, None),
         ] {
-            assert_eq!(rule.decide(Duration::from_secs(now), probe), expected, "at {now}");
+            assert_eq!(policy.decide(Duration::from_secs(now), probe), expected, "at {now} s");
         }
     }
 }

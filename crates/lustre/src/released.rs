@@ -1,4 +1,5 @@
-//! Released files as the daemon sees them through its mount: what lies beside one, and asking for it back.
+//! Operations on released files through the daemon's mount: finding their neighbors in a directory, and
+//! requesting restores.
 
 use std::ffi::CString;
 use std::io;
@@ -12,15 +13,16 @@ use rustix::fs::{Dir, FileType, Mode, OFlags, fstat, openat};
 use super::mount::Mount;
 use super::sys;
 
-/// So many entries of a directory are read.
+/// Maximum number of entries read from one directory.
 const MAX_ENTRIES: usize = 1_000_000;
-const LOOK: OFlags = OFlags::NONBLOCK.union(OFlags::NOFOLLOW).union(OFlags::NOCTTY).union(OFlags::CLOEXEC);
+const OPEN_FLAGS: OFlags =
+    OFlags::NONBLOCK.union(OFlags::NOFOLLOW).union(OFlags::NOCTTY).union(OFlags::CLOEXEC);
 
 impl Mount {
-    /// The directory of a file below the mount, and its name there.
+    /// Returns the file's directory, relative to the mount point, and its name.
     ///
     /// # Errors
-    /// The MDT's answer.
+    /// Returns the MDT's error.
     pub fn place_of(&self, file: Fid) -> io::Result<(String, String)> {
         let path = sys::path_of(self.root(), file)?;
         let path = path.trim_start_matches('/');
@@ -28,16 +30,18 @@ impl Mount {
         Ok((directory.to_owned(), name.to_owned()))
     }
 
-    /// Up to `most` regular files of a file's directory, by name: from this one on, then those before it.
+    /// Returns up to `max_files` regular files from the directory of `file`, sorted by name. The list starts
+    /// at `file` and wraps around.
     ///
     /// # Errors
-    /// When the directory cannot be read.
-    pub fn files_beside(&self, file: Fid, most: usize) -> io::Result<Vec<Fid>> {
+    /// Fails if the directory cannot be read.
+    pub fn files_beside(&self, file: Fid, max_files: usize) -> io::Result<Vec<Fid>> {
         let (path, name) = self.place_of(file)?;
-        // Step by step: its owner may have put a link in the way since, and root is not to open what that leads to.
-        let mut directory = openat(self.root(), ".", LOOK, Mode::empty())?;
+        // Open each component without following links. The owner may have swapped in a symbolic link, and the
+        // daemon runs as root.
+        let mut directory = openat(self.root(), ".", OPEN_FLAGS, Mode::empty())?;
         for part in path.split('/') {
-            directory = openat(&directory, part, LOOK | OFlags::DIRECTORY, Mode::empty())?;
+            directory = openat(&directory, part, OPEN_FLAGS | OFlags::DIRECTORY, Mode::empty())?;
         }
         let mut names: Vec<CString> = Vec::new();
         for entry in Dir::read_from(&directory)?.take(MAX_ENTRIES) {
@@ -49,15 +53,16 @@ impl Mount {
         names.sort_unstable();
         let before = names.partition_point(|other| other.as_bytes() < name.as_bytes());
         names.rotate_left(before);
-        let fid =
-            |name: &CString| sys::fid_of(openat(&directory, name, LOOK, Mode::empty()).ok()?.as_fd()).ok();
-        Ok(names.iter().take(most).filter_map(fid).collect())
+        let fid = |name: &CString| {
+            sys::fid_of(openat(&directory, name, OPEN_FLAGS, Mode::empty()).ok()?.as_fd()).ok()
+        };
+        Ok(names.iter().take(max_files).filter_map(fid).collect())
     }
 
-    /// The bytes of a file that is released and not known to be lost; `None` for any other.
+    /// Returns the size of a file that is released and not marked as lost, and `None` for any other file.
     ///
     /// # Errors
-    /// The MDT's answer.
+    /// Returns the MDT's error.
     pub fn released_size(&self, file: Fid) -> io::Result<Option<u64>> {
         let file = self.open_file(file)?;
         if sys::state_get(file.as_fd())?.hus_states & (HS_RELEASED | HS_LOST) != HS_RELEASED {
@@ -66,13 +71,13 @@ impl Mount {
         Ok(u64::try_from(fstat(&file)?.st_size).ok())
     }
 
-    /// Asks for a file as `lfs hsm_restore --data` does.
+    /// Requests a restore, like `lfs hsm_restore --data`.
     ///
     /// # Errors
-    /// The MDT's answer.
+    /// Returns the MDT's error.
     pub fn restore(&self, file: Fid, data: &[u8]) -> io::Result<()> {
         let files = &[(file, 0, EXTENT_EOF)];
-        super::file::hand_in(
+        super::file::submit(
             self.root(),
             &UserRequest { action: HUA_RESTORE, archive_id: 0, flags: 0, files, data },
         )

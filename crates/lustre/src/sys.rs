@@ -1,6 +1,6 @@
-//! The ioctls, and all that is unsafe about them.
+//! Wrappers for Lustre's ioctls. This is the only module of the crate with unsafe code.
 //!
-//! They go through libc's `ioctl` on purpose: the embedded Lustre interposes that function.
+//! They deliberately call libc's `ioctl`, because the embedded Lustre interposes that function.
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
@@ -10,21 +10,21 @@ use lustreapi_sys::abi::{
 };
 use lustreapi_sys::{Fid, ioctl};
 
-/// Longest name of a device, its NUL included (`MAX_OBD_NAME`).
+/// Maximum length of a device name, including its NUL.
 const MAX_OBD_NAME: usize = 128;
 /// Reads the name of the metadata device: `_IOR('f', 131, char[128])`.
 const OBD_IOC_GETMDNAME: u64 = 0x8080_6683;
 
-/// What the kernel never writes to or reads behind: the length of the argument is the caller's business.
+/// Issues an ioctl. The caller must ensure that `argument` is as large as the kernel expects for `request`.
 fn call<T>(fd: BorrowedFd<'_>, request: u64, argument: *mut T) -> io::Result<i32> {
-    // SAFETY: `fd` is open for the length of the call. Every caller in this module passes a pointer to memory that it
-    // owns and that has the size and layout that the kernel reads and writes for this request (asserted in
+    // SAFETY: `fd` stays open during the call. Every caller in this module passes a pointer to memory that it
+    // owns, with the size and layout that the kernel reads and writes for this request (asserted in
     // `lustreapi_sys::abi`).
     let result = unsafe { libc::ioctl(fd.as_raw_fd(), request as libc::Ioctl, argument) };
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }
 
-/// Name of the metadata device of a mount: `testfs0-clilmv-ffff8800deadbeef`.
+/// Returns the name of a mount's metadata device, such as `testfs0-clilmv-ffff8800deadbeef`.
 pub(super) fn metadata_device(root: BorrowedFd<'_>) -> io::Result<String> {
     let mut name = [0u8; MAX_OBD_NAME];
     call(root, OBD_IOC_GETMDNAME, name.as_mut_ptr())?;
@@ -32,7 +32,8 @@ pub(super) fn metadata_device(root: BorrowedFd<'_>) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&name[..len]).into_owned())
 }
 
-/// Registers a copytool that writes to `write_end`. No archive ids: all of them.
+/// Registers a copytool whose action lists the kernel writes to `write_end`. An empty `archive_ids` means all
+/// archives.
 pub(super) fn register(
     root: BorrowedFd<'_>,
     write_end: BorrowedFd<'_>,
@@ -42,13 +43,14 @@ pub(super) fn register(
     call(root, ioctl::HSM_CT_START, words.as_mut_ptr()).map(|_| ())
 }
 
-/// Ends the registration of this mount, whoever made it; other processes' pipes stay open.
+/// Removes this mount's registration, even if another process made it. Pipes of other processes stay open.
 pub(super) fn unregister(root: BorrowedFd<'_>) -> io::Result<()> {
     let mut words = kernelcomm(abi::LK_NOFD, abi::LK_FLG_STOP, &[])?;
     call(root, ioctl::HSM_CT_START, words.as_mut_ptr()).map(|_| ())
 }
 
-/// `struct lustre_kernelcomm` with its archive ids, which are all 32-bit words. Nobody looks at its read end.
+/// Encodes `struct lustre_kernelcomm` and its archive ids, which are all 32-bit words. The kernel ignores the
+/// read descriptor.
 fn kernelcomm(write_end: u32, flags: u32, archive_ids: &[u32]) -> io::Result<Vec<u32>> {
     let count = u32::try_from(archive_ids.len()).map_err(|_| io::Error::from_raw_os_error(libc::E2BIG))?;
     let mut words = vec![write_end, abi::LK_NOFD, std::process::id(), abi::KUC_GRP_HSM, count, flags];
@@ -56,17 +58,16 @@ fn kernelcomm(write_end: u32, flags: u32, archive_ids: &[u32]) -> io::Result<Vec
     Ok(words)
 }
 
-/// Ends an action.
+/// Reports the completion of a request.
 pub(super) fn copy_end(root: BorrowedFd<'_>, copy: &mut hsm_copy) -> io::Result<()> {
     call(root, ioctl::HSM_COPY_END, std::ptr::from_mut(copy)).map(|_| ())
 }
 
-/// Reports progress.
 pub(super) fn progress(root: BorrowedFd<'_>, progress: &mut hsm_progress) -> io::Result<()> {
     call(root, ioctl::HSM_PROGRESS, std::ptr::from_mut(progress)).map(|_| ())
 }
 
-/// HSM state of an open file.
+/// Returns the HSM state of an open file.
 pub(super) fn state_get(file: BorrowedFd<'_>) -> io::Result<hsm_user_state> {
     let mut state = hsm_user_state::default();
     call(file, ioctl::HSM_STATE_GET, std::ptr::from_mut(&mut state))?;
@@ -84,29 +85,30 @@ pub(super) fn set_flags(file: BorrowedFd<'_>, flags: u32) -> io::Result<()> {
     call(file, ioctl::HSM_STATE_SET, std::ptr::from_mut(&mut change)).map(|_| ())
 }
 
-/// What the MDT's log has to do for an open file.
+/// Returns the pending action for an open file from the MDT's action log.
 pub(super) fn current_action(file: BorrowedFd<'_>) -> io::Result<hsm_current_action> {
     let mut action = hsm_current_action::default();
     call(file, ioctl::HSM_ACTION, std::ptr::from_mut(&mut action))?;
     Ok(action)
 }
 
-/// A path of a file, below the root of its file system.
+/// Returns one path of a file, relative to the root of its file system.
 pub(super) fn path_of(root: BorrowedFd<'_>, fid: Fid) -> io::Result<String> {
-    // `struct getinfo_fid2path`: FID, record number (none), number of the link, room for the path.
-    const HEAD: usize = 32;
-    let mut body = vec![0; HEAD + libc::PATH_MAX as usize];
+    // The header of `struct getinfo_fid2path`: FID, record number (none), link number and size of the path
+    // buffer.
+    const HEADER_BYTES: usize = 32;
+    let mut body = vec![0; HEADER_BYTES + libc::PATH_MAX as usize];
     body[..8].copy_from_slice(&fid.seq.to_ne_bytes());
     for (at, word) in (8..).step_by(4).zip([fid.oid, fid.ver, u32::MAX, u32::MAX, 0, libc::PATH_MAX as u32]) {
         body[at..at + 4].copy_from_slice(&word.to_ne_bytes());
     }
     call(root, ioctl::FID2PATH, body.as_mut_ptr())?;
-    let path = body[HEAD..].split(|byte| *byte == 0).next().unwrap_or_default();
+    let path = body[HEADER_BYTES..].split(|byte| *byte == 0).next().unwrap_or_default();
     Ok(String::from_utf8_lossy(path).into_owned())
 }
 
-/// Hands in a `struct hsm_user_request` with its items and data. EINVAL if it is not as long as its head says, which is how
-/// much the kernel reads.
+/// Submits a `struct hsm_user_request` with its items and data. Fails with EINVAL if the buffer's length
+/// differs from the length in its header, which is the amount that the kernel reads.
 pub(super) fn request(root: BorrowedFd<'_>, request: &mut [u8]) -> io::Result<()> {
     if lustreapi_sys::request::len_by_head(request) != Some(request.len()) {
         return Err(io::Error::from_raw_os_error(libc::EINVAL));
@@ -114,7 +116,7 @@ pub(super) fn request(root: BorrowedFd<'_>, request: &mut [u8]) -> io::Result<()
     call(root, ioctl::HSM_REQUEST, request.as_mut_ptr()).map(|_| ())
 }
 
-/// Index of the MDT that holds a file.
+/// Returns the index of the MDT that holds a file.
 pub(super) fn mdt_index(root: BorrowedFd<'_>, fid: Fid) -> io::Result<u32> {
     let mut fid = lu_fid::from(fid);
     call(root, ioctl::FID2MDTIDX, std::ptr::from_mut(&mut fid)).map(|index| index as u32)
@@ -123,10 +125,10 @@ pub(super) fn mdt_index(root: BorrowedFd<'_>, fid: Fid) -> io::Result<u32> {
 /// `LL_IOC_GETOBDCOUNT`: `_IOR('f', 168, long)`, of which the kernel uses 32 bits.
 const GETOBDCOUNT: u64 = 0x8008_66a8;
 
-/// The size of the client's table of MDTs. This is an upper bound for their indexes and not their number: Lustre 2.15 and
-/// later return 64 for two MDTs (lmv_obd.c `lmv_get_info`, `KEY_TGT_COUNT`).
+/// Returns the size of the client's MDT table. This is an upper bound for MDT indexes and not the number of
+/// MDTs: Lustre 2.15 and later return 64 for two MDTs (lmv_obd.c `lmv_get_info`, `KEY_TGT_COUNT`).
 pub(super) fn mdt_table_size(root: BorrowedFd<'_>) -> io::Result<u32> {
-    // 0 would ask for OSTs.
+    // The input value 1 selects MDTs; 0 would select OSTs.
     let mut count = [1u32, 0];
     call(root, GETOBDCOUNT, count.as_mut_ptr())?;
     Ok(count[0])
@@ -159,7 +161,8 @@ struct StatfsRequest {
 
 const _: () = assert!(std::mem::offset_of!(StatfsRequest, target_type) == 576);
 
-/// Whether an active MDT has this index, determined in the same way as by `lfs df`. Blocks while that MDT is down.
+/// Returns whether an active MDT has this index, using the same method as `lfs df`. Blocks while that MDT is
+/// down.
 pub(super) fn has_mdt(root: BorrowedFd<'_>, index: u32) -> io::Result<bool> {
     const OBD_IOCTL_VERSION: u32 = 0x0001_0004;
     const LL_STATFS_LMV: u32 = 1;
@@ -181,7 +184,8 @@ pub(super) fn has_mdt(root: BorrowedFd<'_>, index: u32) -> io::Result<bool> {
     };
     match call(root, OBD_STATFS, std::ptr::from_mut(&mut request)) {
         Ok(_) => Ok(true),
-        // Past the table, an unused index, a deactivated MDT (lmv_obd.c `lmv_iocontrol`).
+        // These errors mean an index beyond the table, an unused index and a deactivated MDT (lmv_obd.c
+        // `lmv_iocontrol`).
         Err(error) if matches!(error.raw_os_error(), Some(libc::ENODEV | libc::EAGAIN | libc::ENODATA)) => {
             Ok(false)
         }
@@ -189,7 +193,7 @@ pub(super) fn has_mdt(root: BorrowedFd<'_>, index: u32) -> io::Result<bool> {
     }
 }
 
-/// FID of an open file.
+/// Returns the FID of an open file.
 pub(super) fn fid_of(file: BorrowedFd<'_>) -> io::Result<Fid> {
     let mut fid = lu_fid::default();
     call(file, ioctl::PATH2FID, std::ptr::from_mut(&mut fid))?;
@@ -213,7 +217,7 @@ const _: () = assert!(size_of::<Fsxattr>() == 28);
 /// `FS_IOC_FSGETXATTR`: `_IOR('X', 31, struct fsxattr)`.
 const FSGETXATTR: u64 = 0x801c_581f;
 
-/// The project of an open file.
+/// Returns the project id of an open file.
 pub(super) fn project_of(file: BorrowedFd<'_>) -> io::Result<u32> {
     let mut attributes = Fsxattr::default();
     call(file, FSGETXATTR, std::ptr::from_mut(&mut attributes))?;

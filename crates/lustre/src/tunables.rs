@@ -1,7 +1,8 @@
-//! What an MDT's HSM coordinator is set to: `active_request_timeout`, `max_requests` and `hsm_control`.
+//! Reads and checks the settings of the MDTs' HSM coordinators: `active_request_timeout`, `max_requests` and
+//! `hsm_control`.
 //!
-//! They can be read where the MDT is mounted only. Elsewhere they may come with a listing of
-//! requests, as lines of `lctl get_param`.
+//! They can be read directly only on the server that mounts the MDT. On other hosts they can arrive as `lctl
+//! get_param` lines within a request listing.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,21 +11,22 @@ use std::{fmt, io};
 
 use super::lctl_prefix::{Line, Parameter};
 
-/// Where the kernel shows them.
+/// The directory that contains the MDT parameters.
 pub const SYSFS: &str = "/sys/fs/lustre/mdt";
-/// Where Lustre 2.12 does (mdt_coordinator.c `lprocfs_mdt_hsm_vars`).
+/// The parameter directory in Lustre 2.12 (mdt_coordinator.c `lprocfs_mdt_hsm_vars`).
 const PROCFS: &str = "/proc/fs/lustre/mdt";
-/// Where Lustre 2.13 and later have `hsm/agents`.
+/// The directory that contains `hsm/agents` in Lustre 2.13 and later.
 const DEBUGFS: &str = "/sys/kernel/debug/lustre/mdt";
 
-/// A timeout that is longer than this was made so because requests timed out in queues, which they no longer do.
+/// A longer timeout was presumably set to stop queued requests from timing out. Keepalives make that
+/// unnecessary.
 const LONG_TIMEOUT: Duration = Duration::from_secs(86_400);
-/// What Lustre sets: too few to keep movers busy.
-const FEW_REQUESTS: u64 = 3;
-/// MDTs that are remembered; a file system has far fewer.
-const MOST_MDTS: usize = 4096;
+/// Lustre's default `max_requests`, which is too low to keep movers busy.
+const DEFAULT_MAX_REQUESTS: u64 = 3;
+/// Maximum number of MDTs tracked, to bound memory use. Real file systems have far fewer.
+const MAX_MDTS: usize = 4096;
 
-/// What one MDT is set to, as far as it is known.
+/// The settings of one MDT. `None` means unknown.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MdtSettings {
     /// `hsm/active_request_timeout`.
@@ -33,47 +35,48 @@ pub struct MdtSettings {
     pub max_requests: Option<u64>,
     /// `hsm_control`.
     pub control: Option<Control>,
-    /// How many copytools are registered, of `hsm/agents`.
+    /// Number of registered copytools, from `hsm/agents`.
     pub agents: Option<u32>,
 }
 
 /// State of an MDT's coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Control {
-    /// Works.
+    /// Running normally.
     Enabled,
-    /// Takes requests and hands out none.
+    /// Accepts requests but does not dispatch them.
     Disabled,
-    /// Waits for its thread to end, or to begin.
+    /// Waiting for its thread to stop or start.
     Stopping,
-    /// Refuses everything.
+    /// Rejects all requests.
     Stopped,
 }
 
-/// What all MDTs are set to, by their names (`testfs0-MDT0000`).
+/// The settings of all MDTs, by MDT name (`testfs0-MDT0000`).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tunables {
     mdts: BTreeMap<String, MdtSettings>,
-    /// Whose copytools are being listed.
+    /// The MDT whose `hsm/agents` lines are currently being parsed.
     agents_of: Option<String>,
 }
 
-/// Something about the settings that an administrator should know.
+/// A warning about an MDT's settings. The first field is the MDT's name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Remark {
-    /// The coordinator does not work.
+    /// The MDT's coordinator is not enabled.
     NotEnabled(String, Control),
-    /// The MDT hands out very few requests at a time.
+    /// `max_requests` is very low.
     FewRequests(String, u64),
-    /// All that it hands out at a time are under way.
+    /// The number of active requests has reached `max_requests`.
     AllGiven(String, u64),
-    /// No copytool is registered there.
+    /// No copytool is registered with the MDT.
     NoAgent(String),
-    /// The timeout is of the kind that the C version asked for.
+    /// `active_request_timeout` is very long, as the C coordinatool required.
     LongTimeout(String, Duration),
 }
 
-/// How to turn an MDT's HSM coordinator on. Without `-P` the setting is lost when the MDT restarts.
+/// Returns instructions for enabling an MDT's HSM coordinator. Without `-P` the setting is lost when the MDT
+/// restarts.
 pub fn enable_advice(mdt: &str) -> String {
     format!(
         "run `lctl set_param mdt.{mdt}.hsm_control=enabled` on its server, and \
@@ -98,33 +101,36 @@ impl fmt::Display for Remark {
                 )
             }
             Self::FewRequests(mdt, max) => {
-                write!(f, "{mdt} hands out {max} requests at a time: raise mdt.{mdt}.hsm.max_requests, ")?;
-                write!(f, "or there is nothing to choose from")
+                write!(f, "{mdt} dispatches only {max} requests at a time, too few to schedule; ")?;
+                write!(f, "raise mdt.{mdt}.hsm.max_requests")
             }
             Self::AllGiven(mdt, max) => {
                 write!(
                     f,
-                    "all {max} requests that {mdt} hands out at a time are under way: others come as these end "
+                    "{mdt} has reached its limit of {max} active requests and sends more only as \
+                         these complete "
                 )?;
                 write!(f, "(mdt.{mdt}.hsm.max_requests)")
             }
             Self::NoAgent(mdt) => {
                 write!(
                     f,
-                    "no copytool is registered at {mdt}, not even this daemon: it hands out no requests "
+                    "no copytool is registered with {mdt}, not even this daemon, so it dispatches \
+                         no requests "
                 )?;
                 write!(f, "(mdt.{mdt}.hsm.agents)")
             }
             Self::LongTimeout(mdt, timeout) => {
-                write!(f, "mdt.{mdt}.hsm.active_request_timeout is {} s: ", timeout.as_secs())?;
-                write!(f, "queued requests are kept alive, an hour is enough")
+                write!(f, "mdt.{mdt}.hsm.active_request_timeout is {} s; ", timeout.as_secs())?;
+                write!(f, "one hour is enough, because the daemon sends keepalives for queued requests")
             }
         }
     }
 }
 
 impl Tunables {
-    /// Reads those of the MDTs of a file system that are mounted here, with any version of Lustre.
+    /// Reads the settings of this file system's MDTs that are mounted on this host. Works with any Lustre
+    /// version.
     pub fn read_here(fsname: &str) -> io::Result<Self> {
         let mut tunables = Self::read(PROCFS.as_ref(), fsname)?;
         tunables.merge(&Self::read(SYSFS.as_ref(), fsname)?);
@@ -133,7 +139,8 @@ impl Tunables {
         Ok(tunables)
     }
 
-    /// Reads those of the MDTs of a file system that are below this directory. Nothing is known where there are none.
+    /// Reads the settings of this file system's MDTs from the directory `sysfs`. The result is empty if it
+    /// has none.
     pub fn read(sysfs: &Path, fsname: &str) -> io::Result<Self> {
         let mut tunables = Self::default();
         let entries = match std::fs::read_dir(sysfs) {
@@ -147,8 +154,8 @@ impl Tunables {
             else {
                 continue;
             };
-            for name in NAMES {
-                // An MDT that is just being mounted or unmounted has some of them only.
+            for name in PARAMETER_FILES {
+                // Some parameters are missing while an MDT is being mounted or unmounted.
                 if let Ok(value) = std::fs::read_to_string(entry.path().join(name)) {
                     tunables.set(&mdt, name, value.trim());
                 }
@@ -157,12 +164,12 @@ impl Tunables {
         Ok(tunables)
     }
 
-    /// Takes a line of `lctl get_param`, `mdt.testfs0-MDT0000.hsm.max_requests=1000`. Returns whether it was one of those
-    /// that are known, of this file system.
+    /// Parses a line of `lctl get_param` output, such as `mdt.testfs0-MDT0000.hsm.max_requests=1000`. Returns
+    /// whether it was a known setting of this file system.
     pub fn line(&mut self, line: &str, fsname: &str) -> bool {
         let Line { parameter, text, .. } = Line::split(line);
         let Some(Parameter { mdt, name }) = parameter else {
-            // Copytools stand below the name of the parameter, each in a line (mdt_hsm_cdt_agent.c).
+            // `hsm/agents` lists one copytool per line below the parameter's name (mdt_hsm_cdt_agent.c).
             let agents = self.agents_of.as_ref().filter(|_| text.starts_with("uuid="));
             let settings = agents.and_then(|mdt| self.mdts.get_mut(mdt));
             if let Some(agents) = settings.and_then(|settings| settings.agents.as_mut()) {
@@ -176,7 +183,7 @@ impl Tunables {
     }
 
     fn set(&mut self, mdt: &str, name: &str, value: &str) -> bool {
-        if self.mdts.len() >= MOST_MDTS && !self.mdts.contains_key(mdt) {
+        if self.mdts.len() >= MAX_MDTS && !self.mdts.contains_key(mdt) {
             return false;
         }
         let mut settings = self.mdts.get(mdt).cloned().unwrap_or_default();
@@ -195,7 +202,7 @@ impl Tunables {
                     "disabled" => Control::Disabled,
                     "stopping" => Control::Stopping,
                     "stopped" => Control::Stopped,
-                    // States in between.
+                    // Ignore other transitional states.
                     _ => return false,
                 });
             }
@@ -209,7 +216,7 @@ impl Tunables {
         true
     }
 
-    /// Takes over what `newer` knows.
+    /// Overwrites the settings with those that are known in `newer`.
     pub fn merge(&mut self, newer: &Self) {
         for (mdt, new) in &newer.mdts {
             let settings = self.mdts.entry(mdt.clone()).or_default();
@@ -220,31 +227,31 @@ impl Tunables {
         }
     }
 
-    /// What each MDT is set to.
+    /// Returns the settings by MDT name.
     pub fn mdts(&self) -> &BTreeMap<String, MdtSettings> {
         &self.mdts
     }
 
-    /// The shortest `active_request_timeout`: that is the one to be kept.
+    /// Returns the shortest `active_request_timeout` of all MDTs, which is the one that keepalives must meet.
     pub fn shortest_timeout(&self) -> Option<Duration> {
         self.mdts.values().filter_map(|mdt| mdt.active_request_timeout).min()
     }
 
-    /// What an administrator should know and was not told by `before`.
+    /// Returns the warnings that apply now and did not apply to `before`.
     pub fn remarks(&self, before: &Self) -> Vec<Remark> {
         let old = before.all_remarks();
         self.all_remarks().into_iter().filter(|remark| !old.contains(remark)).collect()
     }
 
-    /// What may keep an MDT from handing out requests, by its own settings and by how many requests it has under way (`given`,
-    /// by index).
-    pub fn obstacles(&self, given: &BTreeMap<u32, u64>) -> Vec<Remark> {
+    /// Returns the conditions that can stop an MDT from dispatching requests. `active` is the number of
+    /// active requests per MDT index.
+    pub fn obstacles(&self, active: &BTreeMap<u32, u64>) -> Vec<Remark> {
         let all = self.all_remarks().into_iter();
         let mut obstacles: Vec<Remark> =
             all.filter(|remark| !matches!(remark, Remark::LongTimeout(..))).collect();
         for (mdt, settings) in &self.mdts {
-            let given = index_of(mdt).and_then(|index| given.get(&index)).copied().unwrap_or(0);
-            if let Some(max) = settings.max_requests.filter(|max| given >= *max && given > 0) {
+            let active = index_of(mdt).and_then(|index| active.get(&index)).copied().unwrap_or(0);
+            if let Some(max) = settings.max_requests.filter(|max| active >= *max && active > 0) {
                 obstacles.retain(|remark| !matches!(remark, Remark::FewRequests(of, _) if of == mdt));
                 obstacles.push(Remark::AllGiven(mdt.clone(), max));
             }
@@ -262,7 +269,7 @@ impl Tunables {
             if settings.agents == Some(0) {
                 remarks.push(Remark::NoAgent(name()));
             }
-            if let Some(max) = settings.max_requests.filter(|max| *max <= FEW_REQUESTS) {
+            if let Some(max) = settings.max_requests.filter(|max| *max <= DEFAULT_MAX_REQUESTS) {
                 remarks.push(Remark::FewRequests(name(), max));
             }
             if let Some(timeout) = settings.active_request_timeout.filter(|timeout| *timeout > LONG_TIMEOUT) {
@@ -273,16 +280,17 @@ impl Tunables {
     }
 }
 
-/// Files below an MDT's directory.
-const NAMES: [&str; 4] = ["hsm/active_request_timeout", "hsm/max_requests", "hsm_control", "hsm/agents"];
+/// The parameter files, relative to an MDT's directory.
+const PARAMETER_FILES: [&str; 4] =
+    ["hsm/active_request_timeout", "hsm/max_requests", "hsm_control", "hsm/agents"];
 
-/// 26 of `testfs0-MDT001a`.
+/// Parses the hexadecimal index from an MDT name: 26 for `testfs0-MDT001a`.
 fn index_of(mdt: &str) -> Option<u32> {
     u32::from_str_radix(mdt.rsplit_once("-MDT")?.1, 16).ok()
 }
 
 impl Remark {
-    /// Index of the MDT that it is about.
+    /// Returns the index of the MDT that the warning is about.
     pub fn mdt(&self) -> Option<u32> {
         let (Self::NotEnabled(mdt, _)
         | Self::FewRequests(mdt, _)
@@ -293,7 +301,8 @@ impl Remark {
     }
 }
 
-/// `testfs0-MDT001a` of `testfs0`. Names of file systems may hold dashes themselves.
+/// Returns whether `name`, such as `testfs0-MDT001a`, is an MDT of `fsname`. File system names may contain
+/// dashes.
 fn is_mdt_of(name: &str, fsname: &str) -> bool {
     let index = name.strip_prefix(fsname).and_then(|rest| rest.strip_prefix("-MDT"));
     index.is_some_and(|index| index.len() == 4 && index.bytes().all(|byte| byte.is_ascii_hexdigit()))
@@ -312,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_of_lctl_are_understood_and_others_left_alone() {
+    fn known_lctl_lines_are_parsed_and_others_ignored() {
         let tunables = of(&[
             "mdt.lus-MDT0000.hsm.active_request_timeout=3600",
             "mdt.lus-MDT0001.hsm.active_request_timeout=600\n",
@@ -343,9 +352,9 @@ mod tests {
         assert_eq!(same, tunables);
     }
 
-    /// "no request is here" is no answer to "why does my archive wait?".
+    /// If a request has not reached the daemon, the user needs to know why the MDT is holding it back.
     #[test]
-    fn what_keeps_an_mdt_from_handing_out_requests_is_told() {
+    fn obstacles_to_dispatching_are_reported() {
         let agent =
             "uuid=5d0c1c5a-9f0e-4a9f-8f0e-0c1c5a9f0e4a archive_id=ANY requests=[current:0 ok:0 errors:0]";
         let mut tunables = of(&[
@@ -355,21 +364,23 @@ mod tests {
             "mdt.lus-MDT0001.hsm.agents=",
             agent,
         ]);
-        let told = |tunables: &Tunables, given: u64| -> Vec<String> {
-            let obstacles = tunables.obstacles(&BTreeMap::from([(0, given), (1, given)]));
+        let messages = |tunables: &Tunables, active: u64| -> Vec<String> {
+            let obstacles = tunables.obstacles(&BTreeMap::from([(0, active), (1, active)]));
             assert!(obstacles.iter().all(|remark| remark.mdt() == Some(0)), "{obstacles:?}");
             obstacles.iter().map(ToString::to_string).collect()
         };
-        let some = told(&tunables, 9);
+        let some = messages(&tunables, 9);
         assert_eq!(some.len(), 2);
         assert!(some[0].contains("lus-MDT0000 is stopping") && some[1].contains("no copytool is registered"));
-        assert!(told(&tunables, 10)[2].contains("all 10 requests that lus-MDT0000 hands out"));
+        assert!(
+            messages(&tunables, 10)[2].contains("lus-MDT0000 has reached its limit of 10 active requests")
+        );
         tunables.merge(&of(&["mdt.lus-MDT0000.hsm.agents=", agent, "mdt.lus-MDT0000.hsm_control=enabled"]));
-        assert_eq!(told(&tunables, 0), [""; 0]);
+        assert_eq!(messages(&tunables, 0), [""; 0]);
     }
 
     #[test]
-    fn they_are_read_where_the_mdt_is() {
+    fn settings_are_read_from_the_parameter_directory() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(Tunables::read(&dir.path().join("none"), "lus").unwrap(), Tunables::default());
         for (file, text) in [
@@ -392,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_said_again_stays() {
+    fn merging_keeps_settings_that_are_not_updated() {
         let mut tunables = of(&[
             "mdt.lus-MDT0000.hsm.active_request_timeout=60",
             "mdt.lus-MDT0000.hsm.max_requests=5",
@@ -409,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_once() {
+    fn each_warning_is_reported_once() {
         let before = of(&["mdt.lus-MDT0000.hsm.max_requests=3"]);
         let after = of(&[
             "mdt.lus-MDT0000.hsm.max_requests=3",

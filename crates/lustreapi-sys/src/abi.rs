@@ -1,11 +1,11 @@
-//! The C structures and constants of the HSM interface, with the kernel's names.
+//! The C structures and constants of the HSM interface, under the kernel's names.
 //!
 //! Every size and offset is asserted at compile time against the layouts of Lustre 2.17 (`lustre_user.h`,
-//! `lustre_kernelcomm.h`, `liblustreapi_hsm.c` on x86-64), which have not changed since 2.10 except where said. All
-//! integers are native-endian.
+//! `lustre_kernelcomm.h`, `liblustreapi_hsm.c` on x86-64). They have not changed since 2.10, except where
+//! noted. All integers are native-endian.
 
 #![allow(non_camel_case_types)]
-#![allow(missing_docs)] // The fields carry the kernel's own names.
+#![allow(missing_docs)] // The fields have the kernel's names.
 
 use core::ffi::{c_char, c_int, c_uint};
 use core::mem::{align_of, offset_of, size_of};
@@ -21,7 +21,7 @@ macro_rules! layout {
     };
 }
 
-/// A file identifier on the wire. [`crate::Fid`] is the form to work with.
+/// The binary form of a file identifier. Prefer [`crate::Fid`] in Rust code.
 #[repr(C, packed)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct lu_fid {
@@ -40,11 +40,11 @@ pub struct hsm_extent {
 }
 layout!(hsm_extent, size 16, align 1, offset 0, length 8);
 
-/// One action of a list; `hai_data` follows, and is not terminated by a NUL.
+/// One item of an action list. It is followed by `hai_data`, which is not NUL-terminated.
 #[repr(C, packed)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct hsm_action_item {
-    /// Exact length of header and data: the next item starts at the next multiple of 8.
+    /// Exact length of this header and the data. The next item starts at the next multiple of 8 bytes.
     pub hai_len: u32,
     pub hai_action: u32,
     pub hai_fid: lu_fid,
@@ -56,7 +56,7 @@ pub struct hsm_action_item {
 layout!(hsm_action_item, size 72, align 1, hai_len 0, hai_action 4, hai_fid 8, hai_dfid 24, hai_extent 40,
     hai_cookie 56, hai_gid 64);
 
-/// Header of a list of actions; the file system's name follows, then the items, each at a multiple of 8.
+/// Header of an action list. It is followed by the file system name and the items, each aligned to 8 bytes.
 #[repr(C, packed)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct hsm_action_list {
@@ -97,7 +97,7 @@ pub struct hsm_progress {
 }
 layout!(hsm_progress, size 48, align 8, hp_fid 0, hp_cookie 16, hp_extent 24, hp_flags 40, hp_errval 42, padding 44);
 
-/// What the client sends to the MDT for a progress or an end.
+/// The progress or completion report that the client sends to the MDT.
 #[repr(C, packed)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct hsm_progress_kernel {
@@ -113,7 +113,7 @@ pub struct hsm_progress_kernel {
 layout!(hsm_progress_kernel, size 64, align 1, hpk_fid 0, hpk_cookie 16, hpk_extent 24, hpk_flags 40, hpk_errval 42,
     hpk_padding1 44, hpk_data_version 48, hpk_padding2 56);
 
-/// Head of a user's request.
+/// Header of a user's HSM request.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct hsm_request {
@@ -134,7 +134,8 @@ pub struct hsm_user_item {
 }
 layout!(hsm_user_item, size 32, align 1, hui_fid 0, hui_extent 16);
 
-/// Argument of `HSM_REQUEST`; `hr_itemcount` items follow, then `hr_data_len` bytes of data, once for all of them.
+/// Argument of `HSM_REQUEST`. It is followed by `hr_itemcount` items and then `hr_data_len` bytes of data
+/// shared by all items.
 #[repr(C, packed)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct hsm_user_request {
@@ -142,7 +143,7 @@ pub struct hsm_user_request {
 }
 layout!(hsm_user_request, size 24, align 1, hur_request 0);
 
-/// Answer of `HSM_STATE_GET`.
+/// Result of `HSM_STATE_GET`.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct hsm_user_state {
@@ -155,7 +156,7 @@ pub struct hsm_user_state {
 layout!(hsm_user_state, size 32, align 4, hus_states 0, hus_archive_id 4, hus_in_progress_state 8,
     hus_in_progress_action 12, hus_in_progress_location 16);
 
-/// Answer of `HSM_ACTION`.
+/// Result of `HSM_ACTION`.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct hsm_current_action {
@@ -219,10 +220,10 @@ pub struct lustre_kernelcomm {
 }
 layout!(lustre_kernelcomm, size 24, align 1, lk_wfd 0, lk_rfd 4, lk_uid 8, lk_group 12, lk_data_count 16, lk_flags 20);
 
-/// The head of liblustreapi's `struct hsm_copytool_private`, opaque to copytools.
+/// The first fields of liblustreapi's `struct hsm_copytool_private`, which is opaque to copytools.
 ///
-/// The action functions use only `mnt`, `mnt_fd` and `open_by_fid_fd`, so an object of this shape with another magic can
-/// stand in for a registered copytool.
+/// The action functions use only `mnt`, `mnt_fd` and `open_by_fid_fd`, so an object with this layout and a
+/// different magic can substitute for a registered copytool.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct hsm_copytool_private {
@@ -235,7 +236,8 @@ pub struct hsm_copytool_private {
 }
 layout!(hsm_copytool_private, size 40, align 8, magic 0, mnt 8, kuch 16, mnt_fd 24, open_by_fid_fd 28, kuc 32);
 
-/// liblustreapi's `struct hsm_copyaction_private`, opaque to copytools (since 2.12; 2.10 holds a shorter stat).
+/// liblustreapi's `struct hsm_copyaction_private`, which is opaque to copytools. This is the layout since
+/// 2.12; 2.10 has a shorter stat field.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct hsm_copyaction_private {
@@ -291,9 +293,9 @@ pub const HPS_WAITING: u32 = 1;
 pub const HPS_RUNNING: u32 = 2;
 pub const HPS_DONE: u32 = 3;
 
-/// The action has ended.
+/// The action has completed.
 pub const HP_FLAG_COMPLETED: u16 = 1;
-/// The action failed and may be tried again.
+/// The action failed and may be retried.
 pub const HP_FLAG_RETRY: u16 = 2;
 
 // hr_flags, hal_flags
@@ -304,11 +306,11 @@ pub const HSM_REQ_BLOCKING: u64 = 4;
 
 /// `hsm_action_list.hal_version`.
 pub const HAL_VERSION: u32 = 1;
-/// The largest action list, in bytes (the LNet MTU).
+/// Maximum size of an action list in bytes (the LNet MTU).
 pub const HAL_MAXSIZE: usize = 1 << 20;
-/// The longest file system name.
+/// Maximum length of a file system name.
 pub const LUSTRE_MAXFSNAME: usize = 8;
-/// How many archive ids one copytool may register.
+/// Maximum number of archive ids that one copytool may register.
 pub const LL_HSM_MAX_ARCHIVES_PER_AGENT: usize = 1024;
 
 /// `kuc_hdr.kuc_magic`.

@@ -5,9 +5,10 @@ use std::str::FromStr;
 
 use crate::abi::lu_fid;
 
-/// A Lustre file identifier: sequence, object id within it, version.
+/// A Lustre file identifier, which consists of a sequence, an object id within that sequence, and a version.
 ///
-/// Displays as Lustre's `DFID`, `[0x200000402:0x1:0x0]`, and parses with or without the brackets.
+/// It is displayed in Lustre's `DFID` format, `[0x200000402:0x1:0x0]`, and parsed with or without the
+/// brackets.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct Fid {
     /// Sequence (`f_seq`).
@@ -19,17 +20,17 @@ pub struct Fid {
 }
 
 impl Fid {
-    /// A FID from its parts.
+    /// Creates a FID from its parts.
     pub const fn new(seq: u64, oid: u32, ver: u32) -> Self {
         Self { seq, oid, ver }
     }
 
-    /// The name of this file under `.lustre/fid`: the FID without brackets.
+    /// Returns the file's name under `.lustre/fid`, which is the FID without brackets.
     pub fn file_name(&self) -> String {
         format!("{:#x}:{:#x}:{:#x}", self.seq, self.oid, self.ver)
     }
 
-    /// Whether all parts are zero, which no file has.
+    /// Returns whether all parts are zero. No file has this FID.
     pub const fn is_zero(&self) -> bool {
         self.seq == 0 && self.oid == 0 && self.ver == 0
     }
@@ -59,7 +60,7 @@ impl fmt::Debug for Fid {
     }
 }
 
-/// Why a text is not a FID.
+/// The error for text that is not a valid FID.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a FID: expected [0xSEQ:0xOID:0xVER]")]
 pub struct ParseFidError(String);
@@ -77,7 +78,7 @@ impl FromStr for Fid {
             let digits = part.strip_prefix("0x").or_else(|| part.strip_prefix("0X"));
             match digits {
                 Some(hex) if !hex.starts_with('+') => u64::from_str_radix(hex, 16).ok(),
-                // glibc prints a zero of `%#x` as `0`.
+                // glibc's `%#x` prints zero as `0`.
                 None if part == "0" => Some(0),
                 _ => None,
             }

@@ -1,14 +1,15 @@
-//! Action lists: what the MDT hands to a copytool.
+//! Action lists, in which the MDT sends requests to a copytool.
 //!
-//! A list is a header, the file system's name padded to 8 bytes, and items, each starting at a multiple of 8. `hai_len` is
-//! exact in the kernel's lists (72 + length of the data); the gap up to the next item is zero.
+//! A list consists of a header, the file system name padded to 8 bytes, and items that each start at a
+//! multiple of 8 bytes. In the kernel's lists, `hai_len` is exact (72 plus the data length), and the padding
+//! before the next item is filled with zeros.
 
 use crate::Fid;
 use crate::abi::{HAL_VERSION, hsm_action_item, hsm_action_list};
 
-/// Bytes of a list's header, before the name.
+/// Size in bytes of a list's header, excluding the file system name.
 pub const LIST_HEADER: usize = size_of::<hsm_action_list>();
-/// Bytes of an item, before its data.
+/// Size in bytes of an item, excluding its data.
 pub const ITEM_HEADER: usize = size_of::<hsm_action_item>();
 
 const fn align8(n: usize) -> usize {
@@ -18,30 +19,31 @@ const fn align8(n: usize) -> usize {
 /// One item of a list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Item<'a> {
-    /// `HSMA_*`.
+    /// The action, an `HSMA_*` value.
     pub action: u32,
-    /// The file.
+    /// FID of the file.
     pub fid: Fid,
-    /// The file whose data is read or written: `fid` at first, the volatile file once a restore has begun.
+    /// FID of the file whose data is read or written. It equals `fid` until a restore begins, and then
+    /// identifies the volatile file.
     pub dfid: Fid,
-    /// First byte.
+    /// Offset of the first byte to copy.
     pub extent_offset: u64,
-    /// Bytes, `u64::MAX` for all.
+    /// Number of bytes to copy; `u64::MAX` means the whole file.
     pub extent_length: u64,
-    /// The request's cookie, unique for its MDT only.
+    /// The request's cookie, which is unique only within its MDT.
     pub cookie: u64,
     /// Group lock id.
     pub gid: u64,
-    /// What the user passed along; exactly `hai_len - 72` bytes.
+    /// The data that the user attached to the request, exactly `hai_len - 72` bytes.
     pub data: &'a [u8],
 }
 
 /// A parsed list, borrowing from its bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ActionList<'a> {
-    /// `HSM_FORCE_ACTION` and the like, for all items.
+    /// Flags for all items, such as `HSM_FORCE_ACTION`.
     pub flags: u64,
-    /// Archive id of all items; 0 where the MDT does not know it (`REMOVE` of an unlinked file).
+    /// Archive id of all items, or 0 if the MDT does not know it (`REMOVE` of an unlinked file).
     pub archive_id: u32,
     /// Name of the file system.
     pub fsname: &'a [u8],
@@ -49,33 +51,33 @@ pub struct ActionList<'a> {
     pub items: Vec<Item<'a>>,
 }
 
-/// Why bytes are not an action list.
+/// The reason why an action list is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HalError {
     /// The list ends within its header or name.
-    #[error("action list of {0} bytes ends within its header")]
+    #[error("action list of {0} bytes is truncated within its header")]
     ShortHeader(usize),
-    /// Another version than [`HAL_VERSION`].
-    #[error("action list of version {0}, only {HAL_VERSION} is known")]
+    /// The list's version is not [`HAL_VERSION`].
+    #[error("unsupported action list version {0}; expected {HAL_VERSION}")]
     BadVersion(u32),
-    /// An item does not fit into the list.
-    #[error("item {index} of {count} at byte {offset} does not fit into the list of {len} bytes")]
+    /// An item extends beyond the end of the list.
+    #[error("item {index} of {count} at byte {offset} extends beyond the end of the {len}-byte action list")]
     ShortItem {
-        /// Which item.
+        /// Index of the item.
         index: u32,
-        /// `hal_count`.
+        /// Number of items in the list (`hal_count`).
         count: u32,
-        /// Where it starts.
+        /// Byte offset of the item.
         offset: usize,
-        /// Length of the list.
+        /// Length of the list in bytes.
         len: usize,
     },
     /// `hai_len` is smaller than the fixed part of an item.
-    #[error("item {index} of the action list claims {len} bytes, fewer than an item has")]
+    #[error("item {index} of the action list has length {len}, which is shorter than an item header")]
     BadItemLength {
-        /// Which item.
+        /// Index of the item.
         index: u32,
-        /// Its `hai_len`.
+        /// The item's `hai_len`.
         len: u32,
     },
 }
@@ -97,7 +99,7 @@ fn fid_at(bytes: &[u8], at: usize) -> Option<Fid> {
 }
 
 impl<'a> ActionList<'a> {
-    /// Reads a list. Everything is checked against the length of `bytes`; nothing is taken on trust.
+    /// Parses a list. Every offset and length is checked against `bytes`.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, HalError> {
         let short = || HalError::ShortHeader(bytes.len());
         let version = u32_at(bytes, 0).ok_or_else(short)?;
@@ -144,17 +146,17 @@ impl<'a> ActionList<'a> {
     }
 }
 
-/// How `hai_len` counts the data, which copytools disagree about.
+/// Selects whether `hai_len` includes padding. Copytools differ in which form they need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ItemLength {
-    /// 72 + length of the data, as the kernel does. lemur needs it.
+    /// 72 plus the data length, as the kernel writes it. The lemur copytool requires this.
     #[default]
     Exact,
-    /// Rounded up to 8 with at least one NUL after the data, as lhsmtool_cmd needs it.
+    /// Rounded up to a multiple of 8, with at least one NUL after the data. `lhsmtool_cmd` requires this.
     Padded,
 }
 
-/// Writes an action list as the kernel or the C shim would.
+/// Builds an action list in the format of the kernel or of the C coordinatool's preload library.
 #[derive(Debug, Clone)]
 pub struct ListBuilder {
     bytes: Vec<u8>,
@@ -163,7 +165,7 @@ pub struct ListBuilder {
 }
 
 impl ListBuilder {
-    /// An empty list.
+    /// Creates an empty list.
     pub fn new(fsname: &[u8], archive_id: u32, flags: u64, length: ItemLength) -> Self {
         let mut bytes = Vec::with_capacity(512);
         bytes.extend_from_slice(&HAL_VERSION.to_ne_bytes());
@@ -177,7 +179,7 @@ impl ListBuilder {
         Self { bytes, count: 0, length }
     }
 
-    /// Bytes that an item with `data_len` bytes of data adds to a list.
+    /// Returns how many bytes an item with `data_len` bytes of data adds to a list.
     pub fn item_size(data_len: usize, length: ItemLength) -> usize {
         align8(Self::hai_len(data_len, length))
     }
@@ -212,17 +214,17 @@ impl ListBuilder {
         self.bytes[4..8].copy_from_slice(&count);
     }
 
-    /// Bytes so far.
+    /// Returns the current size of the list in bytes.
     pub fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Whether no item was added yet.
+    /// Returns whether the list has no items.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// The finished list.
+    /// Returns the encoded list.
     pub fn finish(self) -> Vec<u8> {
         self.bytes
     }
@@ -247,7 +249,7 @@ mod tests {
         }
     }
 
-    /// The list that a real Lustre 2.17 handed to lhsmtool_posix: two archives with `--data tag=foo`.
+    /// A list that a real Lustre 2.17 sent to `lhsmtool_posix`: two archive requests with `--data tag=foo`.
     const REAL: &[u8] = b"\x01\0\0\0\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0testfs0\0\
         \x4f\0\0\0\x14\0\0\0\x02\x04\0\0\x02\0\0\0\x1d\0\0\0\0\0\0\0\x02\x04\0\0\x02\0\0\0\x1d\0\0\0\0\0\0\0\
         \0\0\0\0\0\0\0\0\xff\xff\xff\xff\xff\xff\xff\xff\xd5\xd4\0\x6b\0\0\0\0\0\0\0\0\0\0\0\0tag=foo\0\
@@ -286,16 +288,16 @@ mod tests {
     }
 
     #[test]
-    fn a_list_cut_anywhere_is_an_error() {
+    fn truncated_and_corrupt_lists_are_errors() {
         for cut in 0..REAL.len() - 1 {
             assert!(ActionList::parse(&REAL[..cut]).is_err(), "cut at {cut}");
         }
-        let mut wild = REAL.to_vec();
-        wild[40..44].copy_from_slice(&71u32.to_ne_bytes());
-        assert_eq!(ActionList::parse(&wild), Err(HalError::BadItemLength { index: 0, len: 71 }));
-        wild[40..44].copy_from_slice(&u32::MAX.to_ne_bytes());
-        assert!(matches!(ActionList::parse(&wild), Err(HalError::ShortItem { index: 0, .. })));
-        wild[0] = 2;
-        assert_eq!(ActionList::parse(&wild), Err(HalError::BadVersion(2)));
+        let mut corrupt = REAL.to_vec();
+        corrupt[40..44].copy_from_slice(&71u32.to_ne_bytes());
+        assert_eq!(ActionList::parse(&corrupt), Err(HalError::BadItemLength { index: 0, len: 71 }));
+        corrupt[40..44].copy_from_slice(&u32::MAX.to_ne_bytes());
+        assert!(matches!(ActionList::parse(&corrupt), Err(HalError::ShortItem { index: 0, .. })));
+        corrupt[0] = 2;
+        assert_eq!(ActionList::parse(&corrupt), Err(HalError::BadVersion(2)));
     }
 }

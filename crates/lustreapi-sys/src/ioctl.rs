@@ -1,7 +1,7 @@
-//! Request numbers of the Lustre ioctls (`'f'`) that HSM needs.
+//! Request numbers of the Lustre ioctls (type `'f'`) that HSM uses.
 //!
-//! The size encoded in a number is what the kernel header declares, which is not always the size of the argument:
-//! [`HSM_PROGRESS`] takes a `struct hsm_progress` (48 bytes).
+//! The size encoded in a number comes from the kernel header and is not always the size of the argument. For
+//! example, [`HSM_PROGRESS`] encodes 24 but takes a 48-byte `struct hsm_progress`.
 
 const WRITE: u64 = 1;
 const READ: u64 = 2;
@@ -10,34 +10,34 @@ const fn ioc(direction: u64, number: u64, size: u64) -> u64 {
     (direction << 30) | (size << 16) | ((b'f' as u64) << 8) | number
 }
 
-/// Reads `struct hsm_user_state` of the file behind the descriptor.
+/// Reads the `struct hsm_user_state` of an open file.
 pub const HSM_STATE_GET: u64 = ioc(READ, 0xd3, 32);
-/// Applies `struct hsm_state_set` to the file behind the descriptor.
+/// Applies a `struct hsm_state_set` to an open file.
 pub const HSM_STATE_SET: u64 = ioc(WRITE, 0xd4, 24);
-/// Registers or, with `LK_FLG_STOP`, unregisters a copytool: `struct lustre_kernelcomm`.
+/// Registers a copytool, or unregisters it with `LK_FLG_STOP`. Takes `struct lustre_kernelcomm`.
 pub const HSM_CT_START: u64 = ioc(WRITE, 0xd5, 24);
-/// Begins an action: `struct hsm_copy`, sampling the data version of an archive.
+/// Begins an action, and samples the file's data version for an archive. Takes `struct hsm_copy`.
 pub const HSM_COPY_START: u64 = ioc(WRITE, 0xd6, 8);
-/// Ends an action: `struct hsm_copy`.
+/// Completes an action. Takes `struct hsm_copy`.
 pub const HSM_COPY_END: u64 = ioc(WRITE, 0xd7, 8);
-/// Reports progress: `struct hsm_progress`.
+/// Reports progress. Takes `struct hsm_progress`.
 pub const HSM_PROGRESS: u64 = ioc(WRITE, 0xd8, 24);
 /// Submits `struct hsm_user_request`.
 pub const HSM_REQUEST: u64 = ioc(WRITE, 0xd9, 24);
-/// Reads `struct hsm_current_action` of the file behind the descriptor.
+/// Reads the `struct hsm_current_action` of an open file.
 pub const HSM_ACTION: u64 = ioc(READ, 0xdc, 24);
-/// Makes a released file from what a back end holds: `struct hsm_user_import`.
+/// Creates a released file for data that exists in an archive. Takes `struct hsm_user_import`.
 pub const HSM_IMPORT: u64 = ioc(READ | WRITE, 0xf5, 48);
-/// Reads the path of a FID: `struct getinfo_fid2path`.
+/// Finds the path of a FID. Takes `struct getinfo_fid2path`.
 pub const FID2PATH: u64 = ioc(READ | WRITE, 0x96, 8);
-/// Reads the FID of the file behind the descriptor: `struct lu_fid`.
+/// Reads the `struct lu_fid` of an open file.
 pub const PATH2FID: u64 = ioc(READ, 0xad, 8);
-/// Index of the MDT that holds a FID.
+/// Returns the index of the MDT that holds a FID.
 pub const FID2MDTIDX: u64 = ioc(READ | WRITE, 0xf8, 16);
-/// Sets the times of a restored file to the nanosecond.
+/// Sets the timestamps of a restored file with nanosecond precision.
 pub const FUTIMES_3: u64 = ioc(READ | WRITE, 0xb0, 48);
 
-// The numbers a real lhsmtool_posix and lfs use on Lustre 2.17 (x86-64).
+// The values that the real `lhsmtool_posix` and `lfs` use on Lustre 2.17 (x86-64).
 const _: () = assert!(HSM_STATE_GET == 0x8020_66d3);
 const _: () = assert!(HSM_STATE_SET == 0x4018_66d4);
 const _: () = assert!(HSM_CT_START == 0x4018_66d5);

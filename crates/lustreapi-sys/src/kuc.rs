@@ -1,11 +1,11 @@
-//! Frames of the kernel-to-user channel: an 8-byte header, then the message.
+//! Frames of the kernel-to-user channel (KUC). Each has an 8-byte header followed by the message.
 
 use crate::abi::{HMT_ACTION_LIST, KUC_MAGIC, KUC_MSG_SHUTDOWN, KUC_TRANSPORT_GENERIC, KUC_TRANSPORT_HSM};
 
-/// Bytes of a frame's header.
+/// Size of a frame header in bytes.
 pub const HEADER_LEN: usize = 8;
 
-/// What a frame carries.
+/// The content of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Frame<'a> {
     /// An HSM action list, to be read with [`crate::hal::ActionList::parse`].
@@ -21,20 +21,20 @@ pub enum Frame<'a> {
     },
 }
 
-/// Why bytes are not a frame. The pipe cannot be read in step any more.
+/// An invalid frame header. The reader has lost the frame boundaries of the pipe.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// The first two bytes are not [`KUC_MAGIC`].
-    #[error("kernel message with magic {0:#06x} instead of 0x191c")]
+    #[error("kernel message has magic {0:#06x} instead of 0x191c")]
     BadMagic(u16),
     /// `kuc_msglen` is shorter than the header it includes.
     #[error("kernel message of {0} bytes is shorter than its own header")]
     TooShort(u16),
 }
 
-/// Takes the first frame of `bytes`.
+/// Parses the first frame of `bytes`.
 ///
-/// Returns the frame and how many bytes it occupied, or `None` when more bytes are needed.
+/// Returns the frame and its length in bytes, or `None` if more bytes are needed.
 pub fn next_frame(bytes: &[u8]) -> Result<Option<(Frame<'_>, usize)>, FrameError> {
     let Some((header, _)) = bytes.split_first_chunk::<HEADER_LEN>() else { return Ok(None) };
     let magic = u16::from_ne_bytes([header[0], header[1]]);
@@ -57,7 +57,7 @@ pub fn next_frame(bytes: &[u8]) -> Result<Option<(Frame<'_>, usize)>, FrameError
     Ok(Some((frame, len)))
 }
 
-/// Builds a frame, or `None` when `payload` is too long for the 16-bit length of the header.
+/// Builds a frame. Returns `None` if `payload` is too long for the header's 16-bit length field.
 pub fn frame(transport: u8, msgtype: u16, payload: &[u8]) -> Option<Vec<u8>> {
     let msglen = u16::try_from(HEADER_LEN + payload.len()).ok()?;
     let mut out = Vec::with_capacity(usize::from(msglen));
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_come_apart_at_any_split() {
+    fn frames_are_parsed_only_when_complete() {
         let first = frame(KUC_TRANSPORT_HSM, HMT_ACTION_LIST, b"payload!").unwrap();
         let second = frame(KUC_TRANSPORT_GENERIC, KUC_MSG_SHUTDOWN, b"").unwrap();
         let bytes = [first.clone(), second].concat();

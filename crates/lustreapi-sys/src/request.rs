@@ -1,29 +1,29 @@
-//! Users' requests: the argument of `HSM_REQUEST`.
+//! Encodes a user's HSM request, the argument of `HSM_REQUEST`.
 
 use crate::Fid;
 use crate::abi::{hsm_request, hsm_user_item};
 
-/// Longest request, in bytes, that a Lustre takes, and one more: `MDS_MAXREQSIZE / 3` (llite/dir.c); from there on the
-/// answer is E2BIG.
+/// Exclusive limit on the size of a request in bytes: `MDS_MAXREQSIZE / 3` (llite/dir.c). Lustre rejects a
+/// request of this size or more with E2BIG.
 pub const MAX_LEN: usize = 5 * 1024 / 3;
 
-/// A request for one file or for several.
+/// An HSM request for one or more files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UserRequest<'a> {
-    /// `HUA_*`.
+    /// The action, an `HUA_*` value.
     pub action: u32,
-    /// 0 for the file's own archive or the default one.
+    /// Archive id; 0 selects the file's current archive or the default one.
     pub archive_id: u32,
-    /// `HSM_FORCE_ACTION` and the like.
+    /// Flags such as `HSM_FORCE_ACTION`.
     pub flags: u64,
-    /// Files, each with offset and length of what is meant.
+    /// The files, each with the offset and length of the byte range to process.
     pub files: &'a [(Fid, u64, u64)],
-    /// For the copytool.
+    /// User data that is passed to the copytool.
     pub data: &'a [u8],
 }
 
 impl UserRequest<'_> {
-    /// As the kernel reads it, or `None` if it is longer than a Lustre takes.
+    /// Encodes the request for the kernel. Returns `None` if it exceeds Lustre's size limit.
     pub fn bytes(&self) -> Option<Vec<u8>> {
         let len = size_of::<hsm_request>()
             .checked_add(self.files.len().checked_mul(size_of::<hsm_user_item>())?)?
@@ -49,7 +49,8 @@ impl UserRequest<'_> {
     }
 }
 
-/// How many bytes the kernel reads by the counts in the head. `None` if the head is not whole.
+/// Returns how many bytes the kernel reads, according to the counts in the request's header. Returns `None`
+/// if the header is incomplete.
 pub fn len_by_head(bytes: &[u8]) -> Option<usize> {
     let word = |at: usize| Some(u32::from_ne_bytes(bytes.get(at..at + 4)?.try_into().ok()?) as usize);
     let items = word(16)?.checked_mul(size_of::<hsm_user_item>())?;
@@ -85,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lustre_would_refuse_is_not_built() {
+    fn oversized_requests_are_not_encoded() {
         let files = [(Fid::new(0x2_0000_0401, 1, 0), 0, EXTENT_EOF)];
         let data = [0; MAX_LEN];
         let request = |len: usize| UserRequest {

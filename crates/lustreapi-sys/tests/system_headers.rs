@@ -1,6 +1,7 @@
-//! Where Lustre's headers are installed, the C compiler must agree with the layouts that this crate asserts.
+//! Checks this crate's layouts against the C compiler's, if Lustre's headers are installed.
 //!
-//! `LUSTRE_INCLUDE` names another directory than `/usr/include`, such as `include/uapi` of a Lustre tree.
+//! Set `LUSTRE_INCLUDE` to use a directory other than `/usr/include`, such as `include/uapi` in a Lustre
+//! source tree.
 
 #![allow(clippy::expect_used)]
 
@@ -12,7 +13,7 @@ use std::process::Command;
 
 use lustreapi_sys::abi::*;
 
-/// Writes the C program's line and ours for one structure.
+/// Appends C code that prints one structure's layout, and the output expected from our layout.
 macro_rules! compare {
     ($c:ident, $ours:ident, $type:ident: $($field:ident),*) => {{
         let name = stringify!($type);
@@ -33,7 +34,7 @@ fn skip(reason: &str) {
     if let Some(log) = std::env::var_os("COORDINATOOL_SKIP_LOG") {
         let log = std::fs::OpenOptions::new().append(true).create(true).open(log);
         let line = format!("layouts_agree_with_the_installed_headers\t{reason}\n");
-        log.and_then(|mut log| log.write_all(line.as_bytes())).expect("the skip log can be written");
+        log.and_then(|mut log| log.write_all(line.as_bytes())).expect("cannot write the skip log");
     }
 }
 
@@ -58,7 +59,7 @@ fn layouts_agree_with_the_installed_headers() {
     compare!(c, ours, hsm_user_state: hus_states, hus_archive_id, hus_in_progress_state, hus_in_progress_action,
         hus_in_progress_location);
     compare!(c, ours, hsm_current_action: hca_state, hca_action, hca_location);
-    // hsm_state_set is in a header of Lustre's internal protocol, which installations do not have.
+    // `hsm_state_set` is omitted: it is in an internal Lustre protocol header that is not installed.
     compare!(c, ours, hsm_user_import: hui_size, hui_atime, hui_mtime, hui_atime_ns, hui_mtime_ns, hui_uid, hui_gid,
         hui_mode, hui_archive_id);
     compare!(c, ours, kuc_hdr: kuc_magic, kuc_transport, kuc_flags, kuc_msgtype, kuc_msglen);
@@ -68,14 +69,16 @@ fn layouts_agree_with_the_installed_headers() {
          #include <linux/lustre/lustre_kernelcomm.h>\nint main(void)\n{{\n{c}return 0;\n}}\n"
     );
     let dir = std::env::temp_dir().join(format!("lustre-layouts-{}", std::process::id()));
-    std::fs::create_dir_all(&dir).expect("a temporary directory");
+    std::fs::create_dir_all(&dir).expect("cannot create the temporary directory");
     let source = dir.join("layouts.c");
     let binary = dir.join("layouts");
-    std::fs::write(&source, program).expect("the program is written");
+    std::fs::write(&source, program).expect("cannot write the C program");
     let built =
         Command::new("cc").arg("-w").arg("-I").arg(&include).arg("-o").arg(&binary).arg(&source).status();
     let printed = built.ok().filter(|status| status.success()).map(|_| Command::new(&binary).output());
-    std::fs::remove_dir_all(&dir).expect("the temporary directory is removed");
-    let output = printed.expect("the headers compile").expect("the program runs");
+    std::fs::remove_dir_all(&dir).expect("cannot remove the temporary directory");
+    let output = printed
+        .expect("cannot compile the C program with Lustre's headers")
+        .expect("cannot run the C program");
     assert_eq!(String::from_utf8_lossy(&output.stdout), ours);
 }

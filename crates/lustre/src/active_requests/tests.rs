@@ -1,3 +1,5 @@
+//! Tests of the line parser for `hsm/active_requests` and `hsm/actions`.
+
 use super::*;
 
 pub const ACTIVE: &str = "fid=[0x200005223:0x1cce:0x0] dfid=[0x200005223:0x1ccf:0x0] \
@@ -15,7 +17,7 @@ fn record(line: &str) -> Record {
 }
 
 #[test]
-fn a_record_of_active_requests_is_read_whole() {
+fn all_fields_of_an_active_request_are_parsed() {
     let got = record(ACTIVE);
     let item = ActionItem {
         dfid: Fid::new(0x2_0000_5223, 0x1ccf, 0),
@@ -54,9 +56,10 @@ fn values_are_read_as_lustre_prints_them() {
     }
 }
 
-/// C 0.4 takes five bytes for all there is and pads them with zeros, so that `tag=foo` becomes `tag=f\0\0\0`.
+/// The C coordinatool 0.4 assumes that the five printed bytes are complete and pads them with zeros, so
+/// `tag=foo` becomes `tag=f\0\0\0`.
 #[test]
-fn data_that_may_be_cut_is_marked() {
+fn possibly_truncated_data_is_marked() {
     let cases = [
         (ACTIVE.replace("data=[]", "data=[6461207461]"), &b"da ta"[..], Data::MaybeCut),
         (ACTIVE.replace("data=[]", "data=[64612074]"), b"da t", Data::Whole),
@@ -80,10 +83,11 @@ fn every_status_of_the_log_is_known() {
     }
 }
 
-/// C 0.4 refuses the whole input for a header on the line of the only record, which is how `lctl get_param` prints it
-/// ("Keyword fid=[ not found in "mdt.x.hsm.active_requests=fid=[..."), and for a blank line.
+/// The C coordinatool 0.4 rejects the whole input if it has a blank line, or if the header shares a line with
+/// the only record, as `lctl get_param` prints it (`Keyword fid=[ not found in
+/// "mdt.x.hsm.active_requests=fid=[...`).
 #[test]
-fn headers_blank_lines_and_line_ends_are_nothing() {
+fn headers_blank_lines_and_line_terminators_are_ignored() {
     let want = record(ACTIVE);
     for line in [
         format!("{ACTIVE}\n"),
@@ -101,9 +105,9 @@ fn headers_blank_lines_and_line_ends_are_nothing() {
 }
 
 #[test]
-fn errors_name_the_word() {
+fn errors_name_the_field() {
     let cases = [
-        ("garbage".to_owned(), "expected words of `key=value`, found `garbage`"),
+        ("garbage".to_owned(), "expected `key=value` fields, found `garbage`"),
         (
             "a=b".to_owned(),
             "`fid=` is missing: the line was cut off, or wrapped by an editor or a mail program",
@@ -148,7 +152,7 @@ fn errors_name_the_word() {
             ACTIVE.replace("fid=[0x200005223:0x1cce:0x0] d", "fid=[0x200005223:0x1cce] d"),
             "`fid=0x200005223:0x1cce`: expected a FID such as [0x200000402:0x1:0x0]",
         ),
-        // Two writers on one pipe.
+        // Output of two processes, interleaved in one pipe.
         (format!("{ACTIVE}{ACTIVE}"), "`dfid=` appears twice"),
         (format!("{ACTIVE} {ACTIVE}"), "`fid=` appears twice"),
         (LOGGED.replace("status=WAITING ", ""), "`status=` is missing"),
@@ -156,7 +160,7 @@ fn errors_name_the_word() {
             LOGGED.replace("WAITING", "PAUSED"),
             "`status=PAUSED`: expected WAITING, STARTED, FAILED, CANCELED or SUCCEED",
         ),
-        (LOGGED.replace("datalen=7", "datalen=4"), "`datalen=4`, but 5 bytes of data are there"),
+        (LOGGED.replace("datalen=7", "datalen=4"), "`datalen=4`, but the line contains 5 bytes of data"),
         (LOGGED.replace("datalen=7", "datalen=x"), "`datalen=x`: expected a decimal number"),
     ];
     for (line, want) in cases {
@@ -171,16 +175,16 @@ fn errors_name_the_word() {
     assert!(parse_line(line.as_bytes()).unwrap_err().to_string().len() < 200);
 }
 
-/// However a line is torn, it is an error, or only what was there before the record is missing. A line that ends before
-/// `canceled=1` would bring back to life what a user has cancelled.
+/// A truncated line must give an error, unless only text before the record is missing. Accepting a line that
+/// ends before `canceled=1` would revive a request that a user has cancelled.
 #[test]
-fn torn_lines_never_give_another_request() {
+fn truncated_lines_never_yield_a_different_request() {
     for whole in [ACTIVE, LOGGED] {
         let want = record(whole).item;
         for length in 1..whole.len() {
             let got = parse_line(&whole.as_bytes()[..length]);
             assert!(got.is_err(), "{}: {got:?}", &whole[..length]);
-            // The tail may be without its first letters, as after a partial read.
+            // Also try the line without its first bytes, as after a partial read.
             if let Ok(Line::Record(got)) = parse_line(&whole.as_bytes()[length..]) {
                 assert_eq!(got.item, want, "{}", &whole[length..]);
             }
@@ -188,8 +192,8 @@ fn torn_lines_never_give_another_request() {
     }
 }
 
-/// Records of one real file: how many, of which kind, and how much of their data is known.
-fn census(text: &str) -> Vec<(Action, String, Data)> {
+/// Returns the action, state and data completeness of each record in a captured listing.
+fn summarize(text: &str) -> Vec<(Action, String, Data)> {
     let mut seen = Vec::new();
     for line in text.lines() {
         match parse_line(line.as_bytes()) {
@@ -208,7 +212,7 @@ fn census(text: &str) -> Vec<(Action, String, Data)> {
 }
 
 #[test]
-fn what_a_real_lustre_printed_is_read_without_an_error() {
+fn listings_of_a_real_lustre_are_parsed() {
     macro_rules! real {
         ($name:literal) => {
             (include_str!(concat!("../../../../tests/data/lustre/", $name, ".txt")))
@@ -226,11 +230,11 @@ fn what_a_real_lustre_printed_is_read_without_an_error() {
         (real!("canceled.actions"), 12, 3),
     ];
     for (index, (text, records, cut)) in files.into_iter().enumerate() {
-        let seen = census(text);
+        let seen = summarize(text);
         let is_cut = seen.iter().filter(|(_, _, data)| *data != Data::Whole).count();
         assert_eq!((seen.len(), is_cut), (records, cut), "file {index}: {seen:?}");
     }
-    let canceled = census(real!("canceled.active_requests"));
+    let canceled = summarize(real!("canceled.active_requests"));
     assert_eq!(canceled.iter().filter(|(_, state, _)| state == "canceled=1").count(), 1);
     let restore = real!("after_cont.active_requests").lines().next().map(record).unwrap();
     assert_eq!(restore.item.fid, Fid::new(0x2_0000_0402, 0xc, 0));
@@ -239,7 +243,7 @@ fn what_a_real_lustre_printed_is_read_without_an_error() {
 
 proptest::proptest! {
     #[test]
-    fn no_line_does_harm(
+    fn no_input_causes_a_panic(
         bytes in proptest::collection::vec(proptest::prelude::any::<u8>(), 0..200),
         at in 0..300usize,
         cut in 0..20usize,

@@ -25,7 +25,7 @@ pub struct Claim {
 
 impl Claim {
     pub(super) fn new(host: &str, pid: i32, archive_ids: &[u32], machine: String) -> Self {
-        let mut claim = Self { host: plain(host), pid, archives: Vec::new(), locked: false, machine };
+        let mut claim = Self { host: sanitize(host), pid, archives: Vec::new(), locked: false, machine };
         // Lustre treats archive id 0 as "any".
         if !archive_ids.contains(&0) {
             claim.archives = archive_ids.iter().map(|id| *id..=*id).collect();
@@ -43,22 +43,23 @@ impl Claim {
         let value = |key: &str| name.split(',').find_map(|field| field.strip_prefix(key)?.strip_prefix('='));
         let archives = value("archives").and_then(|text| text.split('+').map(parse_range).collect());
         Some(Self {
-            host: plain(value("host")?),
+            host: sanitize(value("host")?),
             pid: value("pid")?.parse().ok()?,
             archives: archives.unwrap_or_default(),
             locked: value("lock") == Some("flock"),
-            machine: plain(value("machine").unwrap_or_default()),
+            machine: sanitize(value("machine").unwrap_or_default()),
         })
     }
 
-    /// The name of the claim file.
+    /// Returns the name of the claim file.
     pub fn file_name(&self) -> String {
         let lock = if self.locked { "flock" } else { "none" };
         let Self { host, pid, machine, .. } = self;
         format!("host={host},pid={pid},archives={},lock={lock},machine={machine}", self.archives_text())
     }
 
-    /// Whether Lustre could send the same request to either daemon. Daemons with disjoint archive ids may run side by side.
+    /// Returns whether Lustre could send the same request to either daemon. Daemons with disjoint archive ids
+    /// may run side by side.
     pub(super) fn overlaps(&self, other: &Self) -> bool {
         let meets = |a: &RangeInclusive<u32>| {
             other.archives.iter().any(|b| a.start() <= b.end() && b.start() <= a.end())
@@ -66,7 +67,6 @@ impl Claim {
         self.archives.is_empty() || other.archives.is_empty() || self.archives.iter().any(meets)
     }
 
-    /// The name of the daemon's host.
     pub fn host(&self) -> &str {
         &self.host
     }
@@ -95,7 +95,7 @@ fn parse_range(text: &str) -> Option<RangeInclusive<u32>> {
 }
 
 /// Replaces characters that would break the file name or a log line.
-fn plain(text: &str) -> String {
+fn sanitize(text: &str) -> String {
     text.chars().map(|c| if c.is_ascii_alphanumeric() || ".-".contains(c) { c } else { '_' }).collect()
 }
 
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_survives_its_file_name() {
+    fn a_claim_round_trips_through_its_file_name() {
         let many: Vec<u32> = (1..=1024).map(|n| n * 4_000_000).collect();
         let long_host = Claim::new(&"h/,=".repeat(16), i32::MAX, &many[..12], "ffffffff".into());
         for claim in

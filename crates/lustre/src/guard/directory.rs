@@ -12,7 +12,8 @@ use crate::link::CurrentMount;
 use crate::mount::Mount;
 use crate::{GUARD_DIRECTORY, sys};
 
-/// Lustre 2.15 and later place new directories on the MDTs in turn; this is more than the usual number of MDTs.
+/// Maximum number of attempts to create the directory on MDT 0. Lustre 2.15 and later place new directories
+/// round-robin, and this exceeds the usual number of MDTs.
 const MAX_PLACEMENT_ATTEMPTS: usize = 64;
 /// A claim file is opened read-only, so that Lustre allocates no OST object for it.
 const OPEN_CLAIM: OFlags =
@@ -21,7 +22,7 @@ const OPEN_CLAIM: OFlags =
 /// Whether the daemon behind a claim is running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Liveness {
-    /// It holds its lock. Its host may still be dead: Lustre keeps a client's locks until it evicts the client.
+    /// The daemon holds its lock. Its host may still be dead: Lustre keeps a client's locks until it evicts the client.
     Locked,
     /// There is no lock that both daemons can see.
     Unknown,
@@ -79,7 +80,7 @@ impl Claims {
         unlink(&open_directory(&self.mount.get())?, &self.own.file_name())
     }
 
-    /// Deletes a rival's claim file. The rival takes this as the order not to serve.
+    /// Deletes a rival's claim file, which signals to that daemon that it must not serve.
     pub(super) fn remove(&self, rival: &Rival) -> io::Result<()> {
         unlink(&open_directory(&self.mount.get())?, &rival.file_name)
     }
@@ -109,19 +110,21 @@ impl Claims {
         Ok(snapshot)
     }
 
-    /// An eviction drops a client's locks without notifying it, so the lock is requested again at every check. If that
-    /// fails for good, the file is closed and the claim counts as missing, so that it is published again.
+    /// Requests the lock again at every check, because an eviction silently drops a client's locks. On any
+    /// error other than contention, the file is closed, so the claim counts as missing and is published
+    /// again.
     fn renew_lock(&mut self) {
         if let Some(file) = self.file.as_ref().filter(|_| self.own.locked)
             && let Err(errno) = rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive)
             && errno != Errno::WOULDBLOCK
         {
-            tracing::debug!("cannot renew the lock on this daemon's claim: {errno}");
+            tracing::debug!("cannot renew the lock on this daemon's claim file: {errno}");
             self.file = None;
         }
     }
 
-    /// False after a remount, when the open file belongs to the old mount.
+    /// Returns whether `name` is the file that this daemon has open. It is not after a remount, because the
+    /// open file belongs to the old mount.
     fn is_own_file(&self, directory: &OwnedFd, name: &str) -> io::Result<bool> {
         let Some(Ok(open)) = self.file.as_ref().map(rustix::fs::fstat) else { return Ok(false) };
         match rustix::fs::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW) {
@@ -167,7 +170,7 @@ fn open_directory(mount: &Mount) -> io::Result<OwnedFd> {
     let stat = rustix::fs::fstat(&directory)?;
     let has_trusted_owner = stat.st_uid == 0 || stat.st_uid == rustix::process::geteuid().as_raw();
     if !has_trusted_owner || Mode::from_raw_mode(stat.st_mode).intersects(Mode::WGRP | Mode::WOTH) {
-        let text = "it must belong to root, and only its owner may have write permission";
+        let text = "the directory must belong to root and be writable only by its owner";
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
     }
     Ok(directory)
@@ -178,7 +181,8 @@ fn open_existing(mount: &Mount) -> Result<OwnedFd, Errno> {
     rustix::fs::openat(mount.root(), GUARD_DIRECTORY, flags, Mode::empty())
 }
 
-/// Nothing works without MDT 0, whereas the daemon must be able to start while any other MDT is down.
+/// Creates the directory on MDT 0. The file system cannot work without that MDT anyway, whereas the daemon
+/// must be able to start while any other MDT is down.
 fn create_on_first_mdt(mount: &Mount) -> Result<OwnedFd, Errno> {
     let mut attempts = 0;
     loop {

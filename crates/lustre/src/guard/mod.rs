@@ -1,14 +1,18 @@
 //! The guard against a second daemon for the same file system.
 //!
-//! Two daemons would both dispatch, and a REMOVE that runs twice can destroy a file's only copy. They may share nothing but
-//! the file system, so each keeps a locked [`Claim`] file in a directory there:
+//! Two daemons would both dispatch requests, and a REMOVE that runs twice can destroy a file's only copy. The
+//! file system may be the only thing that they share, so each keeps a locked [`Claim`] file in a directory on
+//! it:
 //!
-//! - A daemon publishes its claim first and lists the directory afterwards. It serves only if no conflicting claim is
-//!   there, so of two daemons that start together at most one serves.
-//! - A claim whose lock is free belongs to a dead daemon and is deleted at once. A restart therefore waits for nothing.
-//! - The serving daemon deletes every conflicting claim that appears. That is its answer, and the newcomer exits.
-//! - A newcomer that gets no answer waits for as long as the lock is held. Without a lock that both can see (the mount
-//!   options `noflock` and `localflock`), it deletes the claim after `ANSWER_TIMEOUT` and serves.
+//! - A daemon publishes its claim first and lists the directory afterwards. It serves only if it finds no
+//!   conflicting claim, so at most one of two daemons that start together serves.
+//! - A claim whose lock is free belongs to a dead daemon and is deleted immediately, so a restart has no
+//!   delay.
+//! - The serving daemon deletes every conflicting claim that appears. The new daemon treats this as a
+//!   rejection and exits.
+//! - A new daemon whose claim is not deleted waits as long as the other lock is held. If the two cannot see
+//!   each other's locks (mount options `noflock` and `localflock`), it deletes the other claim after
+//!   `RESPONSE_TIMEOUT` and serves.
 //! - A serving daemon that finds another claim in place of its own has been replaced, and stops.
 
 mod claim;
@@ -25,33 +29,34 @@ use super::link::CurrentMount;
 
 /// How often a serving daemon lists the claims.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How often a starting daemon checks whether it has been answered.
+/// How often a starting daemon checks whether its claim was rejected.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a serving daemon has to answer a newcomer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a starting daemon waits for the serving daemon to reject its claim.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a stopping daemon waits for its claim to be deleted. A leftover claim is harmless.
 const WITHDRAW_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What the guard reports to the daemon.
+/// The guard's reports to the daemon.
 #[derive(Debug)]
 pub enum Verdict {
     /// This daemon may serve.
     Granted,
-    /// Another daemon holds its lock but does not answer. Another verdict follows.
+    /// Another daemon holds its lock but is not responding. A further verdict follows.
     Waiting(Claim),
     /// Another daemon is serving, so this one must not start.
     Refused(Claim),
     /// Another daemon has taken over, so this one must stop.
     Replaced(Claim),
-    /// The claims could not be read, for a reason that may pass.
+    /// Accessing the claims failed with an error that may be transient.
     Failed(io::Error),
 }
 
-/// Keeps this daemon's claim, on a thread of its own because every call can wait for an MDT. Dropping it withdraws the claim.
+/// Maintains this daemon's claim. It uses its own thread, because every call can block on an MDT. Dropping it
+/// withdraws the claim.
 #[derive(Debug)]
 pub struct Guard {
     stop: Sender<()>,
-    /// Disconnects when the thread ends.
+    /// Disconnects when the thread exits.
     ended: Receiver<()>,
 }
 
@@ -65,9 +70,9 @@ impl Guard {
         let (running, ended) = channel();
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let own = Claim::new(&host, rustix::process::getpid().as_raw_pid(), archive_ids, machine_id());
-        let keeper = Keeper { claims: Claims::new(mount.clone(), own), mount, stopped };
+        let claim_holder = ClaimHolder { claims: Claims::new(mount.clone(), own), mount, stopped };
         std::thread::Builder::new().name("guard".into()).spawn(move || {
-            keeper.run(&report);
+            claim_holder.run(&report);
             drop(running);
         })?;
         Ok(Self { stop, ended })
@@ -76,13 +81,14 @@ impl Guard {
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        // Both calls fail if the thread has already ended.
+        // Both calls fail if the thread has already exited.
         let _ = self.stop.send(());
         let _ = self.ended.recv_timeout(WITHDRAW_TIMEOUT);
     }
 }
 
-/// Identifies this boot and this PID namespace. Empty if they cannot be read, which matches no other daemon's.
+/// Returns an id for this boot and PID namespace. If they cannot be read, the id is empty and matches no
+/// other daemon.
 fn machine_id() -> String {
     let read = || -> io::Result<String> {
         let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
@@ -92,25 +98,26 @@ fn machine_id() -> String {
     read().unwrap_or_default()
 }
 
-/// Whether the daemon cannot write a claim until an administrator changes something. It then serves with an alert, as it
-/// did before the guard existed. A full file system in particular must not keep the daemon from archiving.
-fn is_lasting(error: &io::Error) -> bool {
-    const LASTING: [i32; 5] = [libc::EROFS, libc::ENOSPC, libc::EDQUOT, libc::ENOTDIR, libc::ELOOP];
+/// Returns whether the error prevents writing a claim until an administrator intervenes. The daemon then
+/// serves without a claim and raises an alert. In particular, a full file system must not stop it from
+/// archiving.
+fn is_permanent(error: &io::Error) -> bool {
+    const PERMANENT_ERRORS: [i32; 5] = [libc::EROFS, libc::ENOSPC, libc::EDQUOT, libc::ENOTDIR, libc::ELOOP];
     error.kind() == io::ErrorKind::PermissionDenied
-        || error.raw_os_error().is_some_and(|errno| LASTING.contains(&errno))
+        || error.raw_os_error().is_some_and(|errno| PERMANENT_ERRORS.contains(&errno))
 }
 
-struct Keeper {
+struct ClaimHolder {
     claims: Claims,
     mount: CurrentMount,
     stopped: Receiver<()>,
 }
 
-impl Keeper {
+impl ClaimHolder {
     fn run(mut self, report: &dyn Fn(Verdict)) {
         let first = match self.acquire(report) {
             Ok(verdict) => verdict,
-            Err(error) if is_lasting(&error) => Some(self.without_claim(&error)),
+            Err(error) if is_permanent(&error) => Some(self.without_claim(&error)),
             Err(error) => Some(Verdict::Failed(error)),
         };
         match first {
@@ -124,7 +131,7 @@ impl Keeper {
             None => {}
         }
         if let Err(error) = self.claims.withdraw() {
-            tracing::debug!("cannot delete this daemon's claim: {error}");
+            tracing::debug!("cannot delete this daemon's claim file: {error}");
         }
     }
 
@@ -144,12 +151,12 @@ impl Keeper {
                 (None, true) => return Ok(Some(Verdict::Granted)),
                 (Some(rival), false) => return Ok(Some(Verdict::Refused(rival.claim.clone()))),
                 (None, false) => self.claims.publish()?,
-                (Some(_), true) if published.elapsed() < ANSWER_TIMEOUT => {}
+                (Some(_), true) if published.elapsed() < RESPONSE_TIMEOUT => {}
                 (Some(_), true) => match snapshot.rivals.iter().find(|rival| rival.holds_lock) {
                     Some(holder) => {
                         report(Verdict::Waiting(holder.claim.clone()));
-                        // The other daemon may be starting too, and waiting for this one. Stepping back for a random
-                        // time lets one of the two go first.
+                        // The other daemon may also be starting and waiting for this one. Withdrawing for a
+                        // random time lets one of them go first.
                         self.claims.withdraw()?;
                         if !self.sleep(Duration::from_millis(200 + coordinatool_system::random()? % 800)) {
                             return Ok(None);
@@ -160,7 +167,8 @@ impl Keeper {
                     None => {
                         for rival in &snapshot.rivals {
                             tracing::warn!(
-                                "{} holds no lock and does not answer: taking over from it",
+                                "{} left a claim file but holds no lock on it and is not \
+                                     responding; taking over the file system",
                                 rival.claim
                             );
                             self.claims.remove(rival)?;
@@ -175,7 +183,8 @@ impl Keeper {
         }
     }
 
-    /// A daemon that cannot write its own claim still respects the claims that it can read.
+    /// Decides whether to start if this daemon cannot write its own claim. It still respects any claims that
+    /// it can read.
     fn without_claim(&mut self, error: &io::Error) -> Verdict {
         if let Some(rival) =
             self.claims.snapshot().ok().and_then(|snapshot| snapshot.rivals.into_iter().next())
@@ -186,10 +195,11 @@ impl Keeper {
         Verdict::Granted
     }
 
-    /// Answers newcomers until the daemon stops, or returns the daemon that has replaced it.
+    /// Rejects new daemons until this daemon stops. Returns the claim of a daemon that has replaced this one.
     fn defend(&mut self) -> Option<Claim> {
         while self.sleep(CHECK_INTERVAL) {
-            // The first call after an eviction fails, and that is when a successor is most likely.
+            // Retry once: the first call after a Lustre eviction fails, and that is when a replacement is
+            // most likely.
             match self.check().or_else(|_| self.check()) {
                 Ok(Some(successor)) => return Some(successor),
                 Ok(None) => self.mount.health().unguarded = None,
@@ -205,7 +215,7 @@ impl Keeper {
             return snapshot.rivals.iter().try_for_each(|rival| self.refuse(rival)).map(|()| None);
         }
         if snapshot.rivals.is_empty() {
-            // The claim was deleted by a purge tool or an administrator, or the file system was mounted again.
+            // A purge tool or an administrator deleted the claim, or the file system was remounted.
             self.claims.publish()?;
             snapshot = self.claims.snapshot()?;
         }
@@ -220,7 +230,7 @@ impl Keeper {
 
     fn note_unguarded(&self, error: &io::Error) {
         let directory = self.mount.get().path().join(GUARD_DIRECTORY);
-        let text = format!("cannot keep this daemon's claim in {}: {error}", directory.display());
+        let text = format!("cannot maintain this daemon's claim file in {}: {error}", directory.display());
         if self.mount.health().unguarded.replace(text.clone()).is_none() {
             tracing::warn!("{text}; a second daemon for this file system would not be stopped");
         }

@@ -1,3 +1,5 @@
+//! Tests of the guard against a second daemon, using claim files in a temporary directory.
+
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
@@ -67,12 +69,12 @@ fn a_claim_without_a_lock_is_taken_over_after_the_timeout() {
     let begun = Instant::now();
     let running = start(root.path());
     assert!(matches!(running.next(), Verdict::Granted));
-    assert!(begun.elapsed() >= ANSWER_TIMEOUT);
+    assert!(begun.elapsed() >= RESPONSE_TIMEOUT);
     assert!(!names(root.path()).contains(&UNLOCKED_CLAIM.to_owned()));
 }
 
 #[test]
-fn a_daemon_without_a_lock_refuses_the_newcomer_by_answering() {
+fn a_daemon_without_a_lock_rejects_a_new_one_by_deleting_its_claim() {
     let root = root_with(&[UNLOCKED_CLAIM]);
     let running = start(root.path());
     wait_until(|| names(root.path()).len() == 2);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT OR Apache-2.0
  *
- * Not Lustre's header: see lustre_user.h.
+ * A substitute for Lustre's header; see lustre_user.h.
  */
 #ifndef LUSTREAPI_SYS_LUSTRE_KERNELCOMM_H
 #define LUSTREAPI_SYS_LUSTRE_KERNELCOMM_H
