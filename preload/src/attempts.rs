@@ -1,7 +1,7 @@
-//! Which request each action handle of liblustreapi belongs to.
+//! Maps liblustreapi's action handles to their requests.
 //!
-//! The handles are liblustreapi's and opaque, so what we know of them is kept beside them, by address. The table takes no
-//! lock: a child forked at any moment can use its copy.
+//! The handles are opaque, so this table stores the associated data by handle address. It is lock-free, so
+//! that a child forked at any moment can use its copy.
 
 use std::ptr;
 use std::sync::atomic::{AtomicPtr, AtomicU32, AtomicU64, AtomicUsize, Ordering};
@@ -14,15 +14,14 @@ use crate::handle::Handle;
 /// One attempt at a request, from begin to end.
 #[derive(Debug, Clone, Copy)]
 pub struct Attempt {
-    /// Which request.
     pub key: RequestKey,
-    /// The data FID that the copytool was given.
+    /// The data FID that the copytool received.
     pub dfid: Fid,
-    /// `HSMA_*`.
+    /// An `HSMA_*` value.
     pub action: u32,
-    /// Refusals after this stop the attempt.
+    /// The refusal counter when the attempt began. Only later refusals stop the attempt.
     pub generation: u64,
-    /// Which copytool it belongs to.
+    /// The copytool that runs the attempt.
     pub handle: &'static Handle,
 }
 
@@ -30,12 +29,12 @@ const BUCKETS: usize = 256;
 
 static TABLE: [AtomicPtr<Node>; BUCKETS] = [const { AtomicPtr::new(ptr::null_mut()) }; BUCKETS];
 
-/// Nobody's.
+/// Value of `Node::hcp` for an unused node.
 const FREE: usize = 0;
-/// Being filled by whoever put this in.
-const TAKEN: usize = 1;
+/// Value of `Node::hcp` while the thread that claimed the node is filling it.
+const CLAIMED: usize = 1;
 
-/// A place for one attempt. Nodes are used again and never freed, so that readers need no protection.
+/// Storage for one attempt. Nodes are reused and never freed, so readers need no lock.
 struct Node {
     hcp: AtomicUsize,
     cookie: AtomicU64,
@@ -51,15 +50,15 @@ fn pack(fid: Fid) -> [u64; 2] {
     [fid.seq, (u64::from(fid.oid) << 32) | u64::from(fid.ver)]
 }
 
-fn store(place: &[AtomicU64; 2], fid: Fid) {
-    for (place, word) in place.iter().zip(pack(fid)) {
-        place.store(word, Ordering::Relaxed);
+fn store(field: &[AtomicU64; 2], fid: Fid) {
+    for (field, word) in field.iter().zip(pack(fid)) {
+        field.store(word, Ordering::Relaxed);
     }
 }
 
-fn load(place: &[AtomicU64; 2]) -> Fid {
-    let low = place[1].load(Ordering::Relaxed);
-    Fid::new(place[0].load(Ordering::Relaxed), (low >> 32) as u32, low as u32)
+fn load(field: &[AtomicU64; 2]) -> Fid {
+    let low = field[1].load(Ordering::Relaxed);
+    Fid::new(field[0].load(Ordering::Relaxed), (low >> 32) as u32, low as u32)
 }
 
 impl Node {
@@ -74,7 +73,7 @@ impl Node {
 
     fn attempt(&self) -> Option<Attempt> {
         let handle = self.handle.load(Ordering::Relaxed);
-        // SAFETY: only addresses of handles, which are never freed, are stored here; null before the first one.
+        // SAFETY: the pointer is null or refers to a handle, and handles are never freed.
         let handle = unsafe { handle.as_ref() }?;
         Some(Attempt {
             key: RequestKey { cookie: self.cookie.load(Ordering::Relaxed), fid: load(&self.fid) },
@@ -87,27 +86,28 @@ impl Node {
 }
 
 fn bucket(hcp: usize) -> &'static AtomicPtr<Node> {
-    // Allocations are aligned to 16 and come in a few sizes: mix the bits that differ.
+    // Allocations are 16-byte aligned and have few distinct sizes, so mix the address bits that vary.
     &TABLE[(hcp >> 4 ^ hcp >> 12) % BUCKETS]
 }
 
-/// The nodes of one bucket.
 fn nodes(bucket: &'static AtomicPtr<Node>) -> impl Iterator<Item = &'static Node> {
     let mut next = bucket.load(Ordering::Acquire);
     std::iter::from_fn(move || {
-        // SAFETY: nodes are leaked boxes, published with release order after they were filled, and never freed.
+        // SAFETY: nodes are leaked boxes that are initialized before they are published with release
+        // ordering, and are never freed.
         let node: &'static Node = unsafe { next.as_ref() }?;
         next = node.next;
         Some(node)
     })
 }
 
-/// Remembers an attempt. Whatever was known for this address is replaced: its owner freed it behind our back.
+/// Stores an attempt. An existing entry for this address is replaced, because its handle must have been freed
+/// without our end wrapper.
 pub fn insert(hcp: usize, attempt: &Attempt) {
     take(hcp);
     let bucket = bucket(hcp);
     for node in nodes(bucket) {
-        let free = node.hcp.compare_exchange(FREE, TAKEN, Ordering::Acquire, Ordering::Relaxed);
+        let free = node.hcp.compare_exchange(FREE, CLAIMED, Ordering::Acquire, Ordering::Relaxed);
         if free.is_ok() {
             node.fill(attempt);
             node.hcp.store(hcp, Ordering::Release);
@@ -115,7 +115,7 @@ pub fn insert(hcp: usize, attempt: &Attempt) {
         }
     }
     let node = Box::into_raw(Box::new(Node {
-        hcp: AtomicUsize::new(TAKEN),
+        hcp: AtomicUsize::new(CLAIMED),
         cookie: AtomicU64::new(0),
         fid: Default::default(),
         dfid: Default::default(),
@@ -126,7 +126,7 @@ pub fn insert(hcp: usize, attempt: &Attempt) {
     }));
     let mut head = bucket.load(Ordering::Acquire);
     loop {
-        // SAFETY: the node is not published yet, so nobody else reaches it.
+        // SAFETY: the node is not published yet, so no other thread can access it.
         unsafe { (*node).next = head };
         match bucket.compare_exchange_weak(head, node, Ordering::AcqRel, Ordering::Acquire) {
             Ok(_) => break,
@@ -139,14 +139,14 @@ pub fn insert(hcp: usize, attempt: &Attempt) {
     node.hcp.store(hcp, Ordering::Release);
 }
 
-/// What is known about a handle.
+/// Returns the attempt for an action handle.
 pub fn get(hcp: usize) -> Option<Attempt> {
     nodes(bucket(hcp)).find(|node| node.hcp.load(Ordering::Acquire) == hcp)?.attempt()
 }
 
-/// What is known about a handle, forgetting it: to be called before the handle is freed.
+/// Removes and returns the attempt for an action handle. Call it before the handle is freed.
 pub fn take(hcp: usize) -> Option<Attempt> {
-    if hcp <= TAKEN {
+    if hcp <= CLAIMED {
         return None;
     }
     let node = nodes(bucket(hcp)).find(|node| node.hcp.load(Ordering::Acquire) == hcp)?;
@@ -159,12 +159,12 @@ fn all() -> impl Iterator<Item = (&'static Node, Attempt)> {
     TABLE
         .iter()
         .flat_map(nodes)
-        .filter(|node| node.hcp.load(Ordering::Acquire) > TAKEN)
+        .filter(|node| node.hcp.load(Ordering::Acquire) > CLAIMED)
         .filter_map(|node| node.attempt().map(|attempt| (node, attempt)))
 }
 
-/// The attempt that is under way for a request; acknowledgements of its cancel do not count.
-pub fn under_way(handle: &Handle, key: &RequestKey) -> Option<Attempt> {
+/// Returns the running attempt for a request, ignoring attempts that only acknowledge a cancel.
+pub fn find_running(handle: &Handle, key: &RequestKey) -> Option<Attempt> {
     all().map(|(_, attempt)| attempt).find(|attempt| {
         attempt.key == *key
             && attempt.action != lustreapi_sys::abi::HSMA_CANCEL
@@ -172,8 +172,9 @@ pub fn under_way(handle: &Handle, key: &RequestKey) -> Option<Attempt> {
     })
 }
 
-/// Forgets an attempt that a forked child ended: its copy of the handle was freed, ours never is.
-pub fn ended_elsewhere(handle: &Handle, key: &RequestKey, cancel: bool) {
+/// Removes an attempt that a forked child completed. The child freed its copy of the handle, and the parent's
+/// copy is never freed.
+pub fn remove_ended_in_child(handle: &Handle, key: &RequestKey, cancel: bool) {
     for (node, attempt) in all() {
         let acknowledges = attempt.action == lustreapi_sys::abi::HSMA_CANCEL;
         if attempt.key == *key && acknowledges == cancel && ptr::eq(attempt.handle, handle) {
@@ -182,7 +183,7 @@ pub fn ended_elsewhere(handle: &Handle, key: &RequestKey, cancel: bool) {
     }
 }
 
-/// Whether any attempt of this copytool is under way in this process.
+/// Returns whether this copytool has any running attempt in this process.
 pub fn any(handle: &Handle) -> bool {
     all().any(|(_, attempt)| ptr::eq(attempt.handle, handle))
 }

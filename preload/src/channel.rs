@@ -1,4 +1,4 @@
-//! What goes through the socket: the protocol itself, or TLS with the protocol in it.
+//! Optional TLS layer between the mover protocol and the socket.
 
 use std::sync::Arc;
 
@@ -9,102 +9,104 @@ use rustls::pki_types::ServerName;
 
 use crate::clock;
 
-/// How to speak with a server that is being connected to.
+/// TLS parameters for one connection.
 #[derive(Debug, Clone)]
-pub struct Secure {
-    /// What to show and whom to believe.
+pub struct TlsSettings {
+    /// The client's credentials and trust settings.
     pub config: Arc<ClientConfig>,
-    /// The name in the server's certificate.
+    /// The name expected in the server's certificate.
     pub name: ServerName<'static>,
 }
 
-/// One connection's bytes, before the socket and behind it.
+/// Converts between protocol bytes and socket bytes for one connection.
 #[derive(Debug)]
 pub struct Channel {
     tls: Option<Tls>,
-    /// For the socket, not sent yet.
+    /// Bytes waiting to be written to the socket.
     pub out: Vec<u8>,
 }
 
 #[derive(Debug)]
 struct Tls {
     session: Session,
-    /// The process that it belongs to.
+    /// The process that created the session.
     pid: i32,
 }
 
-/// What came of some bytes.
+/// The result of processing bytes from a TLS connection.
 #[derive(Debug, Default)]
-pub struct Came {
-    /// The server is known now: the protocol can begin.
-    pub stands: bool,
-    /// Bytes of the protocol.
+pub struct Decrypted {
+    /// These bytes completed the TLS handshake, so the mover protocol can start.
+    pub established: bool,
+    /// Decrypted protocol bytes.
     pub plain: Vec<u8>,
-    /// The connection is of no use any more.
+    /// A fatal error. The connection must be closed.
     pub failure: Option<String>,
 }
 
 impl Channel {
-    /// For a connection that stands as far as TCP is concerned. In the clear the protocol can begin at once.
-    pub fn new(secure: Option<Secure>) -> Result<Self, String> {
-        let Some(Secure { config, name }) = secure else { return Ok(Self { tls: None, out: Vec::new() }) };
+    /// Creates the channel for an established TCP connection. Without TLS it is ready immediately.
+    pub fn new(tls_settings: Option<TlsSettings>) -> Result<Self, String> {
+        let Some(TlsSettings { config, name }) = tls_settings else {
+            return Ok(Self { tls: None, out: Vec::new() });
+        };
         let session = Session::new(config, name).map_err(|error| mover::explain(&error))?;
         let mut channel = Self { tls: Some(Tls { session, pid: clock::pid() }), out: Vec::new() };
-        channel.encrypted();
+        channel.collect_tls_output();
         Ok(channel)
     }
 
-    /// Whether the protocol can begin.
-    pub fn stands(&self) -> bool {
+    /// Returns whether the mover protocol can start.
+    pub fn established(&self) -> bool {
         self.tls.as_ref().is_none_or(|tls| !tls.session.is_handshaking())
     }
 
-    /// Whether this process was forked from the one that it belongs to. Two processes must not encrypt with the same keys
-    /// and counters.
-    pub fn is_anothers(&self) -> bool {
+    /// Returns whether the TLS session was inherited through a fork. Two processes must never encrypt with
+    /// the same keys and counters.
+    pub fn is_inherited(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.pid != clock::pid())
     }
 
-    /// Whether bytes of the socket are those of the protocol.
+    /// Returns whether the connection is unencrypted.
     pub fn is_plain(&self) -> bool {
         self.tls.is_none()
     }
 
-    /// Takes bytes of the socket, with TLS.
-    pub fn received(&mut self, bytes: &[u8]) -> Came {
-        let mut came = Came::default();
-        let Some(tls) = &mut self.tls else { return came };
+    /// Decrypts bytes read from the socket. Does nothing without TLS.
+    pub fn received(&mut self, bytes: &[u8]) -> Decrypted {
+        let mut decrypted = Decrypted::default();
+        let Some(tls) = &mut self.tls else { return decrypted };
         let handshaking = tls.session.is_handshaking();
-        came.failure = match tls.session.received(bytes, &mut came.plain) {
+        decrypted.failure = match tls.session.received(bytes, &mut decrypted.plain) {
             Ok(()) => None,
             Err(error) => Some(mover::explain(&error)),
         };
-        came.stands = handshaking && !tls.session.is_handshaking();
-        self.encrypted();
-        came
+        decrypted.established = handshaking && !tls.session.is_handshaking();
+        self.collect_tls_output();
+        decrypted
     }
 
-    /// Takes bytes of the protocol.
+    /// Queues protocol bytes for sending.
     pub fn send(&mut self, bytes: &[u8]) {
         match &mut self.tls {
             None => self.out.extend_from_slice(bytes),
             Some(tls) => {
-                // Its buffers have no limit.
+                // This cannot fail, because the session's buffers are unbounded.
                 let _ = tls.session.send(bytes);
-                self.encrypted();
+                self.collect_tls_output();
             }
         }
     }
 
-    /// Says goodbye to a server that knows TLS.
+    /// Queues the TLS close notification, if TLS is in use.
     pub fn close(&mut self) {
         if let Some(tls) = &mut self.tls {
             tls.session.close();
         }
-        self.encrypted();
+        self.collect_tls_output();
     }
 
-    fn encrypted(&mut self) {
+    fn collect_tls_output(&mut self) {
         if let Some(tls) = &mut self.tls {
             tls.session.outgoing(&mut self.out);
         }

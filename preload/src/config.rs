@@ -1,4 +1,4 @@
-//! Configuration, from the file and the variables of the C library.
+//! Reads the mover's configuration from the same file and environment variables as the C library.
 
 use std::io;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use lustreapi_sys::hal::ItemLength;
 use crate::log;
 use crate::net::{self, Server};
 
-/// Everything that an administrator may say.
+/// The mover's settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
     host: String,
@@ -48,24 +48,26 @@ impl Default for Config {
     }
 }
 
-/// The smallest buffer that holds a list with one item (the C server refuses less).
+/// The smallest buffer that holds a list with one item. The C server rejects smaller values.
 const MIN_HAL_SIZE: u32 = 172;
 
 impl Config {
-    /// Reads the configuration of this process. The variable that names the file and all others are looked up in `env`.
+    /// Loads the configuration. `env` looks up environment variables, including the one that names the file.
     pub fn load(env: impl Fn(&str) -> Option<String>) -> Result<Self, Problem> {
         let mut config = Self::default();
-        // First of all, so that it holds for what is said while reading.
+        // Apply the verbosity first, so that it covers messages logged while loading.
         if let Some(text) = env("COORDINATOOL_VERBOSE") {
             config.set("verbose", &text).map_err(|message| Problem::at("COORDINATOOL_VERBOSE", message))?;
             log::set_verbosity(config.verbosity);
         }
-        let named = env(CONF_ENV);
-        let path = named.as_deref().unwrap_or(DEFAULT_PATH);
+        let custom_path = env(CONF_ENV);
+        let path = custom_path.as_deref().unwrap_or(DEFAULT_PATH);
         match std::fs::read(path) {
             Ok(text) => config.read(path, &text)?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound && named.is_none() => {}
-            Err(error) => return Err(Problem::at(path, format!("cannot be read: {error}"))),
+            Err(error) if error.kind() == io::ErrorKind::NotFound && custom_path.is_none() => {}
+            Err(error) => {
+                return Err(Problem::at(path, format!("cannot read the configuration file: {error}")));
+            }
         }
         for key in KEYS.iter().filter(|key| key.owner != Owner::Server) {
             if let Some((name, text)) = key.env.and_then(|name| Some((name, env(name)?))) {
@@ -76,25 +78,31 @@ impl Config {
         if config.servers().is_empty() {
             return Err(Problem::at(
                 "host",
-                "names no server: set it to a host name, or to several with commas",
+                "no coordinator is configured; set `host` to a host name or a comma-separated list \
+                     of them",
             ));
         }
         if config.credentials().map_err(|message| Problem::at("tls", message))?.is_some() {
             for server in config.servers() {
-                let wrong = |message| Problem::at("host", format!("{message} that a certificate can have"));
-                let told = config.security.server_name.as_deref();
-                server_name(told.unwrap_or(&server.host)).map_err(wrong)?;
+                let invalid = |message| {
+                    Problem::at(
+                        "host",
+                        format!("{message}; TLS requires a name that a certificate can contain"),
+                    )
+                };
+                let configured_name = config.security.server_name.as_deref();
+                server_name(configured_name.unwrap_or(&server.host)).map_err(invalid)?;
             }
         }
         Ok(config)
     }
 
-    /// What to show with TLS; `None` without.
+    /// Returns the TLS credentials, or `None` if TLS is off.
     pub fn credentials(&self) -> Result<Option<Credentials>, String> {
         self.security.credentials(Asking::Mover)
     }
 
-    /// The name in the servers' certificate, if it is not the host's.
+    /// Returns the name expected in the server's certificate, if it differs from the host name.
     pub fn server_name(&self) -> Option<String> {
         self.security.server_name.clone()
     }
@@ -133,7 +141,9 @@ impl Config {
             "hal_size" => {
                 let size = parse_size(text)?;
                 if size < MIN_HAL_SIZE {
-                    return Err(format!("`{text}` is too small for one request: at least {MIN_HAL_SIZE}"));
+                    return Err(format!(
+                        "`{text}` is too small for one request; the minimum is {MIN_HAL_SIZE} bytes"
+                    ));
                 }
                 self.hal_size = size;
             }
@@ -142,7 +152,7 @@ impl Config {
                     "exact" => Some(ItemLength::Exact),
                     "padded" => Some(ItemLength::Padded),
                     "auto" => None,
-                    _ => return Err(format!("`{text}` is none of `exact`, `padded` and `auto`")),
+                    _ => return Err(format!("invalid value `{text}`; expected `exact`, `padded` or `auto`")),
                 }
             }
             "begin_timeout_ms" => {
@@ -158,12 +168,12 @@ impl Config {
         Ok(())
     }
 
-    /// The servers, in the order in which they are tried.
+    /// Returns the servers in the order in which they are tried.
     pub fn servers(&self) -> Vec<Server> {
         net::servers(&self.host, if self.security.tls { &self.security.port } else { &self.port })
     }
 
-    /// What the state machine needs to know.
+    /// Builds the state machine's configuration.
     pub fn shim(&self, fsname: String, archive_ids: Vec<u32>, nonblocking: bool) -> ShimConfig {
         ShimConfig {
             client_id: self.client_id.clone().unwrap_or_else(host_name),
@@ -173,7 +183,8 @@ impl Config {
             max_restore: self.max_restore,
             max_remove: self.max_remove,
             max_bytes: self.hal_size,
-            // lemur, which registers so, takes hai_len for the length of the data; lhsmtool_cmd wants a NUL behind it.
+            // lemur registers as non-blocking and derives the data length from `hai_len`. lhsmtool_cmd needs
+            // a NUL after the data.
             item_length: self.item_length.unwrap_or(if nonblocking {
                 ItemLength::Exact
             } else {
@@ -186,10 +197,10 @@ impl Config {
     }
 }
 
-/// The host's name up to the first dot.
+/// Returns the host name up to the first dot.
 fn host_name() -> String {
     let mut buffer = [0u8; 256];
-    // SAFETY: the last byte is left out, so that the name ends in a NUL even if it is cut.
+    // SAFETY: the length passed excludes the buffer's last byte, so even a truncated name is NUL-terminated.
     unsafe { libc::gethostname(buffer.as_mut_ptr().cast(), buffer.len() - 1) };
     let name = buffer.split(|byte| *byte == 0 || *byte == b'.').next().unwrap_or_default();
     String::from_utf8_lossy(name).into_owned()
@@ -212,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_win_over_the_file_and_keys_of_the_server_are_skipped() {
+    fn variables_override_the_file_and_server_keys_are_skipped() {
         let file = "host  one, two\n port 1\nMAX_RESTORE 2k\narchive_id 3\nbatch_archives_slices_sec 3 4\nclient_id m1\n";
         let config = from(file, &[("COORDINATOOL_PORT", "7"), ("COORDINATOOL_MAX_ARCHIVE", "-1")]).unwrap();
         let server = |host: &str| Server { host: host.into(), port: "7".into() };
@@ -236,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_non_blocking_copytool_gets_exact_lengths_unless_told_otherwise() {
+    fn a_non_blocking_copytool_gets_exact_lengths_by_default() {
         let length = |env: &[(&str, &str)], nonblocking| {
             from("", env).unwrap().shim("fs".into(), Vec::new(), nonblocking).item_length
         };
@@ -246,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_values_name_their_place() {
+    fn errors_name_the_location_of_the_invalid_value() {
         for (file, env, place) in [
             ("\nhal_size 10\n", None, ":2"),
             ("max_archive x\n", None, ":1"),

@@ -1,13 +1,14 @@
-//! A descriptor of ours in a process that is not ours.
+//! A file descriptor that this library owns inside the copytool's process.
 //!
-//! Copytools close descriptors that they did not open: all of them when they become daemons, or the one of get_fd. The
-//! number then means something else, and what we would write to it goes into a file of the copytool's.
+//! Copytools close descriptors that they did not open: all of them when they daemonize, or the one from
+//! `llapi_hsm_copytool_get_fd`. The number can then be reused, and a write by this library would corrupt one
+//! of the copytool's files.
 
 use std::io;
 use std::mem::MaybeUninit;
 use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
 
-/// A descriptor, and what it was opened as. -1 when there is none.
+/// A descriptor number (-1 if none) and the identity of the file that it was opened for.
 #[derive(Debug)]
 pub struct Descriptor {
     fd: AtomicI32,
@@ -15,25 +16,25 @@ pub struct Descriptor {
     inode: AtomicU64,
 }
 
-/// Device and inode of an open descriptor.
+/// Returns the device and inode of an open descriptor.
 fn identity(fd: i32) -> Option<(u64, u64)> {
     let mut stat = MaybeUninit::<libc::stat>::uninit();
-    // SAFETY: there is room for what fstat writes; any number may be asked about.
+    // SAFETY: `stat` is a valid output buffer, and `fstat` accepts any descriptor number.
     if unsafe { libc::fstat(fd, stat.as_mut_ptr()) } != 0 {
         return None;
     }
-    // SAFETY: fstat succeeded, so it is filled.
+    // SAFETY: `fstat` succeeded, so it initialized the buffer.
     let stat = unsafe { stat.assume_init() };
     Some((stat.st_dev, stat.st_ino))
 }
 
 impl Descriptor {
-    /// None yet.
+    /// Creates an empty descriptor.
     pub const fn none() -> Self {
         Self { fd: AtomicI32::new(-1), device: AtomicU64::new(0), inode: AtomicU64::new(0) }
     }
 
-    /// Takes over a descriptor that was just opened, in place of the one before, which is not closed.
+    /// Stores a newly opened descriptor. The previous one is not closed.
     pub fn set(&self, fd: i32) {
         self.fd.store(-1, Ordering::Release);
         let (device, inode) = identity(fd).unwrap_or_default();
@@ -42,7 +43,7 @@ impl Descriptor {
         self.fd.store(fd, Ordering::Release);
     }
 
-    /// Takes over what a system call returned.
+    /// Stores the descriptor that a system call returned, or returns that call's error.
     pub fn keep(&self, result: i32) -> io::Result<i32> {
         if result < 0 {
             return Err(io::Error::last_os_error());
@@ -51,40 +52,42 @@ impl Descriptor {
         Ok(result)
     }
 
-    /// The number; -1 when there is none.
+    /// Returns the descriptor number, or -1 if there is none.
     pub fn get(&self) -> i32 {
         self.fd.load(Ordering::Acquire)
     }
 
-    /// Device and inode.
+    /// Returns the device and inode recorded when the descriptor was opened.
     pub fn opened_as(&self) -> (u64, u64) {
         (self.device.load(Ordering::Acquire), self.inode.load(Ordering::Acquire))
     }
 
-    /// Whether the number still stands for what was opened. An eventfd, a timer and an epoll cannot be told apart by this:
-    /// all have the same inode.
+    /// Returns whether the number still refers to the file that was opened. It cannot distinguish eventfd,
+    /// timerfd and epoll descriptors, because they all share one inode.
     pub fn is_ours(&self) -> bool {
         let fd = self.get();
         fd >= 0 && identity(fd) == Some(self.opened_as())
     }
 
-    /// Whether it is what the kernel calls `anon_inode:[kind]`. As near to [`Self::is_ours`] as one can get for those.
-    pub fn is_still(&self, kind: &str) -> bool {
+    /// Returns whether the kernel lists the descriptor as `anon_inode:[kind]`. For anonymous inodes, this is
+    /// the best available substitute for [`Self::is_ours`].
+    pub fn is_anon_inode(&self, kind: &str) -> bool {
         let link = std::fs::read_link(format!("/proc/self/fd/{}", self.get()));
         link.is_ok_and(|link| link.as_os_str() == format!("anon_inode:[{kind}]").as_str())
     }
 
-    /// Forgets it without closing: it is somebody else's by now, or it may be.
+    /// Clears the descriptor without closing it, because the number may have been reused.
     pub fn forget(&self) {
         self.fd.store(-1, Ordering::Release);
     }
 
-    /// Closes it, once, unless the number is somebody else's by now. Safe in signal handlers.
+    /// Closes the descriptor at most once, and only if the number has not been reused. It may be called from
+    /// a signal handler.
     pub fn close(&self) {
         let ours = self.is_ours();
         let fd = self.fd.swap(-1, Ordering::AcqRel);
         if ours && fd >= 0 {
-            // SAFETY: it was opened by us and nobody has closed it since.
+            // SAFETY: this library opened the descriptor, and it still refers to the same file.
             unsafe { libc::close(fd) };
         }
     }
@@ -97,9 +100,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_that_means_something_else_is_left_alone() {
+    fn a_reused_descriptor_number_is_not_closed() {
         let mut ends = [0; 2];
-        // SAFETY: there is room for two descriptors.
+        // SAFETY: the array holds two descriptors.
         assert_eq!(unsafe { libc::pipe(ends.as_mut_ptr()) }, 0);
         let ours = Descriptor::none();
         assert!(!ours.is_ours());
@@ -111,7 +114,7 @@ mod tests {
         assert!(!ours.is_ours());
         ours.close();
         assert_eq!(ours.get(), -1);
-        assert!(identity(ends[0]).is_some(), "it is not ours to close");
+        assert!(identity(ends[0]).is_some(), "a reused descriptor number must not be closed");
         ours.set(ends[1]);
         ours.close();
         assert!(identity(ends[1]).is_none());

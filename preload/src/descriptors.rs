@@ -1,40 +1,41 @@
-//! The descriptors of a copytool: opened at once, mended when the copytool closes them behind our back.
+//! The library's descriptors for one copytool. They are opened at registration and reopened if the copytool
+//! closes them.
 
 use std::ffi::CStr;
 use std::io;
 
 use crate::descriptor::Descriptor;
 
-/// Descriptors, each none once it is closed.
 #[derive(Debug)]
 pub struct Descriptors {
-    /// The root of the file system.
+    /// The file system's root directory.
     pub mnt: Descriptor,
     /// `.lustre/fid`.
     pub by_fid: Descriptor,
-    /// All that recv waits for; the descriptor of get_fd.
+    /// Watches everything that recv waits for. `llapi_hsm_copytool_get_fd` returns this descriptor.
     pub epoll: Descriptor,
-    /// Deadlines of the state machine.
+    /// Fires at the state machine's next deadline.
     pub timer: Descriptor,
-    /// Wakes recv: there is work, or something that only recv may do.
+    /// Wakes recv when a list is ready or a task is pending that only recv may run.
     pub wake: Descriptor,
-    /// Where the records of ends are read.
-    pub records: Descriptor,
-    /// Where they are written.
-    pub tell: Descriptor,
-    /// The connection.
+    /// Read end of the pipe that carries [`crate::record::Record`]s.
+    pub records_reader: Descriptor,
+    /// Write end of that pipe.
+    pub records_writer: Descriptor,
+    /// The connection to the daemon.
     pub socket: Descriptor,
 }
 
-/// Room in the pipe of records, in bytes: what children tell while their parent, in a wait for them, reads nothing.
+/// Capacity of the record pipe. It must hold all records that children write while their parent waits for
+/// them without reading.
 const PIPE_BYTES: i32 = 1 << 20;
 
-/// What cannot be opened, and why.
+/// A description of the failed operation, and its error.
 pub type Failure = (String, io::Error);
 
-fn because(what: &str) -> impl FnOnce(io::Error) -> Failure {
-    let what = what.to_owned();
-    move |error| (what, error)
+fn with_context(operation: &str) -> impl FnOnce(io::Error) -> Failure {
+    let operation = operation.to_owned();
+    move |error| (operation, error)
 }
 
 fn check(result: i32) -> io::Result<()> {
@@ -42,7 +43,7 @@ fn check(result: i32) -> io::Result<()> {
 }
 
 impl Descriptors {
-    /// Opens everything but the connection.
+    /// Opens all descriptors except the socket.
     pub fn open(mnt: &CStr, nonblocking: bool) -> Result<Self, Failure> {
         let none = Descriptor::none;
         let all = Self {
@@ -51,8 +52,8 @@ impl Descriptors {
             epoll: none(),
             timer: none(),
             wake: none(),
-            records: none(),
-            tell: none(),
+            records_reader: none(),
+            records_writer: none(),
             socket: none(),
         };
         let opened = (|| {
@@ -61,122 +62,130 @@ impl Descriptors {
             all.open_timer()?;
             all.open_wake()?;
             all.open_pipe()?;
-            [&all.timer, &all.wake, &all.records].into_iter().try_for_each(|one| all.watch_for_input(one))
+            [&all.timer, &all.wake, &all.records_reader]
+                .into_iter()
+                .try_for_each(|descriptor| all.watch_for_input(descriptor))
         })();
         opened.inspect_err(|_| all.close())?;
         Ok(all)
     }
 
-    /// Closes all of them. Safe in signal handlers, and when called twice.
+    /// Closes all descriptors. It may be called repeatedly, and from a signal handler.
     pub fn close(&self) {
-        let Self { mnt, by_fid, epoll, timer, wake, records, tell, socket } = self;
-        for descriptor in [socket, timer, epoll, wake, tell, records, mnt, by_fid] {
+        let Self { mnt, by_fid, epoll, timer, wake, records_reader, records_writer, socket } = self;
+        for descriptor in [socket, timer, epoll, wake, records_writer, records_reader, mnt, by_fid] {
             descriptor.close();
         }
     }
 
     fn open_root(&self, mnt: &CStr) -> Result<(), Failure> {
-        let root = format!("cannot open the file system's root {}", mnt.to_string_lossy());
+        let root = format!("cannot open the Lustre mount point {}", mnt.to_string_lossy());
         let readable = libc::O_RDONLY | libc::O_CLOEXEC;
         // SAFETY: mnt is a NUL-terminated string.
-        let mnt = self.mnt.keep(unsafe { libc::open(mnt.as_ptr(), readable) }).map_err(because(&root))?;
+        let mnt =
+            self.mnt.keep(unsafe { libc::open(mnt.as_ptr(), readable) }).map_err(with_context(&root))?;
         // SAFETY: the name is NUL-terminated.
         let by_fid = unsafe { libc::openat(mnt, c".lustre/fid".as_ptr(), readable) };
-        self.by_fid.keep(by_fid).map_err(because("cannot open .lustre/fid"))?;
+        self.by_fid.keep(by_fid).map_err(with_context("cannot open .lustre/fid"))?;
         Ok(())
     }
 
     fn open_pipe(&self) -> Result<(), Failure> {
         let mut pipe = [-1; 2];
-        // SAFETY: there is room for the two descriptors.
+        // SAFETY: the array holds two descriptors.
         let made = check(unsafe { libc::pipe2(pipe.as_mut_ptr(), libc::O_CLOEXEC) });
-        made.map_err(because("cannot make a pipe"))?;
-        self.records.set(pipe[0]);
-        self.tell.set(pipe[1]);
-        // Only the reading end: who writes waits for room.
+        made.map_err(with_context("cannot create the library's internal pipe"))?;
+        self.records_reader.set(pipe[0]);
+        self.records_writer.set(pipe[1]);
+        // Only the read end is non-blocking. Writers block while the pipe is full.
+        //
         // SAFETY: F_SETFL takes an int.
         let flagged = check(unsafe { libc::fcntl(pipe[0], libc::F_SETFL, libc::O_NONBLOCK) });
-        flagged.map_err(because("cannot set up the pipe"))?;
-        // SAFETY: F_SETPIPE_SZ takes an int. With less room it works as well.
+        flagged.map_err(with_context("cannot make the library's internal pipe non-blocking"))?;
+        // SAFETY: F_SETPIPE_SZ takes an int. A failure is ignored, because a smaller pipe also works.
         unsafe { libc::fcntl(pipe[0], libc::F_SETPIPE_SZ, PIPE_BYTES) };
         Ok(())
     }
 
     fn open_epoll(&self, nonblocking: bool) -> Result<(), Failure> {
-        // SAFETY: no pointers.
+        // SAFETY: the call takes no pointers.
         let epoll = unsafe { libc::epoll_create1(libc::EPOLL_CLOEXEC) };
-        let epoll = self.epoll.keep(epoll).map_err(because("cannot make an epoll"))?;
+        let epoll = self.epoll.keep(epoll).map_err(with_context("cannot create an epoll descriptor"))?;
         if nonblocking {
             // SAFETY: F_SETFL takes an int.
             let flagged = check(unsafe { libc::fcntl(epoll, libc::F_SETFL, libc::O_NONBLOCK) });
-            flagged.map_err(because("cannot make the descriptor non-blocking"))?;
+            flagged.map_err(with_context("cannot make the epoll descriptor non-blocking"))?;
         }
         Ok(())
     }
 
     fn open_timer(&self) -> Result<(), Failure> {
-        // SAFETY: no pointers.
+        // SAFETY: the call takes no pointers.
         let timer =
             unsafe { libc::timerfd_create(libc::CLOCK_BOOTTIME, libc::TFD_CLOEXEC | libc::TFD_NONBLOCK) };
-        self.timer.keep(timer).map_err(because("cannot make a timer"))?;
+        self.timer.keep(timer).map_err(with_context("cannot create a timerfd"))?;
         Ok(())
     }
 
     fn open_wake(&self) -> Result<(), Failure> {
-        // SAFETY: no pointers.
+        // SAFETY: the call takes no pointers.
         let wake = unsafe { libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK) };
-        self.wake.keep(wake).map_err(because("cannot make an eventfd"))?;
+        self.wake.keep(wake).map_err(with_context("cannot create an eventfd"))?;
         Ok(())
     }
 
     fn watch_for_input(&self, descriptor: &Descriptor) -> Result<(), Failure> {
         watch(self.epoll.get(), libc::EPOLL_CTL_ADD, descriptor.get(), libc::EPOLLIN)
-            .map_err(because("cannot set up the epoll"))
+            .map_err(with_context("cannot add a descriptor to epoll"))
     }
 
-    /// Whether the epoll is ours and watches this descriptor of ours: an epoll knows what it watches by more than the number.
+    /// Returns whether the epoll descriptor is intact and watches `descriptor`. This detects a reused number,
+    /// because epoll identifies an entry by both number and open file.
     fn watches(&self, descriptor: &Descriptor) -> bool {
         watch(self.epoll.get(), libc::EPOLL_CTL_MOD, descriptor.get(), libc::EPOLLIN).is_ok()
     }
 
-    /// Whether recv can wait. A copytool that closes descriptors closes these among them.
+    /// Returns whether the epoll and wakeup descriptors are intact. A copytool that closes descriptors in
+    /// bulk closes these too.
     pub fn can_wait(&self) -> bool {
         self.watches(&self.wake)
     }
 
-    /// Replaces what the copytool has closed, but for the connection. Returns whether the epoll is a new one, in which the
-    /// connection is to be watched again.
-    pub fn mend(&self, mnt: &CStr, nonblocking: bool) -> Result<bool, Failure> {
+    /// Reopens the descriptors that the copytool has closed, except the socket. Returns whether the epoll
+    /// descriptor is new, in which case the caller must add the socket to it again.
+    pub fn repair_descriptors(&self, mnt: &CStr, nonblocking: bool) -> Result<bool, Failure> {
         if !self.mnt.is_ours() || !self.by_fid.is_ours() {
             self.mnt.close();
             self.by_fid.close();
             self.open_root(mnt)?;
         }
-        let new_pipe = !self.records.is_ours() || !self.tell.is_ours();
+        let new_pipe = !self.records_reader.is_ours() || !self.records_writer.is_ours();
         if new_pipe {
-            self.records.close();
-            self.tell.close();
+            self.records_reader.close();
+            self.records_writer.close();
             self.open_pipe()?;
         }
-        let same_epoll = [&self.timer, &self.wake, &self.records].into_iter().any(|one| self.watches(one));
+        let same_epoll = [&self.timer, &self.wake, &self.records_reader]
+            .into_iter()
+            .any(|descriptor| self.watches(descriptor));
         if !same_epoll {
             self.epoll.forget();
             for (descriptor, kind) in [(&self.timer, "timerfd"), (&self.wake, "eventfd")] {
-                if !descriptor.is_still(kind) {
+                if !descriptor.is_anon_inode(kind) {
                     descriptor.forget();
                 }
             }
         }
-        self.mend_waiting(nonblocking, same_epoll).inspect_err(|_| {
+        self.repair_epoll_set(nonblocking, same_epoll).inspect_err(|_| {
             if !same_epoll {
-                // So that the next attempt begins with nothing again.
+                // Close the partly configured epoll, so that the next attempt starts from scratch.
                 self.epoll.close();
             }
         })?;
         Ok(!same_epoll)
     }
 
-    fn mend_waiting(&self, nonblocking: bool, same_epoll: bool) -> Result<(), Failure> {
+    fn repair_epoll_set(&self, nonblocking: bool, same_epoll: bool) -> Result<(), Failure> {
         if !same_epoll {
             self.open_epoll(nonblocking)?;
         }
@@ -193,14 +202,14 @@ impl Descriptors {
                 self.watch_for_input(descriptor)?;
             }
         }
-        if !self.watches(&self.records) {
-            self.watch_for_input(&self.records)?;
+        if !self.watches(&self.records_reader) {
+            self.watch_for_input(&self.records_reader)?;
         }
         Ok(())
     }
 }
 
-/// Adds, changes or removes what an epoll watches.
+/// Calls `epoll_ctl` to add, modify or remove a watched descriptor.
 pub fn watch(epoll: i32, operation: i32, fd: i32, events: i32) -> io::Result<()> {
     let mut event = libc::epoll_event { events: events as u32, u64: 0 };
     // SAFETY: the event is valid for the call.

@@ -1,4 +1,5 @@
-//! Carries out what the state machine says: sockets, the timer, the pipe of records.
+//! Drives the mover state machine: performs its effects, and feeds it events from the socket, the timer and
+//! the record pipe.
 
 use std::io;
 use std::time::Duration;
@@ -11,170 +12,172 @@ use coordinatool_tls::mover::{FileError, Keys, server_name};
 use lustreapi_sys::abi::{hsm_action_list, lu_fid};
 use lustreapi_sys::{Fid, abi, ioctl};
 
-use crate::channel::{Came, Channel, Secure};
+use crate::channel::{Channel, Decrypted, TlsSettings};
 use crate::descriptors::watch;
 use crate::handle::Handle;
 use crate::net::{self, Address, Server};
 use crate::record::{self, Kind, Record};
 use crate::{attempts, clock, log};
 
-const CLOSED: &str = "the server closed the connection";
-const CLOSED_EARLY: &str =
-    "the server closed the connection instead of speaking TLS: is this its port for TLS?";
+const CLOSED_BY_PEER: &str = "the coordinator closed the connection";
+const CLOSED_DURING_TLS_HANDSHAKE: &str =
+    "the coordinator closed the connection during the TLS handshake; check that this is its TLS port";
 
-/// The connection.
+/// The current connection.
 #[derive(Debug)]
 struct Socket {
     conn: u64,
     fd: i32,
     connecting: bool,
-    /// How to speak, once connected.
-    secure: Option<Secure>,
+    /// The TLS parameters to use once the TCP connection is established.
+    tls_settings: Option<TlsSettings>,
     channel: Option<Channel>,
-    /// Whether the epoll watches for room to send.
-    watching_room: bool,
-    /// See [`Address::unnamed`].
-    unnamed: Option<u16>,
+    /// Whether epoll also watches the socket for writability.
+    watching_writable: bool,
+    /// See [`Address::fallback_port`].
+    fallback_port: Option<u16>,
 }
 
-/// Something that may block, done by recv without the lock.
+/// A task that may block. Recv runs it after releasing the lock.
 #[derive(Debug)]
-pub enum Chore {
-    /// Does the file still exist?
+pub enum BlockingTask {
+    /// Check whether the request's file still exists.
     Probe(RequestKey),
-    /// Tell the MDT that a request failed.
+    /// Report to the MDT that a request failed with this errno.
     End(Box<ActionItem>, i32),
 }
 
-/// How to prove to servers who we are.
+/// The mover's TLS configuration.
 #[derive(Debug)]
 pub struct Security {
-    /// Certificate or key, read again when the files change.
+    /// The certificate or pre-shared key. It is reloaded when its files change.
     pub keys: Keys,
-    /// The name in the certificate, if it is not the host's.
+    /// The name expected in the server's certificate, if it differs from the host name.
     pub server_name: Option<String>,
 }
 
-/// Everything behind the lock.
+/// The connection state, protected by the handle's lock.
 #[derive(Debug)]
 pub struct Engine {
     shim: Shim,
     servers: Vec<Server>,
-    /// The addresses, and for each the name in the certificate of whoever is there.
+    /// The resolved addresses, each with the name expected in its server's certificate.
     addresses: Vec<(Address, String)>,
     security: Option<Security>,
-    /// All names are unknown, for good.
-    hopeless: bool,
-    /// Names are to be resolved by somebody who may block.
+    /// The last name lookup failed permanently for every server.
+    unresolvable: bool,
+    /// A name lookup is pending until a caller is allowed to block.
     resolve: bool,
     socket: Option<Socket>,
     effects: Vec<Effect>,
-    /// The list that the copytool is reading, in words so that it is aligned.
+    /// The list that the copytool is reading, stored as `u64` for alignment.
     list: Vec<u64>,
     armed: Option<Mono>,
-    chores: Vec<Chore>,
+    blocking_tasks: Vec<BlockingTask>,
     buffer: Vec<u8>,
 }
 
 impl Engine {
-    /// An engine that has done nothing yet.
     pub fn new(shim: Shim, servers: Vec<Server>, security: Option<Security>) -> Self {
         Self {
             shim,
             servers,
             addresses: Vec::new(),
             security,
-            hopeless: false,
+            unresolvable: false,
             resolve: false,
             socket: None,
             effects: Vec::new(),
             list: Vec::new(),
             armed: None,
-            chores: Vec::new(),
+            blocking_tasks: Vec::new(),
             buffer: vec![0; 64 << 10],
         }
     }
 
-    /// Whether no server has an address, and none ever will without another configuration.
-    pub fn hopeless(&self) -> bool {
-        self.hopeless
+    /// Returns whether no server name can be resolved until the configuration is changed.
+    pub fn unresolvable(&self) -> bool {
+        self.unresolvable
     }
 
-    /// Whether a server knows us.
+    /// Returns whether the handshake with a daemon has succeeded.
     pub fn is_ready(&self) -> bool {
         self.shim.is_ready()
     }
 
-    /// From now on work is fetched even while the copytool is not in recv.
+    /// Fetches work from now on even while the copytool is not in recv.
     pub fn set_eager(&mut self) {
         self.shim.set_eager();
     }
 
-    /// Does all that can be done without waiting: names are resolved only where that may block.
+    /// Does all pending work that does not block. Name lookups can block, so they run only if `may_resolve`
+    /// is set.
     pub fn run(&mut self, handle: &'static Handle, may_resolve: bool) {
-        if self.socket.as_ref().and_then(|socket| socket.channel.as_ref()).is_some_and(Channel::is_anothers) {
-            self.lost(handle, "this process was forked: it makes a connection of its own");
+        if self.socket.as_ref().and_then(|socket| socket.channel.as_ref()).is_some_and(Channel::is_inherited)
+        {
+            self.disconnect(handle, "this process was forked and cannot reuse its parent's TLS session");
         }
         if !handle.fds().can_wait() {
-            self.mend(handle);
+            self.repair_descriptors(handle);
         }
-        // A busy peer must not keep us here for ever: what is left makes the epoll ready at once.
+        // Limit the iterations, so that a busy peer cannot hold the caller forever. Remaining input keeps
+        // epoll ready.
         for _ in 0..16 {
             let mut busy = self.read_records(handle);
             busy |= self.read_socket(handle);
             self.feed(Event::Tick);
-            busy |= self.carry_out(handle, may_resolve);
+            busy |= self.apply_effects(handle, may_resolve);
             self.flush(handle);
             if !busy {
                 break;
             }
         }
-        self.settle(handle);
+        self.prepare_to_wait(handle);
     }
 
-    /// Replaces descriptors that the copytool has closed.
-    pub fn mend(&mut self, handle: &'static Handle) {
-        if handle.is_dead() {
+    /// Reopens the descriptors that the copytool has closed.
+    pub fn repair_descriptors(&mut self, handle: &'static Handle) {
+        if handle.is_unregistered() {
             return;
         }
-        let new_epoll = handle.mend();
-        // A new timer is not set.
+        let new_epoll = handle.repair_descriptors();
+        // The timer may have been replaced, so force it to be armed again.
         self.armed = None;
         let Some(socket) = &mut self.socket else { return };
         if !handle.fds().socket.is_ours() {
             handle.fds().socket.forget();
-            self.lost(handle, "the copytool closed it");
+            self.disconnect(handle, "the copytool closed the library's socket");
         } else if new_epoll {
-            socket.watching_room = true;
+            socket.watching_writable = true;
             let events = libc::EPOLLIN | libc::EPOLLOUT;
             if let Err(error) = watch(handle.fds().epoll.get(), libc::EPOLL_CTL_ADD, socket.fd, events) {
-                self.lost(handle, &error.to_string());
+                self.disconnect(handle, &error.to_string());
             }
         }
     }
 
-    /// The copytool waits for work.
+    /// Requests work from the daemon, because the copytool is waiting in recv.
     pub fn want_work(&mut self, handle: &'static Handle, may_resolve: bool) {
         self.feed(Event::WorkWanted);
-        self.carry_out(handle, may_resolve);
+        self.apply_effects(handle, may_resolve);
         self.flush(handle);
-        self.settle(handle);
+        self.prepare_to_wait(handle);
     }
 
-    /// What may block and has to be done; afterwards [`Self::probed`] takes the answers.
-    pub fn chores(&mut self) -> Vec<Chore> {
-        std::mem::take(&mut self.chores)
+    /// Removes and returns the pending blocking tasks. Pass the result of each probe to [`Self::probed`].
+    pub fn blocking_tasks(&mut self) -> Vec<BlockingTask> {
+        std::mem::take(&mut self.blocking_tasks)
     }
 
-    /// The answer to a probe.
+    /// Feeds the result of a [`BlockingTask::Probe`] to the state machine.
     pub fn probed(&mut self, handle: &'static Handle, key: RequestKey, gone: bool) {
         self.feed(Event::Probed { key, gone });
-        self.carry_out(handle, false);
+        self.apply_effects(handle, false);
         self.flush(handle);
-        self.settle(handle);
+        self.prepare_to_wait(handle);
     }
 
-    /// The next list, valid until this is called again, and its length.
+    /// Returns the next action list and its length. The pointer is valid until the next call.
     pub fn next_list(&mut self) -> Option<(*mut hsm_action_list, usize)> {
         let bytes = self.shim.take_list(clock::now())?;
         self.list.clear();
@@ -187,7 +190,7 @@ impl Engine {
         Some((self.list.as_mut_ptr().cast(), bytes.len()))
     }
 
-    /// Forgets that recv was woken. To be called before looking, so that nothing is missed.
+    /// Resets the wakeup eventfd. Call it before checking for work, so that no wakeup is lost.
     pub fn clear_wake(&mut self, handle: &Handle) {
         drain_counter(handle.fds().wake.get());
     }
@@ -196,13 +199,14 @@ impl Engine {
         self.shim.handle(clock::now(), event, &mut self.effects);
     }
 
-    /// Reads what threads and children wrote.
+    /// Processes the records that other threads and forked children have written. Returns whether there were
+    /// any.
     fn read_records(&mut self, handle: &'static Handle) -> bool {
         let mut any = false;
         loop {
             let mut bytes = [0; record::LEN];
-            let pipe = handle.fds().records.get();
-            // SAFETY: there is room for the record. Records are written and read in one piece.
+            let pipe = handle.fds().records_reader.get();
+            // SAFETY: the pointer and length are those of `bytes`. Records are written and read atomically.
             let n = unsafe { libc::read(pipe, bytes.as_mut_ptr().cast(), bytes.len()) };
             if n <= 0 {
                 return any;
@@ -210,7 +214,7 @@ impl Engine {
             any = true;
             match Record::decode(&bytes) {
                 Some(record) if n as usize == record::LEN => self.record(handle, &record),
-                _ => log::line(Level::Error, "skipping something in our pipe that is not ours"),
+                _ => log::line(Level::Error, "skipping invalid data in the library's internal pipe"),
             }
         }
     }
@@ -218,7 +222,7 @@ impl Engine {
     fn record(&mut self, handle: &'static Handle, record: &Record) {
         let Record { key, dfid, status, unheard, cancel, .. } = *record;
         if record.kind != Kind::Begun && record.pid != clock::pid() {
-            attempts::ended_elsewhere(handle, &key, cancel);
+            attempts::remove_ended_in_child(handle, &key, cancel);
         }
         let event = match record.kind {
             Kind::Begun => Event::Begun { key },
@@ -229,7 +233,8 @@ impl Engine {
         self.feed(event);
     }
 
-    /// Reads what the daemon sent, up to a megabyte at a time.
+    /// Completes a pending connection attempt, or reads up to 1 MiB from the daemon. Returns whether it made
+    /// progress.
     fn read_socket(&mut self, handle: &'static Handle) -> bool {
         let Some(socket) = &mut self.socket else { return false };
         let conn = socket.conn;
@@ -238,20 +243,20 @@ impl Engine {
                 None => return false,
                 Some(Ok(())) => {
                     socket.connecting = false;
-                    let trusted = socket.unnamed.map_or(Ok(()), net::check_listener);
-                    let secure = socket.secure.take();
-                    match trusted.and_then(|()| Channel::new(secure)) {
+                    let trusted = socket.fallback_port.map_or(Ok(()), net::check_listener);
+                    let tls_settings = socket.tls_settings.take();
+                    match trusted.and_then(|()| Channel::new(tls_settings)) {
                         Ok(channel) => {
-                            let stands = channel.stands();
+                            let established = channel.established();
                             socket.channel = Some(channel);
-                            if stands {
+                            if established {
                                 self.feed(Event::Connected { conn });
                             }
                         }
-                        Err(reason) => self.lost(handle, &reason),
+                        Err(reason) => self.disconnect(handle, &reason),
                     }
                 }
-                Some(Err(error)) => self.lost(handle, &error.to_string()),
+                Some(Err(error)) => self.disconnect(handle, &error.to_string()),
             }
             return true;
         }
@@ -262,23 +267,26 @@ impl Engine {
             match net::receive(fd, &mut buffer) {
                 Ok(0) => {
                     let channel = self.socket.as_ref().and_then(|socket| socket.channel.as_ref());
-                    let stands = channel.is_none_or(Channel::stands);
-                    self.lost(handle, if stands { CLOSED } else { CLOSED_EARLY });
+                    let established = channel.is_none_or(Channel::established);
+                    self.disconnect(
+                        handle,
+                        if established { CLOSED_BY_PEER } else { CLOSED_DURING_TLS_HANDSHAKE },
+                    );
                 }
                 Ok(n) => {
                     any = true;
-                    self.came(handle, conn, &buffer[..n]);
+                    self.handle_received(handle, conn, &buffer[..n]);
                     if self.socket.as_ref().is_none_or(|socket| socket.conn != conn) {
                         break;
                     }
-                    // Whatever it was, it may have ended the connection.
+                    // Stop reading if this data made the state machine close the connection.
                     if !self.effects.iter().any(|effect| matches!(effect, Effect::Close { .. })) {
                         continue;
                     }
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(error) => self.lost(handle, &error.to_string()),
+                Err(error) => self.disconnect(handle, &error.to_string()),
             }
             break;
         }
@@ -286,26 +294,26 @@ impl Engine {
         any
     }
 
-    /// Takes bytes of the socket.
-    fn came(&mut self, handle: &'static Handle, conn: u64, bytes: &[u8]) {
+    /// Decrypts bytes from the socket if necessary, and feeds them to the state machine.
+    fn handle_received(&mut self, handle: &'static Handle, conn: u64, bytes: &[u8]) {
         let Some(channel) = self.socket.as_mut().and_then(|socket| socket.channel.as_mut()) else { return };
         if channel.is_plain() {
             return self.feed(Event::Received { conn, bytes });
         }
-        let Came { stands, plain, failure } = channel.received(bytes);
-        if stands {
+        let Decrypted { established, plain, failure } = channel.received(bytes);
+        if established {
             self.feed(Event::Connected { conn });
         }
         if !plain.is_empty() {
             self.feed(Event::Received { conn, bytes: &plain });
         }
         if let Some(failure) = failure {
-            self.lost(handle, &failure);
+            self.disconnect(handle, &failure);
         }
     }
 
-    /// The connection is gone.
-    fn lost(&mut self, handle: &'static Handle, reason: &str) {
+    /// Closes the connection and reports the failure to the state machine.
+    fn disconnect(&mut self, handle: &'static Handle, reason: &str) {
         if let Some(conn) = self.close(handle) {
             self.feed(Event::Disconnected { conn, reason });
         }
@@ -314,12 +322,13 @@ impl Engine {
     fn close(&mut self, handle: &Handle) -> Option<u64> {
         let mut socket = self.socket.take()?;
         if let Some(channel) =
-            socket.channel.as_mut().filter(|channel| !channel.is_anothers() && !channel.is_plain())
+            socket.channel.as_mut().filter(|channel| !channel.is_inherited() && !channel.is_plain())
         {
             channel.close();
             let _ = net::send(socket.fd, &channel.out);
         }
-        // Nothing can be done about an error; closing would remove it too, were it not for forked children.
+        // Remove the socket explicitly: closing it is not enough while a forked child has it open. An error
+        // cannot be handled.
         let _ = watch(handle.fds().epoll.get(), libc::EPOLL_CTL_DEL, socket.fd, 0);
         if handle.fds().socket.is_ours() {
             net::shutdown(socket.fd);
@@ -328,8 +337,8 @@ impl Engine {
         Some(socket.conn)
     }
 
-    /// Carries out what the state machine asked for. Returns whether there was anything.
-    fn carry_out(&mut self, handle: &'static Handle, may_resolve: bool) -> bool {
+    /// Performs the pending effects. Returns whether there were any.
+    fn apply_effects(&mut self, handle: &'static Handle, may_resolve: bool) -> bool {
         let mut any = false;
         if self.resolve && may_resolve {
             any = true;
@@ -340,13 +349,13 @@ impl Engine {
             any = true;
             let effects = std::mem::take(&mut self.effects);
             for effect in effects {
-                self.one(handle, effect, may_resolve);
+                self.apply_effect(handle, effect, may_resolve);
             }
         }
         any
     }
 
-    fn one(&mut self, handle: &'static Handle, effect: Effect, may_resolve: bool) {
+    fn apply_effect(&mut self, handle: &'static Handle, effect: Effect, may_resolve: bool) {
         match effect {
             Effect::Resolve if may_resolve => self.resolve_names(),
             Effect::Resolve => self.resolve = true,
@@ -365,8 +374,8 @@ impl Engine {
             }
             Effect::Refused { key } => handle.shared.refuse(&key),
             Effect::Revived { key } => handle.shared.revive(&key),
-            Effect::Probe { key } => self.chores.push(Chore::Probe(key)),
-            Effect::EndAtLustre { item, errno } => self.chores.push(Chore::End(item, errno)),
+            Effect::Probe { key } => self.blocking_tasks.push(BlockingTask::Probe(key)),
+            Effect::EndAtLustre { item, errno } => self.blocking_tasks.push(BlockingTask::End(item, errno)),
             Effect::Log { level, text } => log::line(level, &text),
         }
     }
@@ -375,25 +384,27 @@ impl Engine {
         let mut found = Vec::new();
         let mut transient = false;
         for server in &self.servers {
-            let resolved = net::resolve(server).or_else(|error| match error.instead {
-                // Addresses that somebody has named are better than this host.
-                Some(host) if self.addresses.iter().all(|(address, _)| address.unnamed.is_some()) => {
+            let resolved = net::resolve(server).or_else(|error| match error.fallback_host {
+                // Fall back to the local host only if no configured name has ever been resolved.
+                Some(host) if self.addresses.iter().all(|(address, _)| address.fallback_port.is_some()) => {
                     if self.addresses.is_empty() {
                         let text = format!(
-                            "nobody knows the name `{}`, the default of `host`: looking for the daemon on this host ({host}). If \
-                             it is another one, set `host` to its name in {DEFAULT_PATH}",
+                            "cannot resolve `{}`, the default value of `host`; trying the \
+                                 coordinator on this host ({host}) instead. If it runs elsewhere, set \
+                                 `host` in {DEFAULT_PATH}",
                             server.host
                         );
                         log::line(Level::Warn, &text);
                     }
-                    net::resolve_here(server, host)
+                    net::resolve_fallback(server, host)
                 }
                 _ => Err(error),
             });
             match resolved {
                 Ok(addresses) => {
-                    let told = self.security.as_ref().and_then(|security| security.server_name.as_ref());
-                    let name = told.unwrap_or(&server.host);
+                    let configured_name =
+                        self.security.as_ref().and_then(|security| security.server_name.as_ref());
+                    let name = configured_name.unwrap_or(&server.host);
                     found.extend(addresses.into_iter().map(|address| (address, name.clone())));
                 }
                 Err(error) => {
@@ -402,7 +413,7 @@ impl Engine {
                 }
             }
         }
-        self.hopeless = found.is_empty() && !transient;
+        self.unresolvable = found.is_empty() && !transient;
         let servers = found.len();
         if servers > 0 {
             self.addresses = found;
@@ -410,27 +421,32 @@ impl Engine {
         self.feed(Event::Resolved { servers });
     }
 
-    /// What to begin TLS with, if that is to be spoken. Reads the files again if they have changed.
-    fn secure(&mut self, server: usize) -> Result<Option<Secure>, String> {
+    /// Returns the TLS parameters for a server, or `None` if TLS is off. Reloads the key files if they have
+    /// changed.
+    fn tls_settings(&mut self, server: usize) -> Result<Option<TlsSettings>, String> {
         let Some(security) = &mut self.security else { return Ok(None) };
         let Some((_, name)) = self.addresses.get(server) else { return Ok(None) };
         let name = server_name(name)?;
-        let complain = |error: &FileError| {
-            log::line(Level::Warn, &format!("TLS: what was read before stays in use: {error}"));
+        let warn = |error: &FileError| {
+            log::line(
+                Level::Warn,
+                &format!("cannot reload the TLS credentials: {error}; keeping the previous ones"),
+            );
         };
-        let config = security.keys.fresh(complain).map_err(|error| format!("TLS: {error}"))?;
-        Ok(Some(Secure { config, name }))
+        let config =
+            security.keys.fresh(warn).map_err(|error| format!("cannot load the TLS credentials: {error}"))?;
+        Ok(Some(TlsSettings { config, name }))
     }
 
     fn connect(&mut self, handle: &'static Handle, conn: u64, server: usize) {
-        let secure = match self.secure(server) {
-            Ok(secure) => secure,
+        let tls_settings = match self.tls_settings(server) {
+            Ok(tls_settings) => tls_settings,
             Err(reason) => return self.feed(Event::Disconnected { conn, reason: &reason }),
         };
         let Some((address, _)) = self.addresses.get(server) else { return };
-        let unnamed = address.unnamed;
+        let fallback_port = address.fallback_port;
         let attempt = net::connect(address).and_then(|fd| {
-            // Writable means connected or failed.
+            // The socket becomes writable when the connection attempt succeeds or fails.
             let epoll = handle.fds().epoll.get();
             watch(epoll, libc::EPOLL_CTL_ADD, fd, libc::EPOLLIN | libc::EPOLLOUT)
                 .inspect_err(|_| net::close(fd))?;
@@ -441,14 +457,22 @@ impl Engine {
                 handle.fds().socket.set(fd);
                 let connecting = true;
                 let channel = None;
-                let watching_room = true;
-                self.socket = Some(Socket { conn, fd, connecting, secure, channel, watching_room, unnamed });
+                let watching_writable = true;
+                self.socket = Some(Socket {
+                    conn,
+                    fd,
+                    connecting,
+                    tls_settings,
+                    channel,
+                    watching_writable,
+                    fallback_port,
+                });
             }
             Err(error) => self.feed(Event::Disconnected { conn, reason: &error.to_string() }),
         }
     }
 
-    /// Sends what can be sent, and watches for room if that is not all.
+    /// Writes as much pending output as the socket accepts, and watches for writability if some remains.
     fn flush(&mut self, handle: &'static Handle) {
         let Some(socket) = &mut self.socket else { return };
         if socket.connecting {
@@ -469,27 +493,27 @@ impl Engine {
             }
         }
         channel.out.drain(..sent);
-        let want_room = !channel.out.is_empty();
-        if want_room != socket.watching_room {
-            let events = if want_room { libc::EPOLLIN | libc::EPOLLOUT } else { libc::EPOLLIN };
+        let has_unsent = !channel.out.is_empty();
+        if has_unsent != socket.watching_writable {
+            let events = if has_unsent { libc::EPOLLIN | libc::EPOLLOUT } else { libc::EPOLLIN };
             let epoll = handle.fds().epoll.get();
             match watch(epoll, libc::EPOLL_CTL_MOD, socket.fd, events) {
-                Ok(()) => socket.watching_room = want_room,
+                Ok(()) => socket.watching_writable = has_unsent,
                 Err(error) => failure = Some(error.to_string()),
             }
         }
         if let Some(failure) = failure {
-            self.lost(handle, &failure);
-            self.carry_out(handle, false);
+            self.disconnect(handle, &failure);
+            self.apply_effects(handle, false);
         }
     }
 
-    /// Leaves everything so that whoever waits is woken when there is something to do.
-    fn settle(&mut self, handle: &'static Handle) {
+    /// Publishes the lease, arms the timer, and wakes recv if it has work to do.
+    fn prepare_to_wait(&mut self, handle: &'static Handle) {
         let now = clock::now();
         handle.shared.pumped(now, self.shim.lease_until());
         self.arm(handle, now);
-        if self.shim.has_list() || self.resolve || !self.chores.is_empty() {
+        if self.shim.has_list() || self.resolve || !self.blocking_tasks.is_empty() {
             handle.wake();
         }
     }
@@ -502,7 +526,7 @@ impl Engine {
             return;
         }
         self.armed = deadline;
-        // Zero would disarm it; a deadline that has passed fires at once.
+        // A zero delay would disarm the timer, so use a minimal delay for a deadline that has passed.
         let delay = deadline.map_or(Duration::ZERO, |at| at.since(now).max(Duration::from_micros(100)));
         let value = libc::timespec {
             tv_sec: libc::time_t::try_from(delay.as_secs()).unwrap_or(libc::time_t::MAX),
@@ -510,28 +534,28 @@ impl Engine {
         };
         let zero = libc::timespec { tv_sec: 0, tv_nsec: 0 };
         let setting = libc::itimerspec { it_interval: zero, it_value: value };
-        // SAFETY: the setting is valid for the call, the old one is not asked for.
+        // SAFETY: `setting` is valid for the call, and the output pointer may be null.
         unsafe { libc::timerfd_settime(timer, 0, &setting, std::ptr::null_mut()) };
     }
 }
 
-/// Reads a timer's or eventfd's counter. Returns whether it had counted.
+/// Resets the counter of a timerfd or eventfd. Returns whether it was nonzero.
 fn drain_counter(fd: i32) -> bool {
     let mut count = 0u64;
-    // SAFETY: there is room for the eight bytes; these descriptors do not block.
+    // SAFETY: `count` is eight bytes long. These descriptors are non-blocking.
     unsafe { libc::read(fd, std::ptr::from_mut(&mut count).cast(), 8) == 8 }
 }
 
-fn log_bytes(what: &str, bytes: &[u8]) {
+fn log_bytes(operation: &str, bytes: &[u8]) {
     if log::enabled(Level::Debug) {
-        log::line(Level::Debug, &format!("{what} {}", String::from_utf8_lossy(bytes)));
+        log::line(Level::Debug, &format!("{operation} {}", String::from_utf8_lossy(bytes)));
     }
 }
 
-/// Whether the file of this FID is gone.
+/// Returns whether the file with this FID no longer exists.
 pub fn is_gone(handle: &Handle, fid: &Fid) -> bool {
     let Ok(name) = std::ffi::CString::new(fid.file_name()) else { return false };
-    // SAFETY: all zero is a valid stat buffer, which the call fills.
+    // SAFETY: a zeroed `stat` is a valid output buffer.
     let mut stat: libc::stat = unsafe { std::mem::zeroed() };
     // SAFETY: the name is NUL-terminated and the buffer valid.
     let rc =
@@ -539,7 +563,7 @@ pub fn is_gone(handle: &Handle, fid: &Fid) -> bool {
     rc < 0 && io::Error::last_os_error().raw_os_error() == Some(libc::ENOENT)
 }
 
-/// Ends a request at the MDT with an error, without an attempt.
+/// Reports a request as failed to the MDT although the copytool never began it.
 pub fn end_at_lustre(handle: &Handle, item: &ActionItem, errno: i32) {
     let fid = lu_fid::from(item.fid);
     let copy = abi::hsm_copy {
@@ -559,6 +583,9 @@ pub fn end_at_lustre(handle: &Handle, item: &ActionItem, errno: i32) {
     let rc = unsafe { libc::ioctl(handle.mnt_fd(), ioctl::HSM_COPY_END, &copy) };
     if rc < 0 {
         let error = io::Error::last_os_error();
-        log::line(Level::Warn, &format!("cannot end {} at the MDT: {error}", item.fid));
+        log::line(
+            Level::Warn,
+            &format!("cannot report the failed request for {} to the MDT: {error}", item.fid),
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! The object that a copytool holds in place of liblustreapi's.
+//! The copytool handle that this library returns in place of liblustreapi's.
 
 use std::cell::UnsafeCell;
 use std::ffi::{CStr, CString, c_char, c_int};
@@ -18,59 +18,61 @@ use crate::record::Record;
 use crate::shared::Shared;
 use crate::{attempts, clock, log, net, real};
 
-/// Neither liblustreapi's magic nor that of the C library: a call that we do not stand in for answers EINVAL.
+/// Differs from the magic numbers of liblustreapi and the C library, so that a function we do not wrap fails
+/// with EINVAL.
 const MAGIC: u32 = 0xC0BE_5123;
 
-/// How long register waits for a server. After that the copytool starts all the same, and recv goes on trying.
-const REGISTER_PATIENCE: Duration = Duration::from_secs(5);
-/// Milliseconds between two attempts at opening descriptors again.
-const MEND_PAUSE: u64 = 100;
-/// How often a tenth of a second is waited for room in the pipe of records before one is given up.
-const TELL_WAITS: u32 = 600;
+/// How long registration waits for the daemon. After that the copytool starts anyway, and recv keeps trying
+/// to connect.
+const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Delay in milliseconds between attempts to reopen descriptors.
+const REPAIR_RETRY_MS: u64 = 100;
+/// Maximum number of waits for the record pipe, of up to 100 ms each, before a record is dropped.
+const MAX_RECORD_WAITS: u32 = 600;
 
-/// A copytool. It is made by register and never freed: unregister is called in signal handlers, and other threads may be
-/// using it.
+/// A registered copytool. It is never freed, because unregistering can happen in a signal handler while other
+/// threads still use it.
 ///
-/// The head is what the real begin and end look at; everything else is ours.
+/// The real liblustreapi reads only `head`. The other fields are private to this library.
 #[derive(Debug)]
 #[repr(C)]
 pub struct Handle {
     head: UnsafeCell<hsm_copytool_private>,
-    /// Set by unregister.
-    dead: AtomicBool,
-    /// What threads and children have in common.
+    unregistered: AtomicBool,
+    /// State shared with forked children.
     pub shared: &'static Shared,
     lock: PidLock,
     engine: UnsafeCell<Engine>,
     fds: Descriptors,
-    /// How many calls are under way: as long as there are any, nothing is closed under their feet.
-    inside: AtomicUsize,
-    /// Whether recv does not block, as was last seen.
+    /// Number of calls in progress. Descriptors are not closed while it is nonzero.
+    active_calls: AtomicUsize,
+    /// The last observed `O_NONBLOCK` setting for recv.
     nonblocking: AtomicBool,
-    /// The copytool registered before.
-    before: AtomicPtr<Self>,
+    /// The previously registered copytool; see [`LAST_REGISTERED`].
+    previous: AtomicPtr<Self>,
 }
 
-/// The copytool registered last; each knows the one before. For finding out whether a file system has one already.
-static LAST: AtomicPtr<Handle> = AtomicPtr::new(ptr::null_mut());
+/// Head of the linked list of registered copytools, used to detect a second registration for the same file
+/// system.
+static LAST_REGISTERED: AtomicPtr<Handle> = AtomicPtr::new(ptr::null_mut());
 
-/// A call that is under way.
+/// Guard for a call in progress. The last guard dropped after unregistering closes the descriptors.
 #[derive(Debug)]
-pub struct Inside(&'static Handle);
+pub struct ActiveCall(&'static Handle);
 
-impl Drop for Inside {
+impl Drop for ActiveCall {
     fn drop(&mut self) {
-        if self.0.inside.fetch_sub(1, Ordering::SeqCst) == 1 && self.0.is_dead() {
+        if self.0.active_calls.fetch_sub(1, Ordering::SeqCst) == 1 && self.0.is_unregistered() {
             self.0.close();
         }
     }
 }
 
-// SAFETY: everything but head and engine is atomic. The engine is reached only under the lock; head's descriptors are
-// written when they are closed or replaced only, where liblustreapi itself makes no stronger promise to threads that still
-// use them.
+// SAFETY: all mutable state except `head` and `engine` is atomic. `engine` is accessed only under the lock.
+// The descriptors in `head` are written only when they are closed or replaced, and liblustreapi gives no
+// stronger guarantee to threads that still use them.
 unsafe impl Sync for Handle {}
-// SAFETY: nothing in it belongs to one thread.
+// SAFETY: no field is tied to a particular thread.
 unsafe impl Send for Handle {}
 
 fn errno(error: &io::Error) -> c_int {
@@ -78,27 +80,27 @@ fn errno(error: &io::Error) -> c_int {
 }
 
 impl Handle {
-    /// The handle behind a copytool's pointer, if it is one of ours.
+    /// Returns the handle behind a copytool pointer if this library created it.
     ///
     /// # Safety
     ///
-    /// `ct` is null, or points to what register made, ours or liblustreapi's.
+    /// `ct` must be null or come from a register function, either ours or liblustreapi's.
     pub unsafe fn of(ct: *const hsm_copytool_private) -> Option<&'static Self> {
-        // SAFETY: every kind of copytool begins with its magic.
+        // SAFETY: every kind of copytool handle starts with its magic number.
         let magic = unsafe { ct.cast::<u32>().as_ref() }?;
         if *magic != MAGIC {
             return None;
         }
-        // SAFETY: with our magic it is a handle, which is never freed.
+        // SAFETY: our magic number implies a `Handle`, which is never freed.
         unsafe { ct.cast::<Self>().as_ref() }
     }
 
-    /// What stands for this handle in the copytool.
+    /// Returns the pointer that represents this handle in the C API.
     pub fn as_ct(&'static self) -> *mut hsm_copytool_private {
         self.head.get()
     }
 
-    /// Registers: opens the file system, reads the configuration, and tries to reach a server for a short while.
+    /// Reads the configuration, opens the file system and briefly tries to connect to the daemon.
     pub fn register(mnt: &CStr, archives: &[c_int], flags: c_int) -> Result<&'static Self, c_int> {
         let archive_ids = archive_ids(archives)?;
         let config =
@@ -110,14 +112,17 @@ impl Handle {
         let security = security(&config)?;
         let fsname = fsname(mnt)?;
         let nonblocking = flags & libc::O_NONBLOCK != 0;
-        let fds = Descriptors::open(mnt, nonblocking).map_err(|(what, error)| {
-            log::line(Level::Error, &format!("{what}: {error}"));
+        let fds = Descriptors::open(mnt, nonblocking).map_err(|(operation, error)| {
+            log::line(Level::Error, &format!("{operation}: {error}"));
             errno(&error)
         })?;
         if Self::is_registered(fds.mnt.opened_as()) {
             fds.close();
             let mnt = mnt.to_string_lossy();
-            log::line(Level::Error, &format!("a copytool is registered for {mnt} already"));
+            log::line(
+                Level::Error,
+                &format!("cannot register the copytool: this process already has one registered for {mnt}"),
+            );
             return Err(-libc::EEXIST);
         }
         let shared = Shared::new().map_err(|error| {
@@ -137,18 +142,18 @@ impl Handle {
         let engine = Engine::new(shim, config.servers(), security);
         let handle: &'static Self = Box::leak(Box::new(Self {
             head: UnsafeCell::new(head),
-            dead: AtomicBool::new(false),
+            unregistered: AtomicBool::new(false),
             shared,
             lock: PidLock::default(),
             engine: UnsafeCell::new(engine),
             fds,
-            inside: AtomicUsize::new(0),
+            active_calls: AtomicUsize::new(0),
             nonblocking: AtomicBool::new(nonblocking),
-            before: AtomicPtr::new(ptr::null_mut()),
+            previous: AtomicPtr::new(ptr::null_mut()),
         }));
         match handle.first_connection() {
             Ok(()) => {
-                handle.remember();
+                handle.add_to_registered();
                 Ok(handle)
             }
             Err(error) => {
@@ -158,75 +163,82 @@ impl Handle {
         }
     }
 
-    /// Whether this process has a copytool for a file system already, told by its root: both would get requests, as from
-    /// Lustre, and work at them twice.
+    /// Returns whether this process already has a copytool for the file system with this root (device and
+    /// inode). Otherwise both copytools would receive requests, as they would from Lustre, and run them
+    /// twice.
     fn is_registered(root: (u64, u64)) -> bool {
-        let mut next = LAST.load(Ordering::Acquire);
-        // SAFETY: only handles, which are never freed, are in the list.
+        let mut next = LAST_REGISTERED.load(Ordering::Acquire);
+        // SAFETY: the list contains only handles, which are never freed.
         while let Some(handle) = unsafe { next.as_ref() } {
-            if !handle.is_dead() && handle.fds.mnt.opened_as() == root && handle.owner_lives() {
+            if !handle.is_unregistered() && handle.fds.mnt.opened_as() == root && handle.is_owner_alive() {
                 return true;
             }
-            next = handle.before.load(Ordering::Acquire);
+            next = handle.previous.load(Ordering::Acquire);
         }
         false
     }
 
-    fn remember(&'static self) {
+    fn add_to_registered(&'static self) {
         let me = ptr::from_ref(self).cast_mut();
-        let mut last = LAST.load(Ordering::Acquire);
+        let mut last = LAST_REGISTERED.load(Ordering::Acquire);
         loop {
-            self.before.store(last, Ordering::Release);
-            match LAST.compare_exchange_weak(last, me, Ordering::AcqRel, Ordering::Acquire) {
+            self.previous.store(last, Ordering::Release);
+            match LAST_REGISTERED.compare_exchange_weak(last, me, Ordering::AcqRel, Ordering::Acquire) {
                 Ok(_) => return,
                 Err(seen) => last = seen,
             }
         }
     }
 
-    /// To be held during a call.
-    pub fn enter(&'static self) -> Inside {
-        self.inside.fetch_add(1, Ordering::SeqCst);
-        Inside(self)
+    /// Returns a guard that the caller must hold for the duration of a C API call.
+    pub fn enter(&'static self) -> ActiveCall {
+        self.active_calls.fetch_add(1, Ordering::SeqCst);
+        ActiveCall(self)
     }
 
-    /// Tries to reach a server. Only a name that does not exist is an error: it is a mistake in the configuration.
+    /// Tries to connect to the daemon. The only error is a host name that does not exist, because that is a
+    /// configuration error.
     fn first_connection(&'static self) -> Result<(), c_int> {
-        let deadline = clock::now() + REGISTER_PATIENCE;
+        let deadline = clock::now() + REGISTER_TIMEOUT;
         loop {
             let ready = self.with_engine(|engine| {
                 engine.run(self, true);
-                if engine.hopeless() { Err(-libc::EIO) } else { Ok(engine.is_ready()) }
+                if engine.unresolvable() { Err(-libc::EIO) } else { Ok(engine.is_ready()) }
             })?;
             if ready {
                 return Ok(());
             }
             let left = deadline.since(clock::now());
             if left.is_zero() {
-                log::line(Level::Warn, "no server answers yet: starting all the same");
+                log::line(
+                    Level::Warn,
+                    "the coordinator is not reachable yet; starting the copytool anyway and retrying \
+                     in the background",
+                );
                 return Ok(());
             }
             self.wait(left);
         }
     }
 
-    /// Does something with the engine, waiting for whoever has it.
-    pub fn with_engine<T>(&'static self, use_it: impl FnOnce(&mut Engine) -> T) -> T {
+    /// Runs `action` on the engine, waiting for the lock if necessary.
+    pub fn with_engine<T>(&'static self, action: impl FnOnce(&mut Engine) -> T) -> T {
         let guard = self.lock.lock();
-        self.locked(guard, use_it)
+        self.locked(guard, action)
     }
 
-    fn locked<T>(&'static self, guard: Guard<'_>, use_it: impl FnOnce(&mut Engine) -> T) -> T {
-        // SAFETY: the guard shows that nobody else in this process has the engine, and it is released only afterwards.
+    fn locked<T>(&'static self, guard: Guard<'_>, action: impl FnOnce(&mut Engine) -> T) -> T {
+        // SAFETY: the guard proves exclusive access to the engine within this process, and is held until
+        // `action` returns.
         let engine = unsafe { &mut *self.engine.get() };
-        let result = use_it(engine);
+        let result = action(engine);
         drop(guard);
         result
     }
 
-    /// Lets the connection make progress if nobody else is at it and this is the process it belongs to.
+    /// Drives the connection if this process owns it and no other thread holds the lock.
     pub fn pump(&'static self, may_resolve: bool) {
-        if self.is_dead() || self.shared.owner() != clock::pid() {
+        if self.is_unregistered() || self.shared.owner() != clock::pid() {
             return;
         }
         if let Some(guard) = self.lock.try_lock() {
@@ -234,29 +246,31 @@ impl Handle {
         }
     }
 
-    /// Waits until there may be something to do, or this long.
-    pub fn wait(&self, at_most: Duration) {
-        let millis = c_int::try_from(at_most.as_millis()).unwrap_or(c_int::MAX).max(1);
+    /// Waits for an epoll event, but no longer than `timeout`.
+    pub fn wait(&self, timeout: Duration) {
+        let millis = c_int::try_from(timeout.as_millis()).unwrap_or(c_int::MAX).max(1);
         self.wait_millis(millis);
     }
 
-    /// Waits until there may be something to do.
-    pub fn wait_for_ever(&self) {
+    /// Waits for an epoll event.
+    pub fn wait_forever(&self) {
         self.wait_millis(-1);
     }
 
     fn wait_millis(&self, millis: c_int) {
         let mut event = libc::epoll_event { events: 0, u64: 0 };
-        // SAFETY: there is room for the one event asked for. Errors and signals count as an event.
+        // SAFETY: `event` holds the one event requested. Callers treat an error or signal like an event.
         let n = unsafe { libc::epoll_wait(self.fds.epoll.get(), &mut event, 1, millis) };
         if n < 0 && io::Error::last_os_error().kind() != io::ErrorKind::Interrupted {
-            // The copytool closed it. It is mended at the next turn; where that fails, this is what keeps us from spinning.
-            let nap = u64::try_from(millis).unwrap_or(MEND_PAUSE).min(MEND_PAUSE);
-            std::thread::sleep(Duration::from_millis(nap));
+            // The copytool has closed the epoll descriptor. The next iteration reopens it; the sleep prevents
+            // a busy loop if that fails.
+            let delay = u64::try_from(millis).unwrap_or(REPAIR_RETRY_MS).min(REPAIR_RETRY_MS);
+            std::thread::sleep(Duration::from_millis(delay));
         }
     }
 
-    /// Whether recv may block: the descriptor's own flag, which copytools may change.
+    /// Returns whether recv is non-blocking. It reads the descriptor's flag, because the copytool may change
+    /// it.
     pub fn nonblocking(&self) -> bool {
         if self.fds.can_wait() {
             // SAFETY: F_GETFL takes no argument and changes nothing.
@@ -266,160 +280,171 @@ impl Handle {
         self.nonblocking.load(Ordering::Acquire)
     }
 
-    /// Replaces descriptors that the copytool has closed. Returns whether the epoll is a new one. Needs the lock.
-    pub fn mend(&self) -> bool {
-        log::line(Level::Warn, "descriptors of ours were closed by the copytool: opening them again");
-        // SAFETY: the head is valid for as long as the process lives, and its string is never freed.
+    /// Reopens the descriptors that the copytool has closed. Returns whether the epoll descriptor is new. The
+    /// caller must hold the lock.
+    pub fn repair_descriptors(&self) -> bool {
+        log::line(Level::Warn, "the copytool closed file descriptors of the mover library; reopening them");
+        // SAFETY: `head` lives as long as the process, and its string is never freed.
         let mnt = unsafe { CStr::from_ptr((*self.head.get()).mnt) };
-        match self.fds.mend(mnt, self.nonblocking.load(Ordering::Acquire)) {
+        match self.fds.repair_descriptors(mnt, self.nonblocking.load(Ordering::Acquire)) {
             Ok(new) => {
-                self.show_descriptors();
+                self.update_head();
                 new
             }
-            Err((what, error)) => {
-                log::line(Level::Error, &format!("{what}: {error}"));
+            Err((operation, error)) => {
+                log::line(Level::Error, &format!("{operation}: {error}"));
                 false
             }
         }
     }
 
-    /// Puts into the head what the real begin, progress and end use.
-    fn show_descriptors(&self) {
-        // SAFETY: head is valid for as long as the process lives. The real library changes nothing in it either while
-        // others may read it; they find descriptors that are closed, as there.
+    /// Copies the current descriptors into `head`, where the real liblustreapi reads them.
+    fn update_head(&self) {
+        // SAFETY: `head` lives as long as the process. A concurrent reader can at worst see a closed
+        // descriptor, as it can with the real library.
         unsafe {
             (*self.head.get()).mnt_fd = self.mnt_fd();
             (*self.head.get()).open_by_fid_fd = self.by_fid_fd();
         }
     }
 
-    /// Whether unregister was called.
-    pub fn is_dead(&self) -> bool {
-        self.dead.load(Ordering::Acquire)
+    pub fn is_unregistered(&self) -> bool {
+        self.unregistered.load(Ordering::Acquire)
     }
 
-    /// Descriptors.
     pub fn fds(&self) -> &Descriptors {
         &self.fds
     }
 
-    /// The root of the file system; -1 after unregister.
+    /// Returns the descriptor of the file system's root, or -1 after unregistering.
     pub fn mnt_fd(&self) -> c_int {
         self.fds.mnt.get()
     }
 
-    /// `.lustre/fid`; -1 after unregister.
+    /// Returns the descriptor of `.lustre/fid`, or -1 after unregistering.
     pub fn by_fid_fd(&self) -> c_int {
         self.fds.by_fid.get()
     }
 
-    /// Hands a record to the process that talks to the daemon.
-    pub fn tell(&'static self, record: &Record) {
+    /// Sends a record to the process that owns the connection to the daemon.
+    pub fn send_record(&'static self, record: &Record) {
         let bytes = record.encode();
         let mut waits = 0u32;
         loop {
-            // Not into a file of the copytool's that has the number now.
-            if !self.fds.tell.is_ours() {
-                if self.is_dead() || self.shared.owner() != clock::pid() || waits >= TELL_WAITS {
-                    return self.cannot_tell(record, "the copytool closed our descriptor");
+            // Never write to the descriptor if its number now refers to one of the copytool's files.
+            if !self.fds.records_writer.is_ours() {
+                if self.is_unregistered() || self.shared.owner() != clock::pid() || waits >= MAX_RECORD_WAITS
+                {
+                    return self
+                        .log_dropped_record(record, "the copytool closed the library's internal pipe");
                 }
                 waits += 1;
-                self.mend_soon();
+                self.repair_or_sleep();
                 continue;
             }
-            let pipe = self.fds.tell.get();
+            let pipe = self.fds.records_writer.get();
             let mut poll = libc::pollfd { fd: pipe, events: libc::POLLOUT, revents: 0 };
-            // SAFETY: one pollfd is given, and its count.
+            // SAFETY: the pointer refers to one `pollfd`, and the count is 1.
             let ready = unsafe { libc::poll(&mut poll, 1, 100) };
             if ready > 0 {
-                // SAFETY: the pointer and length are those of the record, which is written in one piece or not at all.
+                // SAFETY: the pointer and length are those of `bytes`. The pipe write is atomic.
                 let n = unsafe { libc::write(pipe, bytes.as_ptr().cast(), bytes.len()) };
                 let error = io::Error::last_os_error();
                 if n >= 0 {
                     return;
                 }
                 if error.kind() != io::ErrorKind::Interrupted {
-                    return self.cannot_tell(record, &error.to_string());
+                    return self.log_dropped_record(record, &error.to_string());
                 }
-            } else if self.is_dead() || !self.owner_lives() || self.shared.is_closed() {
-                return self.cannot_tell(record, "nobody is left");
-            } else if waits >= TELL_WAITS {
-                // A parent that waits for its child and reads nothing: both would wait for ever.
-                return self.cannot_tell(record, "nobody reads what we say");
+            } else if self.is_unregistered() || !self.is_owner_alive() || self.shared.is_closed() {
+                return self
+                    .log_dropped_record(record, "the copytool's main process has exited or unregistered");
+            } else if waits >= MAX_RECORD_WAITS {
+                // Give up to avoid a deadlock with a parent that waits for this child without reading the
+                // pipe.
+                return self.log_dropped_record(
+                    record,
+                    "the copytool's main process is not reading the library's internal pipe",
+                );
             }
             waits += 1;
-            // The pipe is full: in a copytool of one thread nobody else empties it.
+            // The pipe is full. In a single-threaded copytool, only this thread can drain it.
             self.pump(false);
         }
     }
 
-    fn cannot_tell(&self, record: &Record, why: &str) {
-        log::line(Level::Error, &format!("cannot tell the server of {}: {why}", record.key));
+    fn log_dropped_record(&self, record: &Record, why: &str) {
+        log::line(
+            Level::Error,
+            &format!("cannot report the state of {} to the coordinator: {why}", record.key),
+        );
     }
 
-    /// Mends descriptors, or waits a little for whoever has the lock.
-    fn mend_soon(&'static self) {
+    /// Reopens closed descriptors, or sleeps briefly if another thread holds the lock.
+    fn repair_or_sleep(&'static self) {
         match self.lock.try_lock() {
-            Some(guard) => self.locked(guard, |engine| engine.mend(self)),
+            Some(guard) => self.locked(guard, |engine| engine.repair_descriptors(self)),
             None => std::thread::sleep(Duration::from_millis(10)),
         }
     }
 
-    /// Whether the process that talks to the daemon exists.
-    fn owner_lives(&self) -> bool {
+    /// Returns whether the process that owns the connection still exists.
+    fn is_owner_alive(&self) -> bool {
         let owner = self.shared.owner();
         if owner == clock::pid() {
             return true;
         }
-        // SAFETY: signal 0 is not sent, only the process's existence is checked.
+        // SAFETY: signal 0 only checks that the process exists.
         let result = unsafe { libc::kill(owner, 0) };
         result == 0 || io::Error::last_os_error().raw_os_error() != Some(libc::ESRCH)
     }
 
-    /// Whether work must stop because the daemon may have given it to another mover.
+    /// Returns whether work must stop because the daemon may have assigned it to another mover.
     ///
-    /// A forked child cannot renew the lease, nor can a parent that waits for its child: as long as the parent lives but
-    /// has not looked at its connection of late, a child goes on as if the lease held.
+    /// A forked child cannot renew the lease, and neither can a parent that is waiting for that child. A
+    /// child therefore treats the lease as valid while its parent is alive but has not serviced the
+    /// connection recently.
     ///
-    /// A child whose parent is gone has no lease any more, however long that would hold: the next process with the mover's
-    /// name does not claim what it does not know, and the daemon then gives it out again at once. Where the daemon grants no
-    /// leases a child goes on, as with the C version's library.
-    pub fn lapsed(&self) -> bool {
+    /// If the parent has exited, the child's lease is void regardless of its expiry time. The next process
+    /// with the same mover id does not claim the child's request, so the daemon immediately dispatches it
+    /// again. If the daemon grants no leases, the child continues, as with the C library.
+    pub fn lease_expired(&self) -> bool {
         let now = clock::now();
-        if self.shared.has_lease() && !self.owner_lives() {
+        if self.shared.has_lease() && !self.is_owner_alive() {
             return true;
         }
-        if !self.shared.lapsed(now) {
+        if !self.shared.lease_expired(now) {
             return false;
         }
-        const RECENT: Duration = Duration::from_secs(10);
-        self.shared.owner() == clock::pid() || now.since(self.shared.pumped_at()) < RECENT
+        const RECENT_ACTIVITY_WINDOW: Duration = Duration::from_secs(10);
+        self.shared.owner() == clock::pid() || now.since(self.shared.pumped_at()) < RECENT_ACTIVITY_WINDOW
     }
 
-    /// Waits for the lease to be renewed, and helps. Returns whether it holds.
-    pub fn await_lease(&'static self, at_most: Duration) -> bool {
-        let deadline = clock::now() + at_most;
-        while self.lapsed() {
+    /// Waits up to `timeout` for a valid lease, and drives the connection meanwhile. Returns whether the
+    /// lease is valid.
+    pub fn await_lease(&'static self, timeout: Duration) -> bool {
+        let deadline = clock::now() + timeout;
+        while self.lease_expired() {
             self.pump(true);
-            if !self.lapsed() {
+            if !self.lease_expired() {
                 break;
             }
             let left = deadline.since(clock::now());
-            if left.is_zero() || self.is_dead() || !self.owner_lives() {
+            if left.is_zero() || self.is_unregistered() || !self.is_owner_alive() {
                 return false;
             }
-            let nap = left.min(Duration::from_millis(100));
-            if self.shared.owner() == clock::pid() { self.wait(nap) } else { std::thread::sleep(nap) }
+            let delay = left.min(Duration::from_millis(100));
+            if self.shared.owner() == clock::pid() { self.wait(delay) } else { std::thread::sleep(delay) }
         }
         true
     }
 
-    /// Unregisters. Callable from a signal handler: no allocation, nothing that waits.
+    /// Unregisters the copytool. It neither allocates nor blocks, so it may be called from a signal handler.
     pub fn unregister(&'static self) {
-        if self.dead.swap(true, Ordering::SeqCst) {
+        if self.unregistered.swap(true, Ordering::SeqCst) {
             return;
         }
-        // A child that inherited the handler must not cut its parent's connection.
+        // A child that inherited the signal handler must not shut down its parent's connection.
         if self.shared.owner() == clock::pid() {
             self.shared.close();
             if self.fds.socket.is_ours() {
@@ -427,81 +452,98 @@ impl Handle {
             }
         }
         self.wake();
-        // Calls that are under way use the descriptors: the last of them closes.
-        if self.inside.load(Ordering::SeqCst) == 0 {
+        // Calls in progress still use the descriptors, so the last of them closes the descriptors instead.
+        if self.active_calls.load(Ordering::SeqCst) == 0 {
             self.close();
         }
     }
 
-    /// Closes everything. In a child the pipe stays while attempts may still end: its parent reads it.
+    /// Closes all descriptors. A child with running attempts keeps the record pipe, so that it can still
+    /// report to its parent.
     fn close(&'static self) {
-        let Descriptors { mnt, by_fid, epoll, timer, wake, records, tell, socket } = &self.fds;
+        let Descriptors { mnt, by_fid, epoll, timer, wake, records_reader, records_writer, socket } =
+            &self.fds;
         for descriptor in [socket, timer, epoll, wake, mnt, by_fid] {
             descriptor.close();
         }
-        self.show_descriptors();
+        self.update_head();
         if self.shared.owner() == clock::pid() || !attempts::any(self) {
-            tell.close();
-            records.close();
+            records_writer.close();
+            records_reader.close();
         }
     }
 
-    /// Makes recv look again.
+    /// Wakes the threads that are blocked in recv.
     pub fn wake(&self) {
         if !self.fds.wake.is_ours() {
             return;
         }
         let one = 1u64;
-        // SAFETY: eight bytes, as an eventfd wants them; it does not block before it has counted to 2^64.
+        // SAFETY: an eventfd takes exactly eight bytes. The write cannot block before the counter reaches
+        // 2^64.
         unsafe { libc::write(self.fds.wake.get(), ptr::from_ref(&one).cast(), 8) };
     }
 }
 
-/// How to prove to servers who we are. Files that cannot be used are a mistake in the configuration.
+/// Loads the TLS credentials. Unusable files are a configuration error (EINVAL).
 fn security(config: &Config) -> Result<Option<Security>, c_int> {
-    let wrong = |message: String| {
-        log::line(Level::Error, &format!("tls: {message}"));
+    let invalid = |message: String| {
+        log::line(Level::Error, &format!("invalid TLS configuration: {message}"));
         -libc::EINVAL
     };
-    let Some(credentials) = config.credentials().map_err(wrong)? else { return Ok(None) };
+    let Some(credentials) = config.credentials().map_err(invalid)? else { return Ok(None) };
     let mut keys = Keys::new(credentials);
-    keys.fresh(|_| ()).map_err(|error| wrong(error.to_string()))?;
+    keys.fresh(|_| ()).map_err(|error| invalid(error.to_string()))?;
     Ok(Some(Security { keys, server_name: config.server_name() }))
 }
 
-/// The ids that a copytool registers for, as liblustreapi takes them: 0 anywhere means all.
+/// Validates the copytool's archive ids. As in liblustreapi, a 0 anywhere means all archives.
 fn archive_ids(archives: &[c_int]) -> Result<Vec<u32>, c_int> {
     if archives.contains(&0) {
         return Ok(Vec::new());
     }
     if archives.len() > LL_HSM_MAX_ARCHIVES_PER_AGENT {
-        log::line(Level::Error, &format!("more than {LL_HSM_MAX_ARCHIVES_PER_AGENT} archive ids"));
+        log::line(
+            Level::Error,
+            &format!(
+                "cannot register the copytool: it has more than {LL_HSM_MAX_ARCHIVES_PER_AGENT} archive ids"
+            ),
+        );
         return Err(-libc::EINVAL);
     }
     archives
         .iter()
         .map(|id| {
             u32::try_from(*id).map_err(|_| {
-                log::line(Level::Error, &format!("archive id {id} is negative"));
+                log::line(
+                    Level::Error,
+                    &format!("cannot register the copytool: archive id {id} is negative"),
+                );
                 -libc::EINVAL
             })
         })
         .collect()
 }
 
-/// The name of the file system mounted at `mnt`, from liblustreapi.
+/// Returns the name of the file system mounted at `mnt`, using liblustreapi.
 fn fsname(mnt: &CStr) -> Result<String, c_int> {
     let Some(search) = real::search_fsname() else {
-        log::line(Level::Error, "liblustreapi has no llapi_search_fsname");
+        log::line(
+            Level::Error,
+            "cannot register the copytool: liblustreapi does not provide llapi_search_fsname",
+        );
         return Err(-libc::EIO);
     };
-    // The longest name has 8 characters; the rest is caution.
+    // File system names have at most 8 characters; the rest of the buffer is a safety margin.
     let mut name = [0u8; 256];
-    // SAFETY: mnt is NUL-terminated and the buffer longer than any name.
+    // SAFETY: `mnt` is NUL-terminated, and the buffer is longer than any name.
     let rc = unsafe { search(mnt.as_ptr(), name.as_mut_ptr().cast::<c_char>()) };
     if rc != 0 {
         let error = io::Error::from_raw_os_error(-rc);
-        log::line(Level::Error, &format!("no Lustre at {}: {error}", mnt.to_string_lossy()));
+        log::line(
+            Level::Error,
+            &format!("cannot find a Lustre file system at {}: {error}", mnt.to_string_lossy()),
+        );
         return Err(rc);
     }
     let name = name.split(|byte| *byte == 0).next().unwrap_or_default();
@@ -513,7 +555,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn archive_ids_are_taken_as_liblustreapi_does() {
+    fn archive_ids_are_validated_like_liblustreapi() {
         assert_eq!(archive_ids(&[]), Ok(Vec::new()));
         assert_eq!(archive_ids(&[1, 7]), Ok(vec![1, 7]));
         assert_eq!(archive_ids(&[1, 0, -2]), Ok(Vec::new()));
@@ -522,8 +564,8 @@ mod tests {
     }
 
     #[test]
-    fn the_head_is_where_liblustreapi_looks() {
+    fn the_handle_starts_with_the_liblustreapi_layout() {
         assert_eq!(std::mem::offset_of!(Handle, head), 0);
-        assert!(std::mem::offset_of!(Handle, dead) >= 40);
+        assert!(std::mem::offset_of!(Handle, unregistered) >= 40);
     }
 }

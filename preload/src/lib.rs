@@ -1,12 +1,14 @@
-//! `libcoordinatool_client.so`: preloaded into an unmodified copytool, it stands in for the copytool half of liblustreapi,
-//! so that work comes from coordinatool instead of the kernel.
+//! `libcoordinatool_client.so`: when preloaded into an unmodified copytool, it replaces the copytool
+//! functions of liblustreapi, so that requests come from the coordinator instead of the kernel.
 //!
-//! The functions here are the C interface. Actions themselves are the real library's business: begin, progress and end
-//! are only watched, and stopped where another mover has taken over. Programs that never register, and handles that are
-//! not ours, pass through untouched.
+//! This module is the C interface. The real liblustreapi still performs each action. The wrappers for begin,
+//! progress and end (`llapi_hsm_action_*`) observe the action, and stop it if another mover has taken over
+//! its request. Calls from programs that never register, and calls with handles of other libraries, pass
+//! through unchanged.
 //!
-//! There are no threads here. Whoever calls recv carries the connection; progress and end lend a hand, so that the lease
-//! and the ends of actions do not depend on a copytool of one thread coming back to recv.
+//! The library starts no threads. The thread that calls recv (`llapi_hsm_copytool_recv`) drives the
+//! connection. Begin, progress and end also drive it, so that lease renewals and completions do not have to
+//! wait for a single-threaded copytool to call recv again.
 
 mod attempts;
 mod channel;
@@ -33,7 +35,7 @@ use std::time::Duration;
 use attempts::Attempt;
 use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_hsm_protocol::shim::Level;
-use engine::Chore;
+use engine::BlockingTask;
 use handle::Handle;
 use lustreapi_sys::abi::{self, hsm_action_item, hsm_action_list, hsm_extent, hsm_progress, lu_fid};
 use lustreapi_sys::ioctl;
@@ -41,29 +43,36 @@ use real::{Ct, Hcp};
 use record::{Kind, Record};
 use restore_size::Shortfall;
 
-/// How long begin and progress wait for a lapsed lease before they give an action up.
-const LEASE_PATIENCE: Duration = Duration::from_secs(3);
-/// How long the end of an action that succeeded waits: it would be a pity.
-const END_PATIENCE: Duration = Duration::from_secs(30);
-/// A cookie that no MDT hands out: they count up from the seconds of the epoch.
+/// How long begin and progress wait for an expired lease to be renewed before they abandon the action.
+const LEASE_WAIT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long the end of a successful action waits for an expired lease to be renewed. It is longer because
+/// finished work is at stake.
+const SUCCESS_LEASE_WAIT_TIMEOUT: Duration = Duration::from_secs(30);
+/// A cookie that matches no request. MDTs count cookies up from the current Unix time in seconds.
 const NO_COOKIE: u64 = u64::MAX;
 
-/// Runs what may panic (a bug of ours) without taking the copytool down.
-fn guarded(on_panic: c_int, body: impl FnOnce() -> c_int) -> c_int {
+/// Runs `body` and returns `on_panic` if it panics, so that a bug in this library does not crash the
+/// copytool.
+fn catch_panic(on_panic: c_int, body: impl FnOnce() -> c_int) -> c_int {
     catch_unwind(AssertUnwindSafe(body)).unwrap_or_else(|_| {
-        log::line(Level::Error, "internal error; please report it with the lines above");
+        log::line(
+            Level::Error,
+            "internal error in the mover library; please report it together with the preceding log lines",
+        );
         on_panic
     })
 }
 
-/// Registers with coordinatool in place of the MDTs.
+/// Registers with the coordinator instead of the MDTs.
 ///
-/// Waits a few seconds for a server and then succeeds without one. Errors are those of opening the file system, EINVAL for
-/// a bad configuration or archive id, EIO when the server's name does not exist.
+/// Waits a few seconds for the coordinator, and succeeds even if it is unreachable. Fails with the error from
+/// opening the file system, with EINVAL for an invalid configuration or archive id, or with EIO if the
+/// coordinator's host name does not exist.
 ///
 /// # Safety
 ///
-/// As for liblustreapi: `priv_` is writable, `mnt` a string, `archives` holds `archive_count` numbers.
+/// As for liblustreapi: `priv_` must be writable, `mnt` must be a C string, and `archives` must have
+/// `archive_count` elements.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_hsm_copytool_register(
     priv_: *mut *mut Ct,
@@ -72,16 +81,19 @@ pub unsafe extern "C" fn llapi_hsm_copytool_register(
     archives: *mut c_int,
     rfd_flags: c_int,
 ) -> c_int {
-    guarded(-libc::EIO, || {
+    catch_panic(-libc::EIO, || {
         if priv_.is_null() || mnt.is_null() || (archive_count > 0 && archives.is_null()) {
             return -libc::EINVAL;
         }
         if real::begin().is_none() || real::end().is_none() || real::progress().is_none() {
-            log::line(Level::Error, "liblustreapi is not loaded");
+            log::line(
+                Level::Error,
+                "cannot register the copytool: liblustreapi is not loaded in this process",
+            );
             return -libc::EIO;
         }
         let archives = match usize::try_from(archive_count) {
-            // SAFETY: the caller says that there are so many, and the pointer is not null then.
+            // SAFETY: the caller guarantees `count` elements, and the pointer was checked for null above.
             Ok(count) if count > 0 => unsafe { std::slice::from_raw_parts(archives, count) },
             _ => &[],
         };
@@ -89,7 +101,7 @@ pub unsafe extern "C" fn llapi_hsm_copytool_register(
         let mnt = unsafe { CStr::from_ptr(mnt) };
         match Handle::register(mnt, archives, rfd_flags) {
             Ok(handle) => {
-                // SAFETY: the caller passes a place for the pointer.
+                // SAFETY: the caller passes a writable pointer.
                 unsafe { *priv_ = handle.as_ct() };
                 0
             }
@@ -98,55 +110,56 @@ pub unsafe extern "C" fn llapi_hsm_copytool_register(
     })
 }
 
-/// Unregisters. Safe in signal handlers.
+/// Unregisters the copytool. It may be called from a signal handler.
 ///
 /// # Safety
 ///
-/// As for liblustreapi: `priv_` is null or points to a copytool.
+/// As for liblustreapi: `priv_` must be null or point to a copytool handle.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_hsm_copytool_unregister(priv_: *mut *mut Ct) -> c_int {
     if priv_.is_null() {
         return -libc::EINVAL;
     }
-    // SAFETY: the caller passes a copytool, or null.
+    // SAFETY: the caller passes a copytool handle or null.
     let Some(handle) = (unsafe { Handle::of(*priv_) }) else {
         return match real::unregister() {
-            // SAFETY: the arguments are the caller's own.
+            // SAFETY: the caller's arguments are forwarded unchanged.
             Some(real) if !unsafe { *priv_ }.is_null() => unsafe { real(priv_) },
             _ => -libc::EINVAL,
         };
     };
-    if handle.is_dead() {
+    if handle.is_unregistered() {
         return -libc::EINVAL;
     }
     handle.unregister();
-    // SAFETY: the caller passes a place for the pointer; liblustreapi clears it as well.
+    // SAFETY: the caller passes a writable pointer, which liblustreapi also clears.
     unsafe { *priv_ = std::ptr::null_mut() };
     0
 }
 
-/// A descriptor that becomes readable when recv has something to do; recv may then still answer EAGAIN.
+/// Returns a descriptor that becomes readable when recv has work to do. Recv may still return EAGAIN
+/// afterwards.
 ///
 /// # Safety
 ///
-/// As for liblustreapi: `ct` is null or a copytool.
+/// As for liblustreapi: `ct` must be null or a copytool handle.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_hsm_copytool_get_fd(ct: *mut Ct) -> c_int {
-    guarded(-libc::EINVAL, || {
-        // SAFETY: the caller passes a copytool, or null.
+    catch_panic(-libc::EINVAL, || {
+        // SAFETY: the caller passes a copytool handle or null.
         let Some(handle) = (unsafe { Handle::of(ct) }) else {
             return match real::get_fd() {
-                // SAFETY: the argument is the caller's own.
+                // SAFETY: the caller's argument is forwarded unchanged.
                 Some(real) if !ct.is_null() => unsafe { real(ct) },
                 _ => -libc::EINVAL,
             };
         };
-        if handle.is_dead() {
+        if handle.is_unregistered() {
             return -libc::EINVAL;
         }
-        let _inside = handle.enter();
-        // Whoever waits for the descriptor is not in recv, so work is to be fetched without being asked for. A child has no
-        // business with its parent's connection.
+        let _call = handle.enter();
+        // A copytool that polls the descriptor is not in recv, so work must be fetched in advance. A forked
+        // child must not touch its parent's connection.
         if handle.shared.owner() == clock::pid() {
             handle.with_engine(|engine| {
                 engine.set_eager();
@@ -157,26 +170,27 @@ pub unsafe extern "C" fn llapi_hsm_copytool_get_fd(ct: *mut Ct) -> c_int {
     })
 }
 
-/// The next list of actions, valid until the next call.
+/// Returns the next action list, which stays valid until the next call.
 ///
-/// Blocks until there is one, whatever happens to the server; a non-blocking copytool gets EAGAIN. ESHUTDOWN after
-/// unregister.
+/// Blocks until a list is available, even across connection failures. A non-blocking copytool gets EAGAIN
+/// instead. Returns ESHUTDOWN after unregistering.
 ///
 /// # Safety
 ///
-/// As for liblustreapi: `ct` is null or a copytool, the other two are null or writable.
+/// As for liblustreapi: `ct` must be null or a copytool handle, and the other two pointers must be null or
+/// writable.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_hsm_copytool_recv(
     ct: *mut Ct,
     halh: *mut *mut hsm_action_list,
     msgsize: *mut c_int,
 ) -> c_int {
-    // A copytool that got another error would call again at once, for ever.
-    guarded(-libc::ESHUTDOWN, || {
-        // SAFETY: the caller passes a copytool, or null.
+    // Return ESHUTDOWN after a panic, because copytools retry any other error immediately and would spin.
+    catch_panic(-libc::ESHUTDOWN, || {
+        // SAFETY: the caller passes a copytool handle or null.
         let Some(handle) = (unsafe { Handle::of(ct) }) else {
             return match real::recv() {
-                // SAFETY: the arguments are the caller's own.
+                // SAFETY: the caller's arguments are forwarded unchanged.
                 Some(real) if !ct.is_null() => unsafe { real(ct, halh, msgsize) },
                 _ => -libc::EINVAL,
             };
@@ -186,7 +200,7 @@ pub unsafe extern "C" fn llapi_hsm_copytool_recv(
         }
         match recv(handle) {
             Ok((list, len)) => {
-                // SAFETY: the caller passes places for both.
+                // SAFETY: both pointers are non-null, and the caller guarantees that they are writable.
                 unsafe {
                     *halh = list;
                     *msgsize = c_int::try_from(len).unwrap_or(c_int::MAX);
@@ -199,52 +213,52 @@ pub unsafe extern "C" fn llapi_hsm_copytool_recv(
 }
 
 fn recv(handle: &'static Handle) -> Result<(*mut hsm_action_list, usize), c_int> {
-    let _inside = handle.enter();
-    // A copytool may have become a daemon since it registered.
+    let _call = handle.enter();
+    // The copytool may have daemonized since it registered, so the calling process takes over the connection.
     handle.shared.set_owner(clock::pid());
     loop {
-        if handle.is_dead() {
+        if handle.is_unregistered() {
             return Err(-libc::ESHUTDOWN);
         }
-        let (list, chores) = handle.with_engine(|engine| {
+        let (list, blocking_tasks) = handle.with_engine(|engine| {
             engine.clear_wake(handle);
-            if handle.is_dead() {
-                // What woke us is for every thread that waits here.
+            if handle.is_unregistered() {
+                // Pass the wakeup on, because every thread that is blocked in recv must see the shutdown.
                 handle.wake();
                 return (None, Vec::new());
             }
             engine.run(handle, true);
             let list = engine.next_list();
             if list.is_some() {
-                // Fetches the next one where the copytool polls, and leaves the descriptor as it should be.
+                // Prefetch the next list for a polling copytool, and update the descriptor's readiness.
                 engine.run(handle, false);
             } else {
                 engine.want_work(handle, true);
             }
-            (list, engine.chores())
+            (list, engine.blocking_tasks())
         });
-        for chore in chores {
-            match chore {
-                Chore::Probe(key) => {
+        for task in blocking_tasks {
+            match task {
+                BlockingTask::Probe(key) => {
                     let gone = engine::is_gone(handle, &key.fid);
                     handle.with_engine(|engine| engine.probed(handle, key, gone));
                 }
-                Chore::End(item, errno) => engine::end_at_lustre(handle, &item, errno),
+                BlockingTask::End(item, errno) => engine::end_at_lustre(handle, &item, errno),
             }
         }
         match list {
             Some(list) => return Ok(list),
-            None if handle.is_dead() => return Err(-libc::ESHUTDOWN),
+            None if handle.is_unregistered() => return Err(-libc::ESHUTDOWN),
             None if handle.nonblocking() => return Err(-libc::EAGAIN),
-            // A signal only makes us look again, as read does under SA_RESTART.
-            None => handle.wait_for_ever(),
+            // A signal only causes another iteration, like `read` with SA_RESTART.
+            None => handle.wait_forever(),
         }
     }
 }
 
-/// Begins an action through the real library, if it is still ours.
+/// Begins an action through the real library if its request is still assigned to this mover.
 ///
-/// ECANCELED when it is not, also for the begin after an error: the MDT is not to hear of it.
+/// Otherwise it returns ECANCELED, even if `is_error` is set, so that nothing is reported to the MDT.
 ///
 /// # Safety
 ///
@@ -259,19 +273,19 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
     is_error: bool,
 ) -> c_int {
     let Some(real) = real::begin() else { return -libc::EIO };
-    guarded(-libc::EIO, || {
+    catch_panic(-libc::EIO, || {
         if phcp.is_null() || ct.is_null() || hai.is_null() {
             return -libc::EINVAL;
         }
-        // SAFETY: the arguments are the caller's own.
+        // SAFETY: the caller's arguments are forwarded unchanged.
         let call = || unsafe { real(phcp, ct, hai, restore_mdt_index, restore_open_flags, is_error) };
-        // SAFETY: the caller passes a copytool.
+        // SAFETY: the caller passes a copytool handle.
         let Some(handle) = (unsafe { Handle::of(ct) }) else { return call() };
-        let _inside = handle.enter();
-        if handle.is_dead() {
+        let _call = handle.enter();
+        if handle.is_unregistered() {
             return call();
         }
-        // SAFETY: the caller passes an item; its fixed part is always there.
+        // SAFETY: the caller passes an item, which always includes the fixed-size header.
         let hai = unsafe { hai.read_unaligned() };
         let attempt = Attempt {
             key: RequestKey { cookie: hai.hai_cookie, fid: hai.hai_fid.into() },
@@ -292,10 +306,10 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
             handle.shared.end_remove(&attempt.key);
         }
         if rc == 0 {
-            // SAFETY: begin succeeded, so there is a handle.
+            // SAFETY: the real begin succeeded, so it has stored an action handle in `*phcp`.
             attempts::insert(unsafe { *phcp } as usize, &attempt);
             if attempt.action != abi::HSMA_CANCEL {
-                handle.tell(&record(&attempt, Kind::Begun, 0));
+                handle.send_record(&record(&attempt, Kind::Begun, 0));
             }
             handle.pump(false);
         }
@@ -303,7 +317,7 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
     })
 }
 
-/// Whether an attempt may begin.
+/// Checks whether an attempt may begin. The error is the negative errno for the copytool.
 fn admit(attempt: &Attempt) -> Result<(), c_int> {
     let Attempt { key, handle, .. } = attempt;
     if attempt.action == abi::HSMA_CANCEL {
@@ -312,22 +326,23 @@ fn admit(attempt: &Attempt) -> Result<(), c_int> {
     if !handle.shared.may_begin(key) {
         return Err(-libc::ECANCELED);
     }
-    if let Some(other) = attempts::under_way(handle, key) {
-        log::line(Level::Warn, &format!("{key} is being worked on already: not begun again"));
+    if let Some(other) = attempts::find_running(handle, key) {
+        log::line(Level::Warn, &format!("not starting {key} again: it is already running in this process"));
         if handle.shared.is_stopped(key, other.generation) {
-            // The first one is stopping and will not end it: the server gets it back for later.
+            // The earlier attempt is stopping and will not complete the request, so return the request to the
+            // daemon.
             handle.shared.refuse(key);
-            handle.tell(&record(attempt, Kind::Abandoned, 0));
+            handle.send_record(&record(attempt, Kind::Abandoned, 0));
         }
         return Err(-libc::EALREADY);
     }
-    if !handle.await_lease(LEASE_PATIENCE) {
+    if !handle.await_lease(LEASE_WAIT_TIMEOUT) {
         log::line(
             Level::Warn,
-            &format!("{key} is not begun: the server is out of reach and the lease has lapsed"),
+            &format!("not starting {key}: the coordinator is unreachable and this mover's lease has expired"),
         );
         handle.shared.refuse(key);
-        handle.tell(&record(attempt, Kind::Abandoned, 0));
+        handle.send_record(&record(attempt, Kind::Abandoned, 0));
         return Err(-libc::ECANCELED);
     }
     Ok(())
@@ -345,8 +360,8 @@ fn record(attempt: &Attempt, kind: Kind, status: c_int) -> Record {
     }
 }
 
-/// Reports progress, and learns whether the action is to go on: ECANCELED when the MDT cancelled it, when the server gave
-/// it to another mover, or when the lease has lapsed.
+/// Reports progress. Returns ECANCELED if the action must stop, because the MDT cancelled it, the daemon
+/// assigned it to another mover, or the lease has expired.
 ///
 /// # Safety
 ///
@@ -359,24 +374,27 @@ pub unsafe extern "C" fn llapi_hsm_action_progress(
     hp_flags: c_int,
 ) -> c_int {
     let Some(real) = real::progress() else { return -libc::EIO };
-    guarded(-libc::EIO, || {
-        // SAFETY: the arguments are the caller's own.
+    catch_panic(-libc::EIO, || {
+        // SAFETY: the caller's arguments are forwarded unchanged.
         let call = || unsafe { real(hcp, he, total, hp_flags) };
-        let Some(attempt) = attempts::get(hcp as usize).filter(|attempt| !attempt.handle.is_dead()) else {
+        let Some(attempt) = attempts::get(hcp as usize).filter(|attempt| !attempt.handle.is_unregistered())
+        else {
             return call();
         };
         if he.is_null() {
             return -libc::EINVAL;
         }
         let Attempt { key, handle, .. } = attempt;
-        let _inside = handle.enter();
+        let _call = handle.enter();
         handle.pump(false);
         if attempt.action != abi::HSMA_CANCEL {
             if handle.shared.is_stopped(&key, attempt.generation) {
                 return -libc::ECANCELED;
             }
-            if !handle.await_lease(LEASE_PATIENCE) {
-                let text = format!("{key} is stopped: the server is out of reach and the lease has lapsed");
+            if !handle.await_lease(LEASE_WAIT_TIMEOUT) {
+                let text = format!(
+                    "stopping {key}: the coordinator is unreachable and this mover's lease has expired"
+                );
                 log::line(Level::Warn, &text);
                 handle.shared.refuse(&key);
                 return -libc::ECANCELED;
@@ -388,15 +406,15 @@ pub unsafe extern "C" fn llapi_hsm_action_progress(
         if attempt.action != abi::HSMA_RESTORE {
             return call();
         }
-        // SAFETY: not null, and the caller passes an extent.
+        // SAFETY: `he` is not null, and the caller guarantees that it points to an extent.
         restore_progress(&attempt, unsafe { he.read_unaligned() }, hp_flags)
     })
 }
 
 /// Reports the progress of a restore to its MDT. Returns 0 or a negative errno.
 fn restore_progress(attempt: &Attempt, extent: hsm_extent, hp_flags: c_int) -> c_int {
-    // The first progress under the volatile file's FID would bind the restore to this mover for ever (Lustre
-    // mdt_coordinator.c): another could never finish it. The file's own FID does not.
+    // Use the file's own FID. The first progress report with the volatile file's FID would permanently bind
+    // the restore to this mover (Lustre mdt_coordinator.c), and no other mover could finish it.
     let progress = hsm_progress {
         hp_fid: lu_fid::from(attempt.key.fid),
         hp_cookie: attempt.key.cookie,
@@ -409,10 +427,10 @@ fn restore_progress(attempt: &Attempt, extent: hsm_extent, hp_flags: c_int) -> c
     if rc < 0 { -io::Error::last_os_error().raw_os_error().unwrap_or(libc::EIO) } else { rc }
 }
 
-/// Ends an action at the MDT through the real library, and at the server.
+/// Completes an action. The result is reported to the MDT through the real library, and to the daemon.
 ///
-/// The end of an attempt that was stopped frees everything but does not reach the request: it may be another mover's.
-/// A restore that wrote less than the released file had fails with EBADMSG.
+/// For a stopped attempt, resources are freed but the MDT's request is not affected, because another mover
+/// may be running it. A restore that wrote less than the file's size at release fails with EBADMSG.
 ///
 /// # Safety
 ///
@@ -425,43 +443,44 @@ pub unsafe extern "C" fn llapi_hsm_action_end(
     errval: c_int,
 ) -> c_int {
     let Some(real) = real::end() else { return -libc::EIO };
-    guarded(-libc::EIO, || {
-        // SAFETY: the first and second argument are the caller's own.
+    catch_panic(-libc::EIO, || {
+        // SAFETY: the caller's first two arguments are forwarded unchanged.
         let call = |flags, errval| unsafe { real(phcp, he, flags, errval) };
         if phcp.is_null() || he.is_null() {
             return call(hp_flags, errval);
         }
-        // SAFETY: the caller passes the place of a handle.
+        // SAFETY: the caller passes a pointer to an action handle.
         let hcp = unsafe { *phcp };
-        // Before the real end frees it: another begin may get the same address at once.
+        // Remove the entry before the real end frees the handle, because another begin may immediately reuse
+        // its address.
         let Some(attempt) = attempts::take(hcp as usize) else { return call(hp_flags, errval) };
         let Attempt { key, handle, .. } = attempt;
-        let _inside = handle.enter();
+        let _call = handle.enter();
         let is_cancel = attempt.action == abi::HSMA_CANCEL;
-        // SAFETY: the real begin made it, and it has not ended.
-        let is_short = errval == 0 && !handle.is_dead() && unsafe { is_short_restore(&attempt, hcp) };
+        // SAFETY: `hcp` comes from the real begin and has not been freed.
+        let is_short = errval == 0 && !handle.is_unregistered() && unsafe { is_short_restore(&attempt, hcp) };
         let errval = match errval {
-            // That the cancel succeeded, the MDT would take for the success of what was cancelled (it knows one cookie for
-            // both): a file would be called archived without a copy.
+            // A cancel shares its cookie with the cancelled request, so the MDT would treat a successful
+            // cancel as that request's success. It would then mark a file as archived that has no copy.
             0 if is_cancel => libc::ECANCELED,
             0 if is_short => libc::EBADMSG,
             errval => errval,
         };
         let rc = if let Some(reason) = reason_to_withhold(&attempt, errval) {
-            // SAFETY: the real begin made it and nobody else uses it during end.
+            // SAFETY: `hcp` comes from the real begin, and no other thread uses it during end.
             unsafe { withhold(hcp) };
             let rc = call(0, if errval == 0 { libc::ESTALE } else { errval });
             report_withheld(&attempt, reason, errval, rc)
         } else {
             let rc = call(hp_flags, errval);
-            // SAFETY: as above; end clears the place when it frees the handle.
+            // SAFETY: `phcp` is valid, as above. The real end sets it to null when it frees the handle.
             if rc == -libc::EINVAL && unsafe { *phcp } == hcp && !hcp.is_null() {
                 attempts::insert(hcp as usize, &attempt);
                 return rc;
             }
             let status = status_of(attempt.action, errval, rc);
             let unheard = errval == 0 && status != 0 && !is_cancel;
-            handle.tell(&Record { unheard, ..record(&attempt, Kind::Ended, status) });
+            handle.send_record(&Record { unheard, ..record(&attempt, Kind::Ended, status) });
             rc
         };
         if attempt.action == abi::HSMA_REMOVE {
@@ -472,11 +491,12 @@ pub unsafe extern "C" fn llapi_hsm_action_end(
     })
 }
 
-/// Whether an attempt is a restore that wrote less than the released file had. Logs the sizes if so.
+/// Returns whether an attempt is a restore that wrote less than the file's size at release, and logs the
+/// sizes if so.
 ///
 /// # Safety
 ///
-/// `hcp` is the action of `attempt`, and has not ended.
+/// `hcp` must be the live action handle of `attempt`.
 unsafe fn is_short_restore(attempt: &Attempt, hcp: *const Hcp) -> bool {
     if attempt.action != abi::HSMA_RESTORE {
         return false;
@@ -493,13 +513,13 @@ unsafe fn is_short_restore(attempt: &Attempt, hcp: *const Hcp) -> bool {
     true
 }
 
-/// Why the end of an action does not reach the MDT.
+/// The reason why a completion is not reported to the MDT.
 #[derive(Debug, Clone, Copy)]
 enum Withhold {
-    /// The attempt was stopped: the request may be another mover's by now.
+    /// The attempt was stopped, and another mover may now be running the request.
     Stopped,
-    /// The acknowledgement of a cancel, while the REMOVE is running. The MDT would keep the file marked as archived although
-    /// its copy is being deleted, so the REMOVE's own result must count.
+    /// A cancel was acknowledged while its REMOVE is running. The MDT would keep the file marked as archived
+    /// although its copy is being deleted, so only the REMOVE's own result may be reported.
     RemoveIsRunning,
     /// A restore found no usable copy. The error would fail blocked readers, and another mover may find the copy.
     NoCopy,
@@ -508,11 +528,11 @@ enum Withhold {
 fn reason_to_withhold(attempt: &Attempt, errval: c_int) -> Option<Withhold> {
     let Attempt { key, handle, action, .. } = *attempt;
     let errno = errval.saturating_abs();
-    if handle.is_dead() {
+    if handle.is_unregistered() {
         return None;
     }
     if action == abi::HSMA_CANCEL {
-        // With ENOSYS the copytool declines the cancel, and the request goes on.
+        // ENOSYS means that the copytool declines the cancel, and the request keeps running.
         return (errno != libc::ENOSYS && !handle.shared.try_cancel(&key))
             .then_some(Withhold::RemoveIsRunning);
     }
@@ -521,7 +541,7 @@ fn reason_to_withhold(attempt: &Attempt, errval: c_int) -> Option<Withhold> {
     }
     let no_copy = action == abi::HSMA_RESTORE
         && [libc::ENOENT, libc::EBADMSG].contains(&errno)
-        // The C version's daemon, which grants no leases, would never end the request at the MDT.
+        // The C daemon, recognizable by granting no leases, would never complete the request on the MDT.
         && handle.shared.has_lease()
         // ENOENT also occurs if the file was deleted, or if a restarted MDT has forgotten the request.
         && !engine::is_gone(handle, &key.fid)
@@ -529,28 +549,31 @@ fn reason_to_withhold(attempt: &Attempt, errval: c_int) -> Option<Withhold> {
     no_copy.then_some(Withhold::NoCopy)
 }
 
-/// Tells the daemon about an end that was withheld. `rc` is the result of the real end; returns the result for the copytool.
+/// Reports a withheld completion to the daemon. `rc` is the result of the real end. Returns the result for
+/// the copytool.
 fn report_withheld(attempt: &Attempt, reason: Withhold, errval: c_int, rc: c_int) -> c_int {
     let Attempt { key, handle, .. } = attempt;
     match reason {
         Withhold::Stopped => {
             if !handle.shared.may_begin(key) {
-                handle.tell(&record(attempt, Kind::Abandoned, 0));
+                handle.send_record(&record(attempt, Kind::Abandoned, 0));
             }
             return rc;
         }
         Withhold::RemoveIsRunning => {
             log::line(Level::Warn, &format!("cancel of {key} ignored: its REMOVE has already begun"));
-            handle.tell(&record(attempt, Kind::Ended, libc::ENOSYS));
+            handle.send_record(&record(attempt, Kind::Ended, libc::ENOSYS));
         }
-        Withhold::NoCopy => handle.tell(&record(attempt, Kind::NoCopy, errval.saturating_abs())),
+        Withhold::NoCopy => handle.send_record(&record(attempt, Kind::NoCopy, errval.saturating_abs())),
     }
     0
 }
 
-/// What the daemon hears of an end: the copytool's error, or the MDT's if there is none. ENOENT if the MDT has not even taken
-/// the copytool's error: it has forgotten the request, and the error may be a consequence of its restart. (Restores are asked
-/// about in any case.)
+/// Returns the status to report to the daemon: the copytool's error if there is one, otherwise the MDT's.
+///
+/// If the MDT also rejected the copytool's error for an archive or remove, the status is ENOENT. The MDT has
+/// then lost the request, and its restart may have caused the error. Restores need no such rule, because the
+/// daemon checks them with the MDT anyway.
 fn status_of(action: u32, errval: c_int, rc: c_int) -> c_int {
     let refused = rc != 0 && [abi::HSMA_ARCHIVE, abi::HSMA_REMOVE].contains(&action);
     match errval.saturating_abs() {
@@ -560,39 +583,41 @@ fn status_of(action: u32, errval: c_int, rc: c_int) -> c_int {
     }
 }
 
-/// Whether the MDT must not hear of this end.
+/// Returns whether this completion must not be reported to the MDT.
 ///
-/// A success that cannot be reported in time is reported all the same: the work is complete, and the MDT accepts one end.
-/// A failure would kill the attempt of whoever works on the request now.
+/// If the lease cannot be renewed in time, a success is still reported, because the work is done and the MDT
+/// accepts only one completion. A failure is withheld, because it would abort the attempt of the mover that
+/// now has the request.
 fn must_withhold(attempt: &Attempt, errval: c_int) -> bool {
     let Attempt { key, handle, generation, .. } = *attempt;
     handle.pump(false);
     if handle.shared.is_stopped(&key, generation) {
         return true;
     }
-    let patience = if errval == 0 { END_PATIENCE } else { LEASE_PATIENCE };
-    let lapsed = !handle.await_lease(patience);
+    let timeout = if errval == 0 { SUCCESS_LEASE_WAIT_TIMEOUT } else { LEASE_WAIT_TIMEOUT };
+    let lease_expired = !handle.await_lease(timeout);
     if handle.shared.is_stopped(&key, generation) {
         return true;
     }
-    if lapsed && errval != 0 {
+    if lease_expired && errval != 0 {
         handle.shared.refuse(&key);
         return true;
     }
     false
 }
 
-/// Makes the coming end of an action meet no request at the MDT.
+/// Overwrites the action's cookie, so that the following real end matches no request on the MDT.
 ///
 /// # Safety
 ///
-/// `hcp` is an action that the real begin made and that nobody else is using.
+/// `hcp` must come from the real begin, and no other thread may be using it.
 unsafe fn withhold(hcp: *mut Hcp) {
-    // SAFETY: an action begins with its magic.
+    // SAFETY: every action handle starts with its magic number.
     let magic = unsafe { (*hcp).magic };
     if magic != abi::CP_PRIV_MAGIC {
         return;
     }
-    // SAFETY: with this magic it has liblustreapi's layout, whose head has been the same since Lustre 2.10.
+    // SAFETY: this magic number implies liblustreapi's layout, whose first fields are unchanged since Lustre
+    // 2.10.
     unsafe { (*hcp).copy.hc_hai.hai_cookie = NO_COOKIE };
 }

@@ -1,17 +1,17 @@
-//! A lock that survives fork and never blocks a signal handler.
+//! A spin lock that remains usable after `fork` and never blocks a signal handler.
 
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 
 use crate::clock;
 
-/// Holds the process that took it: a child forked while another thread held the lock sees a holder that is not itself,
-/// whose memory it does not share, and takes the lock over.
+/// Stores the pid of the holder. A child that was forked while another thread held the lock sees its parent's
+/// pid. It has its own copy of the memory, so it takes the lock over.
 #[derive(Debug, Default)]
 pub struct PidLock(AtomicI32);
 
 impl PidLock {
-    /// Takes the lock unless it is held in this process.
+    /// Acquires the lock unless a thread of this process holds it.
     pub fn try_lock(&self) -> Option<Guard<'_>> {
         let me = clock::pid();
         let mut holder = self.0.load(Ordering::Relaxed);
@@ -26,7 +26,7 @@ impl PidLock {
         }
     }
 
-    /// Takes the lock; those who hold it do so for the time of a few system calls that do not block.
+    /// Acquires the lock by spinning. Holders normally keep it only for a few non-blocking system calls.
     pub fn lock(&self) -> Guard<'_> {
         let mut tries = 0u32;
         loop {
@@ -43,7 +43,7 @@ impl PidLock {
     }
 }
 
-/// The lock is held while this lives.
+/// Releases the lock when dropped.
 #[derive(Debug)]
 pub struct Guard<'a>(&'a PidLock);
 
@@ -58,13 +58,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lock_is_held_once_and_one_left_behind_by_fork_is_taken_over() {
+    fn the_lock_is_exclusive_and_is_taken_over_after_fork() {
         let lock = PidLock::default();
         let guard = lock.try_lock().unwrap();
         assert!(lock.try_lock().is_none());
         drop(guard);
         assert!(lock.try_lock().is_some());
-        // What a child sees when its parent's thread held the lock at fork.
+        // Simulate a child whose parent held the lock during `fork`.
         lock.0.store(clock::pid() + 1, Ordering::Relaxed);
         assert!(lock.try_lock().is_some());
     }

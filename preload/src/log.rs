@@ -1,14 +1,14 @@
-//! Lines on standard error, at the configured verbosity.
+//! Logging to standard error at the configured verbosity.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use coordinatool_base::config::Verbosity;
 use coordinatool_hsm_protocol::shim::Level;
 
-/// Lustre's number of the most verbose level that is shown.
-static SHOWN: AtomicU8 = AtomicU8::new(4);
+/// The most verbose enabled level, as an `LLAPI_MSG_*` value.
+static MAX_LEVEL: AtomicU8 = AtomicU8::new(4);
 
-/// Lustre's numbers (`LLAPI_MSG_*`).
+/// Returns Lustre's `LLAPI_MSG_*` value for a level.
 fn number(level: Level) -> u8 {
     match level {
         Level::Error => 2,
@@ -19,7 +19,6 @@ fn number(level: Level) -> u8 {
     }
 }
 
-/// Shows lines up to this verbosity.
 pub fn set_verbosity(verbosity: Verbosity) {
     let shown = match verbosity {
         Verbosity::Off => 0,
@@ -30,16 +29,15 @@ pub fn set_verbosity(verbosity: Verbosity) {
         Verbosity::Info => 5,
         Verbosity::Debug => 6,
     };
-    SHOWN.store(shown, Ordering::Relaxed);
+    MAX_LEVEL.store(shown, Ordering::Relaxed);
 }
 
-/// Whether lines of this level are shown.
 pub fn enabled(level: Level) -> bool {
-    number(level) <= SHOWN.load(Ordering::Relaxed)
+    number(level) <= MAX_LEVEL.load(Ordering::Relaxed)
 }
 
-/// Writes one line. A standard error that nobody reads neither stops the copytool nor, without a reader, ends it by SIGPIPE:
-/// the line is lost then.
+/// Logs one line. The line is dropped if standard error is full or has no reader, so that logging neither
+/// blocks the copytool nor kills it with SIGPIPE.
 pub fn line(level: Level, text: &str) {
     if !enabled(level) {
         return;
@@ -51,14 +49,14 @@ pub fn line(level: Level, text: &str) {
         Level::Info => "INFO",
         Level::Debug => "DEBUG",
     };
-    // What a server sends may hold anything; a log line is one line.
+    // The text may contain arbitrary server data, so replace control characters to keep it on one line.
     let text: String = text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
     let line = format!("coordinatool_client: {name}: {text}\n");
     let mut poll = libc::pollfd { fd: libc::STDERR_FILENO, events: libc::POLLOUT, revents: 0 };
-    // SAFETY: one pollfd is given, and its count.
+    // SAFETY: the pointer refers to one `pollfd`, and the count is 1.
     if unsafe { libc::poll(&mut poll, 1, 0) } != 1 || poll.revents != libc::POLLOUT {
         return;
     }
-    // SAFETY: the pointer and length are those of a live string. Nothing can be done about an error.
+    // SAFETY: the pointer and length are those of `line`. A write error cannot be reported anywhere.
     unsafe { libc::write(libc::STDERR_FILENO, line.as_ptr().cast(), line.len()) };
 }

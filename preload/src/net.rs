@@ -1,4 +1,4 @@
-//! Addresses and sockets that never block, but for name resolution.
+//! Name resolution and non-blocking sockets. Only name resolution can block.
 
 use std::ffi::CString;
 use std::{fmt, io, ptr};
@@ -9,13 +9,13 @@ use coordinatool_base::config::host::listener;
 /// A server as configured.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Server {
-    /// Name or address.
+    /// Host name or IP address.
     pub host: String,
-    /// Number or service name.
+    /// Port number or service name.
     pub port: String,
 }
 
-/// The servers of `host`, which may be a list: `a`, `a,b:5124`, `[::1]:5124, 10.0.0.1`.
+/// Parses the `host` setting, which may be a list: `a`, `a,b:5124` or `[::1]:5124, 10.0.0.1`.
 pub fn servers(hosts: &str, port: &str) -> Vec<Server> {
     hosts
         .split([',', ' ', '\t'])
@@ -24,7 +24,7 @@ pub fn servers(hosts: &str, port: &str) -> Vec<Server> {
             let bracketed = host.strip_prefix('[').and_then(|rest| rest.split_once(']'));
             let (host, own_port) = match (bracketed, host.split_once(':')) {
                 (Some((host, rest)), _) => (host, rest.strip_prefix(':')),
-                // More than one colon: an IPv6 address without a port.
+                // A value with more than one colon is an IPv6 address without a port.
                 (None, Some((name, own))) if !own.contains(':') => (name, Some(own)),
                 (None, _) => (host, None),
             };
@@ -33,13 +33,13 @@ pub fn servers(hosts: &str, port: &str) -> Vec<Server> {
         .collect()
 }
 
-/// An address to connect to.
+/// A resolved socket address.
 #[derive(Clone, Copy)]
 pub struct Address {
     storage: libc::sockaddr_storage,
     len: libc::socklen_t,
-    /// The port of an address that nobody has named: see [`check_listener`].
-    pub unnamed: Option<u16>,
+    /// The port, if this is the local fallback address rather than a configured one. See [`check_listener`].
+    pub fallback_port: Option<u16>,
 }
 
 impl fmt::Debug for Address {
@@ -48,16 +48,16 @@ impl fmt::Debug for Address {
     }
 }
 
-/// Why a name has no address.
+/// A failed name lookup.
 #[derive(Debug)]
 pub struct ResolveError {
     host: String,
     port: String,
     reason: String,
-    /// Whether it makes sense to try again.
+    /// Whether a retry may succeed.
     pub transient: bool,
-    /// What the name stands for all the same.
-    pub instead: Option<&'static str>,
+    /// The host to try instead, if the name has a fallback.
+    pub fallback_host: Option<&'static str>,
 }
 
 impl fmt::Display for ResolveError {
@@ -67,24 +67,25 @@ impl fmt::Display for ResolveError {
     }
 }
 
-/// All addresses of a server, in the resolver's order.
+/// Returns all addresses of a server, in the resolver's order.
 pub fn resolve(server: &Server) -> Result<Vec<Address>, ResolveError> {
     let error = |reason: String, transient| ResolveError {
         host: server.host.clone(),
         port: server.port.clone(),
         reason,
         transient,
-        instead: None,
+        fallback_host: None,
     };
     let (Ok(host), Ok(port)) = (CString::new(server.host.as_str()), CString::new(server.port.as_str()))
     else {
-        return Err(error("the name holds a NUL".to_owned(), false));
+        return Err(error("the name contains a NUL byte".to_owned(), false));
     };
     // SAFETY: all zero is a valid addrinfo: unspecified family, no flags, null pointers.
     let mut hints: libc::addrinfo = unsafe { std::mem::zeroed() };
     hints.ai_socktype = libc::SOCK_STREAM;
     let mut found = ptr::null_mut();
-    // SAFETY: both strings are NUL-terminated, hints is initialised, and found receives a list or stays null.
+    // SAFETY: both strings are NUL-terminated, `hints` is initialized, and `found` receives a list or stays
+    // null.
     let code = unsafe { libc::getaddrinfo(host.as_ptr(), port.as_ptr(), &hints, &mut found) };
     if code != 0 {
         let system = io::Error::last_os_error();
@@ -93,57 +94,61 @@ pub fn resolve(server: &Server) -> Result<Vec<Address>, ResolveError> {
         let text =
             if code == libc::EAI_SYSTEM { system.to_string() } else { text.to_string_lossy().into_owned() };
         let transient = !matches!(code, libc::EAI_NONAME | libc::EAI_SERVICE | libc::EAI_FAIL);
-        let instead = config::instead_of(&server.host, code);
-        return Err(ResolveError { instead, ..error(text, transient) });
+        let fallback_host = config::instead_of(&server.host, code);
+        return Err(ResolveError { fallback_host, ..error(text, transient) });
     }
     let mut addresses = Vec::new();
     let mut next = found;
-    // SAFETY: the list of getaddrinfo is linked by ai_next and ends in null; it lives until freeaddrinfo below.
+    // SAFETY: the list from `getaddrinfo` is linked by `ai_next`, ends with null, and is valid until
+    // `freeaddrinfo` below.
     while let Some(info) = unsafe { next.as_ref() } {
         let len = info.ai_addrlen as usize;
         if !info.ai_addr.is_null() && len <= size_of::<libc::sockaddr_storage>() {
             // SAFETY: all zero is a valid sockaddr_storage (family unspecified).
             let mut storage: libc::sockaddr_storage = unsafe { std::mem::zeroed() };
-            // SAFETY: ai_addr points to ai_addrlen bytes, which fit into storage as was just checked.
+            // SAFETY: `ai_addr` points to `ai_addrlen` bytes, which fit in `storage` as checked above.
             unsafe {
                 ptr::copy_nonoverlapping(info.ai_addr.cast::<u8>(), ptr::from_mut(&mut storage).cast(), len)
             };
-            addresses.push(Address { storage, len: info.ai_addrlen, unnamed: None });
+            addresses.push(Address { storage, len: info.ai_addrlen, fallback_port: None });
         }
         next = info.ai_next;
     }
-    // SAFETY: found is the list that getaddrinfo made, freed once.
+    // SAFETY: `found` comes from `getaddrinfo` and is freed once.
     unsafe { libc::freeaddrinfo(found) };
     Ok(addresses)
 }
 
-/// The daemon of this host, in place of a server whose name nobody knows.
-pub fn resolve_here(server: &Server, host: &str) -> Result<Vec<Address>, ResolveError> {
+/// Resolves the local fallback address `host`, which replaces a default server name that does not exist.
+pub fn resolve_fallback(server: &Server, host: &str) -> Result<Vec<Address>, ResolveError> {
     let mut addresses = resolve(&Server { host: host.to_owned(), port: server.port.clone() })?;
     for address in &mut addresses {
-        // SAFETY: the host is an IPv4 address, whose sockaddr_in has room and alignment in a sockaddr_storage.
+        // SAFETY: `host` is an IPv4 address, and `sockaddr_storage` has the size and alignment for a
+        // `sockaddr_in`.
         let inet = unsafe { &*ptr::from_ref(&address.storage).cast::<libc::sockaddr_in>() };
-        address.unnamed = Some(u16::from_be(inet.sin_port));
+        address.fallback_port = Some(u16::from_be(inet.sin_port));
     }
     Ok(addresses)
 }
 
-/// Whether root or our own user listens on a port of this host. Where nobody has named the daemon's host, any user could take
-/// its place while it is away, and would have a copytool do as he likes.
+/// Checks that the listener on a local port belongs to root or to this process's user. With the local
+/// fallback address, any user could otherwise impersonate a stopped daemon and control the copytool.
 ///
 /// # Errors
-/// Says who listens, and what lets him.
+/// The message names the listening user and the setting that would trust the listener.
 pub fn check_listener(port: u16) -> Result<(), String> {
-    let tcp = std::fs::read_to_string("/proc/net/tcp").map_err(|error| format!("/proc/net/tcp: {error}"))?;
+    let tcp = std::fs::read_to_string("/proc/net/tcp")
+        .map_err(|error| format!("cannot read /proc/net/tcp: {error}"))?;
     // SAFETY: geteuid has no preconditions and cannot fail.
     let own = unsafe { libc::geteuid() };
     match listener(&tcp, port) {
         Some(user) if user == 0 || user == own => Ok(()),
         Some(user) => Err(format!(
-            "user {user} listens on port {port} of this host: if that is the daemon, say so with `host {}`",
+            "port {port} on this host belongs to the untrusted uid {user}; if that process is the \
+                 coordinator, set `host {}`",
             config::THIS_HOST
         )),
-        None => Err(format!("nobody listens on port {port} any more")),
+        None => Err(format!("no process is listening on local port {port} anymore")),
     }
 }
 
@@ -153,11 +158,12 @@ fn check(result: libc::c_int) -> io::Result<libc::c_int> {
 
 fn set_option(fd: i32, level: i32, name: i32, value: i32) {
     let len = size_of::<i32>() as libc::socklen_t;
-    // SAFETY: value is an int of the length given. An option that cannot be set changes only how soon a dead peer shows.
+    // SAFETY: `value` is an int of the given length. A failure is ignored, because it only delays the
+    // detection of a dead peer.
     unsafe { libc::setsockopt(fd, level, name, ptr::from_ref(&value).cast(), len) };
 }
 
-/// Starts a connection. The descriptor becomes writable when it stands or has failed.
+/// Starts a connection attempt. The descriptor becomes writable when it succeeds or fails.
 pub fn connect(address: &Address) -> io::Result<i32> {
     let family = libc::c_int::from(address.storage.ss_family);
     let kind = libc::SOCK_STREAM | libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK;
@@ -181,10 +187,10 @@ pub fn connect(address: &Address) -> io::Result<i32> {
     }
 }
 
-/// Whether a connection that was started stands: `None` while that is not known.
+/// Returns the result of a connection attempt, or `None` while it is in progress.
 pub fn connected(fd: i32) -> Option<io::Result<()>> {
     let mut poll = libc::pollfd { fd, events: libc::POLLOUT, revents: 0 };
-    // SAFETY: one pollfd is given, and its count.
+    // SAFETY: the pointer refers to one `pollfd`, and the count is 1.
     let ready = unsafe { libc::poll(&mut poll, 1, 0) };
     if ready <= 0 {
         return None;
@@ -202,30 +208,29 @@ pub fn connected(fd: i32) -> Option<io::Result<()>> {
     })
 }
 
-/// Reads what is there. `WouldBlock` when that is nothing, 0 at the end.
+/// Reads the available bytes. Returns `WouldBlock` if there are none, and 0 at end of stream.
 pub fn receive(fd: i32, buffer: &mut [u8]) -> io::Result<usize> {
-    // SAFETY: the buffer is as long as said.
+    // SAFETY: the pointer and length are those of `buffer`.
     let n = unsafe { libc::recv(fd, buffer.as_mut_ptr().cast(), buffer.len(), libc::MSG_DONTWAIT) };
     usize::try_from(n).map_err(|_| io::Error::last_os_error())
 }
 
-/// Sends what fits, without SIGPIPE.
+/// Sends as many bytes as the socket accepts, without raising SIGPIPE.
 pub fn send(fd: i32, bytes: &[u8]) -> io::Result<usize> {
     let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
-    // SAFETY: the slice is as long as said.
+    // SAFETY: the pointer and length are those of `bytes`.
     let n = unsafe { libc::send(fd, bytes.as_ptr().cast(), bytes.len(), flags) };
     usize::try_from(n).map_err(|_| io::Error::last_os_error())
 }
 
-/// Ends a connection for the peer as well when a forked child still holds the descriptor.
+/// Shuts down a connection, so that the peer sees it close even if a forked child still holds the descriptor.
 pub fn shutdown(fd: i32) {
-    // SAFETY: any number may be given; on anything but a socket this does nothing.
+    // SAFETY: `shutdown` accepts any number and has no effect on a non-socket.
     unsafe { libc::shutdown(fd, libc::SHUT_RDWR) };
 }
 
-/// Closes a descriptor of ours.
 pub fn close(fd: i32) {
-    // SAFETY: called with descriptors that were opened here, once each.
+    // SAFETY: callers pass a descriptor that this module opened, and do so only once.
     unsafe { libc::close(fd) };
 }
 
@@ -251,18 +256,18 @@ mod tests {
     }
 
     #[test]
-    fn only_root_and_our_own_user_may_be_the_daemon_that_nobody_has_named() {
+    fn the_fallback_address_needs_a_trusted_listener() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let server = Server { host: "coordinatool".into(), port: port.to_string() };
-        let address = resolve_here(&server, config::THIS_HOST).unwrap()[0];
-        assert_eq!((address.unnamed, check_listener(port)), (Some(port), Ok(())));
+        let address = resolve_fallback(&server, config::THIS_HOST).unwrap()[0];
+        assert_eq!((address.fallback_port, check_listener(port)), (Some(port), Ok(())));
         drop(listener);
-        assert!(check_listener(port).unwrap_err().contains("nobody listens"));
+        assert!(check_listener(port).unwrap_err().contains("no process is listening"));
     }
 
     #[test]
-    fn a_name_that_does_not_exist_is_told_apart_from_a_resolver_that_is_away() {
+    fn an_unknown_name_is_a_permanent_error() {
         let server = Server { host: "127.0.0.1".into(), port: "no-such-service".into() };
         let error = resolve(&server).err().unwrap();
         assert!(!error.transient, "{error}");

@@ -1,4 +1,4 @@
-//! The functions of the real liblustreapi behind ours.
+//! Looks up the functions of the real liblustreapi, which this library wraps.
 
 use std::ffi::{CStr, c_char, c_int, c_void};
 use std::sync::atomic::{AtomicPtr, Ordering};
@@ -7,9 +7,9 @@ use lustreapi_sys::abi::{
     hsm_action_item, hsm_action_list, hsm_copyaction_private, hsm_copytool_private, hsm_extent,
 };
 
-/// A copytool, as copytools hold it.
+/// The target of a copytool handle.
 pub type Ct = hsm_copytool_private;
-/// An action, as copytools hold it.
+/// The target of an action handle.
 pub type Hcp = hsm_copyaction_private;
 
 /// `llapi_hsm_copytool_unregister`.
@@ -30,7 +30,7 @@ pub type ActionFd = unsafe extern "C" fn(*const Hcp) -> c_int;
 /// `llapi_search_fsname`.
 pub type SearchFsname = unsafe extern "C" fn(*const c_char, *mut c_char) -> c_int;
 
-/// A symbol of the next library, looked up once.
+/// A symbol from the next library in the search order, cached after the first lookup.
 struct Symbol {
     name: &'static CStr,
     address: AtomicPtr<c_void>,
@@ -61,7 +61,7 @@ macro_rules! real {
         #[$doc]
         pub fn $function() -> Option<$type> {
             static SYMBOL: Symbol = Symbol::new($symbol);
-            // SAFETY: the symbol is the function of this name in liblustreapi, whose prototype has been the same since
+            // SAFETY: the symbol is liblustreapi's function of this name, whose prototype is unchanged since
             // Lustre 2.10.
             SYMBOL.get().map(|address| unsafe { std::mem::transmute::<*mut c_void, $type>(address) })
         }
@@ -69,20 +69,20 @@ macro_rules! real {
 }
 
 real! {
-    /// The real unregister.
+    /// Returns the real `llapi_hsm_copytool_unregister`.
     unregister: Unregister = c"llapi_hsm_copytool_unregister";
-    /// The real get_fd.
+    /// Returns the real `llapi_hsm_copytool_get_fd`.
     get_fd: GetFd = c"llapi_hsm_copytool_get_fd";
-    /// The real recv.
+    /// Returns the real `llapi_hsm_copytool_recv`.
     recv: Recv = c"llapi_hsm_copytool_recv";
-    /// The real begin.
+    /// Returns the real `llapi_hsm_action_begin`.
     begin: Begin = c"llapi_hsm_action_begin";
-    /// The real progress.
+    /// Returns the real `llapi_hsm_action_progress`.
     progress: Progress = c"llapi_hsm_action_progress";
-    /// The real end.
+    /// Returns the real `llapi_hsm_action_end`.
     end: End = c"llapi_hsm_action_end";
-    /// A new descriptor of the file that an action reads or writes.
+    /// Returns the function that duplicates the descriptor of the file that an action reads or writes.
     action_fd: ActionFd = c"llapi_hsm_action_get_fd";
-    /// The name of the file system mounted at a path.
+    /// Returns the function that finds the name of the file system mounted at a path.
     search_fsname: SearchFsname = c"llapi_search_fsname";
 }

@@ -1,49 +1,48 @@
-//! What threads and forked children tell the process that talks to the daemon, as records of fixed size in a pipe.
+//! Fixed-size records that threads and forked children send through a pipe to the process that owns the
+//! daemon connection.
 
 use coordinatool_hsm_protocol::action::RequestKey;
 use lustreapi_sys::Fid;
 
-/// Bytes of a record; no more than `PIPE_BUF`, so that each is written in one piece.
+/// Size of a record in bytes. It must not exceed `PIPE_BUF`, so that writes are atomic.
 pub const LEN: usize = 72;
 const _: () = assert!(LEN <= libc::PIPE_BUF);
 
-/// First bytes of a record, its layout's version among them.
+/// The first bytes of every record. They include the layout version.
 const MAGIC: u32 = 0xC0DE_0001;
 
-/// What happened.
+/// The event that a record reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// The real begin succeeded.
     Begun,
     /// The real end was called.
     Ended,
-    /// The end was withheld from the MDT.
+    /// The attempt was abandoned without a report to the MDT.
     Abandoned,
-    /// A restore found no usable copy. Its error was withheld from the MDT, and the daemon decides.
+    /// A restore found no usable copy. The error was not reported to the MDT, so the daemon decides what
+    /// happens next.
     NoCopy,
 }
 
-/// One record.
+/// A report about one attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Record {
-    /// What happened.
     pub kind: Kind,
-    /// To which request.
     pub key: RequestKey,
-    /// The data FID that the copytool was given.
+    /// The data FID that the copytool received.
     pub dfid: Fid,
     /// 0 or a positive errno.
     pub status: i32,
-    /// The copytool succeeded, and the status is that of the real end.
+    /// The copytool succeeded, but the real end failed with `status`.
     pub unheard: bool,
-    /// Whether a cancel was acknowledged.
+    /// Whether the attempt acknowledges a cancel request.
     pub cancel: bool,
-    /// The process it happened in.
+    /// The process that wrote the record.
     pub pid: i32,
 }
 
 impl Record {
-    /// The bytes.
     pub fn encode(&self) -> [u8; LEN] {
         let kind: u32 = match self.kind {
             Kind::Begun => 1,
@@ -71,7 +70,7 @@ impl Record {
         out
     }
 
-    /// Reads a record; `None` for bytes that are none.
+    /// Returns `None` if the bytes are not a valid record.
     pub fn decode(bytes: &[u8; LEN]) -> Option<Self> {
         let mut rest = &bytes[..];
         let u32_next = |rest: &mut &[u8]| take(rest).map(u32::from_ne_bytes);

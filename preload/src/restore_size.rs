@@ -31,11 +31,12 @@ pub struct Shortfall {
     pub restored_bytes: u64,
 }
 
-/// Returns the sizes if the restored data is shorter than the file was at its release. `None` also if a size is unknown.
+/// Returns the sizes if the restored data is shorter than the file was at its release. Returns `None`
+/// otherwise, or if a size is unknown.
 ///
 /// # Safety
 ///
-/// `hcp` is a restore that the real begin made and that has not ended.
+/// `hcp` must be a live restore action from the real begin.
 pub unsafe fn shortfall(handle: &Handle, fid: Fid, hcp: *const Hcp) -> Option<Shortfall> {
     let action_fd = real::action_fd()?;
     // SAFETY: the caller passes a live action.

@@ -1,5 +1,5 @@
-//! What forked children see of the process that talks to the daemon, in memory shared with them: the lease, and the
-//! requests that were taken away.
+//! Memory shared between the process that owns the daemon connection and its forked children. It holds the
+//! lease and the refused requests, which this mover may no longer run.
 
 use std::io;
 use std::ptr::NonNull;
@@ -9,21 +9,24 @@ use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::RequestKey;
 use lustreapi_sys::Fid;
 
-/// Places for requests that were refused, several times what a mover can hold. Memory is used only for those that were.
+/// Size of the hash table of refused requests, several times the number that a mover can hold. Only used
+/// pages consume memory.
 const SLOTS: usize = 1 << 17;
-/// Places where one request may be. When all are taken the oldest refusal is forgotten; by then its attempt is long over.
-const WINDOW: usize = 32;
+/// Number of consecutive slots probed for one request. If all are in use, the oldest refusal is evicted; its
+/// attempt has long finished by then.
+const PROBE_SLOTS: usize = 32;
 
-/// Counters of running REMOVEs. Requests share them by hash: after a collision a cancel is ignored, which is always safe.
+/// Number of counters of running REMOVEs. Requests share them by hash. A collision only causes a cancel to be
+/// ignored, which is always safe.
 const REMOVE_COUNTERS: usize = 1 << 16;
 
-/// Never used.
+/// Slot state: never used.
 const EMPTY: u32 = 0;
-/// No attempt may go on or begin.
+/// Slot state: no attempt at the request may begin or continue.
 const REFUSED: u32 = 1;
-/// Handed out again: attempts from before the refusal stay dead.
+/// Slot state: the request was dispatched again. New attempts may begin, but earlier ones stay stopped.
 const REVIVED: u32 = 2;
-/// Being filled. A process that dies meanwhile leaves it so.
+/// Slot state: being written. It stays in this state if the writing process dies.
 const BUSY: u32 = 3;
 
 #[derive(Debug)]
@@ -38,7 +41,7 @@ struct Slot {
 }
 
 impl Slot {
-    /// State and generation, if it is this request's.
+    /// Returns the slot's state and generation if it holds this request.
     fn of(&self, key: &RequestKey) -> Option<(u32, u64)> {
         let state = self.state.load(Ordering::Acquire);
         let generation = self.generation.load(Ordering::Acquire);
@@ -47,53 +50,54 @@ impl Slot {
             self.oid.load(Ordering::Acquire),
             self.ver.load(Ordering::Acquire),
         );
-        let is_it = matches!(state, REFUSED | REVIVED)
+        let is_match = matches!(state, REFUSED | REVIVED)
             && self.cookie.load(Ordering::Acquire) == key.cookie
             && fid == key.fid
-            // Another may have taken the place meanwhile.
+            // Read the generation again, to detect that the slot was reused for another request in the
+            // meantime.
             && self.generation.load(Ordering::Acquire) == generation;
-        is_it.then_some((state, generation))
+        is_match.then_some((state, generation))
     }
 
-    /// Takes the place, if nobody else does.
+    /// Tries to reserve the slot for writing.
     fn claim(&self) -> bool {
         let state = self.state.load(Ordering::Acquire);
         state != BUSY && self.state.compare_exchange(state, BUSY, Ordering::AcqRel, Ordering::Relaxed).is_ok()
     }
 }
 
-/// Where to look for a request first.
-fn place(key: &RequestKey) -> usize {
+/// Returns the index of the first slot to probe for a request.
+fn first_slot(key: &RequestKey) -> usize {
     let low = u64::from(key.fid.oid) << 32 | u64::from(key.fid.ver);
     let mixed = [key.fid.seq, low].into_iter().fold(key.cookie, |hash, word| {
-        // The multiplier of the golden ratio: what differs in low bits differs in high ones.
+        // Multiplying by the golden ratio constant spreads differences in the low bits to the high bits.
         (hash.rotate_left(23) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15)
     });
     (mixed >> 40) as usize % SLOTS
 }
 
-/// The shared memory. All zero is a good start.
+/// The shared memory region. All zeros is its valid initial state.
 #[derive(Debug)]
 #[repr(C)]
 pub struct Shared {
-    /// The process that talks to the daemon.
+    /// Pid of the owner, the process that holds the connection to the daemon.
     owner: AtomicI32,
-    /// It has unregistered.
+    /// Nonzero once the owner has unregistered.
     closed: AtomicU32,
-    /// When it last did, in nanoseconds.
+    /// When the owner last serviced the connection, in nanoseconds since boot.
     pumped_at: AtomicU64,
-    /// Until when the lease holds, in nanoseconds; 0 when there is none to keep.
+    /// Lease expiry in nanoseconds since boot; 0 if there is no lease.
     lease_until: AtomicU64,
-    /// Counts refusals.
+    /// Incremented for each refusal.
     generation: AtomicU64,
     slots: [Slot; SLOTS],
     running_removes: [AtomicU32; REMOVE_COUNTERS],
 }
 
 impl Shared {
-    /// Fresh shared memory. It is never unmapped.
+    /// Maps a new shared region, which is never unmapped.
     pub fn new() -> io::Result<&'static Self> {
-        // SAFETY: an anonymous mapping of a size that is not zero; the kernel chooses the address.
+        // SAFETY: this is an anonymous mapping of nonzero size at an address that the kernel chooses.
         let address = unsafe {
             libc::mmap(
                 std::ptr::null_mut(),
@@ -107,75 +111,74 @@ impl Shared {
         if address == libc::MAP_FAILED {
             return Err(io::Error::last_os_error());
         }
-        let shared =
-            NonNull::new(address.cast::<Self>()).ok_or_else(|| io::Error::other("mapped at zero"))?;
-        // SAFETY: the mapping is page-aligned, large enough, zeroed (a valid state of all these atomics), never unmapped,
-        // and only ever reached through atomics.
+        let shared = NonNull::new(address.cast::<Self>())
+            .ok_or_else(|| io::Error::other("mmap returned a null address"))?;
+        // SAFETY: the mapping is page-aligned, large enough, zeroed (a valid state for all these atomics),
+        // never unmapped, and accessed only through atomics.
         Ok(unsafe { shared.as_ref() })
     }
 
-    /// The process that talks to the daemon.
+    /// Returns the pid of the process that holds the connection to the daemon.
     pub fn owner(&self) -> i32 {
         self.owner.load(Ordering::Acquire)
     }
 
-    /// This process talks to the daemon from now on.
     pub fn set_owner(&self, pid: i32) {
         self.owner.store(pid, Ordering::Release);
     }
 
-    /// The owner has unregistered: it reads nothing any more.
+    /// Records that the owner has unregistered and no longer reads records.
     pub fn close(&self) {
         self.closed.store(1, Ordering::Release);
     }
 
-    /// Whether the owner has unregistered.
+    /// Returns whether the owner has unregistered.
     pub fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Acquire) != 0
     }
 
-    /// When the owner last looked at its connection.
+    /// Returns when the owner last serviced the connection.
     pub fn pumped_at(&self) -> Mono {
         Mono(self.pumped_at.load(Ordering::Acquire))
     }
 
-    /// The owner has looked at its connection; what it knows of the lease.
+    /// Records that the owner has serviced the connection, and publishes the lease expiry.
     pub fn pumped(&self, now: Mono, lease: Option<Mono>) {
         self.lease_until.store(lease.map_or(0, |until| until.0.max(1)), Ordering::Release);
         self.pumped_at.store(now.0, Ordering::Release);
     }
 
-    /// Whether the lease has lapsed, as far as the owner knows.
-    pub fn lapsed(&self, now: Mono) -> bool {
+    /// Returns whether the lease that the owner last published has expired.
+    pub fn lease_expired(&self, now: Mono) -> bool {
         let until = self.lease_until.load(Ordering::Acquire);
         until != 0 && until <= now.0
     }
 
-    /// Whether the daemon grants leases, as far as the owner knows.
+    /// Returns whether the daemon grants leases, as last published by the owner.
     pub fn has_lease(&self) -> bool {
         self.lease_until.load(Ordering::Acquire) != 0
     }
 
-    /// What an attempt that begins now is to remember, so that only later refusals stop it.
+    /// Returns the refusal counter. A new attempt stores it, so that only later refusals stop that attempt.
     pub fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
     }
 
-    /// Stops all attempts at a request and lets none begin.
+    /// Stops all attempts at a request and blocks new ones.
     pub fn refuse(&self, key: &RequestKey) {
         self.block(key, self.generation.fetch_add(1, Ordering::AcqRel) + 1);
     }
 
-    /// Lets no attempt begin, and stops those that began before `generation`.
+    /// Blocks new attempts, and stops those that began before `generation`.
     fn block(&self, key: &RequestKey, generation: u64) {
-        if let Some((slot, ..)) = self.known(key).next() {
-            // In place, so that it is never unknown in between.
+        if let Some((slot, ..)) = self.matching_slots(key).next() {
+            // Update the slot in place, so that readers never miss the request.
             slot.generation.fetch_max(generation, Ordering::AcqRel);
             return slot.state.store(REFUSED, Ordering::Release);
         }
         let slot = loop {
-            let Some(slot) = self.room(key) else { return };
-            // Somebody else was quicker: look again.
+            let Some(slot) = self.find_free_slot(key) else { return };
+            // If another writer claimed the slot first, search again.
             if slot.claim() {
                 break slot;
             }
@@ -188,8 +191,8 @@ impl Shared {
         slot.state.store(REFUSED, Ordering::Release);
     }
 
-    /// A place for a request's refusal: one never used, or that of the oldest.
-    fn room(&self, key: &RequestKey) -> Option<&Slot> {
+    /// Finds a slot for a new refusal: an unused one, or else the oldest.
+    fn find_free_slot(&self, key: &RequestKey) -> Option<&Slot> {
         let mut oldest: Option<(&Slot, u64)> = None;
         for slot in self.window(key) {
             let state = slot.state.load(Ordering::Acquire);
@@ -204,20 +207,22 @@ impl Shared {
         oldest.map(|(slot, _)| slot)
     }
 
-    /// Lets new attempts begin.
+    /// Allows new attempts at a refused request.
     pub fn revive(&self, key: &RequestKey) {
-        for slot in self.known(key).map(|(slot, ..)| slot) {
+        for slot in self.matching_slots(key).map(|(slot, ..)| slot) {
             slot.state.store(REVIVED, Ordering::Release);
         }
     }
 
     fn running_removes(&self, key: &RequestKey) -> &AtomicU32 {
-        &self.running_removes[place(key) % REMOVE_COUNTERS]
+        &self.running_removes[first_slot(key) % REMOVE_COUNTERS]
     }
 
-    /// Counts a REMOVE as running, unless it may not begin. [`Self::end_remove`] must follow a success.
+    /// Counts a REMOVE as running, unless it is blocked. On success the caller must later call
+    /// [`Self::end_remove`].
     ///
-    /// This and [`Self::try_cancel`] each write first and read afterwards, so in a race at least one of them fails.
+    /// This method and [`Self::try_cancel`] both write before they read, so at least one of them fails in a
+    /// race.
     pub fn try_begin_remove(&self, key: &RequestKey) -> bool {
         self.running_removes(key).fetch_add(1, Ordering::SeqCst);
         fence(Ordering::SeqCst);
@@ -228,14 +233,15 @@ impl Shared {
         may_begin
     }
 
-    /// A REMOVE no longer runs.
+    /// Records that a REMOVE has finished.
     pub fn end_remove(&self, key: &RequestKey) {
         // A parent and its child can both end the same action, so the counter may be zero already.
         let _ =
             self.running_removes(key).fetch_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1));
     }
 
-    /// Keeps a request from beginning, so that its cancel can be acknowledged. Fails if it is a REMOVE that has begun.
+    /// Blocks a request from beginning, so that its cancel can be acknowledged. Returns false if it is a
+    /// REMOVE that has already begun.
     pub fn try_cancel(&self, key: &RequestKey) -> bool {
         let is_removing = || self.running_removes(key).load(Ordering::SeqCst) > 0;
         if is_removing() {
@@ -253,23 +259,24 @@ impl Shared {
         false
     }
 
-    /// Whether an attempt may begin.
+    /// Returns whether a new attempt at this request may begin.
     pub fn may_begin(&self, key: &RequestKey) -> bool {
-        self.known(key).all(|(_, state, _)| state != REFUSED)
+        self.matching_slots(key).all(|(_, state, _)| state != REFUSED)
     }
 
-    /// Whether an attempt that began in this generation must stop.
+    /// Returns whether an attempt that began in generation `began` must stop.
     pub fn is_stopped(&self, key: &RequestKey, began: u64) -> bool {
-        self.known(key).any(|(_, _, generation)| generation > began)
+        self.matching_slots(key).any(|(_, _, generation)| generation > began)
     }
 
     fn window(&self, key: &RequestKey) -> impl Iterator<Item = &Slot> {
-        let first = place(key);
-        (first..first + WINDOW).map(|at| &self.slots[at % SLOTS])
+        let first = first_slot(key);
+        (first..first + PROBE_SLOTS).map(|at| &self.slots[at % SLOTS])
     }
 
-    /// What is known of a request. Two processes may have noted it at the same time.
-    fn known(&self, key: &RequestKey) -> impl Iterator<Item = (&Slot, u32, u64)> {
+    /// Returns the slots that hold this request, with their state and generation. There can be several if two
+    /// processes inserted it concurrently.
+    fn matching_slots(&self, key: &RequestKey) -> impl Iterator<Item = (&Slot, u32, u64)> {
         let used = self.window(key).take_while(|slot| slot.state.load(Ordering::Acquire) != EMPTY);
         used.filter_map(|slot| slot.of(key).map(|(state, generation)| (slot, state, generation)))
     }
@@ -284,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_stops_what_began_before_it_and_a_revival_lets_others_begin() {
+    fn a_refusal_stops_earlier_attempts_and_a_revival_allows_new_ones() {
         let shared = Shared::new().unwrap();
         let before = shared.generation();
         assert!(shared.may_begin(&key(1)) && !shared.is_stopped(&key(1), before));
@@ -297,25 +304,28 @@ mod tests {
         assert!(shared.is_stopped(&key(1), before) && !shared.is_stopped(&key(1), after));
     }
 
-    /// The C library has no refusals. 4,096 of them was too few: a mover with more than that in flight forgot some of what
-    /// it was to stop.
+    /// A mover can hold many thousands of requests, and must remember every recent refusal in order to stop
+    /// them. A table of 4,096 slots is too small for that.
     #[test]
     fn recent_refusals_are_remembered() {
         let shared = Shared::new().unwrap();
         let recent = SLOTS as u64 / 4;
-        // Consecutive cookies, as an MDT hands them out, until all places have been used.
+        // Use consecutive cookies, as an MDT does, until every slot has been used.
         for cookie in 0..2 * SLOTS as u64 {
             shared.refuse(&key(cookie));
             let earlier = cookie.saturating_sub(recent);
-            assert!(!shared.may_begin(&key(earlier)), "{earlier} was forgotten at {cookie}");
+            assert!(
+                !shared.may_begin(&key(earlier)),
+                "the refusal of cookie {earlier} was evicted at cookie {cookie}"
+            );
         }
         assert!(shared.may_begin(&key(3 * SLOTS as u64)));
     }
 
     #[test]
-    fn a_place_that_a_dead_process_holds_is_passed_over() {
+    fn a_slot_held_by_a_dead_process_is_skipped() {
         let shared = Shared::new().unwrap();
-        for slot in shared.window(&key(1)).take(WINDOW - 1) {
+        for slot in shared.window(&key(1)).take(PROBE_SLOTS - 1) {
             assert!(slot.claim() && !slot.claim());
         }
         shared.refuse(&key(1));
@@ -324,7 +334,8 @@ mod tests {
         assert!(shared.may_begin(&key(1)) && shared.is_stopped(&key(1), 0));
     }
 
-    /// A request that is refused again takes no second place, and what began in between stops as well.
+    /// A repeated refusal reuses the request's slot, and also stops attempts that began since the previous
+    /// one.
     #[test]
     fn a_request_may_be_refused_many_times() {
         let shared = Shared::new().unwrap();
@@ -334,7 +345,7 @@ mod tests {
             assert!(shared.is_stopped(&key(1), before));
             shared.revive(&key(1));
         }
-        assert_eq!(shared.known(&key(1)).count(), 1);
+        assert_eq!(shared.matching_slots(&key(1)).count(), 1);
     }
 
     #[test]
@@ -345,11 +356,11 @@ mod tests {
         assert!(!shared.is_stopped(&key(2), 0));
         let barrier = std::sync::Barrier::new(2);
         let race = |attempt: fn(&Shared, &RequestKey) -> bool| {
-            let at_once = |cookie| {
+            let synchronized = |cookie| {
                 barrier.wait();
                 attempt(shared, &key(cookie))
             };
-            (10..2000).map(at_once).collect::<Vec<bool>>()
+            (10..2000).map(synchronized).collect::<Vec<bool>>()
         };
         std::thread::scope(|scope| {
             let cancelled = scope.spawn(|| race(Shared::try_cancel));
@@ -359,12 +370,12 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_lapses_unless_there_is_none() {
+    fn only_a_granted_lease_expires() {
         let shared = Shared::new().unwrap();
-        assert!(!shared.lapsed(Mono(5)));
+        assert!(!shared.lease_expired(Mono(5)));
         shared.pumped(Mono(5), Some(Mono(7)));
-        assert!(!shared.lapsed(Mono(6)) && shared.lapsed(Mono(7)));
+        assert!(!shared.lease_expired(Mono(6)) && shared.lease_expired(Mono(7)));
         shared.pumped(Mono(8), None);
-        assert!(!shared.lapsed(Mono(9)));
+        assert!(!shared.lease_expired(Mono(9)));
     }
 }

@@ -1,4 +1,4 @@
-//! The preload library inside real copytool processes.
+//! Integration tests that run the preload library inside real copytool processes.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod descriptors;

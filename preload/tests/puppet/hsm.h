@@ -1,4 +1,4 @@
-/* What the copytools of these tests know of Lustre's HSM interface: its layouts and calls. */
+/* The structures and functions of Lustre's HSM interface that the test copytools use. */
 #include <stdbool.h>
 #include <stdint.h>
 

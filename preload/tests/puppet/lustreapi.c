@@ -1,5 +1,5 @@
-/* A liblustreapi.so.1 for tests: it keeps the order of fields that programs behind the library rely on, does nothing, and
- * writes down what it was asked, one line each, to the file named by PUPPET_LOG. */
+/* A mock liblustreapi.so.1. It has the structure layouts that the preload library relies on, performs no HSM operation,
+ * and logs each call as one line in the file named by PUPPET_LOG. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdarg.h>
@@ -26,7 +26,7 @@ _Static_assert(sizeof(struct hcp) == 368, "hcp");
 _Static_assert(sizeof(struct copy) == 88, "copy");
 _Static_assert(sizeof(struct progress) == 48, "progress");
 
-static void note(const char *format, ...)
+static void log_call(const char *format, ...)
 {
 	const char *path = getenv("PUPPET_LOG");
 	char line[512];
@@ -43,8 +43,8 @@ static void note(const char *format, ...)
 	close(fd);
 }
 
-/* What a call answers: the value of a variable, which the puppet can change. */
-static int answer(const char *name)
+/* Returns a call's result from an environment variable, which the puppet's "set" command changes. */
+static int mock_result(const char *name)
 {
 	const char *value = getenv(name);
 
@@ -61,28 +61,28 @@ int llapi_search_fsname(const char *path, char *name)
 int llapi_hsm_copytool_register(struct ct **ct, const char *mnt, int count, int *ids, int flags)
 {
 	(void)ct; (void)mnt; (void)count; (void)ids; (void)flags;
-	note("real register\n");
+	log_call("real register\n");
 	return -EPERM;
 }
 
 int llapi_hsm_copytool_unregister(struct ct **ct)
 {
 	(void)ct;
-	note("real unregister\n");
+	log_call("real unregister\n");
 	return -EINVAL;
 }
 
 int llapi_hsm_copytool_get_fd(struct ct *ct)
 {
 	(void)ct;
-	note("real get_fd\n");
+	log_call("real get_fd\n");
 	return -EINVAL;
 }
 
 int llapi_hsm_copytool_recv(struct ct *ct, struct list **hal, int *size)
 {
 	(void)ct; (void)hal; (void)size;
-	note("real recv\n");
+	log_call("real recv\n");
 	return -EINVAL;
 }
 
@@ -91,10 +91,10 @@ int llapi_hsm_action_begin(struct hcp **phcp, const struct ct *ct, const struct 
 	struct hcp *hcp;
 
 	(void)mdt; (void)flags;
-	note("begin cookie=%#lx fid=%#lx:%#x action=%u error=%d mnt=%s fds=%d\n", item->cookie, item->fid.seq, item->fid.oid,
+	log_call("begin cookie=%#lx fid=%#lx:%#x action=%u error=%d mnt=%s fds=%d\n", item->cookie, item->fid.seq, item->fid.oid,
 	     item->action, is_error, ct->mnt, fcntl(ct->mnt_fd, F_GETFD) >= 0 && fcntl(ct->open_by_fid_fd, F_GETFD) >= 0);
-	if (answer("PUPPET_BEGIN"))
-		return answer("PUPPET_BEGIN");
+	if (mock_result("PUPPET_BEGIN"))
+		return mock_result("PUPPET_BEGIN");
 	hcp = calloc(1, sizeof(*hcp));
 	hcp->magic = 0x19880429;
 	hcp->source_fd = hcp->data_fd = -1;
@@ -111,39 +111,39 @@ int llapi_hsm_action_progress(struct hcp *hcp, const struct extent *he, uint64_t
 	(void)total; (void)flags;
 	if (!hcp || !he)
 		return -EINVAL;
-	note("progress cookie=%#lx oid=%#x length=%lu\n", hcp->copy.item.cookie, hcp->copy.item.dfid.oid, he->length);
-	return answer("PUPPET_PROGRESS");
+	log_call("progress cookie=%#lx oid=%#x length=%lu\n", hcp->copy.item.cookie, hcp->copy.item.dfid.oid, he->length);
+	return mock_result("PUPPET_PROGRESS");
 }
 
 int llapi_hsm_action_end(struct hcp **phcp, const struct extent *he, int flags, int errval)
 {
 	if (!phcp || !*phcp || !he || (*phcp)->magic != 0x19880429)
 		return -EINVAL;
-	note("end cookie=%#lx oid=%#x flags=%d errval=%d\n", (*phcp)->copy.item.cookie, (*phcp)->copy.item.fid.oid, flags,
+	log_call("end cookie=%#lx oid=%#x flags=%d errval=%d\n", (*phcp)->copy.item.cookie, (*phcp)->copy.item.fid.oid, flags,
 	     errval);
 	free(*phcp);
 	*phcp = NULL;
-	return answer("PUPPET_END");
+	return mock_result("PUPPET_END");
 }
 
-/* Ioctls that the library makes itself. */
+/* Intercepts the ioctls that the preload library issues directly. */
 int ioctl(int fd, unsigned long request, void *argument)
 {
 	(void)fd;
 	if (request == 0x401866d8) {
 		struct progress *p = argument;
 
-		note("ioctl progress cookie=%#lx fid=%#lx:%#x length=%lu\n", p->cookie, p->fid.seq, p->fid.oid,
+		log_call("ioctl progress cookie=%#lx fid=%#lx:%#x length=%lu\n", p->cookie, p->fid.seq, p->fid.oid,
 		     p->extent.length);
-		if (!answer("PUPPET_PROGRESS"))
+		if (!mock_result("PUPPET_PROGRESS"))
 			return 0;
-		errno = -answer("PUPPET_PROGRESS");
+		errno = -mock_result("PUPPET_PROGRESS");
 		return -1;
 	}
 	if (request == 0x400866d7) {
 		struct copy *c = argument;
 
-		note("ioctl end cookie=%#lx oid=%#x errval=%u\n", c->item.cookie, c->item.fid.oid, c->errval);
+		log_call("ioctl end cookie=%#lx oid=%#x errval=%u\n", c->item.cookie, c->item.fid.oid, c->errval);
 		return 0;
 	}
 	errno = ENOTTY;

@@ -1,4 +1,4 @@
-/* A copytool without a will of its own: it does what the lines on standard input say, and answers each with a line. */
+/* A scripted copytool: it executes one command per line of standard input and prints a result line for each. */
 #include <errno.h>
 #include <fcntl.h>
 #include <poll.h>
@@ -22,7 +22,7 @@ static struct hcp **hcps;
 static int n_items;
 static pthread_mutex_t output = PTHREAD_MUTEX_INITIALIZER;
 
-/* Also called where stdio may not be used. */
+/* Runs as a signal handler, so it must not use stdio. */
 static void on_term(int signal)
 {
 	(void)signal;
@@ -65,7 +65,7 @@ static void *loop(void *argument)
 	return NULL;
 }
 
-/* Archives everything in this thread as fast as it can, for ever. */
+/* Archives 1000 items in this thread as fast as possible, starting at the index in the argument. */
 static void *work(void *argument)
 {
 	struct extent all = { 0, 100 };
@@ -160,7 +160,7 @@ int main(void)
 				_exit(0);
 			setsid();
 		} else if (!strcmp(word, "fork-all")) {
-			/* As many children as that, all at once; nothing is received before they have ended. */
+			/* Forks one child per item, and waits for all of them without calling recv. */
 			sscanf(line, "%*s %li", &a);
 			for (b = 0; b < a; b++) {
 				if (fork())
@@ -175,7 +175,7 @@ int main(void)
 		} else if (!strcmp(word, "close-fd")) {
 			rc = close(llapi_hsm_copytool_get_fd(ct));
 		} else if (!strcmp(word, "close-all")) {
-			/* As copytools do that become daemons; then other files get the numbers. */
+			/* Closes all descriptors like a daemonizing copytool, then reuses their numbers for another file. */
 			sscanf(line, "%*s %255s", text);
 			for (a = 3; a < 256; a++)
 				close(a);
@@ -192,7 +192,7 @@ int main(void)
 			limit.rlim_cur = word[0] == 's' ? 4096 : limit.rlim_max;
 			rc = setrlimit(RLIMIT_DATA, &limit);
 		} else if (!strcmp(word, "burst")) {
-			/* A thread for each item; all end at the same moment. */
+			/* Starts one thread per item. All of them complete simultaneously. */
 			pthread_t *threads;
 
 			sscanf(line, "%*s %li", &a);
@@ -228,7 +228,7 @@ int main(void)
 		} else if (!strcmp(word, "unregister")) {
 			rc = llapi_hsm_copytool_unregister(&ct);
 		} else if (!strcmp(word, "misuse")) {
-			/* A mover handle of somebody else, as rustreapi makes it. */
+			/* A copytool handle from another library, as rustreapi creates it. */
 			struct { int magic; char *mnt; void *kuch; int fd, by_fid; void *kuc; } other = {
 				0xC0BE2222, "elsewhere", 0, 0, 0, 0 };
 			struct ct *foreign = (struct ct *)&other, *none = NULL;

@@ -1,5 +1,5 @@
-//! A copytool under the library, a server that says what the test wants, and a liblustreapi that writes down what it is
-//! asked.
+//! Test fixtures: a scripted copytool with the library preloaded, a scripted server, and a mock liblustreapi
+//! that logs its calls.
 
 pub mod tls;
 
@@ -18,7 +18,8 @@ use serde_json::{Value, json};
 fn programs() -> &'static Path {
     static DIR: OnceLock<PathBuf> = OnceLock::new();
     DIR.get_or_init(|| {
-        // One directory for each run, so that two do not overwrite each other's programs while they execute.
+        // Use one directory per test process, so that concurrent runs do not overwrite each other's running
+        // programs.
         let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("puppet").join(std::process::id().to_string());
         std::fs::create_dir_all(&dir).unwrap();
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/puppet");
@@ -28,7 +29,7 @@ fn programs() -> &'static Path {
                 .args(args)
                 .current_dir(&dir)
                 .status()
-                .expect("a C compiler");
+                .expect("cannot run the C compiler");
             assert!(status.success());
         };
         let path = |name: &str| source.join(name).to_str().unwrap().to_owned();
@@ -46,7 +47,8 @@ fn library() -> PathBuf {
     library
 }
 
-/// A copytool, its standard streams, and what the real library was asked.
+/// A scripted copytool process (`puppet.c`), with its standard streams and the call log of the mock
+/// liblustreapi.
 pub struct Puppet {
     child: Child,
     input: Option<ChildStdin>,
@@ -54,31 +56,32 @@ pub struct Puppet {
     pending: VecDeque<String>,
     dir: tempfile::TempDir,
     seen: usize,
-    /// The other end of its standard error.
+    /// The read end of its standard error pipe, held open but never read.
     #[allow(dead_code)]
     reader: Option<std::io::PipeReader>,
 }
 
 impl Puppet {
-    /// Starts a copytool whose servers are at these ports. It has not registered yet.
+    /// Starts a copytool with `hosts` as its server list. It does not register yet.
     pub fn start(hosts: &str, env: &[(&str, &str)]) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let errors = std::fs::File::create(dir.path().join("errors")).unwrap();
         Self::start_in(dir, hosts, env, errors.into())
     }
 
-    /// The same with a standard error that is a pipe, which nobody reads, or which nobody can read any more.
-    pub fn start_mute(hosts: &str, env: &[(&str, &str)], reader_is_there: bool) -> Self {
+    /// Like [`Self::start`], but standard error is a pipe that is never read. Its read end is closed unless
+    /// `keep_reader` is set.
+    pub fn start_with_unread_stderr(hosts: &str, env: &[(&str, &str)], keep_reader: bool) -> Self {
         let (reader, writer) = std::io::pipe().unwrap();
         let mut puppet = Self::start_in(tempfile::tempdir().unwrap(), hosts, env, writer.into());
-        puppet.reader = Some(reader).filter(|_| reader_is_there);
+        puppet.reader = Some(reader).filter(|_| keep_reader);
         puppet
     }
 
     fn start_in(dir: tempfile::TempDir, hosts: &str, env: &[(&str, &str)], errors: Stdio) -> Self {
         std::fs::create_dir_all(dir.path().join("mnt/.lustre/fid")).unwrap();
         let mut command = match std::env::var("PUPPET_WRAPPER") {
-            // For instance `valgrind -q --error-exitcode=99`.
+            // For example `valgrind -q --error-exitcode=99`.
             Ok(wrapper) => {
                 let mut words = wrapper.split_whitespace();
                 let mut command = Command::new(words.next().unwrap());
@@ -113,17 +116,17 @@ impl Puppet {
         Self { child, input, lines, pending: VecDeque::new(), dir, seen: 0, reader: None }
     }
 
-    /// The directory that stands for the file system.
+    /// Returns the directory that serves as the Lustre mount point.
     pub fn mnt(&self) -> PathBuf {
         self.dir.path().join("mnt")
     }
 
-    /// Gives an order without waiting for the answer.
-    pub fn order(&mut self, line: &str) {
+    /// Sends a command without waiting for its result.
+    pub fn send_command(&mut self, line: &str) {
         writeln!(self.input.as_mut().unwrap(), "{line}").unwrap();
     }
 
-    /// The next line whose first word is this.
+    /// Returns the next output line whose first word is `word`.
     pub fn line(&mut self, word: &str) -> String {
         let is = |line: &String| line.split(' ').next() == Some(word);
         if let Some(at) = self.pending.iter().position(is) {
@@ -131,7 +134,11 @@ impl Puppet {
         }
         loop {
             let line = self.lines.recv_timeout(patience()).unwrap_or_else(|error| {
-                panic!("no `{word}` from the copytool ({error}); log:\n{}\n{}", self.log(), self.errors())
+                panic!(
+                    "the copytool printed no `{word}` line ({error}); log:\n{}\n{}",
+                    self.log(),
+                    self.errors()
+                )
             });
             if is(&line) {
                 return line;
@@ -140,15 +147,15 @@ impl Puppet {
         }
     }
 
-    /// Gives an order and waits for its result.
+    /// Sends a command and returns its result code.
     pub fn call(&mut self, line: &str) -> i32 {
-        self.order(line);
+        self.send_command(line);
         let word = line.split(' ').next().unwrap();
         let answer = self.line(word);
         answer.split(' ').nth(1).unwrap().parse().unwrap()
     }
 
-    /// Registers for these archives, and checks that it worked.
+    /// Registers for these archive ids and asserts success.
     pub fn register(&mut self, flags: i32, archives: &str) {
         let line = format!("register {} {flags} {archives}", self.mnt().display());
         assert_eq!(self.call(&line), 0);
@@ -158,37 +165,36 @@ impl Puppet {
         std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
     }
 
-    /// What it wrote to standard error.
+    /// Returns the copytool's standard error output.
     fn errors(&self) -> String {
         std::fs::read_to_string(self.dir.path().join("errors")).unwrap_or_default()
     }
 
-    /// Waits until it has said something with this text on standard error.
+    /// Waits until `text` appears on the copytool's standard error.
     pub fn wait_error(&self, text: &str) {
-        let said = poll(patience(), || self.errors().contains(text).then_some(()));
-        assert!(said.is_some(), "`{text}` was not said, but: {}", self.errors());
+        let found = poll(patience(), || self.errors().contains(text).then_some(()));
+        assert!(found.is_some(), "expected `{text}` on standard error, got: {}", self.errors());
     }
 
-    /// What the real library was asked since this was last called.
-    pub fn asked(&mut self) -> Vec<String> {
+    /// Returns the calls to the mock liblustreapi since the previous call of this method.
+    pub fn llapi_calls(&mut self) -> Vec<String> {
         let log = self.log();
         let lines = log.lines().skip(self.seen).map(str::to_owned).collect::<Vec<_>>();
         self.seen += lines.len();
         lines
     }
 
-    /// Its process id.
     pub fn pid(&self) -> i32 {
         self.child.id() as i32
     }
 
-    /// Waits for its end: the exit code, or none after a signal.
+    /// Waits for the process to exit. Returns its exit code, or `None` if a signal killed it.
     pub fn exit(&mut self) -> Option<i32> {
         let status = poll(patience(), || self.child.try_wait().unwrap());
-        status.expect("the copytool does not end").code()
+        status.expect("the copytool did not exit").code()
     }
 
-    /// Checks that it is alive and did nothing wrong, and ends it.
+    /// Closes the copytool's input and asserts that it exits with status 0.
     pub fn finish(mut self) {
         self.input = None;
         let code = self.exit();
@@ -203,7 +209,7 @@ impl Drop for Puppet {
     }
 }
 
-/// A listening server.
+/// A scripted server.
 pub struct Server {
     listener: TcpListener,
 }
@@ -213,17 +219,17 @@ impl Server {
         Self { listener: TcpListener::bind("127.0.0.1:0").unwrap() }
     }
 
-    /// A server where one was before.
+    /// Listens on a specific address, such as that of a previous server.
     pub fn at(host: &str) -> Self {
         Self { listener: TcpListener::bind(host).unwrap() }
     }
 
-    /// What a copytool is to be told.
+    /// Returns the address for the copytool's `host` setting.
     pub fn host(&self) -> String {
         self.listener.local_addr().unwrap().to_string()
     }
 
-    /// The next connection.
+    /// Accepts the next connection.
     pub fn accept(&self) -> Peer {
         self.listener.set_nonblocking(true).unwrap();
         let accepted = poll(patience(), || match self.listener.accept() {
@@ -231,31 +237,32 @@ impl Server {
             Err(error) if error.kind() == ErrorKind::WouldBlock => None,
             Err(error) => panic!("{error}"),
         });
-        let stream = accepted.expect("nobody connects");
+        let stream = accepted.expect("the copytool did not connect");
         stream.set_nonblocking(false).unwrap();
         stream.set_read_timeout(Some(patience())).unwrap();
         stream.set_nodelay(true).unwrap();
         Peer { stream, decoder: Decoder::new(Limits::default()), pending: VecDeque::new() }
     }
 
-    /// A copytool that is about to register here with the flags 0, and its connection.
+    /// Starts a copytool, registers it with flags 0 and accepts its handshake.
     pub fn puppet(&self, env: &[(&str, &str)]) -> (Puppet, Peer) {
         let mut puppet = Puppet::start(&self.host(), env);
-        puppet.order(&format!("register {} 0", puppet.mnt().display()));
-        let (peer, _) = self.welcome();
+        puppet.send_command(&format!("register {} 0", puppet.mnt().display()));
+        let (peer, _) = self.accept_handshake();
         (puppet, peer)
     }
 
-    /// The next connection, its `ehlo` answered without extensions, as C does. Returns the `ehlo` as well.
-    pub fn welcome(&self) -> (Peer, Value) {
+    /// Accepts a connection and replies to its `ehlo` without extensions, like the C server. Returns the
+    /// connection and the `ehlo`.
+    pub fn accept_handshake(&self) -> (Peer, Value) {
         let mut peer = self.accept();
         let ehlo = peer.expect("ehlo");
         peer.send(&json!({"command": "ehlo"}));
         (peer, ehlo)
     }
 
-    /// The same with a lease.
-    pub fn welcome_with(&self, lease_ms: u64, refused: &[Value]) -> (Peer, Value) {
+    /// Like [`Self::accept_handshake`], but grants a lease and refuses the given requests.
+    pub fn accept_handshake_with_lease(&self, lease_ms: u64, refused: &[Value]) -> (Peer, Value) {
         let mut peer = self.accept();
         let ehlo = peer.expect("ehlo");
         peer.send(&json!({"command": "ehlo", "coordinatool": {"lease_ms": lease_ms, "refused": refused}}));
@@ -263,34 +270,34 @@ impl Server {
     }
 }
 
-/// One connection, as the server has it.
+/// The server's side of one connection.
 pub struct Peer {
     stream: TcpStream,
     decoder: Decoder,
-    /// Read while something else was expected.
+    /// Messages that arrived while the test was waiting for another command.
     pending: VecDeque<Value>,
 }
 
 impl Peer {
-    /// The next message.
+    /// Blocks until the next message arrives.
     pub fn receive(&mut self) -> Value {
         loop {
             if let Some(object) = self.decoder.next_object().unwrap() {
                 return serde_json::from_slice(object).unwrap();
             }
             let mut buffer = [0; 4096];
-            let n = self.stream.read(&mut buffer).expect("a message of the copytool");
+            let n = self.stream.read(&mut buffer).expect("cannot read a message from the copytool");
             assert!(n > 0, "the copytool closed the connection");
             self.decoder.push(&buffer[..n]);
         }
     }
 
-    /// Whether [`Self::try_receive`] may find nothing.
+    /// Sets the non-blocking mode that [`Self::try_receive`] needs.
     pub fn nonblocking(&mut self, on: bool) {
         self.stream.set_nonblocking(on).unwrap();
     }
 
-    /// The next message, if there is one.
+    /// Returns the next message if one is available.
     pub fn try_receive(&mut self) -> Option<Value> {
         let mut buffer = [0; 4096];
         match self.stream.read(&mut buffer) {
@@ -300,13 +307,13 @@ impl Peer {
         self.decoder.next_object().unwrap().map(|object| serde_json::from_slice(object).unwrap())
     }
 
-    /// The next message with this command: the order of a `recv` and a `done` is nobody's promise. Renewals of the lease are
-    /// not answered.
+    /// Returns the next message with this command. Other messages are queued, because the order of `recv` and
+    /// `done` is unspecified. Lease renewals get no reply.
     pub fn expect(&mut self, command: &str) -> Value {
         self.expect_renewing(command, 0)
     }
 
-    /// The same, answering renewals with this lease.
+    /// Like [`Self::expect`], but confirms lease renewals with `lease_ms`.
     pub fn expect_renewing(&mut self, command: &str, lease_ms: u64) -> Value {
         if let Some(at) = self.pending.iter().position(|message| message["command"] == command) {
             return self.pending.remove(at).unwrap();
@@ -324,16 +331,16 @@ impl Peer {
         }
     }
 
-    /// Whether the copytool closed the connection, reading all that it sent before.
+    /// Discards input until the copytool closes the connection.
     pub fn wait_closed(&mut self) {
         let mut buffer = [0; 4096];
         loop {
             match self.stream.read(&mut buffer) {
                 Ok(0) => return,
                 Ok(_) => {}
-                // It was closed before all that was sent had been read.
+                // The copytool closed the socket with unread data.
                 Err(error) if error.kind() == ErrorKind::ConnectionReset => return,
-                Err(error) => panic!("the copytool does not close the connection: {error}"),
+                Err(error) => panic!("the copytool did not close the connection: {error}"),
             }
         }
     }
@@ -346,12 +353,12 @@ impl Peer {
         self.stream.write_all(bytes).unwrap();
     }
 
-    /// The same to one that may not listen any more.
+    /// Like [`Self::send_raw`], but ignores errors because the copytool may have disconnected.
     pub fn try_send_raw(&mut self, bytes: &[u8]) {
         let _ = self.stream.write_all(bytes);
     }
 
-    /// Answers a `recv` with this work.
+    /// Replies to a `recv` with these items.
     pub fn work(&mut self, archive_id: u32, items: &[Value]) {
         self.send(&json!({
             "hsm_action_list": {"hal_version": 1, "hal_archive_id": archive_id, "hal_fsname": "testfs0", "list": items},
@@ -364,7 +371,7 @@ impl Peer {
     }
 }
 
-/// Numbers of `HSMA_*`.
+/// Lustre's `HSMA_*` values.
 pub const ARCHIVE: u32 = 20;
 pub const RESTORE: u32 = 21;
 pub const REMOVE: u32 = 22;
@@ -374,7 +381,7 @@ pub fn fid(oid: u32) -> Value {
     json!({"f_seq": 0x2_0000_0402u64, "f_oid": oid, "f_ver": 0})
 }
 
-/// An item with all that C sends.
+/// Returns an item with all the members that the C server sends.
 pub fn item(action: u32, cookie: u64, oid: u32, data: &str) -> Value {
     json!({
         "hai_action": action, "hai_fid": fid(oid), "hai_dfid": fid(oid), "hai_extent_offset": 0, "hai_extent_length": -1,
@@ -383,7 +390,7 @@ pub fn item(action: u32, cookie: u64, oid: u32, data: &str) -> Value {
     })
 }
 
-/// Cookies of a message's `hai_list`.
+/// Returns the cookies in the `hai_list` of an `ehlo`.
 pub fn claimed(ehlo: &Value) -> Vec<u64> {
     let list = ehlo["hai_list"].as_array().map(Vec::as_slice).unwrap_or_default();
     list.iter().map(|item| item["hai_cookie"].as_u64().unwrap()).collect()

@@ -1,4 +1,4 @@
-//! TLS in front of a scripted server: what a copytool encrypts, the server reads in the clear, and the other way round.
+//! A TLS-terminating proxy in front of the scripted server.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -15,15 +15,16 @@ use rustls::{
     DigitallySignedStruct, DistinguishedName, Error, ServerConfig, ServerConnection, SignatureScheme,
 };
 
-/// Listens, and hands every connection on to `backend`. Lives until the test program ends. Returns where it listens.
-pub fn in_front_of(backend: String, key: &Path) -> String {
+/// Starts a proxy that forwards every connection to `backend`, and returns its address. It runs until the
+/// test process exits.
+pub fn start_proxy(backend: String, key: &Path) -> String {
     let psk = Psk::read(key).unwrap();
     let provider = provider();
-    let holders = Holders { public: psk.client_public().unwrap(), provider: Arc::clone(&provider) };
+    let verifier = PskVerifier { public: psk.client_public().unwrap(), provider: Arc::clone(&provider) };
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()
-        .with_client_cert_verifier(Arc::new(holders))
+        .with_client_cert_verifier(Arc::new(verifier))
         .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(psk.server().unwrap())));
     config.alpn_protocols = vec![psk.alpn()];
     let config = Arc::new(config);
@@ -46,7 +47,7 @@ pub fn in_front_of(backend: String, key: &Path) -> String {
     address
 }
 
-/// From the copytool to the server, until either ends.
+/// Decrypts traffic from the copytool to the server until either side closes.
 fn decrypt(session: &Mutex<ServerConnection>, mut front: TcpStream, mut back: TcpStream) {
     let mut buffer = [0; 4096];
     while let Ok(length @ 1..) = front.read(&mut buffer) {
@@ -62,7 +63,7 @@ fn decrypt(session: &Mutex<ServerConnection>, mut front: TcpStream, mut back: Tc
             let mut plain = Vec::new();
             match session.reader().read_to_end(&mut plain) {
                 Err(error) => assert_eq!(error.kind(), ErrorKind::WouldBlock),
-                // The copytool said goodbye.
+                // The copytool sent a TLS close notification.
                 Ok(_) => bytes = &[],
             }
             back.write_all(&plain).unwrap();
@@ -71,7 +72,7 @@ fn decrypt(session: &Mutex<ServerConnection>, mut front: TcpStream, mut back: Tc
     let _ = back.shutdown(Shutdown::Both);
 }
 
-/// From the server to the copytool.
+/// Encrypts traffic from the server to the copytool.
 fn encrypt(session: &Mutex<ServerConnection>, mut back: TcpStream, mut front: TcpStream) {
     let mut buffer = [0; 4096];
     while let Ok(length @ 1..) = back.read(&mut buffer) {
@@ -86,25 +87,25 @@ fn encrypt(session: &Mutex<ServerConnection>, mut back: TcpStream, mut front: Tc
     let _ = front.shutdown(Shutdown::Both);
 }
 
-/// Whoever holds the key.
+/// Accepts clients that hold the pre-shared key.
 #[derive(Debug)]
-struct Holders {
+struct PskVerifier {
     public: SubjectPublicKeyInfoDer<'static>,
     provider: Arc<CryptoProvider>,
 }
 
-impl ClientCertVerifier for Holders {
+impl ClientCertVerifier for PskVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
 
     fn verify_client_cert(
         &self,
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         _intermediates: &[CertificateDer<'_>],
         _now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        assert_eq!(shown.as_ref(), self.public.as_ref());
+        assert_eq!(presented.as_ref(), self.public.as_ref());
         Ok(ClientCertVerified::assertion())
     }
 
@@ -114,16 +115,16 @@ impl ClientCertVerifier for Holders {
         _certificate: &CertificateDer<'_>,
         _signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        panic!("TLS 1.2")
+        panic!("unexpected TLS 1.2 handshake")
     }
 
     fn verify_tls13_signature(
         &self,
         message: &[u8],
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let key = SubjectPublicKeyInfoDer::from(shown.as_ref());
+        let key = SubjectPublicKeyInfoDer::from(presented.as_ref());
         let algorithms = &self.provider.signature_verification_algorithms;
         verify_tls13_signature_with_raw_key(message, &key, signature, algorithms)
     }

@@ -1,7 +1,9 @@
-//! Copytools with every habit at once, under a bad network, signals and kills, judged by the embedded Lustre's ledger.
+//! Stress test: copytools that combine threads, forks and signals run over a faulty network and are killed
+//! repeatedly. The embedded Lustre's ledger verifies the result.
 //!
-//! `COORDINATOOL_STRESS_SEED` repeats a run's choices, `COORDINATOOL_STRESS_SECONDS` makes the bad part longer,
-//! `COORDINATOOL_STRESS_WRAPPER` starts the copytools under another program (`valgrind -q`).
+//! `COORDINATOOL_STRESS_SEED` repeats a run's random choices, `COORDINATOOL_STRESS_SECONDS` sets the length
+//! of the fault phase, and `COORDINATOOL_STRESS_WRAPPER` runs the copytools under another program, such as
+//! `valgrind -q`.
 
 mod proxy;
 
@@ -17,10 +19,9 @@ use harness::{
 };
 use proxy::Proxy;
 
-/// As many files as there are at most.
-const FILES: u32 = 400;
+const MAX_FILES: u32 = 400;
 
-/// Builds the copytool.
+/// Compiles the stress copytool and returns its path.
 fn program(bed: &Testbed) -> PathBuf {
     let program = bed.directory().join("stress");
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/preload/stress/stress.c");
@@ -30,7 +31,7 @@ fn program(bed: &Testbed) -> PathBuf {
         .args([source.as_path(), bed.liblustreapi()])
         .arg("-lpthread")
         .status()
-        .expect("a C compiler");
+        .expect("cannot run the C compiler");
     assert!(status.success());
     program
 }
@@ -52,16 +53,15 @@ fn check_alive(movers: &mut [Mover<'_>]) {
     }
 }
 
-/// Each archive and restore is done, and each file's content is right, whatever the movers went through. An end that an MDT
-/// accepted is the only one that it accepted, and an error that is a mover's own fault is none of a copy.
-/// SIGTERM, and waits for the end: by the handler.
+/// Sends SIGTERM and checks that the mover exits through its signal handler.
 ///
-/// Memcheck (valgrind 3.19) now and then ends all threads of a program that calls `_exit` but one that waits for a lock which
-/// another had, in `fork` for instance: the kernel itself cannot leave such a process behind, as it ends all of them at once.
+/// Under Memcheck (valgrind 3.19), `_exit` sometimes leaves behind one thread that waits for a lock held by a
+/// terminated thread, for example in `fork`. Such a process is killed and counted in `left_behind`. This
+/// cannot happen without valgrind, because the kernel terminates all threads together.
 fn stop(mover: &mut Mover<'_>, wrapped: bool, left_behind: &mut usize) {
     if !wrapped {
         let ended = mover.stop();
-        assert!(ended.success(), "{} did not end by its handler: {ended}", mover.id());
+        assert!(ended.success(), "{} did not exit through its SIGTERM handler: {ended}", mover.id());
         return;
     }
     mover.signal(Signal::TERM);
@@ -70,26 +70,30 @@ fn stop(mover: &mut Mover<'_>, wrapped: bool, left_behind: &mut usize) {
         if !mover.is_running() {
             return Some(true);
         }
-        // For a moment that is so of every process whose threads end one after the other.
+        // Every multithreaded process is briefly in this state while it exits, so require it to persist.
         seen = if only_other_threads_are_left(mover.process_id()) { seen + 1 } else { 0 };
         (seen > 600).then_some(false)
     });
     match over {
         Some(true) => {
             let ended = mover.wait_end();
-            // Before the program has a handler, which takes a while there.
-            let early = ended.signal() == Some(15);
-            assert!(ended.success() || early, "{} did not end by its handler: {ended}", mover.id());
+            // SIGTERM can arrive before the handler is installed, because startup is slow under the wrapper.
+            let early = ended.signal() == Some(libc::SIGTERM);
+            assert!(
+                ended.success() || early,
+                "{} did not exit through its SIGTERM handler: {ended}",
+                mover.id()
+            );
         }
         Some(false) => {
             mover.kill();
             *left_behind += 1;
         }
-        None => panic!("{} does not end after SIGTERM: {}", mover.id(), mover.log()),
+        None => panic!("{} did not exit after SIGTERM: {}", mover.id(), mover.log()),
     }
 }
 
-/// Whether the first thread of a process has ended and others have not.
+/// Returns whether the main thread of a process has exited while other threads remain.
 fn only_other_threads_are_left(process: u32) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
     let ended = stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with('Z'));
@@ -97,8 +101,10 @@ fn only_other_threads_are_left(process: u32) -> bool {
     ended && threads > 1
 }
 
+/// Despite all faults, every archive and restore must succeed with the correct file content. The MDT must accept
+/// at most one completion per archive, and a fault in a mover must never be reported as a failed copy.
 #[test]
-fn every_habit_under_a_bad_network() {
+fn all_copytool_behaviors_survive_a_faulty_network() {
     let seed = seed("COORDINATOOL_STRESS_SEED");
     let seconds = std::env::var("COORDINATOOL_STRESS_SECONDS").map_or(8, |text| text.parse().unwrap());
     let mut random = Random::new(seed);
@@ -122,7 +128,8 @@ fn every_habit_under_a_bad_network() {
                 settings = settings.argument("--nonblock");
             }
             if let Some(wrapper) = &wrapper {
-                // A handler takes longer than the usual pause there.
+                // Send alarms less often, because under the wrapper a handler takes longer than the default
+                // interval.
                 settings = settings.argument("--alarm").argument("100000");
                 settings = settings.prefix(wrapper.split_whitespace().map(str::to_owned).collect());
             }
@@ -130,13 +137,13 @@ fn every_habit_under_a_bad_network() {
         })
         .collect();
     let mut count = 0;
-    let most = if wrapper.is_some() { FILES / 4 } else { FILES };
-    let all = FileSet::create(&bed, 0..most);
+    let file_limit = if wrapper.is_some() { MAX_FILES / 4 } else { MAX_FILES };
+    let all = FileSet::create(&bed, 0..file_limit);
     let until = Instant::now() + Duration::from_secs(seconds);
-    let mut lives = 0;
+    let mut restarts = 0;
     let mut left_behind = 0;
     while Instant::now() < until || proxy.hits().iter().any(|(_, hits)| *hits == 0) {
-        if count < most {
+        if count < file_limit {
             all.part(count..count + 20).archive(&Request::default());
             count += 20;
         }
@@ -147,17 +154,17 @@ fn every_habit_under_a_bad_network() {
             0 => {
                 stop(mover, wrapper.is_some(), &mut left_behind);
                 mover.start_again();
-                lives += 1;
+                restarts += 1;
             }
             1 => {
                 mover.kill();
                 mover.start_again();
-                lives += 1;
+                restarts += 1;
             }
             _ => {}
         }
     }
-    proxy.calm();
+    proxy.stop_faults();
     let files = all.part(0..count);
     bed.wait("all files are archived", || {
         check_alive(&mut movers);
@@ -168,7 +175,8 @@ fn every_habit_under_a_bad_network() {
         assert!(entry.accepted_ends <= 1, "{entry:?}");
         assert_eq!(entry.status, Status::Succeeded, "{entry:?}");
     }
-    // Who begins and leaves the end to a child has the file open for ever: nothing frees the parent's copy of the handle.
+    // Restart the movers. A parent whose child completed an action keeps the file open, because its copy of
+    // the handle is never freed.
     for mover in &mut movers {
         stop(mover, wrapper.is_some(), &mut left_behind);
         mover.start_again();
@@ -189,9 +197,9 @@ fn every_habit_under_a_bad_network() {
         );
     }
     let steps = steps(&done);
-    println!("{count} files, {lives} new lives, {:?}\n{steps:?}", proxy.hits());
+    println!("{count} files, {restarts} restarts, {:?}\n{steps:?}", proxy.hits());
     if left_behind > 0 {
-        println!("{left_behind} times the wrapper left a thread behind");
+        println!("the wrapper left a thread behind {left_behind} times");
     }
     for step in [
         "thread",
@@ -204,7 +212,7 @@ fn every_habit_under_a_bad_network() {
         "child-asks",
         "close-fd",
     ] {
-        assert!(steps.contains_key(step), "no copytool came to do this: {step}");
+        assert!(steps.contains_key(step), "no copytool exercised the step {step}");
     }
     assert!(!steps.contains_key("recv-failed"), "{steps:?}");
 }

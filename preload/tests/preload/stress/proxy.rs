@@ -1,4 +1,4 @@
-//! A bad network between movers and the daemon, and now and then something that is no daemon at all.
+//! A TCP proxy between movers and the daemon that injects network faults and invalid replies.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -8,32 +8,31 @@ use std::time::{Duration, Instant};
 
 use harness::Random;
 
-/// What may be wrong with a connection.
+/// A fault that is injected into one connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// It ends after some bytes, perhaps within a message.
+    /// The connection closes after some bytes, possibly in the middle of a message.
     Cut,
-    /// It ends at once.
+    /// The connection closes immediately.
     Refused,
-    /// Bytes come one by one.
+    /// Replies arrive one byte at a time.
     Dribble,
-    /// Bytes come late.
+    /// Replies are delayed.
     Slow,
-    /// Something else comes in between.
+    /// Invalid data is inserted into the replies.
     Garbage,
-    /// Nothing comes any more, for longer than the lease lasts.
+    /// Replies stop for longer than the lease lasts.
     Silence,
-    /// Nothing is sent on any more, although it is taken.
-    Deaf,
+    /// The mover's messages are read but not forwarded.
+    Blackhole,
 }
 
 impl Fault {
-    /// All of them.
     pub const ALL: [Self; 7] =
-        [Self::Cut, Self::Garbage, Self::Dribble, Self::Silence, Self::Slow, Self::Deaf, Self::Refused];
+        [Self::Cut, Self::Garbage, Self::Dribble, Self::Silence, Self::Slow, Self::Blackhole, Self::Refused];
 }
 
-/// What a server never says. None of these acknowledges anything: nobody could tell that from the real thing.
+/// Invalid replies. None is an acknowledgement, because a mover could not distinguish that from a real one.
 const GARBAGE: [&[u8]; 10] = [
     b"\x00\xff\x16\x03\x01\x02\x00\x01",
     b"HTTP/1.1 400 Bad Request\r\n\r\n",
@@ -50,14 +49,14 @@ const GARBAGE: [&[u8]; 10] = [
 #[derive(Debug)]
 struct Shared {
     target: SocketAddr,
-    calm: AtomicBool,
+    faults_stopped: AtomicBool,
     stop: AtomicBool,
     connections: AtomicU32,
     hits: Mutex<Vec<Fault>>,
     seed: u64,
 }
 
-/// The listening side.
+/// Handle of a running proxy.
 #[derive(Debug)]
 pub struct Proxy {
     address: SocketAddr,
@@ -65,13 +64,13 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Starts; connections go to `target`.
+    /// Starts a proxy that forwards to `target`.
     pub fn start(target: SocketAddr, seed: u64) -> Self {
         let listener = TcpListener::bind((target.ip(), 0)).unwrap();
         let address = listener.local_addr().unwrap();
         let shared = Arc::new(Shared {
             target,
-            calm: AtomicBool::new(false),
+            faults_stopped: AtomicBool::new(false),
             stop: AtomicBool::new(false),
             connections: AtomicU32::new(0),
             hits: Mutex::new(Vec::new()),
@@ -90,17 +89,17 @@ impl Proxy {
         Self { address, shared }
     }
 
-    /// What movers connect to.
+    /// Returns the address that movers connect to.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// From now on nothing is wrong with new connections, and old ones end soon.
-    pub fn calm(&self) {
-        self.shared.calm.store(true, Ordering::Release);
+    /// Stops injecting faults. New connections work normally, and existing ones are closed soon.
+    pub fn stop_faults(&self) {
+        self.shared.faults_stopped.store(true, Ordering::Release);
     }
 
-    /// How often each fault hit a connection.
+    /// Returns how many connections each fault has affected.
     pub fn hits(&self) -> Vec<(Fault, usize)> {
         let hits = self.shared.hits.lock().unwrap();
         Fault::ALL.map(|fault| (fault, hits.iter().filter(|hit| **hit == fault).count())).to_vec()
@@ -110,7 +109,7 @@ impl Proxy {
 impl Drop for Proxy {
     fn drop(&mut self) {
         self.shared.stop.store(true, Ordering::Release);
-        // Wakes the thread that accepts.
+        // Wake the accept thread.
         drop(TcpStream::connect(self.address));
     }
 }
@@ -121,7 +120,8 @@ fn end(streams: [&TcpStream; 2]) {
     }
 }
 
-/// Copies until the end, or until a time, or until told.
+/// Passes each chunk read from `from` to `each`, or an empty slice after a read timeout. Stops at end of
+/// stream or when `each` returns false.
 fn copy(from: &TcpStream, to: &TcpStream, mut each: impl FnMut(&TcpStream, &[u8]) -> bool) {
     let mut from = from;
     let mut buffer = [0; 4096];
@@ -150,38 +150,38 @@ impl Shared {
     fn serve(self: Arc<Self>, mover: TcpStream) {
         let number = self.connections.fetch_add(1, Ordering::AcqRel);
         let mut random = Random::new(self.seed ^ u64::from(number) << 32);
-        let calm = self.calm.load(Ordering::Acquire);
+        let faults_stopped = self.faults_stopped.load(Ordering::Acquire);
         let fault = Fault::ALL[number as usize % Fault::ALL.len()];
-        if !calm && fault == Fault::Refused {
+        if !faults_stopped && fault == Fault::Refused {
             self.hits.lock().unwrap().push(fault);
             return end([&mover, &mover]);
         }
         let Ok(daemon) = TcpStream::connect(self.target) else { return end([&mover, &mover]) };
         let up_from = mover.try_clone().unwrap();
         let up_to = daemon.try_clone().unwrap();
-        let deaf = Arc::new(AtomicBool::new(false));
+        let blackhole = Arc::new(AtomicBool::new(false));
         let me = Arc::clone(&self);
-        let is_deaf = Arc::clone(&deaf);
+        let is_blackhole = Arc::clone(&blackhole);
         let up = std::thread::spawn(move || {
             copy(&up_from, &up_to, |mut to, bytes| {
-                let swallow = is_deaf.load(Ordering::Acquire);
+                let swallow = is_blackhole.load(Ordering::Acquire);
                 !me.stop.load(Ordering::Acquire) && (swallow || to.write_all(bytes).is_ok())
             });
             end([&up_from, &up_to]);
         });
         let until = Instant::now() + Duration::from_millis(300 + random.below(2500));
-        // Not before the mover was told that it is known, most of the time.
+        // In most connections, inject the fault only after the handshake reply.
         let mut left = if random.chance(80) { 100 + random.below(3000) } else { random.below(100) };
         let mut hit = false;
         copy(&daemon, &mover, |mut to, bytes| {
             if self.stop.load(Ordering::Acquire) {
                 return false;
             }
-            let now_calm = self.calm.load(Ordering::Acquire);
-            if calm {
+            let faults_stopped_now = self.faults_stopped.load(Ordering::Acquire);
+            if faults_stopped {
                 return to.write_all(bytes).is_ok();
             }
-            if now_calm {
+            if faults_stopped_now {
                 return false;
             }
             left = left.saturating_sub(bytes.len() as u64 + 1);
@@ -196,7 +196,8 @@ impl Shared {
                 Fault::Garbage if due => {
                     let garbage = GARBAGE[random.below(GARBAGE.len() as u64) as usize];
                     let _ = to.write_all(garbage).and_then(|()| to.write_all(bytes));
-                    // It is for the mover to leave; but it need not, while what came could still become something.
+                    // Give the mover time to disconnect. It may stay if the garbage is a valid message
+                    // prefix.
                     std::thread::sleep(Duration::from_millis(100));
                     false
                 }
@@ -204,8 +205,8 @@ impl Shared {
                     std::thread::sleep(Duration::from_millis(2500));
                     false
                 }
-                Fault::Deaf if due => {
-                    deaf.store(true, Ordering::Release);
+                Fault::Blackhole if due => {
+                    blackhole.store(true, Ordering::Release);
                     to.write_all(bytes).is_ok() && Instant::now() < until + Duration::from_secs(2)
                 }
                 _ if due => {

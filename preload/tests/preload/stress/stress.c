@@ -1,9 +1,10 @@
-/* A copytool with every habit at once, chosen by a seed: threads, children that work, children that only end, programs of
- * its own, a handler of SIGTERM that unregisters, signals all the time, descriptors closed that are not its own.
+/* A copytool that combines many behaviors, chosen by a seed: it uses threads, forks children that run or only complete an
+ * action, executes other programs, unregisters in its SIGTERM handler, receives constant signals, and closes descriptors
+ * that it does not own.
  *
  *   stress --hsm-root DIR --steps FILE [--seed N] [--alarm USEC] [--nonblock] MOUNT
  *
- * A line is added to FILE for each thing that it did, so that a test can see what was tried. */
+ * It appends a line to FILE for each step, so that a test can check which behaviors were exercised. */
 #include <errno.h>
 #include <fcntl.h>
 #include <poll.h>
@@ -25,7 +26,7 @@ int llapi_hsm_action_get_fd(const struct hcp *);
 int llapi_get_mdt_index_by_fid(int, const struct fid *, int *);
 
 enum { ARCHIVE = 20, RESTORE, REMOVE, CANCEL };
-/* What may be done with an item. */
+/* The ways in which an item can be processed. */
 enum { THREAD, INLINE, FORK_ALL, FORK_END, EXEC, WAYS };
 static const char *const way_names[] = { "thread", "inline", "fork-all", "fork-end", "exec" };
 
@@ -37,10 +38,10 @@ static volatile sig_atomic_t alarms;
 
 struct job { struct item item; uint64_t chance; };
 
-/* What must never be. */
-static void wrong(int line)
+/* Aborts on an unexpected failure. */
+static void fail(int line)
 {
-	dprintf(2, "stress.c:%d: this must not be (errno %d)\n", line, errno);
+	dprintf(2, "stress.c:%d: unexpected failure (errno %d)\n", line, errno);
 	abort();
 }
 
@@ -50,7 +51,7 @@ static void step(const char *what)
 	int n = snprintf(line, sizeof(line), "%s\n", what);
 
 	if (write(steps, line, n) != n)
-		wrong(__LINE__);
+		fail(__LINE__);
 }
 
 static uint64_t mix(uint64_t *s)
@@ -99,7 +100,7 @@ static int copy(struct hcp *hcp, int from, int to, uint64_t chance)
 		if (chance % 4 == 0)
 			usleep(chance % 20000);
 	}
-	/* Longer than a lease lasts. */
+	/* Sometimes keep reporting progress for longer than a lease lasts. */
 	for (int i = 0; chance % 16 == 3 && i < 20; i++) {
 		int rc;
 
@@ -159,7 +160,7 @@ static struct hcp *begin(const struct job *job, bool is_error)
 	int rc, mdt = -1;
 
 	if (job->item.action == RESTORE && !is_error && llapi_get_mdt_index_by_fid(root, &job->item.fid, &mdt) < 0)
-		wrong(__LINE__);
+		fail(__LINE__);
 	rc = llapi_hsm_action_begin(&hcp, ct, &job->item, mdt, 0, is_error);
 
 	if (rc) {
@@ -178,7 +179,7 @@ static void end(struct hcp *hcp, const struct job *job, int error)
 	step(rc ? text : error ? "ended-with-error" : "ended");
 }
 
-/* All of it, in this thread. A begin that fails is tried once more, only to end, as copytools do. */
+/* Runs a whole action in this thread. Like real copytools, it repeats a failed begin only to report an error. */
 static void process(const struct job *job)
 {
 	struct hcp *hcp;
@@ -231,7 +232,7 @@ static void *thread(void *argument)
 			_exit(127);
 		}
 		if (child > 0 && reap(child))
-			wrong(__LINE__);
+			fail(__LINE__);
 		/* fall through */
 	default:
 		process(&job);
@@ -269,7 +270,7 @@ static void *receive(void *argument)
 			continue;
 		}
 		if (rc) {
-			/* Nothing else is to be seen here. */
+			/* ESHUTDOWN is the only expected error. */
 			step(rc == -ESHUTDOWN ? "shutdown" : "recv-failed");
 			return NULL;
 		}
@@ -279,13 +280,13 @@ static void *receive(void *argument)
 
 			at += (item->len + 7) & ~7U;
 			if (item->len < sizeof(*item) || at > (char *)list + size)
-				wrong(__LINE__);
+				fail(__LINE__);
 			start(item);
 		}
 	}
 }
 
-/* What has nothing to do with any item. */
+/* Performs a random disruptive step that is unrelated to any item. */
 static void disturb(void)
 {
 	pid_t child;
@@ -319,7 +320,7 @@ static void disturb(void)
 			struct ct *other = NULL;
 
 			if (llapi_hsm_copytool_register(&other, mount, 0, NULL, 0) != -EEXIST)
-				wrong(__LINE__);
+				fail(__LINE__);
 		}
 		return;
 	default:
@@ -353,7 +354,7 @@ int main(int argc, char **argv)
 	}
 	if (!archive || !mount || steps < 0 || (root = open(mount, O_RDONLY | O_CLOEXEC)) < 0)
 		return 2;
-	/* Each life makes other choices. */
+	/* Vary the seed, so that each restart makes different choices. */
 	fstat(steps, &stat);
 	state += stat.st_size;
 	signal(SIGTERM, on_term);
@@ -366,7 +367,7 @@ int main(int argc, char **argv)
 	for (;;) {
 		struct timespec pause = { 0, 30000000 };
 
-		/* The alarm interrupts it. */
+		/* SIGALRM interrupts the sleep. */
 		while (nanosleep(&pause, &pause) && errno == EINTR)
 			;
 		disturb();
