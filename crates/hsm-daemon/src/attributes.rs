@@ -1,7 +1,7 @@
-//! Looks up whose files requests are for.
+//! Looks up the owner, size, job and project of the files that requests refer to.
 //!
-//! A look at a file waits while its MDT is away, so threads of their own do it, and what takes too long is answered as
-//! unknown.
+//! `stat` blocks while the file's MDT is unavailable, so lookups run on dedicated threads. A lookup that
+//! times out reports the attributes as unknown.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,54 +14,56 @@ use coordinatool_lustre::mount::by_fid;
 use lustreapi_sys::Fid;
 use rustix::fs::AtFlags;
 
-use super::lookup_pool::{Oracle, Patience, Pool, Sizes};
+use super::lookup_pool::{BatchTimeout, Pool, PoolConfig, Resolver};
 
 const THREADS: usize = 4;
-/// Files that one thread takes at a time.
-const TOGETHER: usize = 32;
-/// After this long a file's owner is given up on.
-const DEADLINE: Duration = Duration::from_secs(10);
-/// The longest name of a job that is taken (`LUSTRE_JOBID_SIZE` is 32, NUL included).
-const MAX_JOB: usize = 256;
+/// Number of files that a thread looks up in one batch.
+const BATCH_SIZE: usize = 32;
+/// After this time the attributes of a file are reported as unknown.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum accepted length of a job name (`LUSTRE_JOBID_SIZE` is 32, including the NUL).
+const MAX_JOB_NAME_BYTES: usize = 256;
 
-/// What came of lookups.
+/// Lookup results. `None` means that the attributes are unknown.
 pub type Found = Vec<(RequestKey, Option<Attributes>)>;
 
-/// The threads that look at files.
-pub struct Lookups(Pool<Owners>);
+/// A thread pool that looks up file attributes.
+pub struct Lookups(Pool<AttributeResolver>);
 
 impl Lookups {
-    /// Starts the threads.
-    pub fn start(mount: CurrentMount, tell: impl Fn(Found) + Send + Sync + 'static) -> io::Result<Self> {
-        let sizes = Sizes {
+    /// Starts the threads, which pass their results to `on_result`.
+    pub fn start(mount: CurrentMount, on_result: impl Fn(Found) + Send + Sync + 'static) -> io::Result<Self> {
+        let config = PoolConfig {
             name: "attributes",
             threads: THREADS,
-            batch: TOGETHER,
-            patience: Patience::SinceAsked(DEADLINE),
-            remembered: (0, Duration::ZERO),
+            batch: BATCH_SIZE,
+            timeout: BatchTimeout::SinceQueued(LOOKUP_TIMEOUT),
+            cache: (0, Duration::ZERO),
         };
-        Pool::start(Owners(mount), sizes, tell).map(Self)
+        Pool::start(AttributeResolver(mount), config, on_result).map(Self)
     }
 
-    /// Begins to look; every key is answered within a bounded time. Never blocks for a file.
+    /// Queues lookups without blocking. Every key gets a result within a bounded time.
     pub fn look_up(&self, keys: Vec<RequestKey>, wanted: Wanted) {
         self.0.ask(keys.into_iter().map(|key| (key, wanted)).collect());
     }
 }
 
-struct Owners(CurrentMount);
+struct AttributeResolver(CurrentMount);
 
-impl Oracle for Owners {
+impl Resolver for AttributeResolver {
     type Question = (RequestKey, Wanted);
     type Answer = Attributes;
-    const SILENT: &'static str = "nothing is heard of whose files these are: they count as unknown";
+    const TIMEOUT_MESSAGE: &'static str =
+        "file owner lookup timed out; treating the owners of these requests as unknown";
 
     fn key(&(key, _): &Self::Question) -> RequestKey {
         key
     }
 
-    /// A file's size can change between two requests: that is the usual reason for archiving it again.
-    fn lasts(_attributes: &Attributes) -> bool {
+    /// Attributes are never cached: a file's size can change between two requests, which is the usual reason
+    /// to archive it again.
+    fn is_cacheable(_attributes: &Attributes) -> bool {
         false
     }
 
@@ -70,7 +72,7 @@ impl Oracle for Owners {
         for &(key, wanted) in batch {
             match attributes_of(&self.0, key, wanted) {
                 Ok(attributes) => drop(found.insert(key.fid, attributes)),
-                Err(error) => tracing::debug!(%key, "cannot see whose file it is: {error}"),
+                Err(error) => tracing::debug!(%key, "cannot look up the file's owner: {error}"),
             }
         }
         found
@@ -91,7 +93,7 @@ fn attributes_of(mount: &CurrentMount, key: RequestKey, wanted: Wanted) -> io::R
 }
 
 fn job_of(path: &std::path::Path) -> Option<Box<str>> {
-    let mut buffer = [0u8; MAX_JOB];
+    let mut buffer = [0u8; MAX_JOB_NAME_BYTES];
     let len = rustix::fs::lgetxattr(path, "user.job", &mut buffer).ok()?;
     let name = buffer.get(..len)?;
     let end = name.iter().position(|&byte| byte == 0).unwrap_or(len);

@@ -1,4 +1,4 @@
-//! Operations that the store could not take yet.
+//! In-memory backlog of operations that could not be written to the store yet.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -6,7 +6,7 @@ use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_hsm_protocol::store_op::StoreOp;
 use coordinatool_hsm_store::{Store, key_of};
 
-/// Operations that wait for room, in order.
+/// Unwritten store operations, in commit order.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     pub(super) groups: VecDeque<Vec<StoreOp>>,
@@ -15,17 +15,16 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    /// Whether nothing waits.
     pub(super) fn is_empty(&self) -> bool {
         self.groups.is_empty()
     }
 
-    /// Operations that wait.
+    /// Returns the number of operations.
     pub(super) fn len(&self) -> usize {
         self.ops
     }
 
-    /// Adds operations at the end.
+    /// Appends a group of operations, and compacts the backlog when it has grown enough.
     pub(super) fn push(&mut self, ops: Vec<StoreOp>, store: &dyn Store) {
         if ops.is_empty() {
             return;
@@ -37,57 +36,67 @@ impl Backlog {
         }
     }
 
-    /// Adds all that waits elsewhere.
+    /// Appends all operations of `other`.
     pub(super) fn append(&mut self, other: Backlog, store: &dyn Store) {
         for ops in other.groups {
             self.push(ops, store);
         }
     }
 
-    /// Forgets the first groups, which were written.
+    /// Removes the first `groups` groups after they have been written.
     pub(super) fn drop_first(&mut self, groups: usize) {
         for ops in self.groups.drain(..groups) {
             self.ops -= ops.len();
         }
     }
 
-    /// Forgets requests that came and went while nothing could be written. Those that the store may hold (they were
-    /// appended before a sync failed, or are put again with other data) are not: their removal must get there.
+    /// Drops the operations of requests that were both added and removed within the backlog.
+    ///
+    /// Requests for which `held` is true are kept, because their removal must reach the store. The store may
+    /// contain such a request if it was appended before a sync failed, or if it is being stored again with
+    /// different data.
     pub(super) fn compact(&mut self, held: &dyn Fn(&RequestKey) -> bool) {
         #[derive(PartialEq)]
-        enum Life {
-            /// Perhaps in the store already.
+        enum RequestState {
+            /// The request may already be in the store.
             Stored,
-            /// First put in here.
-            Born,
-            /// Put and removed in here.
-            Gone,
+            /// The request was first added in this backlog.
+            Added,
+            /// The request was added and removed in this backlog.
+            AddedAndRemoved,
         }
-        let mut lives: BTreeMap<RequestKey, Life> = BTreeMap::new();
+        let mut states: BTreeMap<RequestKey, RequestState> = BTreeMap::new();
         for op in self.groups.iter().flatten() {
             let key = key_of(op);
-            let life = lives.entry(key).or_insert_with(|| {
-                if matches!(op, StoreOp::Put(_)) && !held(&key) { Life::Born } else { Life::Stored }
+            let state = states.entry(key).or_insert_with(|| {
+                if matches!(op, StoreOp::Put(_)) && !held(&key) {
+                    RequestState::Added
+                } else {
+                    RequestState::Stored
+                }
             });
             match op {
-                StoreOp::Remove { .. } if *life == Life::Born => *life = Life::Gone,
-                StoreOp::Put(_) if *life == Life::Gone => *life = Life::Born,
+                StoreOp::Remove { .. } if *state == RequestState::Added => {
+                    *state = RequestState::AddedAndRemoved
+                }
+                StoreOp::Put(_) if *state == RequestState::AddedAndRemoved => *state = RequestState::Added,
                 _ => {}
             }
         }
-        self.retain(|key| lives.get(key) != Some(&Life::Gone));
+        self.retain(|key| states.get(key) != Some(&RequestState::AddedAndRemoved));
         self.compacted = self.ops;
     }
 
-    /// Requests that the store may hold and that have ended.
-    pub(super) fn ended(&self, held: &dyn Fn(&RequestKey) -> bool) -> Vec<RequestKey> {
+    /// Returns the requests that the store may contain and whose last operation in the backlog is a removal.
+    pub(super) fn removed_requests(&self, held: &dyn Fn(&RequestKey) -> bool) -> Vec<RequestKey> {
         let last: BTreeMap<RequestKey, &StoreOp> =
             self.groups.iter().flatten().map(|op| (key_of(op), op)).collect();
-        let ended = last.into_iter().filter(|(key, op)| matches!(op, StoreOp::Remove { .. }) && held(key));
-        ended.map(|(key, _)| key).collect()
+        let removed_requests =
+            last.into_iter().filter(|(key, op)| matches!(op, StoreOp::Remove { .. }) && held(key));
+        removed_requests.map(|(key, _)| key).collect()
     }
 
-    /// Drops what waits for these requests.
+    /// Drops all operations of these requests.
     pub(super) fn forget(&mut self, keys: &BTreeSet<RequestKey>) {
         self.retain(|key| !keys.contains(key));
         self.compacted = self.compacted.min(self.ops);

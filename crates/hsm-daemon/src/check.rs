@@ -1,5 +1,5 @@
-//! What `--check-config` says: what was set where, what follows from it in words of the configuration file, and whether it can
-//! work on this host.
+//! Implements `--check-config`: prints where each key was set, summarizes the resulting configuration, and
+//! checks that it can work on this host.
 
 use std::fmt::Write as _;
 use std::process::ExitCode;
@@ -16,14 +16,14 @@ use super::options::Options;
 use super::security::Credentials;
 use crate::{config, host_checks};
 
-/// Checks everything, says all that is wrong at once, and ends with 1 if anything is.
+/// Runs all checks and prints every problem. The exit code is 1 if there is at least one error.
 pub fn run(options: &Options) -> ExitCode {
     let Examined { mut loaded, mut problems, places } = config::examine(options, &config::System);
     let settings = &mut loaded.settings;
     let mut warnings = Vec::new();
-    for Finding { key, text, works } in host_checks::look(settings) {
+    for Finding { key, text, is_warning } in host_checks::check(settings) {
         match places.get(key) {
-            _ if works => warnings.push(text),
+            _ if is_warning => warnings.push(text),
             Some(place) => problems.push(Problem::at(place, format!("{key}: {text}"))),
             None => problems.push(Problem::at(key, text)),
         }
@@ -39,16 +39,17 @@ pub fn run(options: &Options) -> ExitCode {
     }
     print!("{}", report(&loaded));
     warnings.iter().for_each(|warning| println!("warning: {warning}"));
-    let doubts = warnings.len() + loaded.notes.iter().filter(|note| matches!(note, Note::Warn(_))).count();
-    match doubts {
-        0 => println!("The configuration is good."),
-        1 => println!("The configuration is good, but for the warning above."),
-        doubts => println!("The configuration is good, but for the {doubts} warnings above."),
+    let warning_count =
+        warnings.len() + loaded.notes.iter().filter(|note| matches!(note, Note::Warn(_))).count();
+    match warning_count {
+        0 => println!("The configuration is valid."),
+        1 => println!("The configuration is valid, with 1 warning (see above)."),
+        warning_count => println!("The configuration is valid, with {warning_count} warnings (see above)."),
     }
     ExitCode::SUCCESS
 }
 
-/// The report for an administrator.
+/// Formats the notes from loading the configuration, followed by a summary table.
 pub fn report(loaded: &Loaded) -> String {
     let mut out = String::new();
     for note in &loaded.notes {
@@ -61,57 +62,63 @@ pub fn report(loaded: &Loaded) -> String {
     if !out.is_empty() {
         out.push('\n');
     }
-    for (what, says) in facts(&loaded.settings) {
-        let _ = writeln!(out, "{what:<22} {says}");
+    for (label, value) in summary(&loaded.settings) {
+        let _ = writeln!(out, "{label:<22} {value}");
     }
     out
 }
 
-/// Reads the files that the configuration names: certificates and keys. Gives what an operator should know about them.
+/// Loads the configured certificates and keys, and returns warnings about them.
 ///
 /// # Errors
-/// Names the file.
+/// Fails if a file cannot be used. The error names the file.
 pub fn files(settings: &Settings, now: SystemTime) -> Result<Vec<String>, FileError> {
     let security = &settings.security;
     Ok(Credentials::open(security.sources(), security.policy.clone())?.warnings(now))
 }
 
-fn facts(settings: &Settings) -> Vec<(&'static str, String)> {
+fn summary(settings: &Settings) -> Vec<(&'static str, String)> {
     let hsm = &settings.hsm;
-    let mut facts = vec![
+    let mut summary = vec![
         ("file system", file_system(settings)),
         ("listens on", listens(settings)),
-        ("API for administrators", api_socket(settings)),
-        ("keeps requests in", store(settings)),
+        ("admin API socket", api_socket(settings)),
+        ("request store", store(settings)),
         ("archive ids", archive_ids(&hsm.archive_ids)),
-        ("client grace", span(hsm.client_grace)),
-        ("lease of movers", span(hsm.lease)),
+        ("mover grace period", format_seconds(hsm.client_grace)),
+        ("mover lease", format_seconds(hsm.lease)),
         ("logs", settings.verbose.to_string()),
     ];
-    facts.extend(hsm.host_mappings.iter().map(|mapping| ("archives", placed(mapping))));
+    summary.extend(hsm.host_mappings.iter().map(|mapping| ("archives", describe_mapping(mapping))));
     if let Some(batch) = &hsm.batch {
-        let most = batch.max.map_or("for as long as there is work".to_owned(), |max| {
-            format!("for {} if others wait", span(max))
+        let time_limit = batch.max.map_or("no time limit".to_owned(), |max| {
+            format!("limited to {} while other batches are waiting", format_seconds(max))
         });
         let slots = batch.slots;
-        let idle = span(batch.idle);
+        let idle = format_seconds(batch.idle);
         let plural = if slots == 1 { "" } else { "s" };
-        let text = format!("{slots} slot{plural} for each mover, kept {idle} without work, {most}");
-        facts.push(("batches", text));
+        let text = format!("{slots} slot{plural} per mover, idle timeout {idle}, {time_limit}");
+        summary.push(("batches", text));
     }
     if let (Some(dir), Some(hint)) = (&settings.reporting_dir, &hsm.reporting_hint) {
-        let text = format!("in {dir}, by `{hint}`, every {}", span(hsm.reporting_interval));
-        facts.push(("reports", text));
+        let text = format!(
+            "in {dir}, named by the hint `{hint}`, updated every {}",
+            format_seconds(hsm.reporting_interval)
+        );
+        summary.push(("reports", text));
     }
     if let Some(address) = &settings.metrics_listen {
-        facts.push(("metrics", address.clone()));
+        summary.push(("metrics", address.clone()));
     }
     if !settings.reconcile.command.is_empty() {
-        let text =
-            format!("every {}: {}", span(settings.reconcile.interval), settings.reconcile.command.join(" "));
-        facts.push(("compares with MDTs", text));
+        let text = format!(
+            "every {}: {}",
+            format_seconds(settings.reconcile.interval),
+            settings.reconcile.command.join(" ")
+        );
+        summary.push(("MDT reconciliation", text));
     }
-    facts
+    summary
 }
 
 fn file_system(settings: &Settings) -> String {
@@ -119,10 +126,10 @@ fn file_system(settings: &Settings) -> String {
     match &settings.lustre {
         Lustre::Mount(path) => match name {
             Some(name) => format!("{name}, mounted on {}", path.display()),
-            None => format!("what is mounted on {}", path.display()),
+            None => format!("the file system mounted on {}", path.display()),
         },
-        Lustre::None if name.is_none() => "that of the mount point that is given at the start".to_owned(),
-        Lustre::None => format!("{}, without a Lustre: requests come from clients only", name.unwrap_or("?")),
+        Lustre::None if name.is_none() => "determined at startup from the MOUNTPOINT argument".to_owned(),
+        Lustre::None => format!("{}, without Lustre: only clients submit requests", name.unwrap_or("?")),
     }
 }
 
@@ -150,26 +157,32 @@ fn api_socket(settings: &Settings) -> String {
 
 fn store(settings: &Settings) -> String {
     let server = &settings.redis_server;
-    let redis = || format!("the redis at {} (keys `{}_...`)", server.address(), server.namespace);
+    let redis = || format!("redis at {} (keys `{}_...`)", server.address(), server.namespace);
     let state = || match &settings.state_dir {
-        Some(dir) => format!("files in {}", dir.display()),
-        None => "files of this node".to_owned(),
+        Some(dir) => format!("journal in {}", dir.display()),
+        None => "journal on this host".to_owned(),
     };
     match (settings.store, settings.redis) {
-        (StoreKind::None, _) => "memory only: a restart forgets them".to_owned(),
+        (StoreKind::None, _) => "memory only: requests are lost on restart".to_owned(),
         (StoreKind::Embedded, _) | (StoreKind::Auto, Redis::Disabled) => state(),
         (StoreKind::Redis, _) | (StoreKind::Auto, Redis::Configured) => redis(),
-        (StoreKind::Auto, Redis::Unset) => format!("{}, or {} if nobody listens there", redis(), state()),
+        (StoreKind::Auto, Redis::Unset) => format!("{}, or {} if redis is not running", redis(), state()),
     }
 }
 
-fn placed(mapping: &HostMapping) -> String {
+fn describe_mapping(mapping: &HostMapping) -> String {
     let hosts = mapping.hosts.join(" ");
     match mapping.choice {
         HostChoice::Any => format!("with `{}` go to {hosts}", mapping.tag),
-        HostChoice::Hash { modulus: None } => format!("go by the value of `{}` to {hosts}", mapping.tag),
+        HostChoice::Hash { modulus: None } => {
+            format!("go to {hosts}, selected by the value of `{}`", mapping.tag)
+        }
         HostChoice::Hash { modulus: Some(n) } => {
-            format!("go by the value of `{}`, hashed to 0 to {}, to {hosts}", mapping.tag, n - 1)
+            format!(
+                "go to {hosts}, selected by the value of `{}` hashed to the range 0 to {}",
+                mapping.tag,
+                n - 1
+            )
         }
     }
 }
@@ -181,8 +194,8 @@ fn archive_ids(ids: &[u32]) -> String {
     ids.iter().map(u32::to_string).collect::<Vec<_>>().join(" ")
 }
 
-/// Seconds, as people say them.
-fn span(time: Duration) -> String {
+/// Formats a duration in seconds, for example `1.5 s`.
+fn format_seconds(time: Duration) -> String {
     format!("{} s", time.as_millis() as f64 / 1000.0)
 }
 
@@ -210,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_set_and_what_follows_is_told_in_the_files_words() {
+    fn report_lists_set_keys_and_summary() {
         let file = File(
             "host localhost\nredis_host 10.0.0.1\nclient_grace_ms 5000\narchive_on_hosts tag=n0 mover0 mover1\n\
              archive_on_hosts_ch grouping= 10 mover0\nbatch_archives_slices_sec 300 3600\nblah 1\n",
@@ -220,14 +233,16 @@ mod tests {
         for line in [
             "/x:2: redis_host set to '10.0.0.1'",
             "environment: COORDINATOOL_PORT set to '6000'",
-            "file system            what is mounted on /mnt/lustre",
+            "file system            the file system mounted on /mnt/lustre",
             "listens on             localhost, port 6000 (no TLS)",
-            "keeps requests in      the redis at 10.0.0.1:6379 (keys `coordinatool_...`)",
+            "request store          redis at 10.0.0.1:6379 (keys `coordinatool_...`)",
             "archive ids            2",
-            "client grace           5 s",
+            "mover grace period     5 s",
             "archives               with `tag=n0` go to mover0 mover1",
-            "archives               go by the value of `grouping=`, hashed to 0 to 9, to mover0",
-            "batches                1 slot for each mover, kept 300 s without work, for 3600 s if others wait",
+            "archives               go to mover0, selected by the value of `grouping=` hashed to \
+                 the range 0 to 9",
+            "batches                1 slot per mover, idle timeout 300 s, limited to 3600 s while \
+                 other batches are waiting",
         ] {
             assert!(text.lines().any(|found| found == line), "{line}\nin\n{text}");
         }
@@ -245,17 +260,18 @@ mod tests {
     }
 
     #[test]
-    fn each_store_is_told() {
+    fn summary_describes_each_store() {
         for (arguments, file, want) in [
-            (&["--store", "none"][..], "", "memory only: a restart forgets them"),
-            (&["--redis-host", "", "--state-dir", "/s"], "", "files in /s"),
-            (&["--store", "redis"], "", "the redis at localhost:6379 (keys `coordinatool_...`)"),
+            (&["--store", "none"][..], "", "memory only: requests are lost on restart"),
+            (&["--redis-host", "", "--state-dir", "/s"], "", "journal in /s"),
+            (&["--store", "redis"], "", "redis at localhost:6379 (keys `coordinatool_...`)"),
             (
                 &[],
                 "",
-                "the redis at localhost:6379 (keys `coordinatool_...`), or files of this node if nobody listens there",
+                "redis at localhost:6379 (keys `coordinatool_...`), or journal on this host if \
+                     redis is not running",
             ),
-            (&[], "redis_host", "files of this node"),
+            (&[], "redis_host", "journal on this host"),
         ] {
             let options = ["coordinatool"].iter().chain(arguments).chain(&["/mnt"]);
             let loaded = load(&Options::parse_from(options), &File(file)).unwrap();
@@ -268,13 +284,13 @@ mod tests {
         let file = File("redis_host /run/redis.sock\n");
         let loaded = load(&Options::parse_from(["coordinatool", "-c", "/x", "/mnt/lustre"]), &file).unwrap();
         let text = report(&loaded);
-        assert!(text.contains("the redis at /run/redis.sock (keys"), "{text}");
+        assert!(text.contains("redis at /run/redis.sock (keys"), "{text}");
     }
 
     #[test]
-    fn a_file_without_end_is_refused() {
+    fn endless_config_file_is_rejected() {
         let options = Options::parse_from(["coordinatool", "-c", "/dev/zero", "/mnt/lustre"]);
         let error = load(&options, &super::super::config::System).unwrap_err().to_string();
-        assert!(error.contains("more than"), "{error}");
+        assert!(error.contains("larger than"), "{error}");
     }
 }

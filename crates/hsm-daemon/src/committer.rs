@@ -1,7 +1,8 @@
-//! The store on a thread of its own: many commits, one sync. Where a store answers later, more syncs are begun meanwhile.
+//! Runs the store on a dedicated thread and makes many commits durable with one sync (group commit). With an
+//! asynchronous store such as redis, several syncs can be in flight.
 //!
-//! What cannot be written is kept in memory in order and tried again, so that the store is never left with a hole: once
-//! an operation had to wait, all later ones wait behind it.
+//! Operations that cannot be written are kept in memory and retried in order. All later operations queue
+//! behind them, so the store never has a gap.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -14,30 +15,31 @@ use coordinatool_hsm_store::{Health, Snapshot, Store, StoreError};
 use super::backlog::Backlog;
 use super::job_queue::{self, Next, Reader, Writer};
 
-/// How often a store without room is asked again.
-const RETRY: Duration = Duration::from_secs(1);
-/// Ends that a full store is given at a time: it keeps little room for them.
-const ENDS: usize = 256;
+/// Interval between attempts to write the backlog or to find free space in a full store.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of removals per append to a full store, which reserves only a little space for them.
+const MAX_REMOVALS_PER_APPEND: usize = 256;
 
-/// What happened to commits.
+/// A notification from the store thread.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Report {
-    /// Every commit up to this one has been dealt with.
+    /// All commits up to `upto` have been processed.
     Done {
-        /// The last of them.
+        /// Number of the last processed commit.
         upto: u64,
-        /// Those that are not durable, with a positive errno: they are kept in memory and tried again.
+        /// The commits that are not durable, each with a positive errno. They stay in memory and are retried.
         failed: Vec<(u64, i32)>,
     },
-    /// The store cannot take more, or can again.
+    /// The store became full (`true`) or has free space again (`false`).
     Full(bool),
-    /// The store wants all requests, from [`Store::wants_snapshot`]: parts of them to [`Committer::snapshot`].
+    /// The store needs a snapshot of all requests ([`Store::wants_snapshot`]). Pass its parts to
+    /// [`Committer::snapshot`].
     WantsSnapshot(u64),
-    /// A part of them was taken: the next one may come.
+    /// The store accepted a part of this snapshot and is ready for the next part.
     SnapshotTaken(u64),
-    /// The store is not as it was before.
+    /// The store's health changed.
     Health(Health),
-    /// The store was closed, or could not be.
+    /// The result of closing the store.
     Closed(Result<(), String>),
 }
 
@@ -48,7 +50,7 @@ enum Job {
     Close,
 }
 
-/// Hands commits to the store's thread.
+/// Handle for sending commits to the store thread.
 #[derive(Debug)]
 pub struct Committer {
     jobs: Writer<Job>,
@@ -56,10 +58,10 @@ pub struct Committer {
 }
 
 impl Committer {
-    /// Starts the thread. `report` is called on it.
+    /// Starts the store thread. `report` is called on that thread.
     ///
     /// # Errors
-    /// When there can be no thread.
+    /// Fails if the thread cannot be created.
     pub fn start(
         store: Box<dyn Store>,
         report: impl FnMut(Report) + Send + 'static,
@@ -67,11 +69,11 @@ impl Committer {
         Self::start_reading(store, |_| true, report)
     }
 
-    /// Starts the thread, which first reads the store; commits wait so long. It ends when `read` says that it cannot be used.
-    /// `report` is called on it as well.
+    /// Starts the store thread, which calls `read` before it processes any commit. The thread exits if `read`
+    /// returns `false`. `report` is also called on that thread.
     ///
     /// # Errors
-    /// When there can be no thread.
+    /// Fails if the thread cannot be created.
     pub fn start_reading(
         mut store: Box<dyn Store>,
         read: impl FnOnce(&mut dyn Store) -> bool + Send + 'static,
@@ -87,23 +89,24 @@ impl Committer {
         Ok(Self { jobs, thread: Some(thread) })
     }
 
-    /// Hands over a commit. Numbers must increase.
+    /// Queues a commit. Commit numbers must increase.
     pub fn commit(&self, number: u64, ops: Vec<StoreOp>) {
-        // The thread only goes away after `close`, or with the whole process.
+        // The send cannot be lost: the thread only exits after `close` or with the process.
         self.jobs.send(ops.len().max(1), Job::Commit(number, ops));
     }
 
-    /// Hands over a part of the snapshot that the store wants. It must be as it is after the commits handed over so far.
+    /// Queues a part of the requested snapshot. The part must reflect all commits queued so far.
     pub fn snapshot(&self, part: Snapshot) {
         self.jobs.send(job_queue::URGENT, Job::Snapshot(part));
     }
 
-    /// Makes everything durable, marks the store as cleanly closed and ends the thread. [`Report::Closed`] follows.
+    /// Tells the thread to sync all commits, mark the store as cleanly closed and exit. The result arrives as
+    /// [`Report::Closed`].
     pub fn close(&self) {
         self.jobs.send(job_queue::URGENT, Job::Close);
     }
 
-    /// Waits for the thread to end after [`Committer::close`].
+    /// Waits for the thread to exit after [`Committer::close`].
     pub fn join(&mut self) {
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
@@ -111,28 +114,28 @@ impl Committer {
     }
 }
 
-/// Commits that become durable together.
+/// Commits that are made durable by the same sync.
 #[derive(Default)]
 struct Group {
-    /// The last of them.
+    /// Number of the last commit in the group.
     upto: u64,
-    /// Those that are not, with a positive errno.
+    /// The commits that could not be written, each with a positive errno.
     failed: Vec<(u64, i32)>,
-    /// What was appended.
+    /// The appended operations, by commit number.
     written: Vec<(u64, Arc<Vec<StoreOp>>)>,
 }
 
 struct Worker {
     store: Box<dyn Store>,
     report: Box<dyn FnMut(Report) + Send>,
-    /// What was appended since the last sync was begun.
+    /// Commits appended since the last sync started.
     open: Group,
-    /// What the syncs under way make durable.
+    /// Groups whose sync is in flight, oldest first.
     under_way: VecDeque<Group>,
     backlog: Backlog,
     full: bool,
-    /// The last snapshot that was asked for.
-    wanted: u64,
+    /// Number of the last snapshot that was requested.
+    requested_snapshot: u64,
     health: Health,
 }
 
@@ -145,17 +148,18 @@ impl Worker {
             under_way: VecDeque::new(),
             backlog: Backlog::default(),
             full: false,
-            wanted: 0,
+            requested_snapshot: 0,
             health: Health::default(),
         }
     }
 
     fn run(mut self, queue: &Reader<Job>) {
-        // When to try again, while something waits: also when commits never cease to come.
+        // The retry deadline is kept across iterations, so that a steady stream of commits cannot postpone
+        // it.
         let mut retry_at: Option<Instant> = None;
         if !self.store.has_room() {
-            // What an earlier run filled.
-            self.becomes_full(&format!("{}: no room left", self.store.describe()));
+            // A previous run filled the store.
+            self.mark_full(&format!("{}: no space left", self.store.describe()));
         }
         loop {
             let tend_at = self.tend().map(|wait| Instant::now() + wait);
@@ -163,7 +167,7 @@ impl Worker {
             if self.backlog.is_empty() && !self.full {
                 retry_at = None;
             } else {
-                let at = *retry_at.get_or_insert_with(|| Instant::now() + RETRY);
+                let at = *retry_at.get_or_insert_with(|| Instant::now() + RETRY_INTERVAL);
                 if at <= Instant::now() {
                     self.retry();
                     retry_at = None;
@@ -177,27 +181,29 @@ impl Worker {
                     }
                 }
                 Next::Readable => self.go_on(),
-                Next::Time => {}
-                Next::Gone => return,
+                Next::Timeout => {}
+                Next::Disconnected => return,
             }
         }
     }
 
-    /// What comes next, at most until some time.
+    /// Waits for a job, for progress of an in-flight sync, or until the deadline `until`.
     fn next(&self, queue: &Reader<Job>, until: Option<Instant>) -> Next<Job> {
         let Some(syncs) = self.store.under_way() else { return queue.next(until) };
         let at = until.map_or(syncs.until, |until| until.min(syncs.until));
-        // It is not woken for each commit: few would have to wait anyhow.
+        // Do not wake up for every commit: a small batch would have to wait for the in-flight sync anyway.
         let next = queue.next_or_readable(syncs.descriptor, syncs.enough, Some(at));
-        // It may have waited too long.
-        if matches!(next, Next::Time) && Instant::now() >= syncs.until { Next::Readable } else { next }
+        // Let the store check whether the sync has timed out.
+        if matches!(next, Next::Timeout) && Instant::now() >= syncs.until { Next::Readable } else { next }
     }
 
-    /// Has the store do what it does between commits; returns when it wants to again.
+    /// Runs the store's background maintenance and reports snapshot requests and health changes. Returns the
+    /// time until the next call is due.
     fn tend(&mut self) -> Option<Duration> {
         let wait = self.store.tend();
-        if let Some(number) = self.store.wants_snapshot().filter(|number| *number != self.wanted) {
-            self.wanted = number;
+        if let Some(number) = self.store.wants_snapshot().filter(|number| *number != self.requested_snapshot)
+        {
+            self.requested_snapshot = number;
             (self.report)(Report::WantsSnapshot(number));
         }
         let health = self.store.health();
@@ -210,13 +216,14 @@ impl Worker {
 
     fn snapshot(&mut self, part: &Snapshot) {
         if let Err(error) = self.store.snapshot(part) {
-            tracing::error!("{error}: all requests are written later");
+            tracing::error!("{error}; writing the snapshot of all requests will be retried later");
             return;
         }
         (self.report)(Report::SnapshotTaken(part.number));
     }
 
-    /// Appends what waits now, as much as is to be synced together. Returns whether it was the end.
+    /// Processes queued jobs until a sync starts or the queue is empty. Returns `true` if the store was
+    /// closed.
     fn take(&mut self, first: Job, queue: &Reader<Job>) -> bool {
         let mut next = Some(first);
         while let Some(job) = next {
@@ -224,8 +231,8 @@ impl Worker {
                 Job::Commit(number, ops) => {
                     self.open.upto = number;
                     let mut ops = Arc::new(ops);
-                    let waits = Err((if self.full { libc::ENOSPC } else { libc::EIO }, 0));
-                    let appended = if self.backlog.is_empty() { self.append(&ops) } else { waits };
+                    let deferred = Err((if self.full { libc::ENOSPC } else { libc::EIO }, 0));
+                    let appended = if self.backlog.is_empty() { self.append(&ops) } else { deferred };
                     if let Err((errno, from)) = appended {
                         self.open.failed.push((number, errno));
                         let mut all = Arc::unwrap_or_clone(ops);
@@ -237,13 +244,13 @@ impl Worker {
                     }
                 }
                 Job::Snapshot(part) => {
-                    // It follows the commits before it.
-                    self.settle();
+                    // The snapshot part must be written after all earlier commits.
+                    self.finish_syncs();
                     self.snapshot(&part);
                     return false;
                 }
                 Job::Close => {
-                    self.settle();
+                    self.finish_syncs();
                     self.close();
                     return true;
                 }
@@ -256,7 +263,8 @@ impl Worker {
         false
     }
 
-    /// Begins to make durable what was appended, if the store wants to now: `more` may come at once. Returns whether it did.
+    /// Starts a sync of the appended commits if the store is ready for one, and returns whether it did.
+    /// `more` means that further commits may follow immediately.
     fn begin_sync(&mut self, more: bool) -> bool {
         let begin = self.open.upto > 0 && self.store.wants_sync(more);
         if begin {
@@ -268,14 +276,14 @@ impl Worker {
         begin
     }
 
-    /// Goes on with the syncs under way.
+    /// Advances the in-flight syncs and reports those that finished.
     fn go_on(&mut self) {
         let done = self.store.go_on();
         self.report_done(done);
     }
 
-    /// Waits until everything that was appended is durable, or will not be.
-    fn settle(&mut self) {
+    /// Blocks until every appended commit is durable or has failed.
+    fn finish_syncs(&mut self) {
         loop {
             self.begin_sync(false);
             match self.store.under_way() {
@@ -286,9 +294,9 @@ impl Worker {
         }
     }
 
-    /// Reports so many of the groups under way, and those that no sync stands for.
+    /// Reports the oldest `done` in-flight groups, along with groups that wrote nothing and need no sync.
     fn report_done(&mut self, done: Result<usize, StoreError>) {
-        let mut done = done.inspect_err(|error| self.give_up(error)).unwrap_or(0);
+        let mut done = done.inspect_err(|error| self.move_unsynced_to_backlog(error)).unwrap_or(0);
         while let Some(group) = self.under_way.front() {
             if !group.written.is_empty() {
                 if done == 0 {
@@ -302,10 +310,10 @@ impl Worker {
         }
     }
 
-    /// Keeps what no sync under way made durable. Whether it reached the disk is unknown: it is written again, which changes
-    /// nothing if it did.
-    fn give_up(&mut self, error: &StoreError) {
-        let errno = self.complain(error);
+    /// Moves all unsynced commits to the front of the backlog after a sync failed. They may or may not have
+    /// reached the disk; writing them again is idempotent.
+    fn move_unsynced_to_backlog(&mut self, error: &StoreError) {
+        let errno = self.log_error(error);
         let mut again = Backlog::default();
         for group in self.under_way.iter_mut().chain([&mut self.open]) {
             for (number, ops) in group.written.drain(..) {
@@ -319,34 +327,37 @@ impl Worker {
         self.backlog = again;
     }
 
-    /// Appends all of `ops`, or says with which errno and from where on they could not be appended.
+    /// Appends `ops`. On failure, returns the errno and the index of the first operation that was not
+    /// appended.
     fn append(&mut self, ops: &Arc<Vec<StoreOp>>) -> Result<(), (i32, usize)> {
         match self.store.append_shared(ops) {
             Ok(()) => Ok(()),
             Err(StoreError::Unstorable { .. }) => self.append_one_by_one(ops),
-            Err(error) => Err((self.complain(&error), 0)),
+            Err(error) => Err((self.log_error(&error), 0)),
         }
     }
 
-    /// Leaves out only what can never be stored.
+    /// Appends each operation separately, skipping those that can never be stored.
     fn append_one_by_one(&mut self, ops: &[StoreOp]) -> Result<(), (i32, usize)> {
         for (index, op) in ops.iter().enumerate() {
             match self.store.append(std::slice::from_ref(op)) {
                 Ok(()) => {}
                 Err(error @ StoreError::Unstorable { .. }) => {
-                    tracing::error!("{error}; it is served all the same, but a restart will forget it");
+                    tracing::error!(
+                        "{error}; the request is still processed, but will be lost if the daemon restarts"
+                    );
                 }
-                Err(error) => return Err((self.complain(&error), index)),
+                Err(error) => return Err((self.log_error(&error), index)),
             }
         }
         Ok(())
     }
 
-    /// Tries to write what waits.
+    /// Tries to write the backlog.
     fn retry(&mut self) {
-        self.settle();
+        self.finish_syncs();
         if self.full && !self.store.has_room() {
-            self.write_ends();
+            self.write_removals();
             if !self.store.has_room() {
                 return;
             }
@@ -361,7 +372,7 @@ impl Worker {
             self.backlog.drop_first(appended);
         }
         if self.backlog.is_empty() {
-            tracing::warn!("{}: all requests are stored again", self.store.describe());
+            tracing::warn!("{}: writes succeed again; all requests are stored", self.store.describe());
             if self.full {
                 self.full = false;
                 (self.report)(Report::Full(false));
@@ -369,15 +380,15 @@ impl Worker {
         }
     }
 
-    /// Writes first that requests which the store holds have ended: nothing else makes room in it. They would wait for ever
-    /// behind a new request that it cannot take.
-    fn write_ends(&mut self) {
-        let ended = self.backlog.ended(&|key| self.store.may_hold(key));
+    /// Writes the removals of stored requests ahead of the rest of the backlog. Only removals free space in a
+    /// full store, and they would otherwise be stuck forever behind a new request that does not fit.
+    fn write_removals(&mut self) {
+        let ended = self.backlog.removed_requests(&|key| self.store.may_hold(key));
         let mut written = BTreeSet::new();
-        for part in ended.chunks(ENDS) {
+        for part in ended.chunks(MAX_REMOVALS_PER_APPEND) {
             let ops: Vec<StoreOp> = part.iter().map(|&key| StoreOp::Remove { key }).collect();
             if let Err(error) = self.store.append(&ops) {
-                self.complain(&error);
+                self.log_error(&error);
                 break;
             }
             written.extend(part.iter().copied());
@@ -387,29 +398,32 @@ impl Worker {
         }
     }
 
-    /// Whether what was appended is durable. If not it is written again: that changes nothing if it did reach the disk.
+    /// Syncs the store and returns whether that succeeded. After a failure the caller writes the operations
+    /// again, which is idempotent.
     fn sync(&mut self) -> bool {
-        self.store.sync().map_err(|error| self.complain(&error)).is_ok()
+        self.store.sync().map_err(|error| self.log_error(&error)).is_ok()
     }
 
-    fn complain(&mut self, error: &StoreError) -> i32 {
+    fn log_error(&mut self, error: &StoreError) -> i32 {
         match error {
             StoreError::Full { .. } => {
-                self.becomes_full(&error.to_string());
+                self.mark_full(&error.to_string());
                 libc::ENOSPC
             }
             other => {
-                tracing::error!("{other}: requests are served, but a restart may forget them");
+                tracing::error!(
+                    "{other}; requests are still processed, but may be lost if the daemon restarts"
+                );
                 libc::EIO
             }
         }
     }
 
-    fn becomes_full(&mut self, why: &str) {
+    fn mark_full(&mut self, why: &str) {
         if !self.full {
             tracing::error!(
-                "{why}: `queue` requests are refused; requests of Lustre are served but a restart would forget them until \
-                 there is room"
+                "{why}; until space is freed, `queue` requests from clients are rejected, and \
+                     requests from Lustre are processed but will be lost if the daemon restarts"
             );
         }
         self.full = true;

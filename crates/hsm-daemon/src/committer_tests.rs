@@ -1,4 +1,4 @@
-//! Commits that reach a store, or do not.
+//! Tests of the committer against a fake store that can fill up or fail.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -13,33 +13,33 @@ use super::*;
 
 #[derive(Debug, Default)]
 struct Disk {
-    /// How often it wants to be tended.
+    /// The interval that `tend` returns.
     tend: Option<Duration>,
-    /// The snapshot that it wants.
+    /// Number of the snapshot that the store requests.
     wants: Option<u64>,
-    /// What it was given, in order.
+    /// Log of the appends and snapshot parts that the store received.
     steps: Vec<String>,
     durable: Vec<StoreOp>,
     appended: Vec<StoreOp>,
     full: bool,
-    /// When it is full it has some room for these left, and the rest again when the last one has ended.
-    takes_ends: bool,
+    /// The full store still accepts removals, and stops being full once it is empty.
+    accepts_removals: bool,
     sync_fails: u32,
     syncs: u32,
     closed: bool,
     poison: Option<u64>,
     held: BTreeSet<RequestKey>,
-    /// Syncs that were begun, where it answers later.
+    /// The operations of each in-flight sync, in asynchronous mode.
     begun: Vec<Vec<StoreOp>>,
-    /// What comes of those that were begun: so many are done, or none ever will be.
+    /// Scripted results of `go_on`: the number of finished syncs, or `None` if all in-flight syncs fail.
     answers: Vec<Option<usize>>,
 }
 
 #[derive(Debug, Default)]
 struct FakeStore {
     disk: Arc<Mutex<Disk>>,
-    /// With this to wait for, it answers later.
-    later: Option<OwnedFd>,
+    /// If set, the store syncs asynchronously and the committer polls this descriptor.
+    async_fd: Option<OwnedFd>,
 }
 
 fn sync_error() -> StoreError {
@@ -51,11 +51,12 @@ fn full() -> StoreError {
     StoreError::Full { store: "fake".into(), source: io::Error::from_raw_os_error(libc::ENOSPC) }
 }
 
-/// A part says how things are after the commits before it: these must have been appended, and none of those behind it.
+/// A snapshot part reflects exactly the commits queued before it, so it must be written after them and before
+/// any later commit.
 #[test]
-fn a_snapshot_stands_between_the_commits_where_it_was_taken() {
-    let Bench { disk: state, committer, reports } =
-        bench_on(Disk { tend: Some(Duration::from_millis(5)), ..Disk::default() });
+fn snapshot_parts_keep_their_order_among_commits() {
+    let Fixture { disk: state, committer, reports } =
+        fixture_with(Disk { tend: Some(Duration::from_millis(5)), ..Disk::default() });
     committer.commit(1, vec![put(1)]);
     assert_eq!(reports.recv().unwrap(), Report::Done { upto: 1, failed: vec![] });
     state.lock().wants = Some(7);
@@ -81,7 +82,8 @@ impl Store for FakeStore {
 
     fn append(&mut self, ops: &[StoreOp]) -> Result<(), StoreError> {
         let mut disk = self.disk.lock();
-        if disk.full && !(disk.takes_ends && ops.iter().all(|op| matches!(op, StoreOp::Remove { .. }))) {
+        if disk.full && !(disk.accepts_removals && ops.iter().all(|op| matches!(op, StoreOp::Remove { .. })))
+        {
             return Err(full());
         }
         for op in ops {
@@ -143,7 +145,7 @@ impl Store for FakeStore {
     }
 
     fn begin_sync(&mut self) -> Result<usize, StoreError> {
-        if self.later.is_none() {
+        if self.async_fd.is_none() {
             return self.sync().map(|()| 1);
         }
         let mut disk = self.disk.lock();
@@ -157,7 +159,7 @@ impl Store for FakeStore {
     }
 
     fn under_way(&self) -> Option<UnderWay<'_>> {
-        let descriptor = self.later.as_ref().filter(|_| !self.disk.lock().begun.is_empty())?.as_fd();
+        let descriptor = self.async_fd.as_ref().filter(|_| !self.disk.lock().begun.is_empty())?.as_fd();
         Some(UnderWay { descriptor, until: Instant::now() + Duration::from_secs(60), enough: 1 })
     }
 
@@ -174,7 +176,7 @@ impl Store for FakeStore {
 
     fn has_room(&mut self) -> bool {
         let mut disk = self.disk.lock();
-        disk.full &= !(disk.takes_ends && disk.held.is_empty());
+        disk.full &= !(disk.accepts_removals && disk.held.is_empty());
         !disk.full
     }
 
@@ -188,26 +190,26 @@ impl Store for FakeStore {
     }
 }
 
-struct Bench {
+struct Fixture {
     disk: Arc<Mutex<Disk>>,
     committer: Committer,
     reports: mpsc::Receiver<Report>,
 }
 
-fn bench() -> Bench {
-    bench_on(Disk::default())
+fn fixture() -> Fixture {
+    fixture_with(Disk::default())
 }
 
-fn bench_on(disk: Disk) -> Bench {
+fn fixture_with(disk: Disk) -> Fixture {
     let disk = Arc::new(Mutex::new(disk));
-    let store = FakeStore { disk: Arc::clone(&disk), later: None };
+    let store = FakeStore { disk: Arc::clone(&disk), async_fd: None };
     let (send, reports) = mpsc::channel();
     let committer = Committer::start(Box::new(store), move |report| send.send(report).unwrap()).unwrap();
-    Bench { disk, committer, reports }
+    Fixture { disk, committer, reports }
 }
 
-impl Bench {
-    /// What failed, once commit `number` was reported.
+impl Fixture {
+    /// Waits until commit `number` is reported, and returns the failed commits.
     fn done(&self, number: u64) -> Vec<(u64, i32)> {
         let mut all = Vec::new();
         loop {
@@ -233,116 +235,122 @@ impl Bench {
 
 #[test]
 fn commits_are_durable_when_they_are_reported_and_share_syncs() {
-    let bench = bench();
+    let fixture = fixture();
     for number in 1..=1000 {
-        bench.committer.commit(number, vec![put(number)]);
+        fixture.committer.commit(number, vec![put(number)]);
     }
-    assert_eq!(bench.done(1000), []);
-    let disk = bench.disk.lock();
+    assert_eq!(fixture.done(1000), []);
+    let disk = fixture.disk.lock();
     assert_eq!(disk.durable, (1..=1000).map(put).collect::<Vec<_>>());
     assert!(disk.syncs <= 1000);
 }
 
 #[test]
 fn a_full_store_fails_commits_and_writes_them_in_order_when_there_is_room() {
-    let bench = bench();
-    bench.committer.commit(1, vec![put(1)]);
-    assert_eq!(bench.done(1), []);
-    bench.disk.lock().full = true;
-    bench.committer.commit(2, vec![put(2)]);
-    assert_eq!(bench.done(2), [(2, libc::ENOSPC)]);
-    bench.committer.commit(3, vec![remove(1), put(3)]);
-    assert_eq!(bench.done(3), [(3, libc::ENOSPC)]);
-    bench.disk.lock().full = false;
-    bench.wait_until_stored(&[put(1), put(2), remove(1), put(3)]);
-    bench.committer.commit(4, vec![put(4)]);
-    assert_eq!(bench.done(4), []);
+    let fixture = fixture();
+    fixture.committer.commit(1, vec![put(1)]);
+    assert_eq!(fixture.done(1), []);
+    fixture.disk.lock().full = true;
+    fixture.committer.commit(2, vec![put(2)]);
+    assert_eq!(fixture.done(2), [(2, libc::ENOSPC)]);
+    fixture.committer.commit(3, vec![remove(1), put(3)]);
+    assert_eq!(fixture.done(3), [(3, libc::ENOSPC)]);
+    fixture.disk.lock().full = false;
+    fixture.wait_until_stored(&[put(1), put(2), remove(1), put(3)]);
+    fixture.committer.commit(4, vec![put(4)]);
+    assert_eq!(fixture.done(4), []);
 }
 
-/// A daemon that starts on the disk that an earlier one filled: nobody has to ask for room for it to be seen.
+/// The daemon starts on a disk that a previous run filled. The full store is reported before any write is
+/// attempted.
 #[test]
-fn a_store_that_is_full_from_the_start_is_reported_and_takes_ends_and_then_more() {
-    let bench =
-        bench_on(Disk { full: true, takes_ends: true, held: [item(1).key()].into(), ..Disk::default() });
-    assert_eq!(bench.reports.recv().unwrap(), Report::Full(true));
-    bench.committer.commit(1, vec![remove(1)]);
-    assert_eq!(bench.done(1), []);
-    bench.wait_until_stored(&[remove(1)]);
+fn store_full_at_startup_is_reported_and_accepts_removals() {
+    let fixture = fixture_with(Disk {
+        full: true,
+        accepts_removals: true,
+        held: [item(1).key()].into(),
+        ..Disk::default()
+    });
+    assert_eq!(fixture.reports.recv().unwrap(), Report::Full(true));
+    fixture.committer.commit(1, vec![remove(1)]);
+    assert_eq!(fixture.done(1), []);
+    fixture.wait_until_stored(&[remove(1)]);
 }
 
-/// The ends wait behind a request that the store has no room for, and are what makes room.
+/// The removals are queued behind a request that does not fit, but only they can free space.
 #[test]
-fn a_full_store_has_room_again_when_its_requests_have_ended() {
-    let bench = bench();
-    bench.committer.commit(1, vec![put(1), put(2)]);
-    assert_eq!(bench.done(1), []);
+fn full_store_recovers_when_its_requests_complete() {
+    let fixture = fixture();
+    fixture.committer.commit(1, vec![put(1), put(2)]);
+    assert_eq!(fixture.done(1), []);
     {
-        let mut disk = bench.disk.lock();
-        (disk.full, disk.takes_ends) = (true, true);
+        let mut disk = fixture.disk.lock();
+        (disk.full, disk.accepts_removals) = (true, true);
     }
-    bench.committer.commit(2, vec![put(3)]);
-    bench.committer.commit(3, vec![assign(1, "m"), put(4), remove(1), remove(4)]);
-    bench.committer.commit(4, vec![remove(2), put(2), remove(2)]);
-    assert_eq!(bench.done(4), [(2, libc::ENOSPC), (3, libc::ENOSPC), (4, libc::ENOSPC)]);
-    bench.wait_until_stored(&[put(1), put(2), remove(1), remove(2), put(3), put(4), remove(4)]);
+    fixture.committer.commit(2, vec![put(3)]);
+    fixture.committer.commit(3, vec![assign(1, "m"), put(4), remove(1), remove(4)]);
+    fixture.committer.commit(4, vec![remove(2), put(2), remove(2)]);
+    assert_eq!(fixture.done(4), [(2, libc::ENOSPC), (3, libc::ENOSPC), (4, libc::ENOSPC)]);
+    fixture.wait_until_stored(&[put(1), put(2), remove(1), remove(2), put(3), put(4), remove(4)]);
 }
 
 #[test]
 fn a_failed_sync_fails_its_commits_and_they_are_written_again() {
-    let bench = bench();
-    bench.disk.lock().sync_fails = 1;
-    bench.committer.commit(1, vec![put(1)]);
-    assert_eq!(bench.done(1), [(1, libc::EIO)]);
-    bench.committer.commit(2, vec![put(2)]);
-    assert_eq!(bench.done(2), [(2, libc::EIO)], "it waits behind the first");
-    bench.committer.close();
-    assert_eq!(bench.reports.recv().unwrap(), Report::Closed(Ok(())));
-    let disk = bench.disk.lock();
+    let fixture = fixture();
+    fixture.disk.lock().sync_fails = 1;
+    fixture.committer.commit(1, vec![put(1)]);
+    assert_eq!(fixture.done(1), [(1, libc::EIO)]);
+    fixture.committer.commit(2, vec![put(2)]);
+    assert_eq!(fixture.done(2), [(2, libc::EIO)], "the second commit must queue behind the first");
+    fixture.committer.close();
+    assert_eq!(fixture.reports.recv().unwrap(), Report::Closed(Ok(())));
+    let disk = fixture.disk.lock();
     assert_eq!((&disk.durable[..], disk.closed), (&[put(1), put(2)][..], true));
 }
 
 #[test]
-fn a_request_that_cannot_be_stored_costs_only_itself() {
-    let bench = bench();
-    bench.disk.lock().poison = Some(2);
-    bench.committer.commit(1, vec![put(1), put(2), put(3)]);
-    assert_eq!(bench.done(1), []);
-    assert_eq!(bench.disk.lock().durable, [put(1), put(3)]);
+fn unstorable_request_does_not_affect_others() {
+    let fixture = fixture();
+    fixture.disk.lock().poison = Some(2);
+    fixture.committer.commit(1, vec![put(1), put(2), put(3)]);
+    assert_eq!(fixture.done(1), []);
+    assert_eq!(fixture.disk.lock().durable, [put(1), put(3)]);
 }
 
 #[test]
-fn closing_says_what_was_lost() {
-    let bench = bench();
-    bench.disk.lock().full = true;
-    bench.committer.commit(1, vec![put(1)]);
-    assert_eq!(bench.done(1), [(1, libc::ENOSPC)]);
-    bench.committer.close();
-    let closed = bench.reports.iter().find(|report| matches!(report, Report::Closed(_)));
+fn close_reports_lost_changes() {
+    let fixture = fixture();
+    fixture.disk.lock().full = true;
+    fixture.committer.commit(1, vec![put(1)]);
+    assert_eq!(fixture.done(1), [(1, libc::ENOSPC)]);
+    fixture.committer.close();
+    let closed = fixture.reports.iter().find(|report| matches!(report, Report::Closed(_)));
     assert_eq!(closed, Some(Report::Closed(Err("1 changes could not be stored".into()))));
 }
 
-/// Every new commit used to start the wait anew: a busy daemon never tried again.
+/// New commits must not reset the retry timer, or a busy daemon would never retry.
 #[test]
-fn what_could_not_be_written_is_tried_again_while_commits_keep_coming() {
-    let bench = bench();
-    bench.disk.lock().sync_fails = 1;
+fn backlog_is_retried_under_constant_load() {
+    let fixture = fixture();
+    fixture.disk.lock().sync_fails = 1;
     let end = Instant::now() + Duration::from_secs(60);
-    bench.committer.commit(1, vec![put(1)]);
-    assert_eq!(bench.done(1), [(1, libc::EIO)]);
+    fixture.committer.commit(1, vec![put(1)]);
+    assert_eq!(fixture.done(1), [(1, libc::EIO)]);
     for number in 2.. {
-        bench.committer.commit(number, vec![put(number)]);
-        if bench.done(number).is_empty() {
+        fixture.committer.commit(number, vec![put(number)]);
+        if fixture.done(number).is_empty() {
             break;
         }
-        assert!(Instant::now() < end, "the store works again, and nobody has noticed");
+        assert!(Instant::now() < end, "the store recovered, but the backlog was not retried");
     }
-    bench.committer.close();
-    while bench.reports.recv().unwrap() != Report::Closed(Ok(())) {}
+    fixture.committer.close();
+    while fixture.reports.recv().unwrap() != Report::Closed(Ok(())) {}
 }
 
-/// The first `put` may be on the disk although its sync failed: only its removal keeps a restart from serving it again.
+/// The first `put` may be on disk even though its sync failed. Without the removal, a restart would run the
+/// request again.
 #[test]
-fn the_backlog_keeps_removals_of_what_may_be_on_the_disk() {
+fn backlog_keeps_removals_of_possibly_stored_requests() {
     let store = FakeStore::default();
     store.disk.lock().sync_fails = 1;
     let report = Box::new(|_| ());
@@ -350,7 +358,7 @@ fn the_backlog_keeps_removals_of_what_may_be_on_the_disk() {
     let (_jobs, queue) = job_queue::queue().unwrap();
     for (number, ops) in [(1, vec![put(1)]), (2, vec![remove(1), put(2), remove(2)])] {
         worker.take(Job::Commit(number, ops), &queue);
-        worker.settle();
+        worker.finish_syncs();
     }
     let Worker { store, backlog, .. } = &mut worker;
     backlog.compact(&|key| store.may_hold(key));
@@ -359,7 +367,7 @@ fn the_backlog_keeps_removals_of_what_may_be_on_the_disk() {
 }
 
 #[test]
-fn the_backlog_forgets_what_came_and_went() {
+fn backlog_drops_requests_that_were_added_and_removed() {
     let mut backlog = Backlog::default();
     let store = FakeStore::default();
     backlog.push(vec![put(1), assign(1, "m")], &store);
@@ -371,14 +379,14 @@ fn the_backlog_forgets_what_came_and_went() {
     assert_eq!(backlog.len(), left.len());
 }
 
-/// Each commit is reported when its own sync is done. One that fails takes with it all that were begun after it, and what was
-/// only appended: they are written again, in order, and what comes later waits behind them.
+/// Each commit is reported when its own sync finishes. A failed sync also fails all later syncs and all
+/// commits that were only appended. They are rewritten in order, and new commits queue behind them.
 #[test]
 fn commits_are_durable_one_by_one_and_fail_together() {
     let state = Arc::<Mutex<Disk>>::default();
     let (readable, _writer) = rustix::pipe::pipe().unwrap();
     let (send, reports) = mpsc::channel();
-    let store = FakeStore { disk: Arc::clone(&state), later: Some(readable) };
+    let store = FakeStore { disk: Arc::clone(&state), async_fd: Some(readable) };
     let mut worker = Worker::new(Box::new(store), Box::new(move |report| send.send(report).unwrap()));
     let (_jobs, queue) = job_queue::queue().unwrap();
     let all = || reports.try_iter().collect::<Vec<_>>();
@@ -396,7 +404,7 @@ fn commits_are_durable_one_by_one_and_fail_together() {
     let failed = |number| vec![(number, libc::EIO)];
     let two = Report::Done { upto: 2, failed: failed(2) };
     assert_eq!(all(), [two, Report::Done { upto: 3, failed: failed(3) }]);
-    // These were not begun, and one of them came after the failure.
+    // No sync was started for commits 4 to 6, and commit 6 arrives after the failure.
     worker.take(Job::Commit(6, vec![put(6)]), &queue);
     worker.begin_sync(false);
     let failed = (4..=6).flat_map(failed).collect();
@@ -406,6 +414,6 @@ fn commits_are_durable_one_by_one_and_fail_together() {
     worker.take(Job::Commit(7, vec![put(7)]), &queue);
     state.lock().answers = vec![Some(1)];
     drop(_writer);
-    worker.settle();
+    worker.finish_syncs();
     assert_eq!(all(), [Report::Done { upto: 7, failed: vec![] }]);
 }

@@ -1,4 +1,4 @@
-//! What looks at files for the core: whose they are, where their data lies, and how full the file system is.
+//! File system queries on behalf of the core: file owners, data locations and space usage.
 
 use std::io;
 use std::sync::Arc;
@@ -13,39 +13,40 @@ use super::locator::settings::LocatorSettings;
 use super::shell::FileCalls;
 use crate::space;
 
-type Tell = Arc<dyn Fn(Event) + Send + Sync>;
+type EventSink = Arc<dyn Fn(Event) + Send + Sync>;
 
-/// Everything that looks at files.
+/// The background workers that query the file system.
 pub struct Files {
-    /// `None` without a Lustre: there is no file to look at.
+    /// `None` when the daemon runs without Lustre.
     lookups: Option<Lookups>,
     locator: Option<Locator>,
-    tell: Tell,
+    send_event: EventSink,
 }
 
 impl Files {
-    /// Starts the threads that are needed. `space` says whether the core wants to know how full the file system is.
+    /// Starts the required threads, which pass their results to `send_event`. `space` enables monitoring of
+    /// the file system's space usage.
     pub fn start(
         mount: Option<CurrentMount>,
         locator: Option<LocatorSettings>,
         space: bool,
-        tell: impl Fn(Event) + Send + Sync + 'static,
+        send_event: impl Fn(Event) + Send + Sync + 'static,
     ) -> io::Result<Self> {
-        let tell: Tell = Arc::new(tell);
+        let send_event: EventSink = Arc::new(send_event);
         let of = |event: fn(_) -> Event| {
-            let tell = Arc::clone(&tell);
-            move |found| tell(event(found))
+            let send_event = Arc::clone(&send_event);
+            move |found| send_event(event(found))
         };
         let lookups = mount.clone().map(|mount| Lookups::start(mount, of(Event::LookedUp))).transpose()?;
         if let Some(mount) = mount.clone().filter(|_| space) {
-            let tell = Arc::clone(&tell);
-            space::watch(mount, move |percent| tell(Event::SpaceUsed(percent)))?;
+            let send_event = Arc::clone(&send_event);
+            space::watch(mount, move |percent| send_event(Event::SpaceUsed(percent)))?;
         }
-        let found = Arc::clone(&tell);
+        let found = Arc::clone(&send_event);
         let locator = locator
             .map(|settings| Locator::start(settings, mount, move |located| found(Event::Located(located))))
             .transpose()?;
-        Ok(Self { lookups, locator, tell })
+        Ok(Self { lookups, locator, send_event })
     }
 }
 
@@ -53,7 +54,7 @@ impl FileCalls for Files {
     fn look_up(&self, keys: Vec<RequestKey>, wanted: Wanted) {
         match &self.lookups {
             Some(lookups) => lookups.look_up(keys, wanted),
-            None => (self.tell)(Event::LookedUp(keys.into_iter().map(|key| (key, None)).collect())),
+            None => (self.send_event)(Event::LookedUp(keys.into_iter().map(|key| (key, None)).collect())),
         }
     }
 
@@ -62,7 +63,7 @@ impl FileCalls for Files {
             Some(locator) => locator.locate(sought),
             None => {
                 let failed = sought.into_iter().map(|sought| (sought.key, Located::Failed)).collect();
-                (self.tell)(Event::Located(failed));
+                (self.send_event)(Event::Located(failed));
             }
         }
     }

@@ -1,5 +1,5 @@
-//! The HA role beside the HSM coordinator: a process of its own, started before any mount is touched, so that a Lustre that
-//! hangs cannot hold it up.
+//! Runs the HA manager as a child process of the HSM daemon. The child starts before any mount is accessed,
+//! so that a hung Lustre cannot block it.
 
 use std::ffi::OsString;
 use std::io;
@@ -13,71 +13,71 @@ use std::time::{Duration, Instant};
 use coordinatool_system::service::EXIT_USAGE;
 use rustix::process::{Pid, Signal, kill_process};
 
-/// How often it is looked after.
-const LOOK: Duration = Duration::from_millis(100);
-/// Pause before it is started again, doubled each time that it did not run for long.
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
-const LAST_PAUSE: Duration = Duration::from_secs(30);
-const LONG: Duration = Duration::from_secs(60);
-/// Time for a clean end.
-const STOP: Duration = Duration::from_secs(5);
+/// Interval between checks whether the child has exited.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Initial delay before a restart. It doubles after each run that is shorter than `STABLE_RUN_TIME`.
+const MIN_RESTART_DELAY: Duration = Duration::from_millis(500);
+const MAX_RESTART_DELAY: Duration = Duration::from_secs(30);
+const STABLE_RUN_TIME: Duration = Duration::from_secs(60);
+/// Time between SIGTERM and SIGKILL.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The process, and the thread that starts it again.
+/// Handle to the thread that supervises and restarts the HA manager process.
 #[derive(Debug)]
 pub struct HaChild {
-    orders: Sender<Order>,
+    control: Sender<Control>,
     thread: Option<JoinHandle<()>>,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Order {
+enum Control {
     Reload,
     Stop,
 }
 
 impl HaChild {
-    /// Starts `coordinatool ha-manager` with these arguments. One that already listens on the socket, which an earlier
-    /// daemon had started, is left alone and replaced when it ends.
+    /// Starts `coordinatool ha-manager` with these arguments. If a manager started by a previous daemon still
+    /// listens on `socket`, it keeps running and is replaced when it exits.
     ///
     /// # Errors
-    /// When there can be no thread.
+    /// Fails if the supervisor thread cannot be created.
     pub fn start(arguments: Vec<OsString>, socket: PathBuf) -> io::Result<Self> {
-        let (orders, received) = channel();
+        let (control, received) = channel();
         let thread = std::thread::Builder::new()
             .name("ha-child".to_owned())
-            .spawn(move || Keeper { arguments, socket, received }.keep())?;
-        Ok(Self { orders, thread: Some(thread) })
+            .spawn(move || Supervisor { arguments, socket, received }.run())?;
+        Ok(Self { control, thread: Some(thread) })
     }
 
-    /// Has it read its configuration again.
+    /// Makes the HA manager reload its configuration.
     pub fn reload(&self) {
-        let _ = self.orders.send(Order::Reload);
+        let _ = self.control.send(Control::Reload);
     }
 }
 
 impl Drop for HaChild {
-    /// Stops it. What runs on the servers goes on.
+    /// Stops the HA manager. Resources on the servers keep running.
     fn drop(&mut self) {
-        let _ = self.orders.send(Order::Stop);
+        let _ = self.control.send(Control::Stop);
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
     }
 }
 
-struct Keeper {
+struct Supervisor {
     arguments: Vec<OsString>,
     socket: PathBuf,
-    received: Receiver<Order>,
+    received: Receiver<Control>,
 }
 
-impl Keeper {
-    fn keep(&self) {
-        let mut pause = FIRST_PAUSE;
+impl Supervisor {
+    fn run(&self) {
+        let mut pause = MIN_RESTART_DELAY;
         loop {
             if UnixStream::connect(&self.socket).is_ok() {
-                tracing::debug!("another HA manager listens on {}", self.socket.display());
-                if self.wait(LAST_PAUSE) {
+                tracing::debug!("another HA manager is already listening on {}", self.socket.display());
+                if self.wait(MAX_RESTART_DELAY) {
                     return;
                 }
                 continue;
@@ -85,13 +85,17 @@ impl Keeper {
             let begun = Instant::now();
             match self.command().spawn() {
                 Ok(mut child) => {
-                    if self.look_after(&mut child) {
+                    if self.supervise(&mut child) {
                         return;
                     }
                 }
-                Err(error) => tracing::error!("the HA manager cannot be started: {error}"),
+                Err(error) => tracing::error!("cannot start the HA manager: {error}"),
             }
-            pause = if begun.elapsed() > LONG { FIRST_PAUSE } else { (pause * 2).min(LAST_PAUSE) };
+            pause = if begun.elapsed() > STABLE_RUN_TIME {
+                MIN_RESTART_DELAY
+            } else {
+                (pause * 2).min(MAX_RESTART_DELAY)
+            };
             if self.wait(pause) {
                 return;
             }
@@ -101,45 +105,45 @@ impl Keeper {
     fn command(&self) -> Command {
         let mut command = Command::new("/proc/self/exe");
         command.arg("ha-manager").args(&self.arguments);
-        // The service manager hears from the daemon only.
+        // Only the daemon may send notifications to the service manager.
         command.env_remove("NOTIFY_SOCKET").env_remove("WATCHDOG_USEC").env_remove("WATCHDOG_PID");
         command
     }
 
-    /// Waits; true when it is time to stop.
+    /// Sleeps for `time`. Returns `true` early if a stop is requested.
     fn wait(&self, time: Duration) -> bool {
         let until = Instant::now() + time;
         loop {
             match self.received.recv_timeout(until.saturating_duration_since(Instant::now())) {
-                Ok(Order::Reload) => {}
-                Ok(Order::Stop) | Err(RecvTimeoutError::Disconnected) => return true,
+                Ok(Control::Reload) => {}
+                Ok(Control::Stop) | Err(RecvTimeoutError::Disconnected) => return true,
                 Err(RecvTimeoutError::Timeout) => return false,
             }
         }
     }
 
-    /// Until it ends; true when it was told to.
-    fn look_after(&self, child: &mut Child) -> bool {
+    /// Forwards reload and stop commands to the child until it exits. Returns `true` if a stop was requested.
+    fn supervise(&self, child: &mut Child) -> bool {
         loop {
             match child.try_wait() {
                 Ok(None) => {}
                 Ok(Some(status)) => {
                     let help = if status.code() == Some(i32::from(EXIT_USAGE)) {
-                        " (see what it said before)"
+                        " (see its earlier log messages)"
                     } else {
                         ""
                     };
-                    tracing::error!("the HA manager ended: {status}{help}; it is started again");
+                    tracing::error!("the HA manager exited with {status}{help}; restarting it");
                     return false;
                 }
                 Err(error) => {
-                    tracing::error!("the HA manager cannot be waited for: {error}");
+                    tracing::error!("cannot check whether the HA manager is running: {error}");
                     return false;
                 }
             }
-            match self.received.recv_timeout(LOOK) {
-                Ok(Order::Reload) => signal(child, Signal::HUP),
-                Ok(Order::Stop) | Err(RecvTimeoutError::Disconnected) => {
+            match self.received.recv_timeout(POLL_INTERVAL) {
+                Ok(Control::Reload) => signal(child, Signal::HUP),
+                Ok(Control::Stop) | Err(RecvTimeoutError::Disconnected) => {
                     stop(child);
                     return true;
                 }
@@ -155,14 +159,14 @@ fn signal(child: &Child, signal: Signal) {
 
 fn stop(child: &mut Child) {
     signal(child, Signal::TERM);
-    let until = Instant::now() + STOP;
+    let until = Instant::now() + STOP_TIMEOUT;
     while Instant::now() < until {
         if !matches!(child.try_wait(), Ok(None)) {
             return;
         }
-        std::thread::sleep(LOOK / 4);
+        std::thread::sleep(POLL_INTERVAL / 4);
     }
-    tracing::warn!("the HA manager does not end: it is killed");
+    tracing::warn!("the HA manager did not exit after SIGTERM; killing it");
     let _ = child.kill();
     let _ = child.wait();
 }

@@ -1,4 +1,5 @@
-//! How other threads talk to the coordinator: what they want is done in its loop, one small piece after another.
+//! Gives other threads access to the coordinator. They send short closures, which the main loop runs one at a
+//! time.
 
 use std::rc::Rc;
 
@@ -8,51 +9,51 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::shell::Shell;
 
-/// Pieces of work that may wait for the loop; whoever has more waits.
-const WAITING: usize = 64;
+/// Maximum number of queued closures. Further senders wait.
+const MAX_QUEUED_CALLS: usize = 64;
 
-/// The coordinator does not answer any more: the daemon is stopping.
+/// The coordinator is unavailable because the daemon is stopping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the daemon is stopping")]
 pub struct Stopping;
 
-type Piece = Box<dyn FnOnce(&Shell) + Send>;
+type Call = Box<dyn FnOnce(&Shell) + Send>;
 
-/// The way to the coordinator from another thread. Clones are the same way.
+/// A cloneable handle to the coordinator for use on other threads.
 #[derive(Debug, Clone)]
 pub struct Loop {
-    pieces: mpsc::Sender<Piece>,
+    calls: mpsc::Sender<Call>,
 }
 
 impl Loop {
-    /// Does pieces of work on this thread until nobody can want any more.
+    /// Spawns a task on this thread that runs the closures until all handles are dropped.
     pub(super) fn start(shell: Rc<Shell>) -> Self {
-        let (pieces, mut received) = mpsc::channel::<Piece>(WAITING);
+        let (calls, mut received) = mpsc::channel::<Call>(MAX_QUEUED_CALLS);
         tokio::task::spawn_local(async move {
-            while let Some(piece) = received.recv().await {
-                piece(&shell);
-                // Movers have their turn between two pieces.
+            while let Some(call) = received.recv().await {
+                call(&shell);
+                // Let mover connections run between two closures.
                 tokio::task::yield_now().await;
             }
         });
-        Self { pieces }
+        Self { calls }
     }
 
-    /// Does a small piece of work in the loop.
+    /// Runs a short closure in the main loop and returns its result.
     ///
     /// # Errors
-    /// When the daemon is stopping; so for all of these.
+    /// Fails if the daemon is stopping.
     pub async fn with<R: Send + 'static>(
         &self,
         work: impl FnOnce(&Shell) -> R + Send + 'static,
     ) -> Result<R, Stopping> {
         let (send, result) = oneshot::channel();
-        let piece: Piece = Box::new(move |shell| drop(send.send(work(shell))));
-        self.pieces.send(piece).await.map_err(|_| Stopping)?;
+        let call: Call = Box::new(move |shell| drop(send.send(work(shell))));
+        self.calls.send(call).await.map_err(|_| Stopping)?;
         result.await.map_err(|_| Stopping)
     }
 
-    /// Looks at the coordinator.
+    /// Runs a read-only query on the coordinator.
     ///
     /// # Errors
     /// See [`Loop::with`].
@@ -63,7 +64,7 @@ impl Loop {
         self.with(|shell| shell.look(look)).await
     }
 
-    /// Has something done; the answer comes when it is durable.
+    /// Executes an operator command and returns the reply once the command's effects are durable.
     ///
     /// # Errors
     /// See [`Loop::with`].

@@ -1,9 +1,10 @@
-//! What one run of the daemon hands to the next through the service manager's store of descriptors, so that an upgrade
-//! closes nothing: the listening socket, the read end of the kernel's pipe, and the root of the mount that registered.
+//! Passes file descriptors from one run of the daemon to the next through the service manager's file
+//! descriptor store, so that an upgrade closes nothing. The descriptors are the listening sockets, the read
+//! end of the kernel pipe, and the root of the mount that was used to register the copytool.
 //!
-//! Names carry a version: what is not understood is closed, and the daemon starts as after any other stop. Descriptors are
-//! stored at a clean stop only, behind everything that was read. After a crash a frame may be half read, so then there is
-//! nothing to take over and reconciliation closes the gap.
+//! Descriptor names include a version. Unknown descriptors are closed, and the daemon then starts normally.
+//! Descriptors are stored only at a clean stop, after all data read from the pipe has been processed. After a
+//! crash a frame may be partly read, so nothing is handed over and reconciliation finds the missed requests.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,17 +17,18 @@ use sd_notify::NotifyState;
 const LISTENER: &str = "coordinatool.1.listener";
 const PIPE: &str = "coordinatool.1.pipe";
 
-/// The registration is for certain archive ids; another set needs another registration.
+/// Returns the descriptor name of the mount root. It includes a hash of the archive ids, because a
+/// registration is only valid for one set of ids.
 fn root_name(archive_ids: &[u32]) -> String {
     let bytes: Vec<u8> = archive_ids.iter().flat_map(|id| id.to_le_bytes()).collect();
     format!("coordinatool.1.root.{:08x}", crc32fast::hash(&bytes))
 }
 
-/// What the last run left, as the service manager passed it.
+/// The named descriptors from the previous run, as passed by the service manager.
 #[derive(Debug)]
 pub struct Passed(Result<Vec<(String, OwnedFd)>, String>);
 
-/// What the last run left.
+/// The usable descriptors from the previous run, grouped by purpose.
 #[derive(Debug, Default)]
 pub struct Inherited {
     listeners: VecDeque<OwnedFd>,
@@ -34,25 +36,28 @@ pub struct Inherited {
     old_roots: Vec<OwnedFd>,
 }
 
-/// A copytool that is registered at Lustre already.
+/// An existing copytool registration with Lustre.
 #[derive(Debug)]
 pub struct Registration {
-    /// Read end of the kernel's pipe; a frame begins at what is read first.
+    /// Read end of the kernel pipe, positioned at the start of a frame.
     pub pipe: OwnedFd,
-    /// The root of the mount, through which the registration was made.
+    /// Root of the mount that was used to register.
     pub root: OwnedFd,
 }
 
 impl Passed {
-    /// Takes what the service manager passed to this process. To be called once, before any other descriptor is opened, and
-    /// before anything can fail: a kernel that writes into a pipe that nobody reads stops all copytools of this host.
+    /// Takes ownership of the descriptors that the service manager passed to this process.
+    ///
+    /// Call this once, before any other descriptor is opened and before anything can fail. If the kernel
+    /// writes to a pipe that is never read, all copytools on this host block.
     pub fn take() -> Self {
         let found = sd_listen_fds::get().map_err(|error| error.to_string());
         Self(found.map(|found| {
             let mut named = Vec::new();
             for (name, fd) in found {
                 let name = name.unwrap_or_default();
-                // The store must not keep them beyond us: it would pin the mount and the port.
+                // Remove the service manager's copy, which would keep the mount and the port busy after this
+                // process exits.
                 forget(&name);
                 named.push((name, fd.into_std()));
             }
@@ -67,20 +72,21 @@ impl Inherited {
         Self::sort(Passed::take(), archive_ids)
     }
 
-    /// Sorts what was passed. A registration for other archive ids than these is given up.
+    /// Groups the passed descriptors by purpose. A registration for different archive ids is discarded.
     pub fn sort(passed: Passed, archive_ids: &[u32]) -> Self {
         match passed.0 {
             Ok(named) => Self::of(named, &root_name(archive_ids)),
             Err(error) => {
-                tracing::warn!("descriptors that the service manager passed cannot be used: {error}");
+                tracing::warn!("cannot use the file descriptors passed by the service manager: {error}");
                 Self::default()
             }
         }
     }
 
-    /// Gives all of it up. Returns what [`Inherited::old_roots`] does.
+    /// Closes the sockets and the pipe, and returns all mount roots. Treat them like the result of
+    /// [`Inherited::old_roots`].
     pub fn give_up(mut self) -> Vec<OwnedFd> {
-        // The pipe goes first: a kernel that waits for room in it lets go then.
+        // Close the pipe first, to unblock the kernel if it is waiting to write to it.
         let root = self.registration.take().map(|Registration { pipe: _, root }| root);
         self.old_roots.into_iter().chain(root).collect()
     }
@@ -92,9 +98,9 @@ impl Inherited {
         let mut others = Vec::new();
         let mut old_roots = Vec::new();
         for (name, fd) in found {
-            // Agents, scripts and fence agents must not get them.
+            // Child processes (agents, scripts, fence agents) must not inherit the descriptors.
             if rustix::io::fcntl_setfd(&fd, FdFlags::CLOEXEC).is_err() {
-                tracing::warn!("descriptor `{name}` of the service manager is not open");
+                tracing::warn!("ignoring file descriptor `{name}` from the service manager: it is not open");
                 continue;
             }
             match (name.as_str(), kind_of(&fd)) {
@@ -103,9 +109,10 @@ impl Inherited {
                 (name, Some(FileType::Directory)) if name == root => roots.push(fd),
                 (name, kind) => {
                     tracing::warn!(
-                        "descriptor `{name}` of the service manager is not one of ours ({kind:?}): closed"
+                        "closing unexpected file descriptor `{name}` (type {kind:?}) from the \
+                             service manager"
                     );
-                    // Pipes first: a kernel that waits for room in one lets go then.
+                    // Close pipes first, to unblock the kernel if it is waiting to write to one.
                     match kind {
                         Some(FileType::Fifo) => drop(fd),
                         Some(FileType::Directory) => old_roots.push(fd),
@@ -124,22 +131,23 @@ impl Inherited {
         Self { listeners, registration, old_roots }
     }
 
-    /// The next listening socket.
+    /// Takes the next inherited listening socket.
     pub fn listener(&mut self) -> Option<OwnedFd> {
         self.listeners.pop_front()
     }
 
-    /// Puts back a listening socket that may be meant for another purpose.
+    /// Returns a listening socket to the list, because it may match another configured address.
     pub fn put_back(&mut self, listener: OwnedFd) {
         self.listeners.push_back(listener);
     }
 
-    /// Roots of mounts through which something was registered that nobody goes on with. What was ends before they are closed.
+    /// Takes the mount roots of registrations that this run does not continue. The caller must end those
+    /// registrations before it closes the roots.
     pub fn old_roots(&mut self) -> Vec<OwnedFd> {
         std::mem::take(&mut self.old_roots)
     }
 
-    /// The registration at Lustre.
+    /// Takes the inherited copytool registration.
     pub fn registration(&mut self) -> Option<Registration> {
         self.registration.take()
     }
@@ -149,13 +157,15 @@ fn kind_of(fd: &OwnedFd) -> Option<FileType> {
     rustix::fs::fstat(fd).ok().map(|stat| FileType::from_raw_mode(stat.st_mode))
 }
 
-/// Whether somebody may keep descriptors for the next run.
+/// Returns whether a service manager is present that may store descriptors for the next run.
 pub fn possible() -> bool {
     std::env::var_os("NOTIFY_SOCKET").is_some_and(|path| !path.is_empty())
 }
 
-/// Gives the service manager descriptors to keep. It closes the last ones first when nobody comes back for them, so the
-/// pipe is last: a kernel that waits for room in it lets go before the registration is ended.
+/// Stores descriptors with the service manager for the next run.
+///
+/// If the daemon is not restarted, the service manager closes them in reverse order. The pipe is therefore
+/// stored last: closing it unblocks the kernel before the registration ends.
 pub fn keep(
     listeners: &[BorrowedFd<'_>],
     registration: Option<&Registration>,
@@ -172,14 +182,14 @@ pub fn keep(
 }
 
 fn store(name: &str, fd: BorrowedFd<'_>) -> io::Result<()> {
-    // FDPOLL stays on: the service manager drops the pipe when the file system is unmounted.
+    // Leave FDPOLL enabled, so that the service manager drops the pipe when the file system is unmounted.
     sd_notify::notify_with_fds(&[NotifyState::FdStore, NotifyState::FdName(name)], &[fd])
 }
 
 fn forget(name: &str) {
     let state = [NotifyState::FdStoreRemove, NotifyState::FdName(name)];
     if let Err(error) = sd_notify::notify(&state) {
-        tracing::warn!("the service manager cannot be told to forget `{name}`: {error}");
+        tracing::warn!("cannot remove `{name}` from the service manager's file descriptor store: {error}");
     }
 }
 
@@ -214,7 +224,7 @@ mod tests {
             (&[(PIPE, pipe), (&one, root)], 0, true),
             (&[(PIPE, pipe)], 0, false),
             (&[(&one, root), (LISTENER, socket), (LISTENER, socket)], 2, false),
-            // For other archives, another version's, or not what the name says.
+            // Descriptors for other archive ids, from another version, or of the wrong type for their name.
             (&[(PIPE, pipe), (&two, root)], 0, false),
             (&[("coordinatool.2.pipe", pipe), ("coordinatool.2.root", root), (LISTENER, socket)], 1, false),
             (&[(PIPE, socket), (&one, root)], 0, false),

@@ -1,8 +1,8 @@
-//! Memory for messages that are not whole yet, of all peers together.
+//! Limits the total memory that incomplete messages from all peers use.
 //!
-//! One peer may hold `max_message_size` of it, which is much more than a fair share when many do: beyond the bound for all,
-//! the peers go whose message has been coming for the longest time, as the oldest handshakes do. Whoever sends a message at
-//! once is younger than those that only hold one.
+//! Each peer may buffer up to `max_message_size`, which is far more than its fair share when many peers do
+//! so. Above the total limit, the peers with the oldest incomplete messages are disconnected, as with TLS
+//! handshakes. This favors peers that send a message promptly over peers that leave one incomplete.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -12,74 +12,74 @@ use coordinatool_system::rate_limited_log::RateLimitedLog;
 
 use super::connection::Connection;
 
-/// Bytes that are read from one peer at a time.
-const READ: usize = 256 << 10;
-/// Lines in ten seconds about what cannot be read.
-const NONSENSE: u32 = 50;
-/// Peers that hold less are never sent away: it would not help.
-const LARGE: usize = 64 << 10;
+/// Maximum size of one read from a peer.
+const READ_BUFFER_BYTES: usize = 256 << 10;
+/// Maximum number of log lines about malformed messages per ten seconds.
+const MAX_MALFORMED_LOG_LINES: u32 = 50;
+/// Peers that buffer less than this are never disconnected, because that would free too little memory.
+const LARGE_BUFFER_BYTES: usize = 64 << 10;
 
-/// What all peers hold.
+/// Accounts for the input buffers of all peers.
 #[derive(Debug)]
 pub struct Inputs {
-    /// What is read goes through here.
+    /// Scratch buffer for socket reads, shared by all connections.
     pub buffer: RefCell<Vec<u8>>,
     limit: usize,
     held: Cell<usize>,
-    /// Those that hold much, by age.
+    /// Peers that buffer at least `LARGE_BUFFER_BYTES`, with their byte counts, oldest first.
     large: RefCell<BTreeMap<u64, (Rc<Connection>, usize)>>,
     last: Cell<u64>,
     warnings: RateLimitedLog,
-    /// About what peers send that cannot be read: each could send a thousand such messages a second.
+    /// Rate limit for log lines about malformed messages. Each peer could send a thousand of them per second.
     pub nonsense: RateLimitedLog,
 }
 
 impl Inputs {
-    /// Nobody holds anything; `limit` is in bytes.
+    /// Creates the accounting with a total limit of `limit` bytes.
     pub fn new(limit: usize) -> Self {
         Self {
-            buffer: RefCell::new(vec![0; READ]),
+            buffer: RefCell::new(vec![0; READ_BUFFER_BYTES]),
             limit,
             held: Cell::new(0),
             large: RefCell::default(),
             last: Cell::new(0),
             warnings: RateLimitedLog::default(),
-            nonsense: RateLimitedLog::up_to(NONSENSE),
+            nonsense: RateLimitedLog::up_to(MAX_MALFORMED_LOG_LINES),
         }
     }
 
-    /// Sends peers away until the others have room.
-    fn make_room(&self) {
+    /// Disconnects peers, oldest incomplete message first, until the total is within the limit.
+    fn enforce_limit(&self) {
         while self.held.get() > self.limit {
             let Some((_, (connection, bytes))) = self.large.borrow_mut().pop_first() else { return };
             self.held.set(self.held.get() - bytes);
             let limit = self.limit;
             self.warnings.log(format_args!(
-                "Clients: more than max_input_buffers {limit} bytes of messages that are not whole: {} goes, which has \
-                 {bytes}, and began before the others",
+                "Clients: incomplete messages exceed max_input_buffers ({limit} bytes); \
+                     disconnecting {}, which has the oldest one ({bytes} bytes)",
                 connection.label()
             ));
-            connection.send_away("its message has not come to its end for too long");
+            connection.send_away("its message was incomplete for too long");
         }
     }
 }
 
-/// One peer's part.
+/// One peer's share of the buffered input.
 #[derive(Debug)]
 pub struct Holding {
     inputs: Rc<Inputs>,
     bytes: usize,
-    /// Its place among those that hold much.
+    /// The peer's key in `Inputs::large`, if it has a large buffer.
     place: Option<u64>,
 }
 
 impl Holding {
-    /// Nothing yet.
+    /// Creates an empty share.
     pub fn new(inputs: &Rc<Inputs>) -> Self {
         Self { inputs: Rc::clone(inputs), bytes: 0, place: None }
     }
 
-    /// This peer holds so much now.
+    /// Records that this peer now buffers `bytes`, and enforces the total limit.
     pub fn set(&mut self, connection: &Rc<Connection>, bytes: usize) {
         if bytes == self.bytes {
             return;
@@ -88,14 +88,14 @@ impl Holding {
         {
             let mut large = inputs.large.borrow_mut();
             if let Some(place) = self.place {
-                // Who is being sent away counts no more.
+                // A peer that is being disconnected has already been subtracted from the total.
                 let Some(entry) = large.get_mut(&place) else { return };
                 entry.1 = bytes;
-                if bytes < LARGE {
+                if bytes < LARGE_BUFFER_BYTES {
                     large.remove(&place);
                     self.place = None;
                 }
-            } else if bytes >= LARGE {
+            } else if bytes >= LARGE_BUFFER_BYTES {
                 inputs.last.set(inputs.last.get() + 1);
                 self.place = Some(inputs.last.get());
                 large.insert(inputs.last.get(), (Rc::clone(connection), bytes));
@@ -103,7 +103,7 @@ impl Holding {
         }
         inputs.held.set(inputs.held.get() - self.bytes + bytes);
         self.bytes = bytes;
-        inputs.make_room();
+        inputs.enforce_limit();
     }
 }
 

@@ -1,4 +1,4 @@
-//! A queue between two threads whose reader can wait for a descriptor as well.
+//! A channel between two threads whose reader can wait for a job and a file descriptor at the same time.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -9,104 +9,105 @@ use std::time::Instant;
 
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec};
 
-/// The weight of a job that wakes the reader in any case.
+/// A job with this weight always wakes the reader.
 pub(super) const URGENT: usize = 1 << 40;
 
-/// Wakes a reader that waits for its descriptor.
+/// Wakes the reader through an eventfd while it polls its descriptor.
 #[derive(Debug)]
-struct Bell {
-    /// How much must wait for it to be worth waking the reader; 0 while it need not be. A writer that finds that so rings, once.
-    wanted: AtomicUsize,
-    /// The weight of all that waits.
+struct Waker {
+    /// The total weight at which the reader must be woken, or 0 if it is not polling. The writer resets this
+    /// to 0 when it wakes the reader.
+    wake_threshold: AtomicUsize,
+    /// Total weight of the queued jobs.
     waiting: AtomicUsize,
     event: OwnedFd,
 }
 
-impl Bell {
-    fn ring_if_wanted(&self) {
-        // Pairs with the one of the reader: either it finds the job, or we find that it waits.
+impl Waker {
+    fn wake_if_needed(&self) {
+        // Pairs with the fence in `next_or_readable`: either the reader sees the job, or the writer sees that
+        // the reader is waiting.
         fence(Ordering::SeqCst);
-        let wanted = self.wanted.load(Ordering::Relaxed);
-        let enough = wanted > 0 && self.waiting.load(Ordering::Relaxed) >= wanted;
-        if enough && self.wanted.swap(0, Ordering::Relaxed) > 0 {
-            // It only fails when it was rung more often than a number can say.
+        let wake_threshold = self.wake_threshold.load(Ordering::Relaxed);
+        let enough = wake_threshold > 0 && self.waiting.load(Ordering::Relaxed) >= wake_threshold;
+        if enough && self.wake_threshold.swap(0, Ordering::Relaxed) > 0 {
+            // The write only fails if the eventfd counter would overflow.
             let _ = rustix::io::write(&self.event, &1_u64.to_ne_bytes());
         }
     }
 }
 
-/// The end that puts jobs in.
+/// The sending half of the queue.
 #[derive(Debug)]
 pub(super) struct Writer<J> {
     jobs: Sender<(usize, J)>,
-    bell: Arc<Bell>,
+    waker: Arc<Waker>,
 }
 
-/// The end that takes them out.
+/// The receiving half of the queue.
 #[derive(Debug)]
 pub(super) struct Reader<J> {
     jobs: Receiver<(usize, J)>,
-    bell: Arc<Bell>,
+    waker: Arc<Waker>,
 }
 
-/// What came first.
+/// The reason why a wait ended.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Next<J> {
-    /// A job.
     Job(J),
-    /// There is something to read from the descriptor.
+    /// The descriptor is readable.
     Readable,
-    /// Neither: it is time.
-    Time,
-    /// Nobody will put in jobs any more.
-    Gone,
+    /// The deadline passed, or the wakeup was spurious.
+    Timeout,
+    /// The writer was dropped.
+    Disconnected,
 }
 
-/// A queue.
+/// Creates a queue.
 ///
 /// # Errors
-/// When there are too many descriptors.
+/// Fails if the process is out of file descriptors.
 pub(super) fn queue<J>() -> io::Result<(Writer<J>, Reader<J>)> {
     let (send, jobs) = mpsc::channel();
     let event = rustix::event::eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
-    let bell = Arc::new(Bell { wanted: AtomicUsize::new(0), waiting: AtomicUsize::new(0), event });
-    Ok((Writer { jobs: send, bell: Arc::clone(&bell) }, Reader { jobs, bell }))
+    let waker = Arc::new(Waker { wake_threshold: AtomicUsize::new(0), waiting: AtomicUsize::new(0), event });
+    Ok((Writer { jobs: send, waker: Arc::clone(&waker) }, Reader { jobs, waker }))
 }
 
 impl<J> Writer<J> {
-    /// Puts a job in that weighs so much. It is lost when the reader is gone.
+    /// Queues a job with the given weight. The job is discarded if the reader was dropped.
     pub(super) fn send(&self, weight: usize, job: J) {
-        // More than all that can wait in memory is as urgent as can be.
+        // `URGENT` already exceeds the weight of all jobs that fit in memory, so capping it changes nothing.
         let weight = weight.min(URGENT);
-        self.bell.waiting.fetch_add(weight, Ordering::Relaxed);
+        self.waker.waiting.fetch_add(weight, Ordering::Relaxed);
         if self.jobs.send((weight, job)).is_ok() {
-            self.bell.ring_if_wanted();
+            self.waker.wake_if_needed();
         }
     }
 }
 
 impl<J> Drop for Writer<J> {
     fn drop(&mut self) {
-        // The reader looks and finds the queue closed, once that is so.
+        // Close the channel before waking the reader, so that the reader sees it closed.
         let (closed, _) = mpsc::channel();
         self.jobs = closed;
-        self.bell.waiting.fetch_add(URGENT, Ordering::Relaxed);
-        self.bell.ring_if_wanted();
+        self.waker.waiting.fetch_add(URGENT, Ordering::Relaxed);
+        self.waker.wake_if_needed();
     }
 }
 
 impl<J> Reader<J> {
     fn taken(&self, (weight, job): (usize, J)) -> J {
-        self.bell.waiting.fetch_sub(weight, Ordering::Relaxed);
+        self.waker.waiting.fetch_sub(weight, Ordering::Relaxed);
         job
     }
 
-    /// A job that is there.
+    /// Returns a queued job without blocking.
     pub(super) fn try_next(&self) -> Option<J> {
         self.jobs.try_recv().ok().map(|job| self.taken(job))
     }
 
-    /// Waits for a job, at most until some time.
+    /// Waits for a job, or until the deadline `until`.
     pub(super) fn next(&self, until: Option<Instant>) -> Next<J> {
         let job = match until {
             None => self.jobs.recv().map_err(|_| RecvTimeoutError::Disconnected),
@@ -114,13 +115,13 @@ impl<J> Reader<J> {
         };
         match job {
             Ok(job) => Next::Job(self.taken(job)),
-            Err(RecvTimeoutError::Timeout) => Next::Time,
-            Err(RecvTimeoutError::Disconnected) => Next::Gone,
+            Err(RecvTimeoutError::Timeout) => Next::Timeout,
+            Err(RecvTimeoutError::Disconnected) => Next::Disconnected,
         }
     }
 
-    /// Waits until there is something to read or until jobs of `enough` weight wait, at most until some time. Such jobs come
-    /// first.
+    /// Waits until `descriptor` is readable, the queued jobs weigh at least `enough`, or the deadline passes.
+    /// If enough jobs are already queued, they take priority over the descriptor.
     pub(super) fn next_or_readable(
         &self,
         descriptor: BorrowedFd<'_>,
@@ -128,36 +129,36 @@ impl<J> Reader<J> {
         until: Option<Instant>,
     ) -> Next<J> {
         let enough = enough.max(1);
-        self.bell.wanted.store(enough, Ordering::Relaxed);
+        self.waker.wake_threshold.store(enough, Ordering::Relaxed);
         fence(Ordering::SeqCst);
-        let next = if self.bell.waiting.load(Ordering::Relaxed) >= enough {
-            // One that is just being put in is there in a moment.
-            self.look()
+        let next = if self.waker.waiting.load(Ordering::Relaxed) >= enough {
+            // The weight is added before the job is sent, so the job may only be visible on the next call.
+            self.try_receive()
         } else {
-            match wait([descriptor, self.bell.event.as_fd()], until) {
+            match wait([descriptor, self.waker.event.as_fd()], until) {
                 [true, _] => Next::Readable,
                 [_, true] => {
-                    // It may have been rung for a job that is taken already.
-                    let _ = rustix::io::read(&self.bell.event, &mut [0; 8]);
-                    self.look()
+                    // The wakeup may be for a job that was already received.
+                    let _ = rustix::io::read(&self.waker.event, &mut [0; 8]);
+                    self.try_receive()
                 }
-                _ => Next::Time,
+                _ => Next::Timeout,
             }
         };
-        self.bell.wanted.store(0, Ordering::Relaxed);
+        self.waker.wake_threshold.store(0, Ordering::Relaxed);
         next
     }
 
-    fn look(&self) -> Next<J> {
+    fn try_receive(&self) -> Next<J> {
         match self.jobs.try_recv() {
             Ok(job) => Next::Job(self.taken(job)),
-            Err(TryRecvError::Empty) => Next::Time,
-            Err(TryRecvError::Disconnected) => Next::Gone,
+            Err(TryRecvError::Empty) => Next::Timeout,
+            Err(TryRecvError::Disconnected) => Next::Disconnected,
         }
     }
 }
 
-/// Waits until there is something to read, at most until some time. Returns whether there is.
+/// Waits until `descriptor` is readable or the deadline passes. Returns whether it is readable.
 pub(super) fn readable(descriptor: BorrowedFd<'_>, until: Option<Instant>) -> bool {
     wait([descriptor], until)[0]
 }
@@ -166,7 +167,7 @@ fn wait<const N: usize>(descriptors: [BorrowedFd<'_>; N], until: Option<Instant>
     let mut waiting = descriptors.map(|descriptor| PollFd::from_borrowed_fd(descriptor, PollFlags::IN));
     let left = until.map(|at| at.saturating_duration_since(Instant::now()));
     let left = left.map(|left| Timespec::try_from(left).unwrap_or_default());
-    // A signal ends the wait early, and whoever waits looks again.
+    // A signal ends the wait early. Callers treat that as a timeout and check again.
     let _ = rustix::event::poll(&mut waiting, left.as_ref());
     std::array::from_fn(|at| !waiting[at].revents().is_empty())
 }
@@ -177,9 +178,10 @@ mod tests {
 
     use super::*;
 
-    /// However the two threads meet, each job arrives without the descriptor's help.
+    /// In every interleaving of the two threads, the reader is woken for each job even though its descriptor
+    /// never becomes readable.
     #[test]
-    fn no_job_is_slept_through() {
+    fn no_wakeup_is_lost() {
         const JOBS: u32 = 20_000;
         let (writer, reader) = queue().unwrap();
         let (silent, _kept) = rustix::pipe::pipe().unwrap();
@@ -196,7 +198,7 @@ mod tests {
             for (weight, enough) in [(1, 3), (2, 2)] {
                 loop {
                     match reader.next_or_readable(silent.as_fd(), enough, None) {
-                        Next::Time => {}
+                        Next::Timeout => {}
                         next => {
                             assert_eq!(next, Next::Job((job, weight)));
                             break;
@@ -206,19 +208,19 @@ mod tests {
             }
         }
         other.join().unwrap();
-        while reader.next_or_readable(silent.as_fd(), 1, None) != Next::Gone {}
+        while reader.next_or_readable(silent.as_fd(), 1, None) != Next::Disconnected {}
     }
 
     #[test]
-    fn what_is_there_ends_the_wait() {
+    fn wait_ends_on_job_data_timeout_or_disconnect() {
         let (writer, reader) = queue().unwrap();
         let (read, write) = rustix::pipe::pipe().unwrap();
         let at = Some(Instant::now() + Duration::from_millis(1));
         let both = |until| reader.next_or_readable(read.as_fd(), 10, until);
-        assert_eq!((reader.next(at), both(at)), (Next::Time, Next::Time));
+        assert_eq!((reader.next(at), both(at)), (Next::Timeout, Next::Timeout));
         assert!(!readable(read.as_fd(), at));
         writer.send(9, 1);
-        assert_eq!(both(at), Next::Time, "not enough");
+        assert_eq!(both(at), Next::Timeout, "the queued weight is below the threshold");
         writer.send(1, 2);
         assert_eq!(both(None), Next::Job(1));
         rustix::io::write(&write, b"x").unwrap();
@@ -230,6 +232,6 @@ mod tests {
         writer.send(1, 4);
         assert_eq!((reader.next(None), reader.try_next()), (Next::Job(4), None));
         drop(writer);
-        assert_eq!((reader.next(None), both(None)), (Next::Gone, Next::Gone));
+        assert_eq!((reader.next(None), both(None)), (Next::Disconnected, Next::Disconnected));
     }
 }

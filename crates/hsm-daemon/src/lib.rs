@@ -1,12 +1,13 @@
-//! The daemon: everything around the coordinator's core that touches the world.
+//! The HSM daemon: the I/O, threads and timers around the pure coordinator core.
 //!
-//! One thread runs the core, the connections and the timers ([`shell`]). Threads of their own are: the store
-//! ([`committer`]), the reader of the kernel's pipe and the ends at Lustre ([`coordinatool_lustre`]), names of peers ([`names`]),
-//! reporting files ([`reporting`]), HTTP ([`api`]), looks at files ([`attributes`]) and at the file system ([`space`]); none of
-//! them can delay another.
+//! One thread runs the core, the connections and the timers ([`shell`]). The following tasks have dedicated
+//! threads, so that none of them can delay another: the store ([`committer`]), reading the kernel pipe and
+//! reporting completions to Lustre ([`coordinatool_lustre`]), reverse DNS ([`names`]), reporting files
+//! ([`reporting`]), HTTP ([`api`]), file attribute lookups ([`attributes`]) and free space monitoring
+//! ([`space`]).
 //!
-//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
-//! stable names.
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
+//! has the stable names.
 
 pub mod api;
 pub mod attributes;
@@ -44,8 +45,8 @@ use std::process::ExitCode;
 use self::handover::Inherited;
 use self::options::Options;
 
-/// Runs the daemon until it is stopped. The exit code is 0 after a clean stop, 1 if it cannot start or is stopped twice, 69
-/// if another daemon serves the file system, and 70 after a panic.
+/// Runs the daemon until it is stopped. The exit code is 0 after a clean stop, 1 if the daemon cannot start
+/// or gets a second stop signal, 69 if another daemon serves the file system, and 70 after a panic.
 pub fn run(options: &Options) -> ExitCode {
     if options.check_config {
         return check::run(options);
@@ -71,7 +72,7 @@ pub fn run(options: &Options) -> ExitCode {
     let child = match child {
         Ok(child) => child,
         Err(error) => {
-            tracing::error!("the HA manager cannot be started: {error}");
+            tracing::error!("cannot start the HA manager: {error}");
             return ExitCode::FAILURE;
         }
     };

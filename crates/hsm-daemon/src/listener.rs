@@ -1,4 +1,4 @@
-//! The listening socket.
+//! Binds the listening sockets and accepts connections from movers and clients.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -28,11 +28,11 @@ use crate::handover::Inherited;
 
 const BACKLOG: i32 = 1024;
 
-/// The hosts to listen on, separated by commas: those configured, with this host in place of the default name where nobody
-/// knows that.
+/// Returns the comma-separated hosts to listen on. If the default host name does not resolve, it is replaced
+/// with the loopback address.
 ///
 /// # Errors
-/// When it cannot be told whether anybody knows it.
+/// Fails if the resolver cannot determine whether the default name exists.
 pub fn hosts(configured: &str) -> io::Result<String> {
     let names = configured.split(',').map(str::trim).filter(|name| !name.is_empty());
     let meant = names.map(|name| {
@@ -49,35 +49,35 @@ pub fn hosts(configured: &str) -> io::Result<String> {
     Ok(meant.collect::<io::Result<Vec<_>>>()?.join(","))
 }
 
-fn unresolved(host: &str, what: &str, error: LookupError) -> io::Error {
+fn unresolved(host: &str, target: &str, error: LookupError) -> io::Error {
     let text = match error.kind() {
         LookupErrorKind::Again => no_name_server(host),
-        _ => format!("cannot resolve {what}: {}", io::Error::from(error)),
+        _ => format!("cannot resolve {target}: {}", io::Error::from(error)),
     };
     io::Error::new(io::ErrorKind::NotFound, text)
 }
 
-/// The message for a `host` that cannot be resolved because no name server answers.
+/// Returns the message for a `host` that cannot be resolved because no name server responds.
 pub(super) fn no_name_server(host: &str) -> String {
     let default =
         if host.eq_ignore_ascii_case(config::DEFAULT_HOST) { ", the default of `host`" } else { "" };
     format!(
-        "no name server answers for `{host}`{default}. Add the name to /etc/hosts, or set `host` to an address \
-         (`host {}` serves only movers on this host)",
+        "no name server is responding for `{host}`{default}; add the name to /etc/hosts, or set \
+             `host` to an IP address (`host {}` serves only movers on this host)",
         config::THIS_HOST
     )
 }
 
-/// Binds the first address of `host` that can be bound and listens. `host` may be several names, separated by commas. `what` is
-/// said in the log: nothing, or "for TLS ".
-pub fn bind(host: &str, port: &str, what: &str) -> io::Result<std::net::TcpListener> {
+/// Listens on the first address of `host` that can be bound. `host` may be a comma-separated list. `log_label` is
+/// inserted into the log message: either empty or "for TLS ".
+pub fn bind(host: &str, port: &str, log_label: &str) -> io::Result<std::net::TcpListener> {
     let mut last = None;
     for host in host.split(',').map(str::trim).filter(|host| !host.is_empty()) {
         for address in resolve(host, port)? {
             match listen(address) {
                 Ok(listener) => {
                     let port = listener.local_addr()?.port();
-                    tracing::info!("Listening {what}on {host}:{port}");
+                    tracing::info!("Listening {log_label}on {host}:{port}");
                     return Ok(listener);
                 }
                 Err(error) => {
@@ -87,16 +87,18 @@ pub fn bind(host: &str, port: &str, what: &str) -> io::Result<std::net::TcpListe
             }
         }
     }
-    Err(last.unwrap_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, format!("`{host}` is no host"))))
+    Err(last.unwrap_or_else(|| {
+        io::Error::new(io::ErrorKind::InvalidInput, format!("`{host}` is not a host name or address"))
+    }))
 }
 
-/// Goes on with a socket that an earlier run listened on, if it is the one that is configured; else binds. `what` is as for
+/// Reuses a listening socket from the previous run if it matches the configured address, and otherwise calls
 /// [`bind`].
 pub fn adopt_or_bind(
     inherited: &mut Inherited,
     host: &str,
     port: &str,
-    what: &str,
+    log_label: &str,
 ) -> io::Result<std::net::TcpListener> {
     let mut others = Vec::new();
     let mut found = None;
@@ -107,43 +109,46 @@ pub fn adopt_or_bind(
         for host in host.split(',').map(str::trim).filter(|host| !host.is_empty()) {
             configured.extend(resolve(host, port)?);
         }
-        // Any port will do where none is named.
-        let is_it =
+        // A configured port of 0 matches any port.
+        let matches_address =
             |of: &SocketAddr| of.ip() == address.ip() && (of.port() == address.port() || of.port() == 0);
-        if configured.iter().any(is_it) {
+        if configured.iter().any(matches_address) {
             listener.set_nonblocking(true)?;
-            tracing::info!("Listening {what}on {address} as the last run did");
+            tracing::info!("Listening {log_label}on {address} (socket inherited from the previous run)");
             found = Some(listener);
             break;
         }
         others.push(listener);
     }
     others.into_iter().for_each(|other| inherited.put_back(other.into()));
-    found.map_or_else(|| bind(host, port, what), Ok)
+    found.map_or_else(|| bind(host, port, log_label), Ok)
 }
 
-/// Closes the sockets of an earlier run that nobody went on with.
+/// Closes the inherited listening sockets that were not reused.
 pub fn close_others(inherited: &mut Inherited) {
     while let Some(fd) = inherited.listener() {
         if let Ok(address) = std::net::TcpListener::from(fd).local_addr() {
-            tracing::info!("the last run listened on {address}, which is not configured any more");
+            tracing::info!(
+                "closing the socket on {address} from the previous run: this address is no longer \
+                 configured"
+            );
         }
     }
 }
 
-/// Addresses of a host to listen on.
+/// Resolves a listen address.
 ///
 /// # Errors
-/// Names what nobody knows.
+/// Fails if the host or port cannot be resolved. The error names both.
 fn resolve(host: &str, port: &str) -> io::Result<Vec<SocketAddr>> {
     look_up(host, Some(port), true).map_err(|error| unresolved(host, &format!("{host}:{port}"), error))
 }
 
-/// Asks the system's resolver, and again for half a minute while no name server answers, if `patient`.
+/// Queries the system resolver. With `retry`, tries for 30 seconds while no name server responds.
 ///
 /// # Errors
-/// The resolver's last one.
-pub(super) fn look_up(host: &str, port: Option<&str>, patient: bool) -> Result<Vec<SocketAddr>, LookupError> {
+/// Returns the resolver's last error.
+pub(super) fn look_up(host: &str, port: Option<&str>, retry: bool) -> Result<Vec<SocketAddr>, LookupError> {
     let mut tries = 0;
     loop {
         let hints =
@@ -153,7 +158,7 @@ pub(super) fn look_up(host: &str, port: Option<&str>, patient: bool) -> Result<V
             Err(error) => error,
         };
         tries += 1;
-        if !patient || !matches!(error.kind(), LookupErrorKind::Again) || tries >= 30 {
+        if !retry || !matches!(error.kind(), LookupErrorKind::Again) || tries >= 30 {
             return Err(error);
         }
         if tries == 1 {
@@ -172,26 +177,27 @@ fn listen(address: SocketAddr) -> io::Result<std::net::TcpListener> {
     Ok(socket.into())
 }
 
-/// Accepts peers for ever. `welcome` says why it does not want one.
+/// Accepts connections forever and passes them to `admit`, which returns the reason if it rejects one.
 ///
-/// Unlike [`coordinatool_system::accept::Incoming`], this does not leave peers in the backlog when the process is out of
-/// file descriptors. It closes their connections, so that a mover notices the refusal at once.
+/// Unlike [`coordinatool_system::accept::Incoming`], this does not leave peers in the backlog when the
+/// process is out of file descriptors. It closes their connections, so that a mover notices the refusal
+/// immediately.
 pub async fn accept(
     listener: TcpListener,
-    mut welcome: impl FnMut(TcpStream, SocketAddr) -> Result<(), String>,
+    mut admit: impl FnMut(TcpStream, SocketAddr) -> Result<(), String>,
 ) {
     let mut reserve = File::open("/dev/null").ok();
     let warnings = RateLimitedLog::default();
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
-                if let Err(why) = welcome(stream, peer) {
+                if let Err(why) = admit(stream, peer) {
                     warnings.log(format_args!("Clients: {peer} refused: {why}"));
                 }
             }
             Err(error) if is_out_of_files(&error) => {
-                // The peer would stay in the backlog and wake us again and again: accept it with the descriptor
-                // that was kept for this, and send it away.
+                // A connection left in the backlog would wake this loop continuously. Free the reserved
+                // descriptor, accept the connection and close it.
                 drop(reserve.take());
                 let refused = tokio::time::timeout(Duration::from_millis(10), listener.accept()).await;
                 let who = refused
@@ -217,7 +223,7 @@ fn is_out_of_files(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
 }
 
-/// Where peers are taken in, whichever way they came.
+/// Sets up new connections from all listeners: plain TCP, TLS and the local socket.
 #[derive(Debug)]
 pub struct Acceptor {
     shell: Rc<Shell>,
@@ -230,7 +236,6 @@ pub struct Acceptor {
 }
 
 impl Acceptor {
-    /// Nobody is in yet.
     pub fn new(
         shell: Rc<Shell>,
         names: Names,
@@ -242,27 +247,27 @@ impl Acceptor {
         Self { shell, names, limits, max_connections, credentials, inputs, last_id: Cell::new(0) }
     }
 
-    /// Takes in a peer of the plain port.
+    /// Starts serving a connection from the plain TCP port.
     ///
     /// # Errors
-    /// Says why not.
+    /// Returns the reason if the peer is rejected.
     pub fn plain(&self, stream: TcpStream, address: SocketAddr) -> Result<(), String> {
         self.begin(Transport::plain(stream), Principal::Plain, Address::Inet(address))
     }
 
-    /// Takes in a local peer.
+    /// Starts serving a connection from the local socket.
     ///
     /// # Errors
-    /// Says why not.
+    /// Returns the reason if the peer is rejected.
     pub fn local(&self, stream: UnixStream, name: String) -> Result<(), String> {
         self.begin(Transport::local(stream), Principal::Local, Address::Local(name))
     }
 
-    /// Takes in whoever has come through the TLS listener, for ever.
+    /// Starts serving each connection that completes the TLS handshake, until the channel closes.
     pub async fn arrivals(&self, mut arrivals: Receiver<Arrival>) {
         let warnings = RateLimitedLog::default();
         while let Some(Arrival { stream, session, address, principal }) = arrivals.recv().await {
-            tracing::debug!("Clients: {address} has shown itself: {principal}");
+            tracing::debug!("Clients: {address} authenticated as {principal}");
             let begin =
                 |stream| self.begin(Transport::tls(stream, session), principal, Address::Inet(address));
             if let Err(why) = TcpStream::from_std(stream).map_err(|error| error.to_string()).and_then(begin) {
@@ -274,7 +279,8 @@ impl Acceptor {
     fn begin(&self, transport: Transport, principal: Principal, address: Address) -> Result<(), String> {
         if self.shell.connections() >= self.max_connections {
             return Err(format!(
-                "{} connections are open (max_connections, or the limit of open files)",
+                "the limit of {} connections is reached (set by max_connections or the open file \
+                     limit)",
                 self.max_connections
             ));
         }

@@ -1,7 +1,8 @@
-//! Questions about files that may take long to answer: threads of their own ask, off the loop.
+//! A thread pool for per-file lookups that may block, so that they stay off the main loop.
 //!
-//! A look at a file waits while its MDT is away, and whoever else is asked may hang. So each batch of questions has a
-//! deadline, and what is not answered by then counts as unknown. Answers are remembered for a while.
+//! A lookup blocks while the file's MDT is unavailable, and an external locator can hang. Each batch
+//! therefore has a deadline, after which its results are reported as unknown. Results can be cached for a
+//! limited time.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -14,120 +15,117 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::recent::Recent;
 
-/// One kind of questions, and who answers them.
-pub trait Oracle: Send + Sync + 'static {
-    /// What is asked.
+/// Performs one kind of lookup.
+pub trait Resolver: Send + Sync + 'static {
     type Question: Clone + Send + 'static;
-    /// What is answered.
     type Answer: Clone + Send + 'static;
 
-    /// Said in the log when a deadline passes.
-    const SILENT: &'static str;
+    /// The warning to log when a batch times out.
+    const TIMEOUT_MESSAGE: &'static str;
 
-    /// The request that is asked about.
+    /// Returns the request that a query is about.
     fn key(question: &Self::Question) -> RequestKey;
 
-    /// Asks, in a thread of the pool, for as long as it takes. What could not be found out is missing.
+    /// Looks up a batch on a pool thread, and may block indefinitely. Files whose lookup failed are missing
+    /// from the result.
     fn ask(&self, batch: &[Self::Question]) -> BTreeMap<Fid, Self::Answer>;
 
-    /// Whether an answer still holds when the same file is asked about soon.
-    fn lasts(_answer: &Self::Answer) -> bool {
+    /// Returns whether an answer may be cached.
+    fn is_cacheable(_answer: &Self::Answer) -> bool {
         true
     }
 }
 
-/// Answers, `None` for what is not known.
+/// Lookup results. `None` means unknown.
 type Found<A> = Vec<(RequestKey, Option<A>)>;
 
-/// When a batch counts as unanswered.
+/// When a batch times out.
 #[derive(Debug, Clone, Copy)]
-pub enum Patience {
-    /// So long after it was handed over, begun or not.
-    SinceAsked(Duration),
-    /// So long after a thread began with it.
-    SinceBegun(Duration),
+pub enum BatchTimeout {
+    /// Measured from when the batch was queued, even if no thread has started it.
+    SinceQueued(Duration),
+    /// Measured from when a thread started the batch.
+    SinceStarted(Duration),
 }
 
-/// The sizes of a pool.
 #[derive(Debug, Clone, Copy)]
-pub struct Sizes {
-    /// What its threads are called.
+pub struct PoolConfig {
+    /// Name of the pool's threads.
     pub name: &'static str,
-    /// How many there are.
+    /// Number of worker threads.
     pub threads: usize,
-    /// Questions that one thread takes at a time.
+    /// Maximum number of queries per batch.
     pub batch: usize,
-    /// When a batch counts as unanswered.
-    pub patience: Patience,
-    /// Answers that are remembered, and for how long.
-    pub remembered: (usize, Duration),
+    pub timeout: BatchTimeout,
+    /// Capacity of the result cache, and the lifetime of its entries.
+    pub cache: (usize, Duration),
 }
 
-/// The threads that ask.
-pub struct Pool<O: Oracle> {
+/// Handle to the lookup threads.
+pub struct Pool<O: Resolver> {
     shared: Arc<Shared<O>>,
 }
 
-struct Shared<O: Oracle> {
-    oracle: O,
-    tell: Box<dyn Fn(Found<O::Answer>) + Send + Sync>,
-    sizes: Sizes,
+struct Shared<O: Resolver> {
+    resolver: O,
+    on_result: Box<dyn Fn(Found<O::Answer>) + Send + Sync>,
+    config: PoolConfig,
     state: Mutex<State<O>>,
     work: Condvar,
-    /// Something new may pass its deadline.
+    /// Notifies the timeout thread that a deadline may have been added.
     watch: Condvar,
 }
 
-struct State<O: Oracle> {
+struct State<O: Resolver> {
     next: u64,
     queue: VecDeque<u64>,
-    /// What was asked for and not answered.
+    /// Batches without a result, by batch number.
     pending: BTreeMap<u64, Vec<O::Question>>,
-    /// Deadlines, of batches that have one already.
+    /// Deadlines of the batches whose timeout has started.
     due: BTreeSet<(Instant, u64)>,
     known: Recent<Fid, O::Answer>,
 }
 
-impl<O: Oracle> Pool<O> {
-    /// Starts the threads. Every question is answered once, to `tell`.
+impl<O: Resolver> Pool<O> {
+    /// Starts the threads. The result of every query is passed to `on_result` exactly once.
     ///
     /// # Errors
-    /// There can be no more threads.
+    /// Fails if a thread cannot be created.
     pub fn start(
-        oracle: O,
-        sizes: Sizes,
-        tell: impl Fn(Found<O::Answer>) + Send + Sync + 'static,
+        resolver: O,
+        config: PoolConfig,
+        on_result: impl Fn(Found<O::Answer>) + Send + Sync + 'static,
     ) -> io::Result<Self> {
-        let (most, lifetime) = sizes.remembered;
+        let (capacity, lifetime) = config.cache;
         let state = State {
             next: 0,
             queue: VecDeque::new(),
             pending: BTreeMap::new(),
             due: BTreeSet::new(),
-            known: Recent::new(most, lifetime),
+            known: Recent::new(capacity, lifetime),
         };
         let shared = Arc::new(Shared {
-            oracle,
-            tell: Box::new(tell),
-            sizes,
+            resolver,
+            on_result: Box::new(on_result),
+            config,
             state: Mutex::new(state),
             work: Condvar::new(),
             watch: Condvar::new(),
         });
         let spawn = |task: fn(&Shared<O>)| {
             let shared = Arc::clone(&shared);
-            std::thread::Builder::new().name(sizes.name.into()).spawn(move || task(&shared))
+            std::thread::Builder::new().name(config.name.into()).spawn(move || task(&shared))
         };
-        for _ in 0..sizes.threads {
+        for _ in 0..config.threads {
             spawn(work)?;
         }
         spawn(watch)?;
         Ok(Self { shared })
     }
 
-    /// Begins to ask. Never blocks for the oracle.
+    /// Queues lookups without blocking. Cached results are delivered immediately.
     pub fn ask(&self, questions: Vec<O::Question>) {
-        let sizes = &self.shared.sizes;
+        let config = &self.shared.config;
         let now = Instant::now();
         let mut known = Vec::new();
         let mut unknown = Vec::new();
@@ -139,51 +137,51 @@ impl<O: Oracle> Pool<O> {
                 None => unknown.push(question),
             }
         }
-        for part in unknown.chunks(sizes.batch) {
+        for part in unknown.chunks(config.batch) {
             state.next += 1;
             let number = state.next;
             state.pending.insert(number, part.to_vec());
             state.queue.push_back(number);
-            if let Patience::SinceAsked(patience) = sizes.patience {
-                state.due.insert((now + patience, number));
+            if let BatchTimeout::SinceQueued(timeout) = config.timeout {
+                state.due.insert((now + timeout, number));
             }
         }
         drop(state);
         self.shared.work.notify_all();
         self.shared.watch.notify_all();
         if !known.is_empty() {
-            (self.shared.tell)(known);
+            (self.shared.on_result)(known);
         }
     }
 }
 
-fn work<O: Oracle>(shared: &Shared<O>) {
+fn work<O: Resolver>(shared: &Shared<O>) {
     let mut state = shared.state.lock();
     loop {
         let Some(number) = state.queue.pop_front() else {
             shared.work.wait(&mut state);
             continue;
         };
-        // It may have been given up on while all threads were waiting for an MDT.
+        // The batch may have timed out while all threads were blocked on an MDT.
         let Some(batch) = state.pending.get(&number).cloned() else { continue };
-        if let Patience::SinceBegun(patience) = shared.sizes.patience {
-            state.due.insert((Instant::now() + patience, number));
+        if let BatchTimeout::SinceStarted(timeout) = shared.config.timeout {
+            state.due.insert((Instant::now() + timeout, number));
         }
         shared.watch.notify_all();
-        let answers = MutexGuard::unlocked(&mut state, || shared.oracle.ask(&batch));
+        let answers = MutexGuard::unlocked(&mut state, || shared.resolver.ask(&batch));
         let now = Instant::now();
-        for (fid, answer) in answers.iter().filter(|(_, answer)| O::lasts(answer)) {
+        for (fid, answer) in answers.iter().filter(|(_, answer)| O::is_cacheable(answer)) {
             state.known.add(*fid, answer.clone(), now);
         }
         if state.pending.remove(&number).is_some() {
             let found = batch.iter().map(O::key).map(|key| (key, answers.get(&key.fid).cloned()));
-            MutexGuard::unlocked(&mut state, || (shared.tell)(found.collect()));
+            MutexGuard::unlocked(&mut state, || (shared.on_result)(found.collect()));
         }
     }
 }
 
-/// Answers what has passed its deadline.
-fn watch<O: Oracle>(shared: &Shared<O>) {
+/// Reports batches that have timed out as unknown.
+fn watch<O: Resolver>(shared: &Shared<O>) {
     let mut state = shared.state.lock();
     loop {
         let Some(&(deadline, number)) = state.due.first() else {
@@ -197,9 +195,9 @@ fn watch<O: Oracle>(shared: &Shared<O>) {
         }
         state.due.remove(&(deadline, number));
         let Some(batch) = state.pending.remove(&number) else { continue };
-        tracing::warn!(requests = batch.len(), "{}", O::SILENT);
+        tracing::warn!(requests = batch.len(), "{}", O::TIMEOUT_MESSAGE);
         let found = batch.iter().map(|question| (O::key(question), None));
-        MutexGuard::unlocked(&mut state, || (shared.tell)(found.collect()));
+        MutexGuard::unlocked(&mut state, || (shared.on_result)(found.collect()));
     }
 }
 
@@ -209,15 +207,15 @@ mod tests {
 
     use super::*;
 
-    /// Knows the numbers of files below 100, and hangs for ever at file 666.
+    /// Resolves object ids below 100, and hangs forever on object id 666.
     struct Numbers {
         asked: Sender<usize>,
     }
 
-    impl Oracle for Numbers {
+    impl Resolver for Numbers {
         type Question = RequestKey;
         type Answer = u32;
-        const SILENT: &'static str = "nobody knows";
+        const TIMEOUT_MESSAGE: &'static str = "lookup timed out";
 
         fn key(question: &RequestKey) -> RequestKey {
             *question
@@ -238,14 +236,14 @@ mod tests {
     }
 
     fn pool(
-        patience: Patience,
+        timeout: BatchTimeout,
         lifetime: Duration,
     ) -> (Pool<Numbers>, Receiver<Found<u32>>, Receiver<usize>) {
         let (found, finds) = mpsc::channel();
         let (asked, asks) = mpsc::channel();
-        let sizes = Sizes { name: "numbers", threads: 1, batch: 2, patience, remembered: (10, lifetime) };
+        let config = PoolConfig { name: "numbers", threads: 1, batch: 2, timeout, cache: (10, lifetime) };
         (
-            Pool::start(Numbers { asked }, sizes, move |answers| found.send(answers).unwrap()).unwrap(),
+            Pool::start(Numbers { asked }, config, move |answers| found.send(answers).unwrap()).unwrap(),
             finds,
             asks,
         )
@@ -254,9 +252,9 @@ mod tests {
     const LONG: Duration = Duration::from_secs(3600);
 
     #[test]
-    fn every_question_is_answered_in_batches_and_known_files_are_not_asked_again() {
-        let (pool, finds, asks) = pool(Patience::SinceBegun(LONG), LONG);
-        // Two requests may be about one file.
+    fn lookups_are_batched_and_cached() {
+        let (pool, finds, asks) = pool(BatchTimeout::SinceStarted(LONG), LONG);
+        // Two requests can refer to the same file.
         pool.ask(vec![key(1, 7), key(2, 7), key(3, 200)]);
         assert_eq!(finds.recv().unwrap(), [(key(1, 7), Some(7)), (key(2, 7), Some(7))]);
         assert_eq!(finds.recv().unwrap(), [(key(3, 200), None)]);
@@ -266,14 +264,14 @@ mod tests {
     }
 
     #[test]
-    fn what_hangs_is_unknown_after_its_deadline_and_what_waits_behind_it_only_if_that_counts() {
+    fn hung_batch_times_out_and_queued_batch_only_with_since_queued() {
         let short = Duration::from_millis(20);
-        let (pool, finds, _asks) = self::pool(Patience::SinceAsked(short), LONG);
+        let (pool, finds, _asks) = self::pool(BatchTimeout::SinceQueued(short), LONG);
         pool.ask(vec![key(1, 666), key(2, 3), key(3, 4)]);
         assert_eq!(finds.recv().unwrap(), [(key(1, 666), None), (key(2, 3), None)]);
         assert_eq!(finds.recv().unwrap(), [(key(3, 4), None)]);
 
-        let (pool, finds, _asks) = self::pool(Patience::SinceBegun(short), LONG);
+        let (pool, finds, _asks) = self::pool(BatchTimeout::SinceStarted(short), LONG);
         pool.ask(vec![key(1, 666), key(2, 3), key(3, 4)]);
         assert_eq!(finds.recv().unwrap(), [(key(1, 666), None), (key(2, 3), None)]);
         let behind = &pool.shared.state.lock().pending;

@@ -1,4 +1,5 @@
-//! Names of peers, looked up on threads of their own: a name server that does not answer delays nobody.
+//! Reverse DNS lookups of peers. They run on dedicated threads, so that an unresponsive name server does not
+//! block the daemon.
 
 use std::cell::RefCell;
 use std::net::{IpAddr, SocketAddr};
@@ -12,15 +13,14 @@ use tokio::sync::oneshot;
 
 use super::recent::Recent;
 
-/// How long a connection waits for its name before it goes by its address.
-const BUDGET: Duration = Duration::from_millis(100);
-/// How long a name is remembered.
-const FRESH: Duration = Duration::from_secs(60);
-/// Addresses remembered.
+/// How long a new connection waits for its host name before it uses the IP address instead.
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(100);
+const CACHE_LIFETIME: Duration = Duration::from_secs(60);
+/// Maximum number of cached addresses.
 const MAX_CACHED: usize = 10_000;
 const THREADS: usize = 4;
 
-/// The name of an address, if it has one. May take any time.
+/// Returns the host name of an address, if it has one. May block indefinitely.
 type Lookup = fn(IpAddr) -> Option<String>;
 
 struct Question {
@@ -28,7 +28,7 @@ struct Question {
     answer: oneshot::Sender<String>,
 }
 
-/// Looks names up.
+/// A caching reverse DNS resolver.
 #[derive(Debug, Clone)]
 pub struct Names {
     questions: Sender<Question>,
@@ -36,22 +36,22 @@ pub struct Names {
 }
 
 impl Names {
-    /// Starts the threads.
+    /// Starts the resolver threads.
     pub fn start() -> std::io::Result<Self> {
-        Self::asking(system)
+        Self::with_lookup(system)
     }
 
-    fn asking(lookup: Lookup) -> std::io::Result<Self> {
+    fn with_lookup(lookup: Lookup) -> std::io::Result<Self> {
         let (questions, queue) = channel();
         let queue = Arc::new(Mutex::new(queue));
         for _ in 0..THREADS {
             let queue = Arc::clone(&queue);
             std::thread::Builder::new().name("names".into()).spawn(move || answer(&queue, lookup))?;
         }
-        Ok(Self { questions, known: Rc::new(RefCell::new(Recent::new(MAX_CACHED, FRESH))) })
+        Ok(Self { questions, known: Rc::new(RefCell::new(Recent::new(MAX_CACHED, CACHE_LIFETIME))) })
     }
 
-    /// The peer as `host:port`; its address stands for a name that is not found within 100 ms.
+    /// Formats the peer as `host:port`. Uses the IP address if no name is found within 100 ms.
     pub async fn of(&self, peer: SocketAddr) -> String {
         let ip = peer.ip().to_canonical();
         format!("{}:{}", self.name(ip).await.unwrap_or_else(|| ip.to_string()), peer.port())
@@ -63,23 +63,28 @@ impl Names {
         }
         let (answer, answered) = oneshot::channel();
         self.questions.send(Question { ip, answer }).ok()?;
-        let name = tokio::time::timeout(BUDGET, answered).await.ok()?.ok()?;
+        let name = tokio::time::timeout(LOOKUP_TIMEOUT, answered).await.ok()?.ok()?;
         self.known.borrow_mut().add(ip, name.clone(), Instant::now());
         Some(name)
     }
 }
 
-/// Asks the system's resolver.
+/// Queries the system resolver.
 fn system(ip: IpAddr) -> Option<String> {
     let found = dns_lookup::getnameinfo(&SocketAddr::new(ip, 0), libc::NI_NUMERICSERV);
-    Some(found.inspect_err(|error| tracing::debug!("no name for {ip}: {:?}", error.kind())).ok()?.0)
+    Some(
+        found
+            .inspect_err(|error| tracing::debug!("reverse DNS lookup of {ip} failed: {:?}", error.kind()))
+            .ok()?
+            .0,
+    )
 }
 
 fn answer(queue: &Mutex<Receiver<Question>>, lookup: Lookup) {
     loop {
         let question = queue.lock().recv();
         let Ok(Question { ip, answer }) = question else { return };
-        // Whoever asked has stopped waiting: answering would only delay the next.
+        // The caller has timed out, so this lookup would only delay the next one.
         if answer.is_closed() {
             continue;
         }
@@ -94,7 +99,7 @@ mod tests {
 
     fn ask(lookup: Lookup, times: usize) -> Vec<String> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let names = Names::asking(lookup).unwrap();
+        let names = Names::with_lookup(lookup).unwrap();
         let peer = SocketAddr::from(([192, 0, 2, 1], 4711));
         (0..times).map(|_| runtime.block_on(names.of(peer))).collect()
     }
@@ -104,16 +109,16 @@ mod tests {
         assert_eq!(ask(|_| Some("mover1.cluster".to_owned()), 2), ["mover1.cluster:4711"; 2]);
     }
 
-    /// Peer: "SIGSEGV: reverse DNS answers EAI_AGAIN, then ehlo without id".
+    /// Covers a defect of the C coordinatool: "SIGSEGV: reverse DNS answers EAI_AGAIN, then ehlo without id".
     #[test]
     fn an_address_stands_for_a_name_that_is_not_found() {
         assert_eq!(ask(|_| None, 1), ["192.0.2.1:4711"]);
     }
 
-    /// Peer 8: "blocking reverse DNS at every accept".
+    /// Covers a defect of the C coordinatool: "blocking reverse DNS at every accept".
     #[test]
-    fn a_name_server_that_does_not_answer_delays_nobody() {
-        // More peers than threads: all of these are stuck for good.
+    fn unresponsive_name_server_does_not_block_connections() {
+        // Use more peers than threads, so that every thread ends up blocked forever.
         let stuck = |_| loop {
             std::thread::park();
         };

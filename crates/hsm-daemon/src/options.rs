@@ -1,42 +1,44 @@
-//! The daemon's command line: the options of the C server, and ours under new names.
+//! The daemon's command line: the options of the C coordinatool, and additional long options.
 
 use std::path::PathBuf;
 
 use clap::error::ErrorKind;
 use clap::{ArgAction, CommandFactory, Parser};
 
-/// Options as given; what they mean together with environment and file is [`super::config`]'s.
+/// The raw command line options. [`super::config`] combines them with the environment and the configuration
+/// file.
 #[derive(Debug, Clone, Default, Parser)]
 #[command(
     name = "coordinatool",
     about = "Lustre HSM coordinator in user space",
-    override_usage = "coordinatool [OPTIONS] MOUNTPOINT                     HSM: gives the requests of a file system to movers
-       coordinatool [OPTIONS] --lustre none --fsname NAME    the same without a Lustre
-       coordinatool --ha-config FILE [OPTIONS] [MOUNTPOINT]  keeps resources running on servers (HA), and HSM if there
-                                                             is a MOUNTPOINT
-       coordinatool ha-manager [OPTIONS]                     HA alone; `coordinatool ha-manager --help` has its options
-       coordinatool web [OPTIONS]                            the page of a site; `coordinatool web --help`
-       coordinatool locate-phobos LIBRARY copies|no-copies   what `locator phobos` runs: FIDs in, hosts out",
-    after_help = "Without a configuration file requests are kept in the redis of this host or in files, and movers connect to port \
-                  5123.\nMore: coordinatool(8), coordinatool.conf(5), coordinatool-client(1).",
+    override_usage = "coordinatool [OPTIONS] MOUNTPOINT                     Dispatch a file system's HSM requests to movers
+       coordinatool [OPTIONS] --lustre none --fsname NAME    Run the HSM coordinator without Lustre
+       coordinatool --ha-config FILE [OPTIONS] [MOUNTPOINT]  Run the HA manager, and also the HSM coordinator if
+                                                             MOUNTPOINT is given
+       coordinatool ha-manager [OPTIONS]                     Run only the HA manager (see its --help)
+       coordinatool web [OPTIONS]                            Serve the web UI (see its --help)
+       coordinatool locate-phobos LIBRARY copies|no-copies   Helper for `locator phobos`: reads FIDs, prints hosts",
+    after_help = "By default, requests are stored in redis on this host, or in a local journal if redis is not \
+         running, and movers connect to port 5123.\nSee also coordinatool(8), coordinatool.conf(5), \
+         coordinatool-client(1).",
     disable_version_flag = true,
     infer_long_args = true,
     args_override_self = true
 )]
 pub struct Options {
-    /// Where the Lustre file system is mounted
+    /// Mount point of the Lustre file system
     #[arg(value_name = "MOUNTPOINT")]
     pub mount: Vec<PathBuf>,
-    /// Configuration file, which must exist then [default: /etc/coordinatool.conf, if it exists]
+    /// Read this configuration file, which must exist [default: /etc/coordinatool.conf, if it exists]
     #[arg(short, long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Check the configuration, show it, and exit; needs no MOUNTPOINT
+    /// Check the configuration, print a summary and exit; MOUNTPOINT is optional
     #[arg(long)]
     pub check_config: bool,
-    /// Log more (repeatable)
+    /// Increase log verbosity (repeatable)
     #[arg(short, long, action = ArgAction::Count)]
     pub verbose: u8,
-    /// Log less (repeatable)
+    /// Decrease log verbosity (repeatable)
     #[arg(short, long, action = ArgAction::Count)]
     pub quiet: u8,
     /// Address to listen on
@@ -45,25 +47,25 @@ pub struct Options {
     /// Port to listen on
     #[arg(short, long, value_name = "PORT", help_heading = "HSM")]
     pub port: Option<String>,
-    /// Archive id to serve (repeatable; replaces those of the configuration file; default: any)
+    /// Archive id to serve (repeatable; overrides the configuration file; default: any)
     #[arg(short = 'A', long = "archive", value_name = "ID", help_heading = "HSM")]
     pub archive: Vec<String>,
-    /// How long a disconnected mover keeps its work, in milliseconds
+    /// Grace period in milliseconds before the requests of a disconnected mover are requeued
     #[arg(long, value_name = "MS", help_heading = "HSM")]
     pub client_grace: Option<String>,
-    /// `none` runs without a Lustre, fed by `queue` requests only
+    /// Lustre mount point, or `none` to run without Lustre and only accept `queue` requests from clients
     #[arg(long, value_name = "none|MOUNTPOINT", help_heading = "HSM")]
     pub lustre: Option<String>,
-    /// Name of the file system: needed with `--lustre none`, else checked
+    /// File system name; required with `--lustre none`, otherwise checked against the mount
     #[arg(long, value_name = "NAME", help_heading = "HSM")]
     pub fsname: Option<String>,
-    /// Socket of the API for the administrator (default: /run/coordinatool/hsm-FSNAME.sock)
+    /// Unix socket of the admin API, or `none` to disable it (default: /run/coordinatool/hsm-FSNAME.sock)
     #[arg(long, value_name = "PATH|none", help_heading = "HSM")]
     pub api_socket: Option<String>,
-    /// Where requests are kept
+    /// Where to store requests: in redis, in a local journal (`embedded`) or only in memory (`none`)
     #[arg(long, value_name = "redis|embedded|none", help_heading = "HSM")]
     pub store: Option<String>,
-    /// Directory of the embedded store
+    /// Directory for the local journal (the `embedded` store)
     #[arg(long, value_name = "DIR", help_heading = "HSM")]
     pub state_dir: Option<PathBuf>,
     /// Host of the redis server
@@ -72,22 +74,23 @@ pub struct Options {
     /// Port of the redis server
     #[arg(long, value_name = "PORT", help_heading = "HSM")]
     pub redis_port: Option<String>,
-    /// Keep resources running on servers as well, as this file says; without MOUNTPOINT and --lustre only that
+    /// Also run the HA manager with this configuration file; without MOUNTPOINT or --lustre, run only the HA
+    /// manager
     #[arg(long, value_name = "FILE", help_heading = "HA")]
     pub ha_config: Option<PathBuf>,
-    /// Start, stop, move and fence (default: only observe)
+    /// Allow the HA manager to start, stop and move resources and to fence hosts (default: only observe)
     #[arg(long, help_heading = "HA")]
     pub manage_resources: bool,
-    /// Socket of its API
+    /// Unix socket of the HA manager's API
     #[arg(long, value_name = "PATH", help_heading = "HA")]
     pub ha_socket: Option<PathBuf>,
-    /// Directory of what must survive a restart
+    /// Directory for the HA manager's persistent state
     #[arg(long, value_name = "DIR", help_heading = "HA")]
     pub ha_state_dir: Option<PathBuf>,
-    /// Directory of certificates
+    /// Directory with the HA manager's TLS certificates
     #[arg(long, value_name = "DIR", help_heading = "HA")]
     pub ha_tls_dir: Option<PathBuf>,
-    /// Only for tests: no certificates, and only agents on loopback addresses
+    /// For tests only: disable TLS, and allow only agents on loopback addresses
     #[arg(long, help_heading = "HA")]
     pub insecure_loopback: bool,
     /// Print the version
@@ -95,10 +98,10 @@ pub struct Options {
     pub version: bool,
 }
 
-/// What to do with a command line.
+/// The action that a command line requests.
 #[derive(Debug, Clone)]
 pub enum Command {
-    /// Run, or check the configuration.
+    /// Run the daemon, or check the configuration.
     Run(Box<Options>),
     /// Print this to standard output and exit with 0.
     Print(String),
@@ -107,7 +110,7 @@ pub enum Command {
 }
 
 impl Options {
-    /// Arguments of `coordinatool ha-manager` for the HA role, if it is wanted.
+    /// Returns the arguments for `coordinatool ha-manager`, or `None` without `--ha-config`.
     pub fn ha_arguments(&self) -> Option<Vec<std::ffi::OsString>> {
         let config = self.ha_config.as_ref()?;
         let mut arguments = vec!["--config".into(), config.into()];
@@ -128,13 +131,13 @@ impl Options {
         Some(arguments)
     }
 
-    /// Whether only the HA role is wanted.
+    /// Returns whether only the HA manager should run.
     pub fn is_ha_only(&self) -> bool {
         self.ha_config.is_some() && self.mount.is_empty() && self.lustre.is_none()
     }
 }
 
-/// Reads a command line, the program's name first.
+/// Parses a command line. The first argument is the program name.
 pub fn parse<I, T>(args: I) -> Command
 where
     I: IntoIterator<Item = T>,
@@ -148,12 +151,12 @@ where
     }
 }
 
-/// The line that `-V` prints, in the C server's words.
+/// Returns the output of `-V`, in the format of the C coordinatool.
 pub fn version() -> String {
     format!("Coordinatool version {}\n", coordinatool_base::VERSION)
 }
 
-/// Names of the long options, for documentation tests.
+/// Returns the names of the long options, for documentation tests.
 pub fn long_options() -> Vec<String> {
     Options::command().get_arguments().filter_map(|arg| arg.get_long().map(str::to_owned)).collect()
 }
@@ -186,7 +189,7 @@ mod tests {
         assert_eq!(o.archive, ["1", "2"]);
         assert_eq!((o.host.as_deref(), o.port.as_deref()), (Some("h"), Some("1")));
         assert_eq!(o.mount, [PathBuf::from("/mnt")]);
-        // As with getopt, the last one counts.
+        // As with getopt, the last occurrence wins.
         assert_eq!(run(&["-p", "1", "--port", "2", "/mnt"]).port.as_deref(), Some("2"));
         let o =
             run(&["/mnt", "--redis-host", "", "--redis-port=6380", "--client-grace", "500", "--arch", "3"]);
@@ -195,11 +198,11 @@ mod tests {
     }
 
     #[test]
-    fn version_help_and_mistakes() {
+    fn version_help_and_usage_errors() {
         assert!(
             matches!(parse(["c", "-V"]), Command::Print(text) if text.starts_with("Coordinatool version "))
         );
-        let Command::Print(help) = parse(["c", "-h"]) else { panic!("no help") };
+        let Command::Print(help) = parse(["c", "-h"]) else { panic!("-h did not print the help") };
         for role in ["ha-manager", crate::locator::phobos::COMMAND, "--ha-config FILE", "--lustre none"] {
             assert!(
                 help.split("Options:").next().is_some_and(|usage| usage.contains(role)),

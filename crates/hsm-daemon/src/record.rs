@@ -1,7 +1,9 @@
-//! The record: each request that has ended, in files that rotate ([`coordinatool_hsm_core::ops::record`]).
+//! The request record: a log of all completed requests in rotating files
+//! ([`coordinatool_hsm_core::ops::record`]).
 //!
-//! The daemon's loop only appends to a list in memory; a thread of its own makes text of it and writes. A disk that is full or
-//! does not answer never holds up anything else: what finds no room is counted, and said in the log and in the record.
+//! The main loop only appends to an in-memory queue, and a dedicated thread formats and writes the entries. A
+//! full or hung disk therefore never blocks the daemon. Entries that cannot be queued or written are counted,
+//! and the count appears in the log and in the record.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -17,23 +19,24 @@ use coordinatool_hsm_core::views;
 use coordinatool_system::files::entries;
 use parking_lot::Mutex;
 
-/// Ends that may wait to be written: some seconds of a disk that does not answer while requests end as fast as they can.
-const MOST_WAITING: usize = 1 << 18;
-/// Ends are written together that come within this time.
-const TOGETHER: Duration = Duration::from_millis(100);
-/// Each file is begun anew after this time, so that a day can be found and old days go.
-const FILE_TIME: i64 = 86_400 * 1_000_000_000;
-/// The longest file, unless less is to be kept.
-const FILE_SIZE: u64 = 256 << 20;
-/// How often it is said that ends are lost.
-const SAY_AGAIN: Duration = Duration::from_secs(60);
+/// Maximum number of queued entries. This covers a disk stall of a few seconds at the highest completion
+/// rate.
+const MAX_QUEUED_ENTRIES: usize = 1 << 18;
+/// Entries that arrive within this interval are written together.
+const BATCH_INTERVAL: Duration = Duration::from_millis(100);
+/// A new file is started after one day, so that a day is easy to find and old days can be deleted.
+const MAX_FILE_AGE_NS: i64 = 86_400 * 1_000_000_000;
+/// Maximum size of one file. A small `record_max_size` lowers it.
+const MAX_FILE_BYTES: u64 = 256 << 20;
+/// Minimum interval between log messages about lost entries.
+const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Where the record is, and how much of it is kept.
+/// Location and retention of the request record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
     /// `record_dir`
     pub directory: PathBuf,
-    /// `record_max_size`: bytes of all files of this file system.
+    /// `record_max_size`: the total size of this file system's record files, in bytes.
     pub size: u64,
     /// `record_max_days`
     pub age: Duration,
@@ -41,63 +44,63 @@ pub struct Settings {
 
 impl Default for Settings {
     fn default() -> Self {
-        // A hundred million requests.
+        // The default size holds about 100 million requests.
         Self { directory: PathBuf::new(), size: 40 << 30, age: Duration::from_secs(400 * 86_400) }
     }
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct Queue {
     ends: Vec<views::Ended>,
-    /// Those that found no room.
+    /// Number of entries dropped because the queue was full.
     lost: u64,
-    over: bool,
+    finished: bool,
 }
 
-/// The way to the record.
+/// Handle to the thread that writes the request record.
 #[derive(Debug)]
 pub struct Record {
-    waiting: Arc<Mutex<Waiting>>,
+    queue: Arc<Mutex<Queue>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Record {
-    /// Opens the record and starts the thread.
+    /// Opens the record and starts the writer thread.
     ///
     /// # Errors
-    /// When there can be no file.
+    /// Fails if the directory, the file or the thread cannot be created.
     pub fn start(settings: Settings, fsname: &str, now: Wall) -> io::Result<Self> {
         std::fs::DirBuilder::new().recursive(true).mode(0o750).create(&settings.directory)?;
         let mut files = Files { settings, fsname: fsname.to_owned(), open: None };
         files.prepare(now.0)?;
-        let waiting = Arc::new(Mutex::new(Waiting::default()));
-        let shared = Arc::clone(&waiting);
-        let run = move || Writer { files, lost: 0, said: None }.run(&shared);
+        let queue = Arc::new(Mutex::new(Queue::default()));
+        let shared = Arc::clone(&queue);
+        let run = move || Writer { files, lost: 0, last_error_log: None }.run(&shared);
         let thread = std::thread::Builder::new().name("record".into()).spawn(run)?;
-        Ok(Self { waiting, thread: Some(thread) })
+        Ok(Self { queue, thread: Some(thread) })
     }
 
-    /// Hands over what has ended. Never waits for the disk.
+    /// Moves completed requests from `ends` to the writer's queue. Never blocks on the disk.
     pub fn add(&self, ends: &mut Vec<views::Ended>) {
         if ends.is_empty() {
             return;
         }
-        let mut waiting = self.waiting.lock();
-        let first = waiting.ends.is_empty();
-        let room = MOST_WAITING.saturating_sub(waiting.ends.len()).min(ends.len());
-        waiting.lost += (ends.len() - room) as u64;
-        waiting.ends.extend(ends.drain(..room));
-        drop(waiting);
+        let mut queue = self.queue.lock();
+        let first = queue.ends.is_empty();
+        let room = MAX_QUEUED_ENTRIES.saturating_sub(queue.ends.len()).min(ends.len());
+        queue.lost += (ends.len() - room) as u64;
+        queue.ends.extend(ends.drain(..room));
+        drop(queue);
         ends.clear();
-        // It takes the rest by itself.
+        // Wake the writer only for the first entry. It checks for more before it parks again.
         if let Some(thread) = self.thread.as_ref().filter(|_| first) {
             thread.thread().unpark();
         }
     }
 
-    /// Lets the thread end once it has written everything; the handle is to be waited for.
+    /// Tells the thread to exit after writing all entries, and returns its handle for joining.
     pub fn finish(&mut self) -> Option<JoinHandle<()>> {
-        self.waiting.lock().over = true;
+        self.queue.lock().finished = true;
         let thread = self.thread.take()?;
         thread.thread().unpark();
         Some(thread)
@@ -106,30 +109,30 @@ impl Record {
 
 struct Writer {
     files: Files,
-    /// Ends that could not be written since that was last written.
+    /// Number of entries lost since the last successful write.
     lost: u64,
-    said: Option<Instant>,
+    last_error_log: Option<Instant>,
 }
 
 impl Writer {
-    fn run(mut self, shared: &Mutex<Waiting>) {
+    fn run(mut self, shared: &Mutex<Queue>) {
         loop {
-            let (ends, over) = {
-                let mut waiting = shared.lock();
-                self.lost += std::mem::take(&mut waiting.lost);
-                (std::mem::take(&mut waiting.ends), waiting.over)
+            let (ends, finished) = {
+                let mut queue = shared.lock();
+                self.lost += std::mem::take(&mut queue.lost);
+                (std::mem::take(&mut queue.ends), queue.finished)
             };
             if !ends.is_empty() {
                 self.write(&ends);
                 drop(ends);
             }
-            if over {
+            if finished {
                 return;
             }
             if shared.lock().ends.is_empty() {
                 std::thread::park();
             }
-            std::thread::sleep(TOGETHER);
+            std::thread::sleep(BATCH_INTERVAL);
         }
     }
 
@@ -143,7 +146,7 @@ impl Writer {
             let begun = text.len();
             match serde_json::to_writer(&mut text, &Ended::from(end)) {
                 Ok(()) => text.push(b'\n'),
-                // Writing to memory does not fail, and these are texts and numbers.
+                // Unreachable in practice: the entry has only strings and numbers, and is written to memory.
                 Err(_) => text.truncate(begun),
             }
         }
@@ -151,17 +154,25 @@ impl Writer {
         match result {
             Ok(()) if self.lost == 0 => {}
             Ok(()) => {
-                tracing::warn!("record: {} ended requests are missing in it", self.lost);
-                (self.lost, self.said) = (0, None);
+                tracing::warn!(
+                    "record: {} completed requests could not be written and are missing from the \
+                     request record",
+                    self.lost
+                );
+                (self.lost, self.last_error_log) = (0, None);
             }
             Err(error) => {
                 self.files.open = None;
                 self.lost += ends.len() as u64;
-                if self.said.is_none_or(|said| said.elapsed() > SAY_AGAIN) {
-                    self.said = Some(Instant::now());
+                if self
+                    .last_error_log
+                    .is_none_or(|last_error_log| last_error_log.elapsed() > ERROR_LOG_INTERVAL)
+                {
+                    self.last_error_log = Some(Instant::now());
                     let directory = self.files.settings.directory.display();
                     tracing::error!(
-                        "record: cannot write to {directory}: {error}; {} ends are lost",
+                        "record: cannot write to {directory}: {error}; {} completed requests were \
+                             not recorded",
                         self.lost
                     );
                 }
@@ -170,21 +181,21 @@ impl Writer {
     }
 }
 
-/// The file that is written to, and those before it.
+/// Manages the current record file and the rotation of older ones.
 struct Files {
     settings: Settings,
     fsname: String,
-    open: Option<Open>,
+    open: Option<OpenFile>,
 }
 
-struct Open {
+struct OpenFile {
     path: PathBuf,
     file: File,
     size: u64,
     begun: i64,
 }
 
-impl Open {
+impl OpenFile {
     fn at(path: PathBuf, begun: i64) -> io::Result<Self> {
         let mut options = OpenOptions::new();
         options.read(true).append(true).create(true).mode(0o640).custom_flags(libc::O_NOFOLLOW);
@@ -195,7 +206,7 @@ impl Open {
             file.seek(SeekFrom::Start(size - 1))?;
             file.read_exact(&mut last)?;
             if last != *b"\n" {
-                // A crash has cut the last line.
+                // Terminate a line that a crash truncated.
                 file.write_all(b"\n")?;
                 size += 1;
             }
@@ -203,10 +214,10 @@ impl Open {
         Ok(Self { path, file, size, begun })
     }
 
-    /// Writes whole lines or nothing.
+    /// Appends `text`, and truncates a partial write on failure.
     fn append(&mut self, text: &[u8]) -> io::Result<()> {
         if let Err(error) = self.file.write_all(text) {
-            // What is left of a line is ended when the file is opened again.
+            // If this fails too, the partial line is terminated when the file is reopened.
             let _ = self.file.set_len(self.size);
             return Err(error);
         }
@@ -214,8 +225,8 @@ impl Open {
         Ok(())
     }
 
-    /// Whether it is still what its path leads to: others may move or pack it.
-    fn is_there(&self) -> bool {
+    /// Returns whether the path still refers to the open file. Other programs may move or compress it.
+    fn is_at_path(&self) -> bool {
         let id = |metadata: std::fs::Metadata| (metadata.dev(), metadata.ino());
         match (std::fs::symlink_metadata(&self.path), self.file.metadata()) {
             (Ok(there), Ok(ours)) => id(there) == id(ours),
@@ -225,27 +236,28 @@ impl Open {
 }
 
 impl Files {
-    /// How long one file gets: so that some stay when the oldest goes.
+    /// Returns the size at which a file is rotated. It is a fraction of the total, so that deleting the
+    /// oldest file leaves several others.
     fn file_size(&self) -> u64 {
-        (self.settings.size / 8).min(FILE_SIZE)
+        (self.settings.size / 8).min(MAX_FILE_BYTES)
     }
 
-    /// The file to write to at this moment.
-    fn prepare(&mut self, now: i64) -> io::Result<&mut Open> {
+    /// Returns the file to write to at time `now`, rotating if necessary.
+    fn prepare(&mut self, now: i64) -> io::Result<&mut OpenFile> {
         let full = self.file_size();
-        let fits = |size: u64, begun: i64| size < full && now.saturating_sub(begun) < FILE_TIME;
-        let open = match self.open.take().filter(|open| fits(open.size, open.begun) && open.is_there()) {
+        let fits = |size: u64, begun: i64| size < full && now.saturating_sub(begun) < MAX_FILE_AGE_NS;
+        let open = match self.open.take().filter(|open| fits(open.size, open.begun) && open.is_at_path()) {
             Some(open) => open,
             None => {
                 let files = record::select(entries(&self.settings.directory)?, Some(&self.fsname));
                 let last = files.last().filter(|last| last.packed.is_none());
                 let size = |path: &Path| std::fs::symlink_metadata(path).map_or(u64::MAX, |file| file.len());
                 match last.filter(|last| fits(size(&last.path), last.begun)) {
-                    Some(last) => Open::at(last.path.clone(), last.begun)?,
+                    Some(last) => OpenFile::at(last.path.clone(), last.begun)?,
                     None => {
                         self.remove_old(&files);
                         let path = self.settings.directory.join(record::name(&self.fsname, now));
-                        Open::at(path, now)?
+                        OpenFile::at(path, now)?
                     }
                 }
             }
@@ -253,7 +265,7 @@ impl Files {
         Ok(self.open.insert(open))
     }
 
-    /// Makes room for one more file, and forgets what is too old.
+    /// Deletes files that are too old, and enough of the oldest files to leave space for a new one.
     fn remove_old(&self, files: &[record::RecordFile]) {
         let mut kept = self.file_size();
         for file in files.iter().rev() {
@@ -304,7 +316,7 @@ mod tests {
         Settings { directory: directory.join("record"), size, age: Duration::from_secs(86_400) }
     }
 
-    /// Writes ends with these cookies at some moment.
+    /// Records requests with these cookies as completed at time `at`.
     fn write(settings: &Settings, cookies: std::ops::Range<u64>, at: i64) {
         let mut record = Record::start(settings.clone(), "lus", Wall(at)).unwrap();
         for cookie in cookies {
@@ -324,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn each_end_is_a_line_that_strangers_cannot_read() {
+    fn each_completion_is_one_line_and_not_world_readable() {
         let dir = tempfile::tempdir().unwrap();
         let settings = settings(dir.path(), 1 << 30);
         write(&settings, 0..500, NOON);
@@ -335,7 +347,7 @@ mod tests {
         assert_eq!(ends.len(), 500);
         let mode = |path: &Path| std::fs::metadata(path).unwrap().permissions().mode() & 0o007;
         assert_eq!((mode(&settings.directory), mode(&settings.directory.join(&files[0].0))), (0, 0));
-        // The next run goes on behind a line that a crash has cut.
+        // The next run starts a new line after a line that a crash truncated.
         let path = settings.directory.join(&files[0].0);
         File::options().append(true).open(path).unwrap().write_all(b"{\"fid\":\"[0x4").unwrap();
         write(&settings, 500..501, NOON + SECOND);
@@ -345,32 +357,32 @@ mod tests {
     }
 
     #[test]
-    fn files_are_begun_each_day_and_old_ones_go() {
+    fn files_rotate_daily_and_old_ones_are_deleted() {
         let dir = tempfile::tempdir().unwrap();
         let settings = settings(dir.path(), 64 << 10);
         for day in 0..12 {
-            // About a full file each.
-            write(&settings, 0..30, NOON + day * FILE_TIME);
+            // Each iteration roughly fills one file.
+            write(&settings, 0..30, NOON + day * MAX_FILE_AGE_NS);
         }
         let files = read(&settings);
         let total: usize = files.iter().map(|(_, text)| text.len()).sum();
         assert!((2..12).contains(&files.len()) && total <= 64 << 10, "{} files, {total} bytes", files.len());
-        assert_eq!(files.last().unwrap().0, record::name("lus", NOON + 11 * FILE_TIME));
+        assert_eq!(files.last().unwrap().0, record::name("lus", NOON + 11 * MAX_FILE_AGE_NS));
     }
 
     #[test]
-    fn what_cannot_be_written_is_counted_in_the_record() {
+    fn lost_entries_are_counted_in_the_record() {
         let dir = tempfile::tempdir().unwrap();
         let settings = settings(dir.path(), 1 << 30);
         let files = Files { settings: settings.clone(), fsname: "lus".into(), open: None };
-        let mut writer = Writer { files, lost: 0, said: None };
+        let mut writer = Writer { files, lost: 0, last_error_log: None };
         writer.write(&[end(1, NOON), end(2, NOON)]);
-        assert_eq!(writer.lost, 2, "there is no directory");
+        assert_eq!(writer.lost, 2, "both entries must be lost while the directory is missing");
         std::fs::create_dir(&settings.directory).unwrap();
         writer.write(&[end(3, NOON)]);
         let text = &read(&settings)[0].1;
         assert!(text.starts_with("{\"lost\":2,") && text.lines().count() == 2, "{text}");
-        // Somebody moves the file away.
+        // Another program moves the file away.
         let path = settings.directory.join(&read(&settings)[0].0);
         std::fs::rename(&path, dir.path().join("moved")).unwrap();
         writer.write(&[end(4, NOON)]);
@@ -378,12 +390,12 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_does_not_answer_holds_nobody_up() {
-        let record = Record { waiting: Arc::default(), thread: None };
+    fn hung_disk_does_not_block_the_caller() {
+        let record = Record { queue: Arc::default(), thread: None };
         for _ in 0..3 {
-            record.add(&mut vec![end(1, NOON); MOST_WAITING / 2]);
+            record.add(&mut vec![end(1, NOON); MAX_QUEUED_ENTRIES / 2]);
         }
-        let waiting = record.waiting.lock();
-        assert_eq!((waiting.ends.len(), waiting.lost), (MOST_WAITING, MOST_WAITING as u64 / 2));
+        let queue = record.queue.lock();
+        assert_eq!((queue.ends.len(), queue.lost), (MAX_QUEUED_ENTRIES, MAX_QUEUED_ENTRIES as u64 / 2));
     }
 }

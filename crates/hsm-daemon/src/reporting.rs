@@ -1,6 +1,7 @@
-//! Reporting files: one line per event of a request, for the users who wait for it.
+//! Writes reporting files, which let users follow their requests: one line per event.
 //!
-//! They lie in Lustre, so writing may block for as long as an MDT is away: a thread of its own does it.
+//! The files are on Lustre, so a write can block while an MDT is unavailable. A dedicated thread therefore
+//! writes them.
 
 use std::io::{self, Write};
 use std::os::fd::{AsFd, OwnedFd};
@@ -12,15 +13,15 @@ use std::thread::JoinHandle;
 
 use rustix::fs::{AtFlags, Mode, OFlags};
 
-/// Lines that may wait for a file system that does not answer; later ones are dropped and counted.
-const MAX_WAITING: usize = 200_000;
+/// Maximum number of queued lines while the file system is blocked. Further lines are dropped and counted.
+const MAX_QUEUED_LINES: usize = 200_000;
 
 enum Job {
     Line { name: String, line: String },
     Remove { name: String },
 }
 
-/// Writes reporting files.
+/// Handle to the thread that writes reporting files.
 #[derive(Debug)]
 pub struct Reporting {
     jobs: Option<Sender<Job>>,
@@ -30,7 +31,8 @@ pub struct Reporting {
 }
 
 impl Reporting {
-    /// Opens the directory, which is created when it is missing, and starts the thread. `dir` is relative to `mount`.
+    /// Opens the directory `dir`, relative to `mount`, and starts the thread. Creates the directory if it is
+    /// missing.
     pub fn start(mount: &Path, dir: &str) -> io::Result<Self> {
         let dir_fd = open_dir(mount, dir)?;
         let (jobs, queue) = channel();
@@ -42,7 +44,7 @@ impl Reporting {
         Ok(Self { jobs: Some(jobs), waiting, dropped: 0, thread: Some(thread) })
     }
 
-    /// Appends a line, newline excluded, to the file `name`.
+    /// Appends `line` and a newline to the file `name`.
     pub fn line(&mut self, name: String, line: String) {
         self.send(Job::Line { name, line });
     }
@@ -53,10 +55,11 @@ impl Reporting {
     }
 
     fn send(&mut self, job: Job) {
-        if self.waiting.load(Ordering::Relaxed) >= MAX_WAITING {
-            if self.dropped.is_multiple_of(MAX_WAITING as u64) {
+        if self.waiting.load(Ordering::Relaxed) >= MAX_QUEUED_LINES {
+            if self.dropped.is_multiple_of(MAX_QUEUED_LINES as u64) {
                 tracing::warn!(
-                    "reporting: {MAX_WAITING} lines wait for the file system, later ones are dropped ({} so far)",
+                    "reporting: the file system is too slow and {MAX_QUEUED_LINES} lines are queued; \
+                         dropping new lines ({} dropped so far)",
                     self.dropped
                 );
             }
@@ -69,7 +72,7 @@ impl Reporting {
         }
     }
 
-    /// Lets the thread end once it has written everything; the handle is to be waited for.
+    /// Tells the thread to exit after writing all lines, and returns its handle for joining.
     pub fn finish(&mut self) -> Option<JoinHandle<()>> {
         self.jobs = None;
         self.thread.take()
@@ -93,7 +96,7 @@ fn write_all(dir_fd: &OwnedFd, dir: &str, queue: &Receiver<Job>, waiting: &Atomi
         match job {
             Job::Line { name, mut line } => {
                 line.push('\n');
-                // Lines for one file that wait together are written together.
+                // Combine consecutive queued lines for the same file into one write.
                 while line.len() < 1 << 16 {
                     match queue.try_recv() {
                         Ok(Job::Line { name: same, line: more }) if same == name => {

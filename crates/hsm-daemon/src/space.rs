@@ -1,4 +1,4 @@
-//! Looks now and then how full the file system is.
+//! Periodically measures the file system's space usage.
 
 use std::io;
 use std::time::Duration;
@@ -6,30 +6,31 @@ use std::time::Duration;
 use coordinatool_lustre::link::CurrentMount;
 use coordinatool_lustre::mount::Mount;
 
-const EVERY: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Starts a thread that tells the percentage in use. It has one of its own because the call waits while a target is away.
-pub fn watch(mount: CurrentMount, tell: impl Fn(u8) + Send + 'static) -> io::Result<()> {
+/// Starts a thread that periodically passes the used percentage to `on_result`. A separate thread is needed
+/// because `statvfs` blocks while a Lustre target is unavailable.
+pub fn watch(mount: CurrentMount, on_result: impl Fn(u8) + Send + 'static) -> io::Result<()> {
     let run = move || {
         loop {
             match used(&mount.get()) {
-                Ok(percent) => tell(percent),
-                Err(error) => tracing::warn!("cannot see how full the file system is: {error}"),
+                Ok(percent) => on_result(percent),
+                Err(error) => tracing::warn!("cannot read the file system's space usage: {error}"),
             }
-            std::thread::sleep(EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
     };
     std::thread::Builder::new().name("space".into()).spawn(run)?;
     Ok(())
 }
 
-/// The percentage in use now. Waits while a target is away.
+/// Returns the percentage of space in use. Blocks while a Lustre target is unavailable.
 pub fn used(mount: &Mount) -> io::Result<u8> {
     let found = rustix::fs::fstatvfs(mount.root())?;
     Ok(percent(found.f_blocks, found.f_bfree, found.f_bavail))
 }
 
-/// Percent in use, rounded up, as `df` counts: of what users may have.
+/// Computes the used percentage as `df` does: rounded up, and excluding reserved blocks.
 fn percent(blocks: u64, free: u64, available: u64) -> u8 {
     let used = blocks.saturating_sub(free);
     let all = used.saturating_add(available);

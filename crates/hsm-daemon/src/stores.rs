@@ -1,4 +1,4 @@
-//! Which store is used, and what it hands over at start.
+//! Selects and opens the store, and recovers its requests at startup.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -13,45 +13,41 @@ use coordinatool_hsm_store::{EmbeddedStore, PART, Recovered, Store, StoreError, 
 use super::config::{Redis, RedisServer, Settings, StoreKind};
 use crate::config;
 
-/// Longest password, in bytes.
-const PASSWORD: u64 = 4096;
-/// Where changes wait for redis, below the state directory.
-const SPILL: &str = "redis-spill";
-/// In there: which server an earlier run used.
-const USED: &str = "used";
+/// Size limit of the password file.
+const MAX_PASSWORD_FILE_BYTES: u64 = 4096;
+/// Subdirectory of the state directory that buffers changes while redis is unavailable.
+const SPILL_DIR: &str = "redis-spill";
+/// File in the spill directory that names the redis server that a previous run used.
+const USED_MARKER_FILE: &str = "used";
 
-/// Why there is no store.
+/// An error from opening the store.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The embedded store, or what redis holds.
-    #[error("{0} (`--state-dir DIR` puts files elsewhere, `--store none` does without a store)")]
+    /// The journal or the data in redis cannot be used.
+    #[error(
+        "{0} (use `--state-dir DIR` to select another directory, or `--store none` to run without a \
+         store)"
+    )]
     Store(#[from] StoreError),
-    /// The server cannot be reached, or refuses us.
+    /// The redis server is unreachable or rejects the connection.
     #[error("{server}: {reason}; {advice}")]
     Redis {
-        /// Which server.
         server: String,
-        /// What it says.
         reason: String,
-        /// What can be done.
+        /// How to fix the problem.
         advice: &'static str,
     },
-    /// The file with its password.
+    /// The redis password file cannot be used.
     #[error("redis_password_file {path}: {reason}")]
-    Password {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong with it.
-        reason: String,
-    },
+    Password { path: PathBuf, reason: String },
 }
 
-/// Where the embedded store is, and the spill of redis.
+/// Returns the directory for the journal and the redis spill files.
 fn state_dir(settings: &Settings, fsname: &str) -> PathBuf {
     if let Some(dir) = &settings.state_dir {
         return dir.clone();
     }
-    // Of several directories the service manager made, the first is ours.
+    // If the service manager lists several directories, use the first.
     let given = std::env::var_os("STATE_DIRECTORY")
         .and_then(|dirs| std::env::split_paths(&dirs).next())
         .filter(|dir| dir.is_absolute());
@@ -60,11 +56,10 @@ fn state_dir(settings: &Settings, fsname: &str) -> PathBuf {
     })
 }
 
-/// An open store that was not read yet.
+/// A store that is open but not recovered yet.
 pub struct Opened {
-    /// The store.
     pub store: Box<dyn Store>,
-    /// The directory of an embedded store whose requests are to be moved into it.
+    /// Directory of a journal whose requests must be migrated into `store`.
     pub embedded: Option<PathBuf>,
 }
 
@@ -74,14 +69,14 @@ impl std::fmt::Debug for Opened {
     }
 }
 
-/// Opens the store that the settings ask for; `None` for none.
+/// Opens the configured store. Returns `None` for `store none`.
 ///
 /// # Errors
-/// When it cannot be used.
+/// Fails if the store cannot be used.
 pub fn open(settings: &Settings, fsname: &str) -> Result<Option<Opened>, OpenError> {
     let state = state_dir(settings, fsname);
     let embedded = || -> Result<_, OpenError> {
-        forget_redis(&state);
+        warn_about_previous_redis(&state);
         let store = EmbeddedStore::open(&state)?;
         Ok(Some(Opened { store: Box::new(store), embedded: None }))
     };
@@ -90,26 +85,27 @@ pub fn open(settings: &Settings, fsname: &str) -> Result<Option<Opened>, OpenErr
         (StoreKind::Embedded, _) | (StoreKind::Auto, Redis::Disabled) => embedded(),
         (StoreKind::Redis, _) | (StoreKind::Auto, Redis::Configured) => {
             open_redis(settings, fsname, &state)?.map(Some).map_err(|error| {
-                let advice =
-                    "start it, or set `redis_host` to nothing to keep requests in files of this node";
+                let advice = "start redis, or set `redis_host` to an empty value to store requests in a \
+                         local journal";
                 refused(settings, &error, advice)
             })
         }
         (StoreKind::Auto, Redis::Unset) => match open_redis(settings, fsname, &state)? {
             Ok(opened) => Ok(Some(opened)),
             Err(error) if !redis::nobody_listens(&error) => {
-                let advice = "set `redis_user` and `redis_password_file`, or set `redis_host` to nothing to do without";
+                let advice = "set `redis_user` and `redis_password_file`, or set `redis_host` to an empty value \
+                     to run without redis";
                 Err(refused(settings, &error, advice))
             }
-            Err(error) if state.join(SPILL).join(USED).exists() => {
-                let advice = "an earlier run kept requests there: start it, or set `redis_host` to nothing to leave \
-                              them where they are";
+            Err(error) if state.join(SPILL_DIR).join(USED_MARKER_FILE).exists() => {
+                let advice = "a previous run stored requests in this redis: start redis, or set `redis_host` to \
+                     an empty value to run without those requests";
                 Err(refused(settings, &error, advice))
             }
             Err(error) => {
                 tracing::warn!(
-                    "no redis at {}:{} ({error}), and `redis_host` is not set: requests are kept in files of this node \
-                     (set `redis_host` to nothing to silence this)",
+                    "no redis at {}:{} ({error}) and `redis_host` is not set; storing requests in \
+                         a local journal (set `redis_host` to an empty value to silence this warning)",
                     settings.redis_server.host,
                     settings.redis_server.port
                 );
@@ -135,54 +131,60 @@ fn open_redis(
     let shown = server.to_string();
     let run = coordinatool_system::random().map_err(|source| StoreError::Io {
         store: shown.clone(),
-        context: "no random number".to_owned(),
+        context: "cannot generate a random run id".to_owned(),
         source,
     })?;
     let options = redis::Options { server, namespace, fsname: fsname.to_owned(), run };
-    let spill = state.join(SPILL);
+    let spill = state.join(SPILL_DIR);
     Ok(RedisStore::open(options, &spill)?.map(|store| {
-        if let Err(error) = std::fs::write(spill.join(USED), format!("{shown}\n")) {
-            tracing::debug!("{}: {error}", spill.display());
+        if let Err(error) = std::fs::write(spill.join(USED_MARKER_FILE), format!("{shown}\n")) {
+            tracing::debug!("cannot record the redis server in {}: {error}", spill.display());
         }
         Opened { store: Box::new(store), embedded: Some(state.to_owned()) }
     }))
 }
 
-/// Says once that requests may be left in a redis that is not used any more.
-fn forget_redis(state: &Path) {
-    let used = state.join(SPILL).join(USED);
+/// Warns once that a redis server that is no longer used may still contain requests.
+fn warn_about_previous_redis(state: &Path) {
+    let used = state.join(SPILL_DIR).join(USED_MARKER_FILE);
     let Ok(server) = std::fs::read_to_string(&used) else { return };
     tracing::warn!(
-        "an earlier run kept requests in {}: they are not read now; to move them, start with `store redis` once, lock, and \
-         let them end",
+        "a previous run stored requests in {}, which this run does not read; to finish those \
+             requests, start once with `store redis`, run `ctool hsm lock` and let them complete",
         server.trim_end()
     );
     let _ = std::fs::remove_file(used);
 }
 
-/// The first line of a file that nobody else may read.
+/// Returns the first line of the password file. Rejects a file that the group or others can access.
 pub(super) fn read_password(path: &Path) -> Result<String, OpenError> {
     let wrong = |reason: String| OpenError::Password { path: path.to_owned(), reason };
     let failed = |error: io::Error| wrong(error.to_string());
     let file = std::fs::File::open(path).map_err(failed)?;
     let (mode, len) = file.metadata().map(|about| (about.mode(), about.len())).map_err(failed)?;
-    let text = io::read_to_string(io::Read::take(file, PASSWORD)).map_err(failed)?;
+    let text = io::read_to_string(io::Read::take(file, MAX_PASSWORD_FILE_BYTES)).map_err(failed)?;
     if mode & 0o077 != 0 {
-        return Err(wrong(format!("others may read it (mode {:o}): chmod 600", mode & 0o777)));
+        return Err(wrong(format!(
+            "the file is accessible to other users (mode {:o}); run chmod 600 on it",
+            mode & 0o777
+        )));
     }
-    if len >= PASSWORD {
-        return Err(wrong(format!("longer than {PASSWORD} bytes")));
+    if len >= MAX_PASSWORD_FILE_BYTES {
+        return Err(wrong(format!(
+            "the file is too long; it must be shorter than {MAX_PASSWORD_FILE_BYTES} bytes"
+        )));
     }
     match text.lines().next() {
         Some(password) if !password.is_empty() => Ok(password.to_owned()),
-        _ => Err(wrong("its first line is empty".to_owned())),
+        _ => Err(wrong("the first line is empty; it must contain the password".to_owned())),
     }
 }
 
-/// Reads what an earlier run left and hands it over in parts, [`Event::RecoveryEnded`] at the end. `take` says whether it goes on.
+/// Recovers the stored requests and passes them to `take` in parts, followed by [`Event::RecoveryEnded`].
+/// Stops early if `take` returns `false`.
 ///
 /// # Errors
-/// Of the store.
+/// Fails if the store cannot be read.
 pub fn read(
     store: &mut dyn Store,
     embedded: Option<&Path>,
@@ -200,11 +202,11 @@ pub fn read(
         wanted
     })?;
     for place in &found.quarantined {
-        tracing::error!("{}: a damaged record was set aside: {place}", store.describe());
+        tracing::error!("{}: skipped a damaged record and set it aside: {place}", store.describe());
     }
     if found.requests > 0 || !found.quarantined.is_empty() {
         tracing::warn!(
-            "{}: {} requests recovered, {} records set aside",
+            "{}: {} requests recovered, {} damaged records set aside",
             store.describe(),
             found.requests,
             found.quarantined.len()
@@ -212,7 +214,7 @@ pub fn read(
     }
     let mut notes = store.take_notes();
     if let Some(directory) = adopt {
-        adopt_embedded(directory, store, &mut kept, &mut notes)?;
+        migrate_journal(directory, store, &mut kept, &mut notes)?;
         let mut kept = kept.into_iter();
         while wanted && kept.len() > 0 {
             let requests = kept.by_ref().take(PART).collect();
@@ -226,8 +228,9 @@ pub fn read(
     Ok(())
 }
 
-/// Moves what an embedded store has into `store`: an earlier run had no redis.
-fn adopt_embedded(
+/// Migrates the requests and notes of a local journal into `store`. The journal is left over from a run
+/// without redis.
+fn migrate_journal(
     directory: &Path,
     store: &mut dyn Store,
     requests: &mut Vec<Recovered>,
@@ -240,7 +243,7 @@ fn adopt_embedded(
     if !left.is_empty() || !left_notes.is_empty() {
         let known: BTreeSet<_> = requests.iter().map(|(item, _)| item.key()).collect();
         let known_notes: BTreeSet<_> = notes.iter().map(|(name, _)| name.clone()).collect();
-        tracing::warn!("{}: {} requests go to {}", embedded.describe(), left.len(), store.describe());
+        tracing::warn!("{}: migrating {} requests to {}", embedded.describe(), left.len(), store.describe());
         let mut put = Vec::new();
         let mut remove = Vec::new();
         for (item, mover) in left {
@@ -276,7 +279,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_is_read_only_from_a_file_that_nobody_else_may_read() {
+    fn password_file_must_be_private() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("password");
         let read = |text: &str, mode: u32| {
@@ -287,7 +290,7 @@ mod tests {
         assert_eq!(read("secret word\nmore\n", 0o600), Ok("secret word".to_owned()));
         assert_eq!(read("x", 0o400), Ok("x".to_owned()));
         for (text, mode, want) in
-            [("x", 0o640, "chmod 600"), ("\nx", 0o600, "empty"), (&"x".repeat(5000), 0o600, "longer")]
+            [("x", 0o640, "chmod 600"), ("\nx", 0o600, "empty"), (&"x".repeat(5000), 0o600, "too long")]
         {
             let error = read(text, mode).unwrap_err();
             assert!(error.contains(want) && !error.contains("xx"), "{error}");

@@ -1,4 +1,4 @@
-//! A peer's socket, with TLS around it or not, that never waits.
+//! A non-blocking peer socket with optional TLS.
 
 use std::cell::RefCell;
 use std::io::{self, Read, Write};
@@ -9,10 +9,10 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::io::Interest;
 use tokio::net::{TcpStream, UnixStream};
 
-/// Bytes that are encrypted at a time: what is encrypted and not sent costs memory.
-const SLICE: usize = 64 << 10;
+/// Maximum plaintext to encrypt per write. This bounds the memory for encrypted data that is not sent yet.
+const MAX_TLS_WRITE_BYTES: usize = 64 << 10;
 
-/// What carries a connection.
+/// The byte stream of one connection.
 #[derive(Debug)]
 pub struct Transport {
     socket: Socket,
@@ -28,10 +28,11 @@ enum Socket {
 #[derive(Debug)]
 struct Tls {
     session: Box<ServerConnection>,
-    /// The session may hold bytes that came and were not read.
-    holds: bool,
-    /// The peer has said goodbye: what follows the bytes that came is the end, and the socket need not tell it.
-    ended: bool,
+    /// The session may have buffered plaintext that has not been read.
+    has_buffered_input: bool,
+    /// The peer has sent `close_notify`. EOF follows the buffered data, even if the socket does not become
+    /// readable again.
+    peer_closed: bool,
 }
 
 impl Socket {
@@ -41,7 +42,8 @@ impl Socket {
             Self::Unix(stream) => stream.try_read(buffer),
         };
         if matches!(result, Ok(count) if count > 0 && count < buffer.len()) {
-            // All is read: whatever comes, and the end, is told anew, so that nobody has to look in vain before waiting.
+            // A short read has drained the socket. Clear tokio's readiness flag to avoid a read that would
+            // only return `WouldBlock`. New data or EOF sets the flag again.
             let nothing_left = || Err::<(), _>(io::ErrorKind::WouldBlock.into());
             let _ = match self {
                 Self::Tcp(stream) => stream.try_io(Interest::READABLE, nothing_left),
@@ -76,23 +78,27 @@ impl Write for &Socket {
 }
 
 impl Transport {
-    /// In the clear.
+    /// Wraps an unencrypted TCP connection.
     pub fn plain(stream: TcpStream) -> Self {
         Self { socket: Socket::Tcp(stream), tls: None }
     }
 
-    /// On this host.
+    /// Wraps a Unix socket connection.
     pub fn local(stream: UnixStream) -> Self {
         Self { socket: Socket::Unix(stream), tls: None }
     }
 
-    /// After the handshake. The peer's first message may have come with its end, and so may its goodbye.
+    /// Wraps a TLS connection after its handshake. The session may already contain the peer's first message
+    /// and its `close_notify`.
     pub fn tls(stream: TcpStream, mut session: Box<ServerConnection>) -> Self {
-        let ended = session.process_new_packets().is_ok_and(|state| state.peer_has_closed());
-        Self { socket: Socket::Tcp(stream), tls: Some(RefCell::new(Tls { session, holds: true, ended })) }
+        let peer_closed = session.process_new_packets().is_ok_and(|state| state.peer_has_closed());
+        Self {
+            socket: Socket::Tcp(stream),
+            tls: Some(RefCell::new(Tls { session, has_buffered_input: true, peer_closed })),
+        }
     }
 
-    /// Waits until something came.
+    /// Waits until the socket is readable.
     pub async fn readable(&self) -> io::Result<()> {
         match &self.socket {
             Socket::Tcp(stream) => stream.readable().await,
@@ -100,7 +106,7 @@ impl Transport {
         }
     }
 
-    /// Waits until something can be sent.
+    /// Waits until the socket is writable.
     pub async fn writable(&self) -> io::Result<()> {
         match &self.socket {
             Socket::Tcp(stream) => stream.writable().await,
@@ -108,39 +114,42 @@ impl Transport {
         }
     }
 
-    /// Whether there may be something to read that came before, so that waiting for more is wrong.
+    /// Returns whether TLS may have buffered input. If so, the caller must read instead of waiting for the
+    /// socket.
     pub fn holds_input(&self) -> bool {
-        self.tls.as_ref().is_some_and(|tls| tls.borrow().holds)
+        self.tls.as_ref().is_some_and(|tls| tls.borrow().has_buffered_input)
     }
 
-    /// Whether something that was taken is not sent yet.
+    /// Returns whether TLS has buffered output that is not sent yet.
     pub fn holds_output(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.borrow().session.wants_write())
     }
 
-    /// Reads what is there; `WouldBlock` when that is nothing, 0 at the end.
+    /// Reads the available data. Returns 0 at EOF.
     ///
     /// # Errors
-    /// As the socket's; `InvalidData` for what is no TLS.
+    /// Returns `WouldBlock` if no data is available, `InvalidData` for a TLS protocol error, or the socket's
+    /// error.
     pub fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
         let Some(tls) = &self.tls else { return self.socket.try_read(buffer) };
         let mut tls = tls.borrow_mut();
         loop {
             match tls.session.reader().read(buffer) {
                 Ok(length) => {
-                    tls.holds = tls.ended || length == buffer.len();
+                    tls.has_buffered_input = tls.peer_closed || length == buffer.len();
                     return Ok(length);
                 }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => tls.holds = false,
-                // The peer went without a goodbye, as all do that are killed. Messages have their own ends.
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => tls.has_buffered_input = false,
+                // The peer closed without `close_notify`, as every killed process does. Messages are
+                // self-delimiting, so truncation is still detected.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(0),
                 Err(error) => return Err(error),
             }
             tls.session.read_tls(&mut &self.socket)?;
             match tls.session.process_new_packets() {
-                Ok(state) => tls.ended = state.peer_has_closed(),
+                Ok(state) => tls.peer_closed = state.peer_has_closed(),
                 Err(error) => {
-                    // Tell the peer why, if it listens.
+                    // Try to send the TLS alert to the peer.
                     let _ = tls.session.write_tls(&mut &self.socket);
                     return Err(io::Error::new(io::ErrorKind::InvalidData, error));
                 }
@@ -148,24 +157,25 @@ impl Transport {
         }
     }
 
-    /// Takes some bytes to send; `WouldBlock` when there is no room.
+    /// Writes a prefix of `bytes` and returns its length.
     ///
     /// # Errors
-    /// As the socket's.
+    /// Returns `WouldBlock` if the send buffer is full, or the socket's error.
     pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         let Some(tls) = &self.tls else { return self.socket.try_write(bytes) };
         if self.flush()? {
             return Err(io::ErrorKind::WouldBlock.into());
         }
-        let written = tls.borrow_mut().session.writer().write(&bytes[..bytes.len().min(SLICE)])?;
+        let written =
+            tls.borrow_mut().session.writer().write(&bytes[..bytes.len().min(MAX_TLS_WRITE_BYTES)])?;
         self.flush()?;
         Ok(written)
     }
 
-    /// Sends what was taken before. Returns whether some of it is left.
+    /// Sends buffered TLS output. Returns whether some of it remains.
     ///
     /// # Errors
-    /// As the socket's.
+    /// Returns the socket's error.
     pub fn flush(&self) -> io::Result<bool> {
         let Some(tls) = &self.tls else { return Ok(false) };
         let mut tls = tls.borrow_mut();
@@ -180,19 +190,19 @@ impl Transport {
         Ok(false)
     }
 
-    /// Says goodbye, as far as there is room.
+    /// Sends the TLS `close_notify` alert if that is possible without blocking.
     pub fn close(&self) {
         if let Some(tls) = &self.tls {
             tls.borrow_mut().session.send_close_notify();
-            // The connection ends either way.
+            // Ignore errors, because the connection is closing anyway.
             let _ = self.flush();
         }
     }
 
-    /// Sets how soon a peer that is silent below TCP counts as dead.
+    /// Sets `TCP_NODELAY`, and the TCP keepalive and user timeout that detect a dead peer.
     ///
     /// # Errors
-    /// As setting the options.
+    /// Fails if a socket option cannot be set.
     pub fn tune(&self, dead_after: Duration, idle: Duration, interval: Duration) -> io::Result<()> {
         let Socket::Tcp(stream) = &self.socket else { return Ok(()) };
         let socket = SockRef::from(stream);

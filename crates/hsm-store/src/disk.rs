@@ -1,4 +1,4 @@
-//! Segments as files of a directory that one daemon has for itself.
+//! Stores journal segments as files in a directory that is locked by one daemon.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -14,13 +14,13 @@ use super::segments::{Segments, is_full};
 const PREFIX: &str = "journal-";
 const UNFINISHED: &str = "unfinished";
 
-/// The directory, locked for as long as this lives.
+/// A directory of segments, which stays locked until this is dropped.
 #[derive(Debug)]
 pub struct DirSegments {
     path: PathBuf,
     directory: File,
     files: BTreeMap<u32, File>,
-    /// Held for its lock.
+    /// Kept open to hold the directory lock.
     _lock: File,
 }
 
@@ -30,15 +30,18 @@ fn private_file() -> OpenOptions {
     options
 }
 
-/// Opens a directory for one daemon alone, and makes it if it is missing. Only its owner may look into it. The second file
-/// is the lock, which is held as long as it is open.
+/// Opens and locks a directory, creating it if necessary, and restricts it to its owner. Returns the
+/// directory and the lock file. The lock is held while that file is open.
 ///
 /// # Errors
-/// With [`io::ErrorKind::WouldBlock`] if another process has it.
+/// Fails with [`io::ErrorKind::WouldBlock`] if another process holds the lock.
 pub fn open_private(path: &Path) -> io::Result<(File, File)> {
     let mut lock = lock_directory(path, |lock| {
         let holder = read_up_to(lock, 20).unwrap_or_default();
-        format!("in use by process {}; two daemons cannot share it", String::from_utf8_lossy(&holder).trim())
+        format!(
+            "in use by process {}; two daemons cannot share this directory",
+            String::from_utf8_lossy(&holder).trim()
+        )
     })?;
     let directory = File::open(path)?;
     let mode = directory.metadata()?.permissions().mode();
@@ -47,20 +50,20 @@ pub fn open_private(path: &Path) -> io::Result<(File, File)> {
     }
     lock.set_len(0)?;
     match writeln!(lock, "{}", std::process::id()) {
-        // Only for people to read: a full disk is no reason not to start.
+        // The pid in the lock file is only informational, so a full disk must not prevent the start.
         Err(error) if !is_full(&error) => Err(error),
         _ => Ok((directory, lock)),
     }
 }
 
 impl DirSegments {
-    /// Whether there are segments in a directory.
+    /// Returns whether the directory contains any segment.
     pub fn is_at(path: &Path) -> bool {
         let mut entries = fs::read_dir(path).into_iter().flatten().flatten();
         entries.any(|entry| entry.file_name().to_str().is_some_and(|name| name.starts_with(PREFIX)))
     }
 
-    /// Opens a directory, and makes it if it is missing. Only its owner may look into it (0700, files 0600).
+    /// Opens a directory, creating it if necessary. Only the owner has access (directory 0700, files 0600).
     ///
     /// Fails with [`io::ErrorKind::WouldBlock`] if another process has it open.
     pub fn open(path: &Path) -> io::Result<Self> {
@@ -90,8 +93,8 @@ impl DirSegments {
     }
 }
 
-/// Reserves room. Where the file system cannot (ZFS, NFS before 4.2), zeros are written, which is as good unless it
-/// copies on write.
+/// Preallocates disk space. Without `fallocate` support (ZFS, NFS before 4.2), writes zeros instead, which is
+/// equivalent except on copy-on-write file systems.
 fn reserve(file: &File, size: u64) -> io::Result<()> {
     match rustix::fs::fallocate(file, FallocateFlags::empty(), 0, size) {
         Ok(()) => Ok(()),
@@ -126,7 +129,7 @@ impl Segments for DirSegments {
             Ok(file)
         })();
         if made.is_err() {
-            // Nothing to be done about a failure here: the next start tries again.
+            // Ignore errors, because the next start also removes this file.
             let _ = fs::remove_file(&unfinished);
         }
         self.files.insert(id, made?);
@@ -135,8 +138,9 @@ impl Segments for DirSegments {
 
     fn size(&mut self, id: u32) -> io::Result<u32> {
         let size = self.file(id)?.metadata()?.len();
-        u32::try_from(size)
-            .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "segment of 4 GiB or more"))
+        u32::try_from(size).map_err(|_| {
+            io::Error::new(io::ErrorKind::InvalidData, "the segment file is too large (4 GiB or more)")
+        })
     }
 
     fn read(&mut self, id: u32, offset: u32, buffer: &mut [u8]) -> io::Result<usize> {

@@ -1,5 +1,5 @@
-//! The embedded store: a [`Journal`] in a directory of its own. For one node; a site whose coordinator itself fails over
-//! uses redis.
+//! The embedded store: a [`Journal`] in a dedicated directory. It serves a single host. Sites where the
+//! coordinator itself fails over use redis instead.
 
 use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
 use coordinatool_hsm_protocol::store_op::StoreOp;
@@ -9,48 +9,54 @@ use super::segments::Segments;
 use super::{Recovery, Store, StoreError};
 use crate::notes;
 
-/// Bytes of a segment: about 50,000 requests. At least three are kept: one in use and two empty ones.
+/// Size of a segment, enough for about 50,000 requests. There are at least three segments: the active one and
+/// two empty spares.
 pub const SEGMENT_BYTES: u32 = 8 << 20;
 
-/// The store, on a real disk or on a simulated one.
+/// The journal-based store, on a real or a simulated disk.
 #[derive(Debug)]
 pub struct EmbeddedStore<S> {
     journal: Journal<S>,
-    /// Read at recovery, until they are taken.
+    /// Notes found during recovery, kept until `take_notes` is called.
     notes: Vec<(String, String)>,
 }
 
 impl<S: Segments> EmbeddedStore<S> {
-    /// A store on any disk. The seed must differ from run to run, except in simulations.
+    /// Creates a store on the given disk. The seed must be different in each run, except in simulations.
     pub fn on(disk: S, options: JournalOptions) -> Self {
         Self { journal: Journal::new(disk, options), notes: Vec::new() }
     }
 
-    /// The journal, to inject faults.
+    /// Returns the journal, for fault injection.
     pub fn journal_mut(&mut self) -> &mut Journal<S> {
         &mut self.journal
     }
 
-    /// Takes the disk out, as a crash would leave it.
+    /// Returns the disk without flushing, as after a crash.
     pub fn into_disk(self) -> S {
         self.journal.into_disk()
     }
 }
 
 impl EmbeddedStore<super::disk::DirSegments> {
-    /// Whether there is a store in a directory.
+    /// Returns whether the directory contains an embedded store.
     pub fn is_at(path: &std::path::Path) -> bool {
         super::disk::DirSegments::is_at(path)
     }
 
-    /// Opens the store in a directory, which is made if it is missing (0700, files 0600) and locked against other daemons.
+    /// Opens the store in a directory and locks it against other daemons. Creates the directory if necessary
+    /// (mode 0700, files 0600).
     pub fn open(path: &std::path::Path) -> Result<Self, StoreError> {
         use std::hash::{BuildHasher, Hasher};
 
         let disk = super::disk::DirSegments::open(path).map_err(|source| {
-            StoreError::of_system(format!("embedded store {}", path.display()), "cannot be opened", source)
+            StoreError::from_io(
+                format!("embedded store {}", path.display()),
+                "cannot open the directory",
+                source,
+            )
         })?;
-        // Each `RandomState` of the standard library has random keys.
+        // Each `RandomState` has random keys, so its hash is a random seed.
         let seed = std::hash::RandomState::new().build_hasher().finish();
         Ok(Self::on(disk, JournalOptions { segment_bytes: SEGMENT_BYTES, seed }))
     }
@@ -58,8 +64,8 @@ impl EmbeddedStore<super::disk::DirSegments> {
 
 impl<S: Segments + Send> Store for EmbeddedStore<S> {
     fn recover(&mut self, found: &mut dyn FnMut(ActionItem, Option<String>)) -> Result<Recovery, StoreError> {
-        // Assignments are durable before a mover sees them, so what has none is nobody's, whatever way the last run
-        // ended: nothing is suspect.
+        // An assignment is durable before the mover receives the request. A request without an assignment is
+        // therefore not running, even after a crash, and recovery is never suspect.
         let notes = &mut self.notes;
         let mut recovery = self.journal.recover(&mut |item, mover| match notes::from_item(item) {
             Ok((name, value)) => notes.push((name, value)),

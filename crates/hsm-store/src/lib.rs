@@ -1,10 +1,11 @@
-//! Persistence behind one trait: the embedded store and none; redis speaks the same trait.
+//! Persistent storage of HSM requests. The [`Store`] trait is implemented by the local journal (the embedded
+//! store), by redis, and by a store that keeps nothing.
 //!
-//! The shell runs a [`Store`] on a thread of its own: it appends the operations of many calls of the coordinator, makes
-//! them durable with one [`Store::sync`], and only then lets their consequences be seen.
+//! The daemon runs a [`Store`] on a dedicated thread. It appends the operations from many coordinator events,
+//! makes them durable with one [`Store::sync`], and only then releases their effects.
 //!
-//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
-//! stable names.
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
+//! has the stable names.
 
 pub mod disk;
 pub mod embedded;
@@ -27,25 +28,25 @@ use coordinatool_hsm_protocol::store_op::StoreOp;
 pub use embedded::EmbeddedStore;
 pub use none::NoStore;
 
-/// A request that an earlier run left, and the mover it is assigned to.
+/// A request recovered from a previous run, and the mover that it is assigned to.
 pub type Recovered = (ActionItem, Option<String>);
 
-/// Requests in a part of [`Store::recover_in_parts`].
+/// Number of requests per part in [`Store::recover_in_parts`].
 pub const PART: usize = 1000;
 
-/// Keeps requests and assignments across crashes.
+/// Stores requests and their assignments to movers, so that they survive a crash.
 pub trait Store: Send {
-    /// Reads what an earlier run left, in the order in which it was first admitted. A damaged record is set aside, counted
-    /// in the summary and logged; it never prevents a start.
+    /// Passes the requests of the previous run to `found`, in the order in which they were first accepted. A
+    /// damaged record is set aside, logged and listed in the result; it never prevents a start.
     fn recover(&mut self, found: &mut dyn FnMut(ActionItem, Option<String>)) -> Result<Recovery, StoreError>;
 
-    /// The same in parts, each as early as can be, and with it whether its requests are suspect ([`Recovery::suspect`]). No
-    /// more are given once `take` has returned `false`.
+    /// Like [`Store::recover`], but delivers the requests in parts as early as possible. The second argument
+    /// of `take` is [`Recovery::suspect`]. Delivery stops once `take` returns `false`.
     fn recover_in_parts(
         &mut self,
         take: &mut dyn FnMut(Vec<Recovered>, bool) -> bool,
     ) -> Result<Recovery, StoreError> {
-        // Whether the requests are suspect is known when all are read.
+        // `suspect` is only known after all requests have been read, so buffer the parts.
         let mut parts: Vec<Vec<Recovered>> = Vec::new();
         let recovery = self.recover(&mut |item, mover| match parts.last_mut() {
             Some(part) if part.len() < PART => part.push((item, mover)),
@@ -55,134 +56,139 @@ pub trait Store: Send {
         Ok(recovery)
     }
 
-    /// Takes operations, all or none. They are durable only after the next [`Store::sync`].
+    /// Appends all of the operations or none of them. They become durable with the next [`Store::sync`].
     fn append(&mut self, ops: &[StoreOp]) -> Result<(), StoreError>;
 
-    /// The same, for a store that keeps them until it is synced: without copying.
+    /// Like [`Store::append`], but avoids a copy in stores that buffer operations until the sync.
     fn append_shared(&mut self, ops: &Arc<Vec<StoreOp>>) -> Result<(), StoreError> {
         self.append(ops)
     }
 
-    /// Makes everything appended so far durable. Not while a sync that was begun is under way.
+    /// Makes all appended operations durable. Must not be called while a sync from [`Store::begin_sync`] is
+    /// in flight.
     fn sync(&mut self) -> Result<(), StoreError>;
 
-    /// Begins to make everything appended so far durable. Syncs are done in the order in which they were begun; returns how
-    /// many are done now that were not before. Here as in [`Store::go_on`] an error says that none of those under way is
-    /// done or ever will be: what they were to make durable has to be appended again.
+    /// Starts making all appended operations durable. Syncs finish in the order in which they were started.
+    /// Returns the number of syncs that finished during this call.
+    ///
+    /// An error from this method or from [`Store::go_on`] means that all in-flight syncs have failed, and
+    /// their operations must be appended again.
     fn begin_sync(&mut self) -> Result<usize, StoreError> {
         self.sync().map(|()| 1)
     }
 
-    /// Whether to begin a sync of what was appended: `more` says that more to append is there already.
+    /// Returns whether a sync should start now. `more` means that the caller has further operations ready to
+    /// append.
     fn wants_sync(&self, more: bool) -> bool {
         !more
     }
 
-    /// What to wait for while syncs are under way.
+    /// Returns the descriptor and deadline to wait for while syncs are in flight.
     fn under_way(&self) -> Option<UnderWay<'_>> {
         None
     }
 
-    /// Goes on with the syncs under way, without waiting; returns how many are done now that were not before.
+    /// Advances the in-flight syncs without blocking. Returns the number of syncs that finished during this
+    /// call.
     fn go_on(&mut self) -> Result<usize, StoreError> {
         Ok(0)
     }
 
-    /// Whether there is room for more requests. Asked when an append or sync failed for want of room, and now and then
-    /// until it is true again.
+    /// Returns whether the store has space for new requests. After an append or sync fails for lack of space,
+    /// this is polled until it returns `true`.
     fn has_room(&mut self) -> bool;
 
-    /// Whether the store may hold this request, durably or not. Where it is not known, it may.
+    /// Returns whether the store may contain this request, durably or not. Returns `true` if unsure.
     fn may_hold(&self, _key: &RequestKey) -> bool {
         true
     }
 
-    /// Hands over the notes that [`Store::recover`] found, by name; once.
+    /// Returns the notes that [`Store::recover`] found, sorted by name. Call this only once.
     fn take_notes(&mut self) -> Vec<(String, String)> {
         Vec::new()
     }
 
-    /// Does what is to be done between commits, without waiting for anybody. Returns when it wants to be called again at the
-    /// latest; `None` for a store that needs nothing.
+    /// Performs background maintenance between commits. Returns the maximum time until the next call, or
+    /// `None` if the store needs no maintenance.
     fn tend(&mut self) -> Option<Duration> {
         None
     }
 
-    /// The number of the snapshot that the store wants: it lost what it had, or has collected too many changes.
+    /// Returns the number of the snapshot that the store needs, if any. A store needs one when it has lost
+    /// its data or has buffered too many changes.
     fn wants_snapshot(&self) -> Option<u64> {
         None
     }
 
-    /// Takes a part of the snapshot that it wanted: requests and who has them, as they are after all operations that were
-    /// appended so far. Each request that is not removed meanwhile is in one of the parts.
+    /// Accepts a part of the requested snapshot. The part must reflect all operations appended so far. Every
+    /// request that is not removed during the snapshot must be in one of the parts.
     fn snapshot(&mut self, _part: &Snapshot) -> Result<(), StoreError> {
         Ok(())
     }
 
-    /// How it is.
     fn health(&self) -> Health {
         Health::default()
     }
 
-    /// Notes that this run ends cleanly: assignments stay, and nothing recovered next time is suspect.
+    /// Records a clean shutdown. Assignments are kept, and the next recovery is not marked as suspect.
     fn close(&mut self) -> Result<(), StoreError>;
 
-    /// For logs: `embedded store /var/lib/...`, `no store`.
+    /// Returns a description for log messages, such as `embedded store /var/lib/...` or `no store`.
     fn describe(&self) -> String;
 }
 
-/// Syncs that are under way.
+/// Tells the caller how to wait for in-flight syncs.
 #[derive(Debug)]
 pub struct UnderWay<'a> {
-    /// There is something to read from it when one may be done.
+    /// Becomes readable when a sync may have finished.
     pub descriptor: BorrowedFd<'a>,
-    /// When to go on even so.
+    /// Deadline for calling [`Store::go_on`], even if the descriptor is not readable.
     pub until: Instant,
-    /// So many operations are worth a sync of their own before that.
+    /// Number of new operations that justifies starting another sync before then.
     pub enough: usize,
 }
 
-/// A part of all requests.
+/// One part of a snapshot of all requests.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Snapshot {
-    /// Of which snapshot, by [`Store::wants_snapshot`].
+    /// The snapshot number from [`Store::wants_snapshot`].
     pub number: u64,
-    /// Requests, and the mover each is assigned to.
+    /// The requests, each with the mover that it is assigned to.
     pub requests: Vec<(ActionItem, Option<String>)>,
-    /// Whether nothing follows.
+    /// Whether this is the last part.
     pub last: bool,
 }
 
-/// What an operator should know of a store.
+/// The state of a store, for status output and metrics.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Health {
-    /// What is wrong, in a sentence; `None` when all is well.
+    /// A description of the current problem, or `None` if the store is healthy.
     pub trouble: Option<String>,
-    /// Bytes that wait on the node's own disk for a server to come back.
+    /// Bytes buffered on the local disk until redis is up to date again.
     pub spilled_bytes: u64,
-    /// Requests that the C version would not see.
+    /// Number of requests that the C coordinatool would not recover.
     pub not_for_c: u64,
-    /// Records set aside when the store was read.
+    /// Number of damaged records that were set aside during recovery.
     pub quarantined: u64,
-    /// Why what is stored may be lost all the same: settings of the server.
+    /// Server settings that can cause the loss of stored data.
     pub warnings: Vec<String>,
 }
 
-/// What a store found at start.
+/// Summary of a recovery.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Recovery {
-    /// Requests handed over.
+    /// Number of recovered requests.
     pub requests: u64,
-    /// Records set aside, with where and why.
+    /// The location and defect of each record that was set aside.
     pub quarantined: Vec<String>,
-    /// Whether a request without a mover may be held by one all the same: the last run did not end cleanly and the store
-    /// does not keep assignments in order.
+    /// Whether a mover may be running a request that was recovered as unassigned. This is possible after an
+    /// unclean shutdown if the store can lose recent assignments.
     pub suspect: bool,
 }
 
 impl StoreError {
-    /// For what the system said while `context` was being done: a want of room is told apart.
-    fn of_system(store: String, context: impl Into<String>, source: io::Error) -> Self {
+    /// Wraps an I/O error that occurred during `context`. Out-of-space errors become [`StoreError::Full`].
+    fn from_io(store: String, context: impl Into<String>, source: io::Error) -> Self {
         if segments::is_full(&source) {
             Self::Full { store, source }
         } else {
@@ -191,7 +197,7 @@ impl StoreError {
     }
 }
 
-/// What an operation is about.
+/// Returns the key of the request or note that an operation changes.
 pub fn key_of(op: &StoreOp) -> RequestKey {
     match op {
         StoreOp::Put(item) => item.key(),
@@ -200,43 +206,39 @@ pub fn key_of(op: &StoreOp) -> RequestKey {
     }
 }
 
-/// Why a store could not do something.
+/// An error from a store.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// No room: the disk is full or a quota is reached.
-    #[error("{store}: no room left ({source})")]
+    /// The disk is full or a quota is exceeded.
+    #[error("{store}: no space left ({source})")]
     Full {
-        /// Which store.
+        /// Description of the store.
         store: String,
-        /// What the system said.
         source: io::Error,
     },
-    /// Anything else of the system.
+    /// Any other I/O error.
     #[error("{store}: {context}: {source}")]
     Io {
-        /// Which store.
+        /// Description of the store.
         store: String,
-        /// What was being done.
+        /// The operation that failed.
         context: String,
-        /// What the system said.
         source: io::Error,
     },
-    /// The store was written by something newer, or by something else.
+    /// The data was written by a newer version or belongs to something else, such as another file system.
     #[error("{store}: {reason}")]
     Incompatible {
-        /// Which store.
+        /// Description of the store.
         store: String,
-        /// What does not fit, and what to do.
+        /// The mismatch and how to fix it.
         reason: String,
     },
-    /// An assignment or removal names a request that the store cannot hold.
+    /// An operation can never be stored, for example because its request is too large.
     #[error("{store}: cannot store {key}: {reason}")]
     Unstorable {
-        /// Which store.
+        /// Description of the store.
         store: String,
-        /// Which request.
         key: RequestKey,
-        /// Why.
         reason: String,
     },
 }

@@ -1,46 +1,46 @@
-//! A disk in memory that can be crashed: for tests and for the simulator.
+//! An in-memory disk that can simulate crashes, for tests and the simulator.
 //!
-//! Writes are seen at once by reads, and are certain only after a sync. A crash keeps what was synced and, of each sector
-//! written since, the new bytes, the old ones, or the first part of the new ones. Creating and deleting segments is
-//! durable at once, as it is on the real disk, which syncs the directory.
+//! Writes are visible to reads immediately, but are only durable after a sync. A crash preserves synced data.
+//! Each sector written since then keeps its new bytes, its old bytes, or a prefix of the new bytes. Creating
+//! and deleting a segment is durable immediately, because the real implementation syncs the directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use super::segments::Segments;
 
-/// Smallest unit that a disk writes.
+/// Sector size in bytes.
 const SECTOR: usize = 512;
 
-/// How a crash treats what was not synced.
+/// What happens to unsynced writes in a crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Crash {
-    /// The process died: the system still has all writes.
+    /// Only the process crashes, so all writes survive.
     Process,
-    /// The machine died before anything was written back.
+    /// The machine crashes before any unsynced write reaches the disk.
     Nothing,
-    /// The machine died while writing back: each sector by chance, drawn from this seed.
+    /// The machine crashes during writeback. The seed determines the fate of each sector.
     Torn(u64),
 }
 
-/// A file as reads see it, and as a crash would leave it. The HA simulator's files are of this kind too.
+/// A simulated file with its visible and its durable content. The HA simulator also uses this type.
 #[derive(Debug, Clone, Default)]
 pub struct File {
-    /// What a read sees.
+    /// The content that reads return.
     pub current: Vec<u8>,
-    /// What is certain.
+    /// The content that survives a crash.
     pub durable: Vec<u8>,
-    /// Sectors of a segment in which the two may differ.
+    /// Sectors in which `current` and `durable` may differ.
     dirty: BTreeSet<usize>,
 }
 
 impl File {
-    /// With these bytes, all of them certain.
+    /// Creates a file whose content is already durable.
     pub fn new(bytes: Vec<u8>) -> Self {
         Self { current: bytes.clone(), durable: bytes, dirty: BTreeSet::new() }
     }
 
-    /// Makes a part certain, as far as the file has it.
+    /// Makes the bytes from `start` to `end` durable. The range is clamped to the file.
     pub fn write_back(&mut self, start: usize, end: usize) {
         let end = end.min(self.current.len());
         let Some(part) = self.current.get(start..end) else { return };
@@ -48,7 +48,7 @@ impl File {
         self.durable[start..end].copy_from_slice(part);
     }
 
-    /// Changes a certain byte. Returns whether there is one.
+    /// Corrupts a durable byte by XORing it with `mask`. Returns `false` if the offset is out of range.
     pub fn flip(&mut self, offset: usize, mask: u8) -> bool {
         let Some(byte) = self.durable.get_mut(offset) else { return false };
         self.current[offset] ^= mask;
@@ -57,21 +57,21 @@ impl File {
     }
 }
 
-/// The disk.
+/// An in-memory implementation of [`Segments`] with fault injection.
 #[derive(Debug, Clone)]
 pub struct MemoryDisk {
     files: BTreeMap<u32, File>,
-    /// Pieces that were set aside.
+    /// Damaged data that was set aside, by name.
     quarantine: BTreeMap<String, Vec<u8>>,
-    /// Bytes that all segments together may have.
+    /// Maximum total size of all segments, in bytes.
     capacity: u64,
-    /// Bytes that may still be written before the power goes.
+    /// Bytes that can still be written before the simulated power failure.
     power: Option<u64>,
-    /// Syncs that fail from now on.
+    /// Number of upcoming syncs that will fail.
     failing_syncs: u32,
     /// Bytes written so far, for [`MemoryDisk::cut_power_after`].
     written: u64,
-    /// Places that cannot be read: segment and offset.
+    /// Segment numbers and offsets of unreadable bytes.
     unreadable: BTreeSet<(u32, u32)>,
 }
 
@@ -82,11 +82,11 @@ impl Default for MemoryDisk {
 }
 
 fn power_lost() -> io::Error {
-    io::Error::other("the power is gone")
+    io::Error::other("simulated power failure")
 }
 
 impl MemoryDisk {
-    /// An empty disk on which segments of this many bytes together find room.
+    /// Creates an empty disk with space for `capacity` bytes of segments.
     pub fn with_capacity(capacity: u64) -> Self {
         Self {
             files: BTreeMap::new(),
@@ -99,47 +99,47 @@ impl MemoryDisk {
         }
     }
 
-    /// Gives the disk another size.
     pub fn set_capacity(&mut self, capacity: u64) {
         self.capacity = capacity;
     }
 
-    /// Lets everything fail once this many more bytes were written; the write in which that happens is done up to there.
+    /// Makes all calls fail after `bytes` more bytes have been written. The write that crosses the limit is
+    /// applied partially.
     pub fn cut_power_after(&mut self, bytes: u64) {
         self.power = Some(bytes);
     }
 
-    /// Lets the next syncs fail, without writing anything back.
+    /// Makes the next `count` syncs fail without persisting anything.
     pub fn fail_syncs(&mut self, count: u32) {
         self.failing_syncs = count;
     }
 
-    /// Lets all reads of this byte fail from now on, as on a bad sector.
+    /// Makes every read that includes this byte fail, like a bad sector.
     pub fn make_unreadable(&mut self, id: u32, offset: u32) {
         self.unreadable.insert((id, offset));
     }
 
-    /// Bytes written since the disk was made.
+    /// Returns the total number of bytes written.
     pub fn written(&self) -> u64 {
         self.written
     }
 
-    /// Pieces that were set aside, by name.
+    /// Returns the damaged data that was set aside, by name.
     pub fn quarantined(&self) -> &BTreeMap<String, Vec<u8>> {
         &self.quarantine
     }
 
-    /// Changes a stored byte behind everyone's back. Returns whether there is such a byte.
+    /// Silently corrupts a stored byte by XORing it with `mask`. Returns `false` if the byte does not exist.
     pub fn flip(&mut self, id: u32, offset: usize, mask: u8) -> bool {
         self.files.get_mut(&id).is_some_and(|file| file.flip(offset, mask))
     }
 
-    /// Sizes of all segments, by number.
+    /// Returns the size of each segment, by segment number.
     pub fn sizes(&self) -> BTreeMap<u32, usize> {
         self.files.iter().map(|(id, file)| (*id, file.current.len())).collect()
     }
 
-    /// Stops everything and starts again on what is left.
+    /// Simulates a crash and restart. This also clears injected power and sync failures.
     pub fn crash(&mut self, how: Crash) {
         self.power = None;
         self.failing_syncs = 0;
@@ -170,7 +170,8 @@ impl MemoryDisk {
         if self.power == Some(0) { Err(power_lost()) } else { Ok(()) }
     }
 
-    /// Takes bytes from what may still be written. Returns how many of `wanted` are left.
+    /// Charges a write against the budget before the power failure. Returns how many of the `wanted` bytes
+    /// may be written.
     fn spend(&mut self, wanted: usize) -> usize {
         let granted =
             self.power.map_or(wanted, |left| usize::try_from(left).map_or(wanted, |l| l.min(wanted)));
@@ -186,7 +187,7 @@ impl MemoryDisk {
     }
 }
 
-/// splitmix64.
+/// Returns the next value of a splitmix64 generator.
 fn next(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mut z = *state;
@@ -227,7 +228,7 @@ impl Segments for MemoryDisk {
         self.powered()?;
         let end = offset.saturating_add(u32::try_from(buffer.len()).unwrap_or(u32::MAX));
         if self.unreadable.range((id, offset)..(id, end)).next().is_some() {
-            return Err(io::Error::other("injected failure of read"));
+            return Err(io::Error::other("injected read failure"));
         }
         let rest = self.file(id)?.current.get(offset as usize..).unwrap_or_default();
         let count = rest.len().min(buffer.len());
@@ -241,7 +242,7 @@ impl Segments for MemoryDisk {
         let start = offset as usize;
         let file = self.file(id)?;
         let Some(place) = file.current.get_mut(start..start + bytes.len()) else {
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, "write beyond the segment"));
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "write beyond the end of the segment"));
         };
         place[..granted].copy_from_slice(&bytes[..granted]);
         if granted > 0 {
@@ -254,7 +255,7 @@ impl Segments for MemoryDisk {
         self.powered()?;
         if self.failing_syncs > 0 {
             self.failing_syncs -= 1;
-            return Err(io::Error::other("injected failure of sync"));
+            return Err(io::Error::other("injected sync failure"));
         }
         let file = self.file(id)?;
         for sector in std::mem::take(&mut file.dirty) {

@@ -1,11 +1,12 @@
-//! No persistence at all: `store none`.
+//! The store for `store none`, which persists nothing.
 
 use coordinatool_hsm_protocol::action::ActionItem;
 use coordinatool_hsm_protocol::store_op::StoreOp;
 
 use super::{Recovery, Store, StoreError};
 
-/// Forgets everything. What a crash loses is found again at the MDT, if at all.
+/// A store that discards all operations. Requests lost in a crash can only be recovered from the MDT, if at
+/// all.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoStore;
 

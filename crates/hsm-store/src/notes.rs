@@ -1,7 +1,8 @@
-//! Notes as records: small facts of the coordinator that are not requests and must survive a restart.
+//! Encodes notes as request records. A note is a small piece of coordinator state, such as a drained mover,
+//! that must survive a restart.
 //!
-//! A note is kept as a request that no MDT can make: its FID has the sequence of all ones. So journals and backlogs treat
-//! it as they treat requests, and nothing of their layout changes.
+//! A note is stored as a request with the FID sequence `u64::MAX`, which no MDT uses. The journal and the
+//! backlog can therefore handle notes like requests, without a change of format.
 
 use std::hash::Hasher;
 
@@ -10,10 +11,10 @@ use coordinatool_hsm_protocol::store_op::StoreOp;
 use lustreapi_sys::Fid;
 use rustc_hash::FxHasher;
 
-/// FID sequence that Lustre never gives out.
+/// A FID sequence that Lustre never allocates.
 const SEQUENCE: u64 = u64::MAX;
 
-/// The key under which a note of this name is kept.
+/// Returns the key under which the note with this name is stored.
 pub fn key(name: &str) -> RequestKey {
     let hash = |salt: u64| {
         let mut hasher = FxHasher::default();
@@ -26,7 +27,7 @@ pub fn key(name: &str) -> RequestKey {
     RequestKey { cookie: hash(1), fid }
 }
 
-/// The note as a record.
+/// Returns the operation that stores a note, or removes it if `value` is `None`.
 pub fn to_op(name: &str, value: Option<&str>) -> StoreOp {
     let key = key(name);
     match value {
@@ -40,7 +41,7 @@ pub fn to_op(name: &str, value: Option<&str>) -> StoreOp {
     }
 }
 
-/// Name and value, if the record is a note; the record itself, if it is a request.
+/// Returns the name and value if the item is a note. Returns the item as `Err` if it is a real request.
 pub fn from_item(item: ActionItem) -> Result<(String, String), ActionItem> {
     if item.fid.seq != SEQUENCE {
         return Err(item);
@@ -54,8 +55,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn notes_come_back_and_requests_are_left_alone() {
-        let StoreOp::Put(item) = to_op("drain/mover0", Some("since=1")) else { panic!("a note is put") };
+    fn notes_round_trip_and_requests_are_unchanged() {
+        let StoreOp::Put(item) = to_op("drain/mover0", Some("since=1")) else {
+            panic!("a note with a value must become a Put")
+        };
         assert_eq!(item.key(), key("drain/mover0"));
         let mut request = item.clone();
         request.fid = Fid::new(0x2_0000_0401, 1, 0);

@@ -1,8 +1,10 @@
-//! Bytes of the embedded store: the head of a segment, the frames in it, the records in the frames. Pure.
+//! The on-disk format of the journal: segment headers, frames, and the records inside the frames. This module
+//! does no I/O.
 //!
-//! All numbers are little-endian. A segment starts with its head, twice, in sectors of their own, then come frames at
-//! multiples of 8, then zeros. The checksums of a frame cover the segment's nonce and the frame's own place, so that neither
-//! what an earlier file left on the disk nor bytes that a user passed as `hai_data` can ever be taken for a frame.
+//! All numbers are little-endian. A segment starts with two copies of its header in separate sectors,
+//! followed by frames aligned to 8 bytes, followed by zeros. A frame's checksum covers the segment's nonce
+//! and the frame's offset. Neither stale data from an earlier file nor user-supplied `hai_data` can therefore
+//! be mistaken for a frame.
 
 use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
 use coordinatool_hsm_protocol::store_op::StoreOp;
@@ -10,35 +12,35 @@ use lustreapi_sys::Fid;
 
 use crate::notes;
 
-/// Version of this layout.
+/// Version of the format.
 pub const VERSION: u32 = 1;
-/// Where the first frame is.
+/// Offset of the first frame in a segment.
 pub const FIRST_FRAME: usize = 1024;
-/// Where the second copy of the head is: in another sector.
+/// Offset of the second copy of the header, which is in a separate sector.
 const SECOND_HEAD: usize = 512;
 const HEAD_LEN: usize = 40;
 const HEAD_MAGIC: [u8; 8] = *b"coordtJ\n";
-/// Bytes of a frame before its payload.
+/// Size of a frame header in bytes.
 pub const FRAME_HEAD: usize = 24;
 const FRAME_MAGIC: [u8; 4] = [0xc7, b'R', b'e', 0x9c];
-/// Payloads are not longer, which is more than one message of the mover protocol can hold.
+/// Maximum payload size in bytes. This is more than one message of the mover protocol can contain.
 pub const MAX_PAYLOAD: usize = 256 << 20;
 
-/// What identifies a segment.
+/// The header of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentHead {
-    /// Its number. Segments are read in the order of their numbers.
+    /// The segment number. Segments are read in ascending order.
     pub id: u32,
     /// A random number that is mixed into all checksums.
     pub nonce: u64,
 }
 
-/// What the head of a segment turned out to be.
+/// The result of decoding a segment header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HeadFound {
-    /// Good, in both copies or in one of them.
+    /// At least one of the two copies is valid.
     Good(SegmentHead),
-    /// Written by something newer.
+    /// The segment has this newer format version.
     Newer(u32),
     /// Both copies are damaged.
     Bad,
@@ -53,7 +55,7 @@ fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
 }
 
 impl SegmentHead {
-    /// The bytes before the first frame.
+    /// Encodes both copies of the header, padded up to the first frame.
     pub fn encode(&self) -> Vec<u8> {
         let mut head = Vec::with_capacity(FIRST_FRAME);
         head.extend_from_slice(&HEAD_MAGIC);
@@ -70,7 +72,7 @@ impl SegmentHead {
         head
     }
 
-    /// Reads the head of segment `id` from its first bytes.
+    /// Decodes the header of segment `id` from the start of the segment.
     pub fn decode(id: u32, bytes: &[u8]) -> HeadFound {
         for start in [0, SECOND_HEAD] {
             let Some(head) = bytes.get(start..start + HEAD_LEN) else { continue };
@@ -90,7 +92,7 @@ impl SegmentHead {
         HeadFound::Bad
     }
 
-    /// What the checksums of this segment start from.
+    /// Returns the initial value for this segment's frame checksums.
     fn salt(&self) -> u32 {
         let mut hasher = crc32fast::Hasher::new();
         hasher.update(&self.nonce.to_le_bytes());
@@ -99,11 +101,11 @@ impl SegmentHead {
     }
 }
 
-/// What a frame holds.
+/// The type of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
-    /// [`StoreOp::Put`], with the number of its admission.
+    /// [`StoreOp::Put`], with the request's sequence number.
     Put = 1,
     /// [`StoreOp::Assign`].
     Assign = 2,
@@ -111,17 +113,17 @@ pub enum Kind {
     Unassign = 3,
     /// [`StoreOp::Remove`].
     Remove = 4,
-    /// The end of what one sync made durable. No payload.
+    /// Ends the batch of frames that one sync made durable. Has no payload.
     Commit = 5,
-    /// The segment is full; the next one goes on. Also ends what was made durable.
+    /// Ends a batch and marks the segment as full. The journal continues in the next segment.
     Seal = 6,
-    /// A clean stop. Also ends what was made durable.
+    /// Ends a batch and marks a clean shutdown.
     CleanStop = 7,
-    /// What a spill was written for. Not in journals.
+    /// Identifies the redis state that a spill file continues from. Only in spill files.
     Spill = 8,
-    /// All requests follow that there are, between changes. Not in journals.
+    /// Starts a snapshot: all requests follow, interleaved with new changes. Only in spill files.
     Snapshot = 9,
-    /// All of them were there. Not in journals.
+    /// Marks the snapshot as complete. Only in spill files.
     SnapshotEnd = 10,
 }
 
@@ -142,18 +144,19 @@ impl Kind {
         })
     }
 
-    /// Whether everything before this frame in its segment was meant to be durable.
+    /// Returns whether this frame ends a batch, which means that a sync was issued for all earlier frames in
+    /// its segment.
     pub fn ends_batch(self) -> bool {
         matches!(self, Self::Commit | Self::Seal | Self::CleanStop)
     }
 }
 
-/// Bytes that a frame with this payload takes.
+/// Returns the size of a frame with this payload length, including header and padding.
 pub fn frame_len(payload: usize) -> usize {
     (FRAME_HEAD + payload).next_multiple_of(8)
 }
 
-/// Appends a frame that will stand at `offset` of the segment.
+/// Encodes a frame that will be written at `offset` in the segment, and appends it to `out`.
 pub fn push_frame(head: &SegmentHead, offset: u32, kind: Kind, payload: &[u8], out: &mut Vec<u8>) {
     debug_assert!(payload.len() <= MAX_PAYLOAD && offset.is_multiple_of(8));
     let start = out.len();
@@ -178,28 +181,28 @@ fn head_crc(salt: u32, offset: u32, head: &[u8]) -> u32 {
 /// A frame found in a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrameAt {
-    /// Where it starts.
+    /// Offset of the frame in its segment.
     pub offset: u32,
-    /// Bytes of its payload.
+    /// Payload length in bytes.
     pub payload: u32,
-    /// What it holds.
     pub kind: Kind,
 }
 
 impl FrameAt {
-    /// Its payload, in the bytes of the segment that it was found in.
+    /// Returns the frame's payload from the bytes of its segment.
     pub(super) fn payload_in<'a>(&self, segment: &'a [u8]) -> &'a [u8] {
         let start = self.offset as usize + FRAME_HEAD;
         segment.get(start..start + self.payload as usize).unwrap_or_default()
     }
 
-    /// Where the frame ends.
+    /// Returns the offset just after the frame.
     pub fn end(&self) -> usize {
         self.offset as usize + frame_len(self.payload as usize)
     }
 }
 
-/// Reads the frame at `offset`, where `bytes` begin with it. Returns its description and payload if it is whole and good.
+/// Decodes the frame at the start of `bytes`, which were read from `offset` in the segment. Returns the frame
+/// and its payload if it is complete and its checksums match.
 pub fn read_frame<'a>(head: &SegmentHead, offset: u32, bytes: &'a [u8]) -> Option<(FrameAt, &'a [u8])> {
     match probe(head.salt(), offset, bytes) {
         Probe::Good(frame) => Some((frame, bytes.get(FRAME_HEAD..FRAME_HEAD + frame.payload as usize)?)),
@@ -209,7 +212,7 @@ pub fn read_frame<'a>(head: &SegmentHead, offset: u32, bytes: &'a [u8]) -> Optio
 
 enum Probe {
     Good(FrameAt),
-    /// The head is good, so the end is known; the payload is not.
+    /// The header is valid, so the frame's length is known, but the payload is corrupt.
     BadPayload(FrameAt),
     Nothing,
 }
@@ -232,23 +235,24 @@ fn probe(salt: u32, offset: u32, bytes: &[u8]) -> Probe {
     }
 }
 
-/// What a whole segment holds.
+/// The result of scanning a segment.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Scan {
-    /// The frames that count, in order.
+    /// The valid frames, in order.
     pub frames: Vec<FrameAt>,
-    /// Places that are damaged though what follows shows that they were written: `(start, end)`.
+    /// Corrupt ranges `(start, end)` that a later end of batch shows to have been written.
     pub damaged: Vec<(usize, usize)>,
-    /// Where the frames that count end.
+    /// Offset just after the last valid frame.
     pub end: usize,
-    /// Whether only zeros follow, so that the segment can be written further.
+    /// Whether only zeros follow `end`, so that more frames can be appended.
     pub clean_rest: bool,
 }
 
-/// Reads a segment from its first byte.
+/// Scans all frames of a segment.
 ///
-/// A frame that is not good is damage if a later one ends a batch (it had been made durable, or was about to be), and the
-/// rest is read on. Otherwise it is where a crash cut an unfinished write: nothing from there on counts.
+/// An invalid frame counts as corruption if a later frame ends a batch, because it was then synced or about
+/// to be; the scan continues after it. Otherwise it is a write torn by a crash, and everything from there on
+/// is ignored.
 pub fn scan(head: &SegmentHead, bytes: &[u8]) -> Scan {
     let salt = head.salt();
     let mut frames = Vec::new();
@@ -273,7 +277,7 @@ pub fn scan(head: &SegmentHead, bytes: &[u8]) -> Scan {
     }
     let last_end = frames.iter().rposition(|f| f.kind.ends_batch());
     let durable = last_end.map_or(FIRST_FRAME, |i| frames[i].end());
-    // After the last batch that was ended only an unbroken run of frames counts.
+    // After the last complete batch, only frames before the first gap are valid.
     let cut = gaps.iter().map(|gap| gap.0).find(|start| *start >= durable).unwrap_or(usize::MAX);
     frames.retain(|f| (f.offset as usize) < cut);
     let damaged: Vec<_> = gaps.into_iter().filter(|gap| gap.0 < durable).collect();
@@ -282,30 +286,29 @@ pub fn scan(head: &SegmentHead, bytes: &[u8]) -> Scan {
     Scan { frames, damaged, end, clean_rest: rest.iter().all(|b| *b == 0) }
 }
 
-/// The next place at or after `from` where the head of a frame is good.
+/// Returns the first offset at or after `from` that has a valid frame header.
 fn next_frame(salt: u32, bytes: &[u8], from: usize) -> Option<usize> {
     let mut places = memchr::memmem::find_iter(bytes.get(from..)?, &FRAME_MAGIC).map(|at| from + at);
     places.find(|&at| at.is_multiple_of(8) && !matches!(probe(salt, at as u32, &bytes[at..]), Probe::Nothing))
 }
 
-/// A record.
+/// A decoded frame payload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// The change.
     pub op: StoreOp,
-    /// Number of the admission, for [`StoreOp::Put`]; 0 otherwise.
+    /// For [`StoreOp::Put`], the sequence number that orders requests by arrival. Otherwise 0.
     pub sequence: u64,
 }
 
-/// Why a payload is not a record: it was written by something newer, or wrongly.
+/// A payload cannot be decoded, because it is malformed or was written by a newer version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a record of {len} bytes does not hold what its kind {kind:?} must")]
+#[error("invalid {kind:?} record of {len} bytes")]
 pub struct RecordError {
     kind: Kind,
     len: usize,
 }
 
-/// Bytes of a request's identity at the start of each payload.
+/// Size of the request key at the start of each payload.
 const KEY_LEN: usize = 24;
 
 fn push_fid(fid: Fid, out: &mut Vec<u8>) {
@@ -318,17 +321,17 @@ fn fid_at(bytes: &[u8], at: usize) -> Option<Fid> {
     Some(Fid::new(u64_at(bytes, at)?, u32_at(bytes, at + 8)?, u32_at(bytes, at + 12)?))
 }
 
-/// The request that a payload is about.
+/// Returns the key of the request that a payload refers to.
 pub fn key_of(payload: &[u8]) -> Option<RequestKey> {
     Some(RequestKey { cookie: u64_at(payload, 0)?, fid: fid_at(payload, 8)? })
 }
 
-/// The number of the admission in the payload of a [`Kind::Put`].
+/// Returns the sequence number in the payload of a [`Kind::Put`].
 pub fn sequence_of(payload: &[u8]) -> Option<u64> {
     u64_at(payload, KEY_LEN)
 }
 
-/// Appends the payload of a change and returns its kind.
+/// Encodes an operation as a payload, appends it to `out`, and returns the frame kind.
 pub fn push_payload(op: &StoreOp, sequence: u64, out: &mut Vec<u8>) -> Kind {
     let mut key = |key: &RequestKey| {
         out.extend_from_slice(&key.cookie.to_le_bytes());
@@ -368,7 +371,7 @@ pub fn push_payload(op: &StoreOp, sequence: u64, out: &mut Vec<u8>) -> Kind {
     }
 }
 
-/// Upper bound of the payload of a change.
+/// Returns an upper bound of the size of an operation's payload.
 pub fn payload_len(op: &StoreOp) -> usize {
     match op {
         StoreOp::Put(item) => KEY_LEN + 8 + 16 + 5 * 8 + 4 * 4 + item.data.len() + item.extra.len(),
@@ -378,7 +381,7 @@ pub fn payload_len(op: &StoreOp) -> usize {
     }
 }
 
-/// Reads a payload. Kinds without one are errors.
+/// Decodes a payload. Fails for frame kinds that do not contain an operation.
 pub fn decode(kind: Kind, payload: &[u8]) -> Result<Record, RecordError> {
     parse(kind, payload).ok_or(RecordError { kind, len: payload.len() })
 }

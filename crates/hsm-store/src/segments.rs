@@ -1,25 +1,27 @@
-//! What the journal needs of a disk.
+//! The disk interface of the journal.
 
 use std::io;
 
-/// Numbered files of fixed size that are written from front to back.
+/// A set of numbered, fixed-size files that are written sequentially.
 ///
-/// The real one is [`super::disk::DirSegments`]; [`super::memory_disk::MemoryDisk`] models what a crash may leave.
+/// [`super::disk::DirSegments`] is the real implementation, and [`super::memory_disk::MemoryDisk`] simulates
+/// crashes.
 pub trait Segments {
-    /// Numbers of the segments there are, ascending.
+    /// Returns the numbers of all segments in ascending order.
     fn list(&mut self) -> io::Result<Vec<u32>>;
 
-    /// Makes a segment of `size` bytes that starts with `head` and is zero behind it, with all its room reserved. It is
-    /// there completely and durably, or not at all.
+    /// Creates a preallocated segment of `size` bytes that contains `head` followed by zeros. The creation is
+    /// atomic and durable.
     fn create(&mut self, id: u32, size: u32, head: &[u8]) -> io::Result<()>;
 
-    /// Size of a segment in bytes.
+    /// Returns the size of a segment in bytes.
     fn size(&mut self, id: u32) -> io::Result<u32>;
 
-    /// Reads from a segment; fewer bytes than asked for only at its end.
+    /// Reads from a segment. A read is only short at the end of the segment.
     fn read(&mut self, id: u32, offset: u32, buffer: &mut [u8]) -> io::Result<usize>;
 
-    /// Writes within the size of a segment. Durable after the next [`Segments::sync`] of it.
+    /// Writes within the bounds of a segment. The data is durable after the next [`Segments::sync`] of that
+    /// segment.
     fn write(&mut self, id: u32, offset: u32, bytes: &[u8]) -> io::Result<()>;
 
     /// Makes all writes to a segment durable.
@@ -28,14 +30,14 @@ pub trait Segments {
     /// Deletes a segment, durably.
     fn remove(&mut self, id: u32) -> io::Result<()>;
 
-    /// Keeps a damaged piece for people to look at. Returns whether it was not known before.
+    /// Saves damaged data under `name` for manual inspection. Returns `false` if that name already existed.
     fn quarantine(&mut self, name: &str, bytes: &[u8]) -> io::Result<bool>;
 
-    /// For logs.
+    /// Returns a description for log messages.
     fn describe(&self) -> String;
 }
 
-/// Whether an error says that there is no room.
+/// Returns whether an error means that the disk is full, or that a quota or file size limit is reached.
 pub fn is_full(error: &io::Error) -> bool {
     use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
     matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge)

@@ -1,8 +1,8 @@
-//! `GET /api/v1/hsm/events`: what happens, as server-sent events.
+//! `GET /api/v1/hsm/events`: a stream of server-sent events.
 //!
-//! What happens to requests and movers comes from the coordinator, while somebody follows. Alerts are found by looking at
-//! the state again and again, once for all followers. Nothing is kept for those who were not there: `history` and `status`
-//! say what was and what is. Events may be told before what they tell is durable.
+//! The coordinator emits request and mover events while there is a subscriber. Alert events come from polling
+//! the status, once for all subscribers. Past events are not replayed; clients use `history` and `status`
+//! instead. An event may be sent before the change that it describes is durable.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,14 +17,14 @@ use tokio::sync::watch;
 use super::{Answer, Context, invalid};
 use crate::api::status;
 
-/// How often alerts are looked for while somebody follows.
-const LOOK: Duration = Duration::from_secs(1);
+/// Interval between alert checks while there is a subscriber.
+const ALERT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Those who follow what happens, and the alerts that they are told.
+/// The subscribers of the event stream, and the current alerts.
 #[derive(Debug)]
 pub struct Follow {
     followers: Followers,
-    /// When they were looked at (nanoseconds since the epoch), and what there was.
+    /// Time of the last check (nanoseconds since the epoch) and the alerts that it found.
     alerts: watch::Sender<(i64, Vec<Alert>)>,
 }
 
@@ -34,10 +34,10 @@ impl Default for Follow {
     }
 }
 
-/// Looks for alerts for as long as the daemon runs, while somebody follows.
+/// Periodically publishes the current alerts while there is a subscriber. Runs until the daemon stops.
 pub async fn watch_alerts(context: Context) {
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(ALERT_POLL_INTERVAL).await;
         if context.follow.alerts.receiver_count() > 0 {
             let Ok(now) = status::gather(&context).await else { return };
             context.follow.alerts.send_replace((now.now, now.alerts));
@@ -45,7 +45,7 @@ pub async fn watch_alerts(context: Context) {
     }
 }
 
-/// Which events are wanted.
+/// Query parameters that filter the events.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Wanted {
@@ -55,7 +55,7 @@ pub struct Wanted {
     failed: bool,
 }
 
-/// The same once it is understood.
+/// The parsed form of the query parameters.
 #[derive(Debug, Default)]
 struct Filter {
     kinds: Vec<EventKind>,
@@ -69,7 +69,11 @@ impl Wanted {
         let mut kinds = Vec::new();
         for name in self.kind.iter().flat_map(|kinds| kinds.split(',')) {
             let found = EventKind::ALL.iter().find(|(known, _)| *known == name);
-            kinds.push(found.ok_or_else(|| format!("kind: {name:?} is none of request, mover, alert"))?.1);
+            kinds.push(
+                found
+                    .ok_or_else(|| format!("kind: invalid value {name:?}; expected request, mover or alert"))?
+                    .1,
+            );
         }
         let fid = self.fid.map(|fid| fid.parse()).transpose()?;
         Ok(Filter { kinds, fid, mover: self.mover, failed: self.failed })
@@ -78,7 +82,7 @@ impl Wanted {
 
 impl Filter {
     fn wants(&self, event: &Event) -> bool {
-        // What happened to one file, or what failed, is about requests.
+        // The `fid` and `failed` filters only match request events.
         let of_requests = self.fid.is_some() || self.failed;
         (self.kinds.is_empty() || self.kinds.contains(&event.kind))
             && (!of_requests || event.kind == EventKind::Request)
@@ -88,12 +92,12 @@ impl Filter {
     }
 }
 
-/// What a follower knows of alerts.
+/// The alerts that a subscriber has been sent, by kind and subject.
 #[derive(Debug, Default)]
-struct Known(BTreeMap<(String, String), Alert>);
+struct SentAlerts(BTreeMap<(String, String), Alert>);
 
-impl Known {
-    /// What is new since, and what is gone.
+impl SentAlerts {
+    /// Replaces the known alerts, and returns an event for each alert that was cleared or raised.
     fn change(&mut self, at: i64, alerts: &[Alert]) -> Vec<Event> {
         let key = |alert: &Alert| (alert.kind.clone(), alert.about.clone());
         let now: BTreeMap<_, _> = alerts.iter().map(|alert| (key(alert), alert.clone())).collect();
@@ -106,20 +110,20 @@ impl Known {
     }
 }
 
-/// `GET /api/v1/hsm/events?kind=&fid=&mover=&failed=`: what happens from now on; the alerts that there are come first.
+/// `GET /api/v1/hsm/events?kind=&fid=&mover=&failed=`: streams the active alerts, followed by new events.
 pub async fn events(State(context): State<Context>, Query(wanted): Query<Wanted>) -> Answer {
     let filter = wanted.filter().map_err(invalid)?;
     let happened = context.core.with(|shell| shell.follow()).await?;
     let alerts = context.follow.alerts.subscribe();
     let follow = context.follow.clone();
     Ok(follow.followers.answer(|follower| async move {
-        // It ends when the follower is gone, or was told why.
-        let _ = tell(&context, &filter, &follower, happened, alerts).await;
+        // The stream ends when the subscriber disconnects, or after a final event that gives the reason.
+        let _ = stream_events(&context, &filter, &follower, happened, alerts).await;
     }))
 }
 
-/// Tells a follower everything that it wants; `None` once it is gone.
-async fn tell(
+/// Sends matching events to a subscriber. Returns `None` when the stream ends.
+async fn stream_events(
     context: &Context,
     filter: &Filter,
     follower: &Follower,
@@ -131,8 +135,8 @@ async fn tell(
         heard.then_some(())
     };
     let now = || coordinatool_system::clock::Clock::new().now().wall.0;
-    let mut known = Known::default();
-    // What others were shown may be old.
+    let mut known = SentAlerts::default();
+    // Query the status directly, because the alerts published for other subscribers may be stale.
     if let Ok(status) = status::gather(context).await {
         for event in known.change(status.now, &status.alerts) {
             tell(&event).await?;
@@ -143,7 +147,7 @@ async fn tell(
             happening = happened.recv() => match happening {
                 Ok(happening) => tell(&Event::from(&happening)).await?,
                 Err(RecvError::Lagged(missed)) => {
-                    let text = format!("{missed} events were missed: they were not read as fast as they came");
+                    let text = format!("{missed} events were dropped because this client read them too slowly");
                     follower.tell(&Event::of_end(now(), "slow", text)).await;
                     return None;
                 }
@@ -170,14 +174,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn alerts_are_told_once_however_their_words_change() {
+    fn alert_is_sent_once_even_if_its_text_changes() {
         let alert = |kind: &str, about: &str, text: &str| Alert {
             kind: kind.into(),
             about: about.into(),
             text: text.into(),
             ..Alert::default()
         };
-        let mut known = Known::default();
+        let mut known = SentAlerts::default();
         let mut told = |alerts: &[Alert]| -> Vec<String> {
             let name = |event: Event| format!("{} {}", event.what, event.alert.unwrap().about);
             known.change(1, alerts).into_iter().map(name).collect()
@@ -191,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_wanted_is_told() {
+    fn filters_select_events() {
         let wanted = |text: &str| serde_json::from_str::<Wanted>(text).unwrap().filter();
         let request = Event {
             fid: Some("0x1:0x2:0x0".parse().unwrap()),

@@ -8,8 +8,9 @@ use coordinatool_lustre::tunables::enable_advice;
 
 /// Renewing the registration normally takes milliseconds and is not worth an alert.
 const REGISTRATION_GRACE: Duration = Duration::from_secs(5);
-/// How long a refused daemon is reported. It exits, so there is no later sign of whether it was disabled.
-const REFUSAL_SHOWN: Duration = Duration::from_secs(3600);
+/// How long the alert about a refused second daemon stays active. That daemon exits, so there is no way to
+/// tell later whether it was disabled.
+const SECOND_DAEMON_ALERT_DURATION: Duration = Duration::from_secs(3600);
 
 pub(super) fn lustre_alerts(health: &Health, fsname: &str, now: Instant) -> Vec<Alert> {
     let mut alerts = Vec::new();
@@ -19,8 +20,10 @@ pub(super) fn lustre_alerts(health: &Health, fsname: &str, now: Instant) -> Vec<
     if let Some(period) = &health.unregistered
         && (period.error.is_some() || now.saturating_duration_since(period.since) >= REGISTRATION_GRACE)
     {
-        let cause = period.error.as_deref().unwrap_or("an MDT does not answer");
-        let text = format!("the daemon is not registered with the MDTs, so new requests wait there: {cause}");
+        let cause = period.error.as_deref().unwrap_or("an MDT is not responding");
+        let text = format!(
+            "the daemon is not registered as a copytool, so new requests stay queued on the MDTs: {cause}"
+        );
         add(Severity::Critical, "not_registered", "", text);
     }
     for index in &health.stopped_mdts {
@@ -32,7 +35,7 @@ pub(super) fn lustre_alerts(health: &Health, fsname: &str, now: Instant) -> Vec<
         add(Severity::Critical, "coordinator_stopped", &mdt, text);
     }
     if let Some((other, at)) = &health.refused
-        && now.saturating_duration_since(*at) < REFUSAL_SHOWN
+        && now.saturating_duration_since(*at) < SECOND_DAEMON_ALERT_DURATION
     {
         let text =
             format!("{other} tried to serve {fsname} as a second daemon and was refused; disable its unit");
@@ -43,7 +46,7 @@ pub(super) fn lustre_alerts(health: &Health, fsname: &str, now: Instant) -> Vec<
             Severity::Warning,
             "unguarded",
             "",
-            format!("a second daemon for {fsname} would not be stopped: {cause}"),
+            format!("protection against a second daemon for {fsname} is not active: {cause}"),
         );
     }
     alerts
@@ -68,7 +71,7 @@ mod tests {
         let cases = [
             (Health::default(), 0, None),
             (unregistered(None), 4, None),
-            (unregistered(None), 5, Some(("not_registered", "an MDT does not answer"))),
+            (unregistered(None), 5, Some(("not_registered", "an MDT is not responding"))),
             (unregistered(Some("ENXIO")), 0, Some(("not_registered", "ENXIO"))),
             (
                 Health { stopped_mdts: vec![26], ..Health::default() },

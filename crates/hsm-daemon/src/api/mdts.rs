@@ -1,7 +1,7 @@
-//! Requests by MDT: those that are here, and those that the MDTs have not handed over.
+//! Request counts per MDT, both in this daemon and still queued on the MDTs.
 //!
-//! Which MDT has a file follows from the sequence of its FID, and Lustre says which. It is asked in the background and for a
-//! bounded time only, since an MDT that is away may keep it from answering.
+//! The sequence of a file's FID determines its MDT. Lustre is queried for that mapping in the background and
+//! with a timeout, because an unavailable MDT can block the query.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,26 +14,26 @@ use coordinatool_lustre::tunables::Remark;
 use super::Context;
 use crate::handle::Stopping;
 
-/// How long Lustre may take to say where sequences are.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// Timeout for mapping FID sequences to MDTs.
+const MDT_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What the MDTs have here, and what may keep them from handing out more.
+/// The load of each MDT, and conditions that may stop MDTs from sending more requests.
 #[derive(Debug, Default)]
 pub struct Mdts {
-    /// By MDT and action.
+    /// Request counts by MDT and action.
     pub loads: Vec<MdtLoad>,
-    /// What keeps MDTs from handing out requests.
+    /// Conditions that stop MDTs from sending requests.
     pub obstacles: Vec<Remark>,
 }
 
 impl Mdts {
-    /// Adds it to what is going on.
-    pub fn shown_in(self, top: Top) -> Top {
+    /// Returns `top` with the MDT data added.
+    pub fn add_to(self, top: Top) -> Top {
         Top { mdts: self.loads, obstacles: self.obstacles.iter().map(ToString::to_string).collect(), ..top }
     }
 }
 
-/// Counts all requests, in pieces small enough for the loop.
+/// Counts all requests by FID sequence, in steps short enough for the main loop.
 async fn count(context: &Context) -> Result<BySequence, Stopping> {
     let mut counts = BySequence::new();
     let mut next = Some(ListCursor::default());
@@ -47,26 +47,27 @@ async fn count(context: &Context) -> Result<BySequence, Stopping> {
     Ok(counts)
 }
 
-/// On which MDTs these sequences are, as far as that can be found out in time.
-pub async fn places(context: &Context, sequences: BTreeSet<u64>) -> BTreeMap<u64, u32> {
+/// Maps FID sequences to MDT indexes. Sequences that cannot be resolved in time are omitted.
+pub async fn mdt_indexes(context: &Context, sequences: BTreeSet<u64>) -> BTreeMap<u64, u32> {
     let intake = context.intake.clone();
     let wanted = sequences.clone();
     let asked = tokio::task::spawn_blocking(move || intake.find_mdts(&wanted));
-    // What is not known then is known the next time.
-    let _ = tokio::time::timeout(PATIENCE, asked).await;
+    // After a timeout the lookup continues in the background, and the next call uses its result.
+    let _ = tokio::time::timeout(MDT_LOOKUP_TIMEOUT, asked).await;
     context.intake.known_mdts(&sequences)
 }
 
-/// Everything at this moment.
+/// Collects the current per-MDT counts and obstacles.
 pub async fn gather(context: &Context) -> Result<Mdts, Stopping> {
-    let here = count(context).await?;
-    let there = context.core.look(|core, _| core.waiting_at_mdts().clone()).await?;
-    let sequences = here.keys().map(|(seq, _)| *seq).chain(there.keys().map(|(seq, _)| *seq)).collect();
-    let places = places(context, sequences).await;
+    let in_daemon = count(context).await?;
+    let on_mdts = context.core.look(|core, _| core.waiting_at_mdts().clone()).await?;
+    let sequences =
+        in_daemon.keys().map(|(seq, _)| *seq).chain(on_mdts.keys().map(|(seq, _)| *seq)).collect();
+    let mdt_indexes = mdt_indexes(context, sequences).await;
     let mut loads: BTreeMap<(Option<u32>, &str), MdtLoad> = BTreeMap::new();
     let mut given: BTreeMap<u32, u64> = BTreeMap::new();
-    for (&(seq, action), states) in &here {
-        let mdt = places.get(&seq).copied();
+    for (&(seq, action), states) in &in_daemon {
+        let mdt = mdt_indexes.get(&seq).copied();
         let load = loads.entry((mdt, action.name())).or_default();
         for (state, count) in states {
             *load.states.entry(state.name().to_owned()).or_insert(0) += count;
@@ -75,8 +76,8 @@ pub async fn gather(context: &Context) -> Result<Mdts, Stopping> {
             }
         }
     }
-    for (&(seq, action), count) in &there {
-        loads.entry((places.get(&seq).copied(), action.name())).or_default().at_mdt += count;
+    for (&(seq, action), count) in &on_mdts {
+        loads.entry((mdt_indexes.get(&seq).copied(), action.name())).or_default().at_mdt += count;
     }
     let loads =
         loads.into_iter().map(|((mdt, action), load)| MdtLoad { mdt, action: action.to_owned(), ..load });

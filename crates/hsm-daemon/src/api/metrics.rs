@@ -1,4 +1,5 @@
-//! `GET /metrics`: its size depends on movers, archives and errors, never on how many requests there are.
+//! `GET /metrics`: Prometheus metrics. The output grows with the number of movers, archives and error codes,
+//! but never with the number of requests.
 
 use axum::extract::State;
 use axum::http::header;
@@ -15,10 +16,11 @@ use coordinatool_hsm_store::Health;
 use super::{Answer, Context};
 use crate::shell::{Shell, StoreState};
 
-/// The most movers that are told one by one: ids come from peers.
-const MOST_MOVERS: usize = 10_000;
+/// Maximum number of movers with their own time series. Peers choose their ids, so the number must be
+/// bounded.
+const MAX_MOVER_SERIES: usize = 10_000;
 
-struct Moment {
+struct Snapshot {
     counters: Counters,
     overview: Overview,
     flows: Vec<(Action, u32, Flow)>,
@@ -29,10 +31,10 @@ struct Moment {
     health: Health,
 }
 
-fn moment(shell: &Shell) -> Moment {
+fn snapshot(shell: &Shell) -> Snapshot {
     let store = shell.store_state();
     let health = shell.store_health();
-    shell.look(|core, now| Moment {
+    shell.look(|core, now| Snapshot {
         counters: core.counters(),
         overview: core.overview(now),
         flows: core.flows(),
@@ -47,60 +49,66 @@ fn moment(shell: &Shell) -> Moment {
 /// `GET /metrics`
 pub async fn metrics(State(context): State<Context>) -> Answer {
     let walk = context.walk(0).await?;
-    let moment = context.core.with(moment).await?;
-    let text = render(&context.fsname, &walk, &moment);
+    let snapshot = context.core.with(snapshot).await?;
+    let text = render(&context.fsname, &walk, &snapshot);
     Ok(([(header::CONTENT_TYPE, prometheus::CONTENT_TYPE)], text).into_response())
 }
 
-fn render(fsname: &str, walk: &TopWalk, moment: &Moment) -> String {
+fn render(fsname: &str, walk: &TopWalk, snapshot: &Snapshot) -> String {
     let mut page = Page::default();
-    page.family("lustre_hsm_coordinator_info", Kind::Gauge, "The coordinator and what it serves.");
+    page.family(
+        "lustre_hsm_coordinator_info",
+        Kind::Gauge,
+        "File system name and version of the coordinator. The value is always 1.",
+    );
     page.value(&[("fsname", fsname), ("version", env!("CARGO_PKG_VERSION"))], 1.0);
-    state(&mut page, moment);
+    state(&mut page, snapshot);
     requests(&mut page, &walk.top);
-    flows(&mut page, &moment.flows);
+    flows(&mut page, &snapshot.flows);
     page.family("lustre_hsm_errors_total", Kind::Counter, "Requests that failed on movers, by errno.");
-    for (errno, count) in &moment.errors {
+    for (errno, count) in &snapshot.errors {
         page.value(&[("errno", &errno.to_string())], *count as f64);
     }
     movers(&mut page, &walk.movers);
-    counters(&mut page, &moment.counters);
+    counters(&mut page, &snapshot.counters);
     page.finish()
 }
 
-fn state(page: &mut Page, moment: &Moment) {
-    let help = "Whether work is handed out: 0 yes, 1 no, 2 no and the daemon ends when nothing runs.";
-    let lock = match moment.overview.lock {
+fn state(page: &mut Page, snapshot: &Snapshot) {
+    let help =
+        "Dispatch lock: 0 unlocked, 1 locked, 2 locked and the daemon exits when no request is running.";
+    let lock = match snapshot.overview.lock {
         Lock::Unlocked => 0.0,
         Lock::Locked => 1.0,
         Lock::LockedQuit => 2.0,
     };
     page.single("lustre_hsm_locked", Kind::Gauge, help, lock);
-    let full = f64::from(moment.overview.store_full);
-    page.single("lustre_hsm_store_full", Kind::Gauge, "Whether the store takes no more.", full);
-    let help = "Whether so much waits for the store that movers are not read.";
-    page.single("lustre_hsm_store_behind", Kind::Gauge, help, f64::from(moment.store.behind));
+    let full = f64::from(snapshot.overview.store_full);
+    page.single("lustre_hsm_store_full", Kind::Gauge, "1 if the store is full, otherwise 0.", full);
+    let help = "1 if the daemon has paused reading from movers because too many changes are waiting for the \
+         store, otherwise 0.";
+    page.single("lustre_hsm_store_behind", Kind::Gauge, help, f64::from(snapshot.store.behind));
     let help = "Changes that the store has not made durable yet.";
-    page.single("lustre_hsm_store_backlog", Kind::Gauge, help, moment.store.unstored as f64);
-    let help = "Whether redis lacks requests, which wait on this node's disk.";
-    page.single("lustre_hsm_store_trouble", Kind::Gauge, help, f64::from(moment.health.trouble.is_some()));
-    let help = "Bytes that wait on this node's disk until redis has everything again.";
-    page.single("lustre_hsm_store_spilled_bytes", Kind::Gauge, help, moment.health.spilled_bytes as f64);
-    let help = "Requests in redis that the C version would not see.";
-    page.single("lustre_hsm_store_not_for_c", Kind::Gauge, help, moment.health.not_for_c as f64);
-    let help = "Settings of redis that may lose what it has confirmed.";
-    page.single("lustre_hsm_store_warnings", Kind::Gauge, help, moment.health.warnings.len() as f64);
-    let help = "Released files whose copies are not in the archive: lost data.";
-    page.single("lustre_hsm_missing_copies", Kind::Gauge, help, moment.missing as f64);
-    let help = "Archives to which movers cannot write: 1 when none can, 0 while others go on.";
+    page.single("lustre_hsm_store_backlog", Kind::Gauge, help, snapshot.store.unstored as f64);
+    let help = "1 if redis is out of date and changes are buffered on the local disk, otherwise 0.";
+    page.single("lustre_hsm_store_trouble", Kind::Gauge, help, f64::from(snapshot.health.trouble.is_some()));
+    let help = "Bytes of changes buffered on the local disk until redis is up to date again.";
+    page.single("lustre_hsm_store_spilled_bytes", Kind::Gauge, help, snapshot.health.spilled_bytes as f64);
+    let help = "Requests stored in redis in a form that the C coordinatool would not recover.";
+    page.single("lustre_hsm_store_not_for_c", Kind::Gauge, help, snapshot.health.not_for_c as f64);
+    let help = "Number of redis settings that can cause the loss of acknowledged writes.";
+    page.single("lustre_hsm_store_warnings", Kind::Gauge, help, snapshot.health.warnings.len() as f64);
+    let help = "Released files whose copy is missing from the archive. Their data is lost.";
+    page.single("lustre_hsm_missing_copies", Kind::Gauge, help, snapshot.missing as f64);
+    let help = "Paused archives: 1 if no mover can write to the archive, 0 if only some movers cannot.";
     page.family("lustre_hsm_archive_paused", Kind::Gauge, help);
-    for paused in &moment.paused {
+    for paused in &snapshot.paused {
         let archive = paused.archive_id.to_string();
         let errno = paused.errno.to_string();
         page.value(&[("archive", &archive), ("errno", &errno)], f64::from(paused.whole));
     }
-    let help = "Requests that failed and may be asked for again.";
-    page.single("lustre_hsm_dead_letters", Kind::Gauge, help, moment.counters.letters as f64);
+    let help = "Failed requests that are kept so that they can be retried.";
+    page.single("lustre_hsm_dead_letters", Kind::Gauge, help, snapshot.counters.letters as f64);
 }
 
 fn requests(page: &mut Page, top: &Top) {
@@ -112,7 +120,11 @@ fn requests(page: &mut Page, top: &Top) {
             page.value(&[("action", action), ("archive", &archive), ("status", status)], count as f64);
         }
     }
-    page.family("lustre_hsm_oldest_seconds", Kind::Gauge, "How long the head of a queue has waited.");
+    page.family(
+        "lustre_hsm_oldest_seconds",
+        Kind::Gauge,
+        "Time that the request at the head of a queue has been waiting, by action and archive.",
+    );
     for (action, archive, load) in &top.classes {
         let oldest = load.oldest.unwrap_or_default().as_secs_f64();
         page.value(&[("action", action.name()), ("archive", &archive.to_string())], oldest);
@@ -123,7 +135,7 @@ fn flows(page: &mut Page, flows: &[(Action, u32, Flow)]) {
     page.family(
         "lustre_hsm_ended_total",
         Kind::Counter,
-        "Requests that ended, by action, archive and result.",
+        "Completed requests, by action, archive and result.",
     );
     for (action, archive, flow) in flows {
         let archive = archive.to_string();
@@ -138,7 +150,8 @@ fn flows(page: &mut Page, flows: &[(Action, u32, Flow)]) {
             page.value(&labels, count as f64);
         }
     }
-    let help = "Times of requests that movers ended: `queued` until they were sent, `sent` until they ended.";
+    let help = "Durations of requests that movers completed: stage `queued` lasts until dispatch, and `sent` \
+         from dispatch to completion.";
     page.family("lustre_hsm_request_seconds", Kind::Histogram, help);
     for (action, archive, flow) in flows {
         let archive = archive.to_string();
@@ -149,11 +162,11 @@ fn flows(page: &mut Page, flows: &[(Action, u32, Flow)]) {
     }
 }
 
-/// In the order of the core's arrays.
-const KINDS: [&str; 3] = ["RESTORE", "REMOVE", "ARCHIVE"];
+/// Action labels, in the order of the core's per-action arrays.
+const ACTION_LABELS: [&str; 3] = ["RESTORE", "REMOVE", "ARCHIVE"];
 
 fn movers(page: &mut Page, movers: &[MoverView]) {
-    let named = || movers.iter().filter(|mover| !mover.anonymous).take(MOST_MOVERS);
+    let named = || movers.iter().filter(|mover| !mover.anonymous).take(MAX_MOVER_SERIES);
     page.family("lustre_hsm_mover_state", Kind::Gauge, "1 for each state that a mover is in.");
     for mover in named() {
         let states = [
@@ -166,15 +179,15 @@ fn movers(page: &mut Page, movers: &[MoverView]) {
             page.value(&[("mover", &mover.id), ("state", state)], f64::from(on));
         }
     }
-    page.family("lustre_hsm_mover_inflight", Kind::Gauge, "Requests that a mover runs, by action.");
+    page.family("lustre_hsm_mover_inflight", Kind::Gauge, "Requests running on a mover, by action.");
     for mover in named() {
-        for (kind, count) in KINDS.iter().zip(mover.running) {
+        for (kind, count) in ACTION_LABELS.iter().zip(mover.running) {
             page.value(&[("mover", &mover.id), ("action", kind)], f64::from(count));
         }
     }
-    page.family("lustre_hsm_mover_ended_total", Kind::Counter, "Requests that a mover ended, by action.");
+    page.family("lustre_hsm_mover_ended_total", Kind::Counter, "Requests that a mover completed, by action.");
     for mover in named() {
-        for (kind, count) in KINDS.iter().zip(mover.done) {
+        for (kind, count) in ACTION_LABELS.iter().zip(mover.done) {
             page.value(&[("mover", &mover.id), ("action", kind)], count as f64);
         }
     }
@@ -182,13 +195,14 @@ fn movers(page: &mut Page, movers: &[MoverView]) {
     for mover in named() {
         page.value(&[("mover", &mover.id)], mover.failed as f64);
     }
-    page.family("lustre_hsm_mover_errors_total", Kind::Counter, "Errors told by a mover, by errno.");
+    page.family("lustre_hsm_mover_errors_total", Kind::Counter, "Errors reported by a mover, by errno.");
     for mover in named() {
         for (errno, count) in &mover.errors {
             page.value(&[("mover", &mover.id), ("errno", &errno.to_string())], *count as f64);
         }
     }
-    let help = "Bytes of requests that a mover ended well, as far as their files' sizes are known.";
+    let help = "Total file size of the requests that succeeded on a mover. Files of unknown size are not \
+         counted.";
     page.family("lustre_hsm_bytes_total", Kind::Counter, help);
     for mover in named() {
         for (action, archive, bytes) in &mover.bytes {
@@ -197,23 +211,32 @@ fn movers(page: &mut Page, movers: &[MoverView]) {
             page.value(&labels, *bytes as f64);
         }
     }
-    page.family("lustre_hsm_mover_queue", Kind::Gauge, "Requests that only this mover may take.");
+    page.family(
+        "lustre_hsm_mover_queue",
+        Kind::Gauge,
+        "Queued requests that can only be dispatched to this mover.",
+    );
     for mover in named() {
         page.value(&[("mover", &mover.id)], mover.own_queue as f64);
     }
     let anonymous = movers.iter().filter(|mover| mover.anonymous).count();
-    page.single("lustre_hsm_anonymous_peers", Kind::Gauge, "Connections without an id.", anonymous as f64);
+    page.single(
+        "lustre_hsm_anonymous_peers",
+        Kind::Gauge,
+        "Connected peers that have no mover id.",
+        anonymous as f64,
+    );
 }
 
 fn counters(page: &mut Page, counters: &Counters) {
-    page.family("lustre_hsm_inflight", Kind::Gauge, "Requests that movers have, by action.");
-    for (kind, count) in KINDS.iter().zip(counters.running) {
+    page.family("lustre_hsm_inflight", Kind::Gauge, "Requests running on movers, by action.");
+    for (kind, count) in ACTION_LABELS.iter().zip(counters.running) {
         page.value(&[("action", kind)], count as f64);
     }
     page.family(
         "lustre_hsm_keepalives_total",
         Kind::Counter,
-        "What keepalives and questions to MDTs came to.",
+        "Keepalives and request status queries to the MDTs, by result.",
     );
     let results = [
         ("sent", counters.keepalives),
@@ -227,55 +250,57 @@ fn counters(page: &mut Page, counters: &Counters) {
     let totals = [
         (
             "lustre_hsm_refused_removes_total",
-            "Removes refused because they would have deleted the only copy.",
+            "Remove requests rejected because they would have deleted the only copy of a file.",
             counters.refused_removes,
         ),
         (
             "lustre_hsm_removes_told_total",
-            "REMOVEs ended with success because a mover had removed the copy before.",
+            "Remove requests reported as successful because a mover had already removed the copy.",
             counters.removes_told,
         ),
         (
             "lustre_hsm_needless_archives_total",
-            "Archives not repeated because the file was archived meanwhile.",
+            "Archive requests not repeated because the file had been archived in the meantime.",
             counters.needless_archives,
         ),
         (
             "lustre_hsm_unbound_restores_total",
-            "Restores bound to a mover that was gone, ended and requested again.",
+            "Restore requests that were ended and resubmitted because they were bound to a mover \
+                 that is gone.",
             counters.unbound,
         ),
         (
             "lustre_hsm_late_deliveries_total",
-            "Deliveries of what had ended, dropped.",
+            "Duplicate deliveries of completed requests that were dropped.",
             counters.late_deliveries,
         ),
         (
             "lustre_hsm_requested_again_total",
-            "Requests that an MDT had forgotten and took again.",
+            "Requests that an MDT had lost and that were resubmitted successfully.",
             counters.requested_again,
         ),
         (
             "lustre_hsm_given_up_total",
-            "Requests that an MDT had forgotten and does not want any more.",
+            "Requests that an MDT had lost and that were dropped because it rejected the \
+                 resubmission.",
             counters.given_up,
         ),
         (
             "lustre_hsm_adopted_total",
-            "Requests that an MDT listed and that were not known here.",
+            "Requests unknown to the daemon that were adopted from an MDT's listing.",
             counters.adopted,
         ),
         (
             "lustre_hsm_stranded_ended_total",
-            "Requests that were ended because no mover could take them.",
+            "Requests that were ended because they had no eligible mover.",
             counters.stranded_ended,
         ),
         (
             "lustre_hsm_limited_total",
-            "Times that a request was set aside because a limit was reached.",
+            "Times that a request was deferred because a configured limit was reached.",
             counters.limited,
         ),
-        ("lustre_hsm_quarantines_total", "Times that a mover was put into quarantine.", counters.quarantines),
+        ("lustre_hsm_quarantines_total", "Times that a mover was quarantined.", counters.quarantines),
         (
             "lustre_hsm_archive_pauses_total",
             "Times that a mover could not write to an archive.",
@@ -283,33 +308,45 @@ fn counters(page: &mut Page, counters: &Counters) {
         ),
         (
             "lustre_hsm_retries_planned_total",
-            "Failed requests for which another attempt was planned.",
+            "Failed requests for which a retry was scheduled.",
             counters.retries_planned,
         ),
-        ("lustre_hsm_retried_total", "Failed requests that the MDT took once more.", counters.retried),
+        (
+            "lustre_hsm_retried_total",
+            "Failed requests that were resubmitted and accepted by the MDT.",
+            counters.retried,
+        ),
         (
             "lustre_hsm_dead_letters_dropped_total",
-            "Failed requests that were given up because there were too many.",
+            "Failed requests that were discarded because the list of failed requests was full.",
             counters.letters_dropped,
         ),
-        ("lustre_hsm_admitted_total", "Requests taken.", counters.admitted),
-        ("lustre_hsm_duplicates_total", "Requests that were known already.", counters.duplicates),
-        ("lustre_hsm_forgotten_total", "Requests forgotten, for whatever reason.", counters.ended),
-        ("lustre_hsm_cancels_total", "Cancels acknowledged.", counters.done_cancel),
+        ("lustre_hsm_admitted_total", "Requests accepted by the daemon.", counters.admitted),
+        (
+            "lustre_hsm_duplicates_total",
+            "Received requests that were duplicates of known requests.",
+            counters.duplicates,
+        ),
+        ("lustre_hsm_forgotten_total", "Requests removed from the daemon, for any reason.", counters.ended),
+        ("lustre_hsm_cancels_total", "Cancel requests that were acknowledged.", counters.done_cancel),
         (
             "lustre_hsm_unknown_cancels_total",
-            "Cancels of requests that nobody knew.",
+            "Cancel requests that matched no known request.",
             counters.unknown_cancels,
         ),
         (
             "lustre_hsm_foreign_ends_total",
-            "Ends told by movers that do not run the request.",
+            "Completions reported by a mover that was not running the request.",
             counters.foreign_dones,
         ),
-        ("lustre_hsm_redeliveries_total", "Deliveries of what a mover was running.", counters.redeliveries),
+        (
+            "lustre_hsm_redeliveries_total",
+            "Duplicate deliveries of requests that were already running on a mover.",
+            counters.redeliveries,
+        ),
         (
             "lustre_hsm_requeued_total",
-            "Requests that went back to the queue from a mover.",
+            "Requests that were taken back from a mover and requeued.",
             counters.requeued,
         ),
         (
@@ -324,31 +361,35 @@ fn counters(page: &mut Page, counters: &Counters) {
     let gauges = [
         (
             "lustre_hsm_stranded",
-            "Requests that nobody who is connected can take, when this was last looked at.",
+            "Requests with no eligible connected mover, as of the last check.",
             counters.stranded,
         ),
         (
             "lustre_hsm_doubtful",
-            "Requests that are not handed out because the MDT may have forgotten them.",
+            "Requests that are not dispatched because the MDT may have lost them.",
             counters.doubtful,
         ),
         (
             "lustre_hsm_unpersisted",
-            "Requests that the store does not have because it was full.",
+            "Requests that were not stored because the store was full.",
             counters.unpersisted,
         ),
-        ("lustre_hsm_pending_cancels", "Cancels that wait for their mover.", counters.pending_cancel),
-        ("lustre_hsm_pending_ends", "Ends that the MDT has not taken yet.", counters.ending),
+        (
+            "lustre_hsm_pending_cancels",
+            "Cancel requests waiting to be sent to their mover.",
+            counters.pending_cancel,
+        ),
+        ("lustre_hsm_pending_ends", "Completions that the MDT has not accepted yet.", counters.ending),
         ("lustre_hsm_connections", "Connections of movers and clients.", counters.connected),
         (
             "lustre_hsm_waiting_for_file",
-            "Requests that wait for another of the same file.",
+            "Requests waiting for another request on the same file to complete.",
             counters.waiting_for_file,
         ),
-        ("lustre_hsm_queues", "Queues in use.", counters.classes),
-        ("lustre_hsm_shares", "Owners among whom requests are shared out.", counters.shares),
-        ("lustre_hsm_tapes", "Tapes that are known.", counters.tapes),
-        ("lustre_hsm_asking", "Requests about which an MDT is asked before they are sent.", counters.asking),
+        ("lustre_hsm_queues", "Request queues in use.", counters.classes),
+        ("lustre_hsm_shares", "Owners that currently take part in fair-share scheduling.", counters.shares),
+        ("lustre_hsm_tapes", "Tapes known to the scheduler.", counters.tapes),
+        ("lustre_hsm_asking", "Requests waiting for a check with the MDT before dispatch.", counters.asking),
     ];
     for (name, help, value) in gauges {
         page.single(name, Kind::Gauge, help, value as f64);

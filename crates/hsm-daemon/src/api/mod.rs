@@ -1,14 +1,15 @@
-//! The HTTP API of the HSM role: `/api/v1/hsm` and `/metrics`.
+//! The HTTP API of the HSM daemon: `/api/v1/hsm` and `/metrics`.
 //!
-//! It runs on a thread of its own and asks the daemon's loop for small pieces of work ([`Loop`]), so that no client of it
-//! can delay a mover. `status` and `queries` show, `orders` act, `metrics` is for Prometheus.
+//! The API runs on a dedicated thread and accesses the coordinator in short steps through [`Loop`], so that
+//! API clients cannot delay movers. The modules `status` and `queries` have read-only handlers, `commands` has
+//! the operator commands, and `metrics` serves Prometheus.
 
+mod commands;
 pub mod events;
 mod lustre_alerts;
 mod mdts;
 mod metrics;
 mod openapi;
-mod orders;
 mod queries;
 mod reconcile;
 mod requests;
@@ -30,45 +31,44 @@ use coordinatool_http::{envelope, serve};
 use crate::handle::{Loop, Stopping};
 use crate::reconcile::Intake;
 
-/// What every request may need.
+/// State shared by all handlers.
 #[derive(Debug, Clone)]
 pub struct Context {
-    /// Takes listings of the MDTs.
+    /// Processes the MDTs' request listings for reconciliation.
     pub intake: Intake,
-    /// The way to the coordinator.
     pub core: Loop,
-    /// Name of the file system.
     pub fsname: Arc<str>,
-    /// What keeps the requests; empty for nothing.
+    /// Description of the store, or empty if there is none.
     pub store: Arc<str>,
     /// When the daemon started, in nanoseconds since the epoch.
     pub started: i64,
-    /// Those who follow what happens.
+    /// Subscribers of the event stream.
     pub follow: Arc<events::Follow>,
 }
 
 type Operator = coordinatool_http::caller::Operator<Context>;
 type Answer = Result<Response, Problem>;
 
-/// What was asked for cannot be.
+/// Builds the error response for an invalid request.
 fn invalid(error: impl ToString) -> Problem {
     Problem::new(ErrorKind::InvalidRequest, error)
 }
 
 impl Context {
-    /// Goes through queues and movers, in pieces small enough for the loop. At most so many batches and owners are shown.
+    /// Collects statistics on queues and movers, in steps short enough for the main loop. `most` limits the
+    /// number of batches and owners in the result.
     async fn walk(&self, most: usize) -> Result<TopWalk, Stopping> {
         let mut walk = TopWalk::new(most);
         loop {
             let step = move |core: &Coordinator, now| {
-                let over = core.top_step(&mut walk, now);
-                (walk, over)
+                let finished = core.top_step(&mut walk, now);
+                (walk, finished)
             };
-            let (gone_on, over) = self.core.look(step).await?;
-            if over {
-                return Ok(gone_on);
+            let (advanced, finished) = self.core.look(step).await?;
+            if finished {
+                return Ok(advanced);
             }
-            walk = gone_on;
+            walk = advanced;
         }
     }
 }
@@ -79,7 +79,7 @@ impl From<Stopping> for Problem {
     }
 }
 
-/// All paths of the administrator's socket.
+/// Builds the router of the admin API.
 pub(crate) fn router(context: Context) -> Router {
     let ours = Router::new()
         .route("/hsm/status", get(status::status))
@@ -90,13 +90,13 @@ pub(crate) fn router(context: Context) -> Router {
         .route("/hsm/movers", get(queries::movers))
         .route("/hsm/dead-letters", get(queries::dead_letters))
         .route("/hsm/events", get(events::events))
-        .route("/hsm/lock", post(orders::lock))
-        .route("/hsm/cancel", post(orders::cancel))
-        .route("/hsm/movers/{id}/{verb}", post(orders::mover))
-        .route("/hsm/archives/{id}/resume", post(orders::resume))
-        .route("/hsm/dead-letters/{verb}", post(orders::letters))
+        .route("/hsm/lock", post(commands::lock))
+        .route("/hsm/cancel", post(commands::cancel))
+        .route("/hsm/movers/{id}/{verb}", post(commands::mover))
+        .route("/hsm/archives/{id}/resume", post(commands::resume))
+        .route("/hsm/dead-letters/{verb}", post(commands::letters))
         .route("/openapi.json", get(openapi::document));
-    // A listing is read while it comes, and may be longer than other bodies.
+    // A listing is processed as a stream, so the size limit of other bodies does not apply to it.
     let streamed = Router::new().route("/api/v1/hsm/reconcile", post(reconcile::reconcile));
     let streamed = streamed.method_not_allowed_fallback(envelope::no_such_method);
     let all = Router::new()
@@ -107,7 +107,7 @@ pub(crate) fn router(context: Context) -> Router {
     serve::with_whole_bodies(all).merge(streamed).with_state(context)
 }
 
-/// Answers requests for as long as the daemon runs.
+/// Serves the API and the metrics for as long as the daemon runs.
 pub async fn run(
     socket: Option<std::os::unix::net::UnixListener>,
     metrics: Option<std::net::TcpListener>,
@@ -119,15 +119,15 @@ pub async fn run(
         let Some(socket) = socket else { return };
         match tokio::net::UnixListener::from_std(socket) {
             Ok(socket) => serve::serve(socket, router(context.clone()), groups).await,
-            Err(error) => tracing::error!("the API cannot be served: {error}"),
+            Err(error) => tracing::error!("cannot serve the API: {error}"),
         }
     };
-    let far = async {
+    let tcp_metrics = async {
         let Some(socket) = metrics else { return };
         match tokio::net::TcpListener::from_std(socket) {
             Ok(socket) => serve::metrics(socket, get(metrics::metrics).with_state(context.clone())).await,
-            Err(error) => tracing::error!("metrics cannot be served: {error}"),
+            Err(error) => tracing::error!("cannot serve metrics: {error}"),
         }
     };
-    tokio::join!(local, far);
+    tokio::join!(local, tcp_metrics);
 }

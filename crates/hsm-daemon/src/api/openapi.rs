@@ -1,14 +1,19 @@
-//! The OpenAPI document of the HSM role.
+//! The OpenAPI document of the HSM daemon.
 
 use axum::Json;
 use coordinatool_http::document::{Operation, act, document as build, read};
 use serde_json::Value;
 
 const OPERATIONS: &[Operation] = &[
-    read("/api/v1/hsm/status", "Everything at this moment, requests themselves left out", &[("revision", "integer"), ("wait", "integer")]),
+    read(
+        "/api/v1/hsm/status",
+        "Get the daemon's current status, without individual requests",
+        &[("revision", "integer"), ("wait", "integer")],
+    ),
     read(
         "/api/v1/hsm/requests",
-        "All requests, in no order, each at most once, one a line within the envelope",
+        "List all requests, unordered and each at most once, one per line inside the response \
+             envelope",
         &[
             ("fid", "string"),
             ("cookie", "string"),
@@ -24,12 +29,12 @@ const OPERATIONS: &[Operation] = &[
     ),
     read(
         "/api/v1/hsm/explain",
-        "Requests of a file, why they are where they are, and those that ended",
+        "Explain the state of a file's active requests, and list its completed requests",
         &[("fid", "string"), ("cookie", "string")],
     ),
     read(
         "/api/v1/hsm/history",
-        "Requests that ended, the last first",
+        "List completed requests, most recent first",
         &[
             ("fid", "string"),
             ("mover", "string"),
@@ -40,33 +45,41 @@ const OPERATIONS: &[Operation] = &[
     ),
     read(
         "/api/v1/hsm/top",
-        "What is going on, by action and archive, mover, tag and user",
+        "Get the current load by action and archive, mover, tag and user",
         &[("tags", "integer")],
     ),
     read(
         "/api/v1/hsm/events",
-        "What happens from now on, as server-sent events; first the alerts that there are. `kind` is a list of request, \
-            mover, alert",
+        "Stream the active alerts and then new events, as server-sent events. `kind` is a \
+             comma-separated list of request, mover and alert",
         &[("kind", "string"), ("fid", "string"), ("mover", "string"), ("failed", "boolean")],
     ),
-    read("/api/v1/hsm/movers", "All movers and peers", &[]),
-    act("/api/v1/hsm/movers/{id}/drain", "A mover gets nothing new and finishes what it has", &[]),
-    act("/api/v1/hsm/movers/{id}/undrain", "A drained mover gets work again", &[]),
+    read("/api/v1/hsm/movers", "List all movers and other peers", &[]),
+    act(
+        "/api/v1/hsm/movers/{id}/drain",
+        "Stop dispatching to a mover and let its running requests finish",
+        &[],
+    ),
+    act("/api/v1/hsm/movers/{id}/undrain", "Resume dispatching to a drained mover", &[]),
     act(
         "/api/v1/hsm/movers/{id}/limit",
-        "A mover runs at most `max` requests at the same time; null for as many as it asks for",
+        "Limit a mover to `max` concurrent requests; null removes the limit",
         &[("max", "integer")],
     ),
-    act("/api/v1/hsm/movers/{id}/release", "A mover in quarantine gets work again at once", &[]),
-    act("/api/v1/hsm/archives/{id}/resume", "Try an archive again to which movers could not write", &[]),
+    act("/api/v1/hsm/movers/{id}/release", "End a mover's quarantine immediately", &[]),
+    act(
+        "/api/v1/hsm/archives/{id}/resume",
+        "Resume an archive that was paused because movers could not write to it",
+        &[],
+    ),
     act(
         "/api/v1/hsm/cancel",
-        "Cancel requests, or count what would be cancelled (`preview`)",
+        "Cancel requests; with `preview`, only count the matching requests",
         &[("select", "object"), ("preview", "boolean"), ("examples", "integer")],
     ),
     read(
         "/api/v1/hsm/dead-letters",
-        "Requests that failed and may be asked for again; with `trying` also those for which there is a request again",
+        "List failed requests that can be retried; `trying` includes those that are being retried",
         &[
             ("fid", "string"),
             ("cookie", "string"),
@@ -77,17 +90,27 @@ const OPERATIONS: &[Operation] = &[
             ("trying", "boolean"),
         ],
     ),
-    act("/api/v1/hsm/dead-letters/retry", "Ask the MDT for failed requests again", &[("select", "object")]),
-    act("/api/v1/hsm/dead-letters/forget", "Forget failed requests", &[("select", "object")]),
-    act("/api/v1/hsm/reconcile", "Compare what is here with a listing of the MDTs (`lctl get_param mdt.*.hsm.actions`), the body as text; \
-            `adopt` is own, all or none", &[]).with_query(&[("source", "string"), ("all_mdts", "boolean"), ("adopt", "string")]),
+    act("/api/v1/hsm/dead-letters/retry", "Resubmit failed requests to the MDT", &[("select", "object")]),
+    act(
+        "/api/v1/hsm/dead-letters/forget",
+        "Remove requests from the list of failed requests",
+        &[("select", "object")],
+    ),
+    act(
+        "/api/v1/hsm/reconcile",
+        "Reconcile the daemon's requests with the MDTs. The body is the text output of `lctl get_param \
+         mdt.*.hsm.actions`; `adopt` is own, all or none",
+        &[],
+    )
+    .with_query(&[("source", "string"), ("all_mdts", "boolean"), ("adopt", "string")]),
     act(
         "/api/v1/hsm/lock",
-        "Whether work is handed out: `lock` is unlocked, locked, or quit (end when nothing runs)",
+        "Stop or resume dispatching: `lock` is unlocked, locked, or quit (lock, then exit when no \
+             request is running)",
         &[("lock", "unlocked locked quit")],
     ),
-    read("/metrics", "Metrics for Prometheus, as text", &[]),
-    read("/api/v1/openapi.json", "This document", &[]),
+    read("/metrics", "Get metrics in the Prometheus text format", &[]),
+    read("/api/v1/openapi.json", "Get this OpenAPI document", &[]),
 ];
 
 /// `GET /api/v1/openapi.json`

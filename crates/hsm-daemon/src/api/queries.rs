@@ -1,4 +1,4 @@
-//! What changes nothing: why, when, who, how much.
+//! Read-only API handlers: explain, history, top, movers and failed requests.
 
 use std::time::Duration;
 
@@ -18,20 +18,20 @@ use serde::Deserialize;
 
 use super::{Answer, Context, invalid};
 
-/// Ended requests that are shown unless more are asked for.
-const USUAL_HISTORY: usize = 100;
-/// The most ended requests in one answer.
-const MOST_HISTORY: usize = 10_000;
-/// Ended requests of a file that are shown with what is there.
+/// Default number of completed requests in a history response.
+const DEFAULT_HISTORY_LIMIT: usize = 100;
+/// Maximum number of completed requests in a history response.
+const MAX_HISTORY_LIMIT: usize = 10_000;
+/// Number of a file's completed requests that `explain` includes.
 const FILE_HISTORY: usize = 20;
-/// Tags that `top` shows unless told.
-const USUAL_TAGS: usize = 20;
-const MOST_TAGS: usize = 1000;
+/// Default number of tags in a `top` response.
+const DEFAULT_TAGS: usize = 20;
+const MAX_TAGS: usize = 1000;
 
-/// How long an MDT may take to say what it has for a file.
-const MDT_PATIENCE: Duration = Duration::from_secs(5);
+/// Timeout for querying the MDT about a file's current HSM action.
+const MDT_QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Which requests are to be explained.
+/// Query parameters of `explain`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ExplainQuery {
@@ -39,7 +39,8 @@ pub struct ExplainQuery {
     cookie: Option<String>,
 }
 
-/// `GET /api/v1/hsm/explain?fid=&cookie=`: what is there of a file and why it is where it is, and what ended.
+/// `GET /api/v1/hsm/explain?fid=&cookie=`: explains the state of a file's active requests and lists its
+/// completed ones.
 pub async fn explain(State(context): State<Context>, Query(query): Query<ExplainQuery>) -> Answer {
     let fid: FidText = query.fid.parse().map_err(invalid)?;
     let cookie: Option<Cookie> = query.cookie.map(|cookie| cookie.parse()).transpose().map_err(invalid)?;
@@ -61,19 +62,20 @@ pub async fn explain(State(context): State<Context>, Query(query): Query<Explain
     Ok(good(StatusCode::OK, report))
 }
 
-/// Asks the file's MDT what it has for it. One that is away leaves that open.
+/// Queries the MDT for the file's current HSM action. Returns `None` if there is none or the MDT does not
+/// respond.
 async fn at_mdt(context: &Context, fid: Fid) -> Option<AtMdt> {
     let intake = context.intake.clone();
     let asked = tokio::task::spawn_blocking(move || intake.action_of(fid));
-    let (action, started) = tokio::time::timeout(MDT_PATIENCE, asked).await.ok()?.ok()??;
-    let mdt = super::mdts::places(context, [fid.seq].into()).await.get(&fid.seq).copied();
+    let (action, started) = tokio::time::timeout(MDT_QUERY_TIMEOUT, asked).await.ok()?.ok()??;
+    let mdt = super::mdts::mdt_indexes(context, [fid.seq].into()).await.get(&fid.seq).copied();
     let mdts = super::mdts::gather(context).await.unwrap_or_default();
     let of_file = |remark: &&Remark| !started && (mdt.is_none() || remark.mdt() == mdt);
     let obstacles = mdts.obstacles.iter().filter(of_file).map(ToString::to_string).collect();
     Some(AtMdt { action: action.name().to_owned(), started, obstacles })
 }
 
-/// Which ended requests are wanted.
+/// Query parameters of `history`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct WantedHistory {
@@ -84,12 +86,12 @@ pub struct WantedHistory {
     limit: Option<usize>,
 }
 
-/// `GET /api/v1/hsm/history?fid=&mover=&status=&failed=&limit=`: requests that ended, the last first.
+/// `GET /api/v1/hsm/history?fid=&mover=&status=&failed=&limit=`: lists completed requests, most recent first.
 pub async fn history(State(context): State<Context>, Query(wanted): Query<WantedHistory>) -> Answer {
     let fid = wanted.fid.map(|fid| fid.parse::<FidText>()).transpose().map_err(invalid)?;
-    let most = wanted.limit.unwrap_or(USUAL_HISTORY);
-    if most == 0 || most > MOST_HISTORY {
-        return Err(invalid(format!("limit: 1 to {MOST_HISTORY}")));
+    let most = wanted.limit.unwrap_or(DEFAULT_HISTORY_LIMIT);
+    if most == 0 || most > MAX_HISTORY_LIMIT {
+        return Err(invalid(format!("limit: must be from 1 to {MAX_HISTORY_LIMIT}")));
     }
     let query = HistoryQuery {
         fid: fid.map(|fid| fid.0),
@@ -103,21 +105,21 @@ pub async fn history(State(context): State<Context>, Query(wanted): Query<Wanted
     Ok(good(StatusCode::OK, ended))
 }
 
-/// How much `top` shows.
+/// Query parameters of `top`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct WantedTop {
     tags: Option<usize>,
 }
 
-/// `GET /api/v1/hsm/top?tags=`: what is going on, by action and archive, mover, tag and
-/// owner; at most so many tags and owners.
+/// `GET /api/v1/hsm/top?tags=`: returns the current load by action and archive, mover, tag and owner. `tags`
+/// limits the number of tags and owners.
 pub async fn top(State(context): State<Context>, Query(wanted): Query<WantedTop>) -> Answer {
-    let tags = wanted.tags.unwrap_or(USUAL_TAGS).min(MOST_TAGS);
+    let tags = wanted.tags.unwrap_or(DEFAULT_TAGS).min(MAX_TAGS);
     let walk = context.walk(tags).await?;
     let paused = context.core.look(|core, _| core.paused_archives()).await?;
     let mdts = super::mdts::gather(&context).await?;
-    Ok(good(StatusCode::OK, mdts.shown_in(Top::from(&walk.top).with_paused(&paused))))
+    Ok(good(StatusCode::OK, mdts.add_to(Top::from(&walk.top).with_paused(&paused))))
 }
 
 /// `GET /api/v1/hsm/movers`
@@ -127,7 +129,8 @@ pub async fn movers(State(context): State<Context>) -> Answer {
     Ok(good(StatusCode::OK, movers))
 }
 
-/// Which failed requests are wanted: as in a selection. With `trying` also those for which there is a request again.
+/// Query parameters that filter failed requests, as in [`Select`]. `trying` includes requests that are being
+/// retried.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct WantedLetters {
@@ -140,7 +143,7 @@ pub struct WantedLetters {
     trying: bool,
 }
 
-/// `GET /api/v1/hsm/dead-letters?...`: requests that failed and may be asked for again, the oldest failure first.
+/// `GET /api/v1/hsm/dead-letters?...`: lists failed requests that can be retried, oldest failure first.
 pub async fn dead_letters(State(context): State<Context>, Query(wanted): Query<WantedLetters>) -> Answer {
     let select = Select {
         fids: Select::fids(wanted.fid.as_deref()).map_err(invalid)?,

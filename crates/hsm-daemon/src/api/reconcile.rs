@@ -1,4 +1,5 @@
-//! `POST /api/v1/hsm/reconcile`: a listing of the MDTs' requests, compared with what is here while it comes in.
+//! `POST /api/v1/hsm/reconcile`: compares a streamed listing of the MDTs' requests with the daemon's
+//! requests.
 
 use std::time::Duration;
 
@@ -15,41 +16,43 @@ use serde::Deserialize;
 use tokio_stream::StreamExt;
 
 use super::{Answer, Context, invalid};
-use crate::api::orders;
+use crate::api::commands;
 use crate::handle::{Loop, Stopping};
 use crate::reconcile::{Intake, Whose};
 
-/// How long nothing may come of a listing.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// The longest listing, in bytes: ten million requests.
-const MOST: u64 = 4 << 30;
+/// The upload is aborted if no data arrives for this long.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum size of a listing, enough for ten million requests.
+const MAX_LISTING_BYTES: u64 = 4 << 30;
 
-/// What is known of the listing.
+/// Query parameters of `reconcile`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Wanted {
-    /// Where it comes from.
+    /// Describes where the listing comes from.
     source: Option<String>,
-    /// It shows all MDTs.
+    /// The listing covers all MDTs.
     all_mdts: bool,
-    /// What may be adopted: `own`, `all`, `none`.
+    /// Which unknown requests may be adopted: `own`, `all` or `none`.
     adopt: Option<String>,
 }
 
-/// `POST /api/v1/hsm/reconcile?source=&all_mdts=&adopt=` with what `lctl get_param mdt.*.hsm.actions` (or `active_requests`)
-/// prints as its body. The answer comes when the MDTs have been asked about all differences.
+/// `POST /api/v1/hsm/reconcile?source=&all_mdts=&adopt=`: the body is the output of `lctl get_param
+/// mdt.*.hsm.actions` (or `active_requests`). Responds after all differences have been checked with the MDTs.
 pub async fn reconcile(
     State(context): State<Context>,
     ConnectInfo(caller): ConnectInfo<Caller>,
     Query(wanted): Query<Wanted>,
     body: Body,
 ) -> Answer {
-    let told = match wanted.adopt.as_deref() {
+    let adopt_override = match wanted.adopt.as_deref() {
         None => None,
         Some("own") => Some(Whose::Own),
         Some("all") => Some(Whose::All),
         Some("none") => Some(Whose::None),
-        Some(other) => return Err(invalid(format!("adopt: {other:?} is none of own, all, none"))),
+        Some(other) => {
+            return Err(invalid(format!("adopt: invalid value {other:?}; expected own, all or none")));
+        }
     };
     let source: String = wanted.source.unwrap_or_default().chars().take(100).collect();
     let learner = context.intake.clone();
@@ -58,18 +61,18 @@ pub async fn reconcile(
     let begin = move || {
         let (mut listing, feed) = intake.begin(&source);
         listing.all_mdts = wanted.all_mdts;
-        if let Some(whose) = told {
+        if let Some(whose) = adopt_override {
             listing.adopt = intake.adopt(whose);
         }
         (listing, feed)
     };
     let internal = |error| Problem::new(ErrorKind::Internal, error);
     let (listing, reader) = tokio::task::spawn_blocking(begin).await.map_err(internal)?;
-    // Of its own, so that it comes to an end also when whoever sends it goes away.
+    // Use a separate task, so that the reconciliation finishes even if the client disconnects.
     let task = tokio::spawn(async move { feed(&context.core, &learner, reader, listing, body).await });
     let reply = task.await.map_err(internal)??;
-    // Nothing in this answer has an age.
-    orders::answer(reply, Wall(0))
+    // This reply contains no ages, so the current time is not needed.
+    commands::answer(reply, Wall(0))
 }
 
 async fn feed(
@@ -84,15 +87,22 @@ async fn feed(
     let mut length: u64 = 0;
     let step = |step| core.with(move |shell| shell.reconcile_step(ask, step));
     let broken = loop {
-        let part = match tokio::time::timeout(PATIENCE, stream.next()).await {
+        let part = match tokio::time::timeout(IDLE_TIMEOUT, stream.next()).await {
             Ok(None) => break None,
             Ok(Some(Ok(part))) => part,
-            Ok(Some(Err(error))) => break Some(format!("the listing is broken off: {error}")),
-            Err(_) => break Some(format!("nothing of the listing came for {} s", PATIENCE.as_secs())),
+            Ok(Some(Err(error))) => {
+                break Some(format!("the upload of the MDT listing was interrupted: {error}"));
+            }
+            Err(_) => {
+                break Some(format!(
+                    "the upload of the MDT listing timed out: no data for {} s",
+                    IDLE_TIMEOUT.as_secs()
+                ));
+            }
         };
         length += part.len() as u64;
-        if length > MOST {
-            break Some(format!("the listing is longer than {MOST} bytes"));
+        if length > MAX_LISTING_BYTES {
+            break Some(format!("the MDT listing exceeds the limit of {MAX_LISTING_BYTES} bytes"));
         }
         for next in feed.push(&part) {
             step(next).await?;

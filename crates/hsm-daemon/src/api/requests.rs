@@ -1,4 +1,4 @@
-//! `GET /api/v1/hsm/requests`: all of them, at the reader's pace.
+//! `GET /api/v1/hsm/requests`: streams all requests at the speed at which the client reads them.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -16,12 +16,12 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::{Answer, Context, invalid};
 
-/// Requests in one part.
-const PART: usize = 512;
-/// How long a reader may read nothing.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Number of requests fetched from the coordinator per step.
+const REQUESTS_PER_STEP: usize = 512;
+/// The response is aborted if the client reads nothing for this long.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Which requests are wanted: as in a selection, and `state` by name.
+/// Query parameters that filter requests, as in [`Select`], plus the name of a `state`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Wanted {
@@ -54,20 +54,22 @@ impl Wanted {
     }
 }
 
-/// `GET /api/v1/hsm/requests?...`: in no order, each at most once, one a line within the envelope.
+/// `GET /api/v1/hsm/requests?...`: lists requests, unordered and each at most once, one per line inside the
+/// response envelope.
 pub async fn requests(State(context): State<Context>, Query(wanted): Query<Wanted>) -> Answer {
     let select = wanted.select().map_err(invalid)?;
     if let Some(state) =
         wanted.state.as_deref().filter(|state| !coordinatool_hsm_core::ops::STATES.contains(state))
     {
         return Err(invalid(format!(
-            "state: {state:?} is none of {}",
+            "state: invalid value {state:?}; expected one of {}",
             coordinatool_hsm_core::ops::STATES.join(", ")
         )));
     }
     let (send, receive) = channel(2);
     tokio::spawn(async move {
-        // Whoever asked is gone, or the daemon stops: then the answer is cut off, which HTTP tells.
+        // If the client disconnects or the daemon stops, the response is truncated, which HTTP lets the
+        // client detect.
         let _ = write(&context, &select, wanted.state.as_deref(), wanted.limit, &send).await;
     });
     let body = Body::from_stream(ReceiverStream::new(receive));
@@ -83,16 +85,19 @@ async fn write(
     limit: Option<u64>,
     out: &Sender<Chunk>,
 ) -> Option<Infallible> {
-    let send =
-        async |chunk: Chunk| tokio::time::timeout(PATIENCE, out.send(chunk)).await.ok().and_then(Result::ok);
+    let send = async |chunk: Chunk| {
+        tokio::time::timeout(IDLE_TIMEOUT, out.send(chunk)).await.ok().and_then(Result::ok)
+    };
     send(Ok(Bytes::from_static(b"{\"errors\": [], \"response\": ["))).await?;
     let mut left = limit.unwrap_or(u64::MAX);
     let mut next = Some(ListCursor::default());
     let mut separator = "\n";
     while let Some(from) = next.take().filter(|_| left > 0) {
         let select = select.clone();
-        let part =
-            context.core.look(move |core, now| (core.list_requests(from, &select, PART), now.wall)).await;
+        let part = context
+            .core
+            .look(move |core, now| (core.list_requests(from, &select, REQUESTS_PER_STEP), now.wall))
+            .await;
         let Ok((part, now)) = part else {
             send(Err(std::io::Error::other("the daemon is stopping"))).await;
             return None;
@@ -105,7 +110,7 @@ async fn write(
             left -= 1;
             text.extend_from_slice(separator.as_bytes());
             separator = ",\n";
-            // There are no maps with keys that are no text, which is all that could fail.
+            // Serialization only fails for maps with non-string keys, and a request has none.
             serde_json::to_writer(&mut text, &request).ok()?;
         }
         if !text.is_empty() {

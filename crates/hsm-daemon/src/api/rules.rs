@@ -1,4 +1,4 @@
-//! What the holder of a certificate may do at the HSM daemon's API.
+//! Maps client certificates to permissions on the HSM daemon's API.
 
 use std::sync::Arc;
 
@@ -23,7 +23,8 @@ impl Rules for DaemonRules {
     }
 }
 
-/// The lines `role NAME ROLE` apply here as well. They never raise the web UI above its configured permission.
+/// Returns the permission of a certificate's holder. `role NAME ROLE` lines apply here too, but never raise
+/// the web UI above its configured permission.
 fn grant(peer: &Peer, policy: &Policy, fsname: &str) -> Result<Grant, String> {
     let permission = match policy.access(&Principal::Certificate(Box::new(peer.clone())))? {
         _ if peer.role == Some(Role::Web) => policy.web,

@@ -1,5 +1,5 @@
-//! The HTTP API beside the loop: requests are read and answered on a thread of their own; what they want of the
-//! coordinator is done in the loop, one small piece after another.
+//! Binds the API's sockets and starts the API thread. Handlers access the coordinator in short steps in the
+//! main loop.
 
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -22,7 +22,7 @@ use crate::security::Credentials;
 use crate::security::settings::SecuritySettings;
 use crate::shell::Shell;
 
-/// The sockets, from before movers are listened to. The unix socket is removed at the end.
+/// The API's listening sockets, which are bound before the mover ports. The Unix socket is removed on drop.
 #[derive(Debug)]
 pub struct Api {
     path: Option<PathBuf>,
@@ -40,28 +40,29 @@ impl Drop for Api {
     }
 }
 
-/// Where the API is to be, and for whom.
+/// The API's addresses and access groups.
 #[derive(Debug, Clone)]
 pub struct Wanted<'a> {
-    /// Where it is.
+    /// Location of the Unix socket.
     pub place: &'a Place,
-    /// Who may use it besides the owner.
+    /// Group that has full access, in addition to the socket's owner.
     pub group: Option<&'a str>,
-    /// Who may look.
+    /// Group that has read-only access.
     pub read_group: Option<&'a str>,
-    /// Where metrics are given over TCP.
+    /// TCP address on which to serve metrics.
     pub metrics: Option<&'a str>,
-    /// Name of the file system.
     pub fsname: &'a str,
 }
 
 impl Api {
-    /// Binds the sockets: whoever connects from now on is answered after [`Api::serve`].
+    /// Binds the sockets. Clients can connect immediately, and are served after [`Api::serve`].
     ///
     /// # Errors
-    /// When a place that was told cannot be used. The usual one is done without.
+    /// Fails if an explicitly configured address cannot be used. A failure at the default path only logs a
+    /// warning.
     pub fn bind(wanted: &Wanted<'_>) -> io::Result<Self> {
-        let named = |what: &str, error: io::Error| io::Error::new(error.kind(), format!("{what}: {error}"));
+        let named =
+            |setting: &str, error: io::Error| io::Error::new(error.kind(), format!("{setting}: {error}"));
         let find = |key, name: Option<&str>| name.map(|name| group(key, name)).transpose();
         let groups = Groups {
             admin: find("api_group", wanted.group)?,
@@ -80,7 +81,7 @@ impl Api {
                 match open(&path, groups) {
                     Ok(socket) => (api.socket, api.path) = (Some(socket), Some(path)),
                     Err(error) => tracing::warn!(
-                        "no API for the administrator at {}: {error} ({})",
+                        "cannot create the admin API socket {}: {error}; continuing without it ({})",
                         path.display(),
                         local_socket::advice(&error, wanted.fsname, "api_socket", "none")
                     ),
@@ -93,7 +94,7 @@ impl Api {
         Ok(api)
     }
 
-    /// Binds `api_listen` as well, if that is set.
+    /// Also binds `api_listen`, if it is configured.
     pub(crate) fn listen(
         &mut self,
         security: &SecuritySettings,
@@ -106,10 +107,10 @@ impl Api {
         Ok(())
     }
 
-    /// Begins to serve.
+    /// Starts the API thread, unless no socket is bound.
     ///
     /// # Errors
-    /// When there can be no thread.
+    /// Fails if the thread or its runtime cannot be created.
     pub fn serve(&mut self, shell: &Rc<Shell>, parts: Parts) -> io::Result<()> {
         let socket = self.socket.take();
         let metrics = self.metrics.take();
@@ -137,28 +138,29 @@ impl Api {
             runtime.block_on(local);
         })?;
         if let Some(path) = &self.path {
-            tracing::info!("the API is at {}", path.display());
+            tracing::info!("the API is listening on {}", path.display());
         }
         Ok(())
     }
 }
 
-/// What the API needs to know.
+/// Daemon state that the API handlers need.
 #[derive(Debug, Clone)]
 pub struct Parts {
-    /// Name of the file system.
     pub fsname: String,
-    /// What keeps the requests; empty for nothing.
+    /// Description of the store, or empty if there is none.
     pub store: String,
-    /// Takes listings of the MDTs.
+    /// Processes the MDTs' request listings for reconciliation.
     pub intake: Intake,
 }
 
-/// Bound here, so that it is there when the daemon says that it is ready; served by another runtime.
+/// Binds the Unix socket now, so that it exists when the daemon reports readiness. The API thread's runtime
+/// serves it later.
 fn open(path: &Path, groups: Groups) -> io::Result<std::os::unix::net::UnixListener> {
     let socket = local_socket::bind(path, groups.admin).and_then(UnixListener::into_std)?;
     if groups.read_only.is_some() {
-        // A socket has one group only: everybody may connect, and who is in none of them is refused.
+        // A socket file has only one group. Let everyone connect, and let the server reject users who are in
+        // neither group.
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o666))?;
     }
     Ok(socket)

@@ -21,14 +21,15 @@ use crate::api::mdts;
 use crate::handle::Stopping;
 use crate::shell::Shell;
 
-/// Batch tags in a status.
+/// Number of batch tags in a status response.
 const TAGS: usize = 20;
 
-/// What is read in the loop in one go, so that it fits together. Queues and movers are gone through before, in steps.
-struct Moment {
-    /// Without those, and without alerts.
+/// State that is read in a single step of the main loop, so that it is consistent. Queues and movers are
+/// collected earlier, in several steps.
+struct Snapshot {
+    /// The status without queues, movers and alerts.
     status: Status,
-    /// What else alerts are made of.
+    /// This and the following fields are further inputs for the alerts.
     given_up: u64,
     paused: Vec<CorePaused>,
     missing: MissingCopies,
@@ -37,7 +38,7 @@ struct Moment {
     refused: Vec<(String, String)>,
 }
 
-fn moment(shell: &Shell) -> Moment {
+fn snapshot(shell: &Shell) -> Snapshot {
     let state = shell.store_state();
     let health = shell.store_health();
     shell.look(|core, now| {
@@ -73,7 +74,7 @@ fn moment(shell: &Shell) -> Moment {
             orders: core.orders().iter().map(|(_, order)| CancelReport::new(order, now.wall)).collect(),
             ..Status::default()
         };
-        Moment {
+        Snapshot {
             status,
             given_up,
             paused,
@@ -96,7 +97,7 @@ pub async fn status(State(context): State<Context>, asked: revision::Asked) -> A
     Ok(good(StatusCode::OK, revision::next(asked, look).await?))
 }
 
-/// Takes out what changes with time alone.
+/// Removes the fields that change merely because time passes, so that they do not affect the revision.
 fn drop_clocks(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(drop_clocks),
@@ -110,24 +111,24 @@ fn drop_clocks(value: &mut Value) {
     }
 }
 
-/// An MDT that is not enabled hands out nothing.
+/// Returns the severity and text of an obstacle. It is critical if the MDT sends no requests at all.
 fn obstacle(remark: &Remark) -> (Severity, String) {
     let is_off = matches!(remark, Remark::NotEnabled(..) | Remark::NoAgent(_));
     (if is_off { Severity::Critical } else { Severity::Warning }, remark.to_string())
 }
 
-/// Everything at this moment, requests themselves left out.
+/// Collects the current status, without individual requests.
 pub async fn gather(context: &Context) -> Result<Status, Stopping> {
     let walk = context.walk(TAGS).await?;
     let mdts = mdts::gather(context).await?;
-    let Moment { mut status, given_up, paused, missing, unconfirmed, waiting_at_mdts, refused } =
-        context.core.with(moment).await?;
+    let Snapshot { mut status, given_up, paused, missing, unconfirmed, waiting_at_mdts, refused } =
+        context.core.with(snapshot).await?;
     let obstacles: Vec<(Severity, String)> = mdts.obstacles.iter().map(obstacle).collect();
     status.fsname = context.fsname.to_string();
     status.started = context.started;
     status.store.kind = context.store.to_string();
     status.movers = walk.movers.iter().map(Mover::from).collect();
-    status.top = mdts.shown_in(Top::from(&walk.top).with_paused(&paused));
+    status.top = mdts.add_to(Top::from(&walk.top).with_paused(&paused));
     status.alerts = alerts(&Facts {
         lock: status.lock,
         store_full: status.store.full,

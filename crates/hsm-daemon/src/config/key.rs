@@ -1,4 +1,4 @@
-//! What each key means.
+//! Parses each configuration key and applies it to the settings.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,14 +13,15 @@ use super::values::{
 use super::{Loader, Lustre, Note, Redis};
 use crate::config::{movers, work_limits};
 
-/// `LONG_MAX / NS_IN_SEC`: the longest time in seconds that C takes.
+/// `LONG_MAX / NS_IN_SEC`: the largest number of seconds that the C coordinatool accepts.
 const MAX_SECONDS: u64 = i64::MAX as u64 / 1_000_000_000;
-/// The most ended or failed requests that can be kept.
+/// Upper limit of `history_size` and `dead_letters`.
 const MAX_KEPT: u64 = 1_000_000;
 const MAX_ARCHIVE_IDS: usize = lustreapi_sys::abi::LL_HSM_MAX_ARCHIVES_PER_AGENT;
 
 impl Loader {
-    /// Sets a key to what is said at `place`. An error says what would be right, without the place.
+    /// Sets `key` to `value`, which comes from `place`. The error describes the expected value and does not
+    /// include `place`.
     pub(super) fn set(&mut self, key: &'static str, value: &str, place: &str) -> Result<(), String> {
         self.places.insert(key, place.to_owned());
         let settings = &mut self.settings;
@@ -35,7 +36,9 @@ impl Loader {
                 if let Some((host, port)) = value.split_once(':')
                     && port.parse::<u16>().is_ok()
                 {
-                    return Err(format!("`{value}` has a port: set `{host}` here and `redis_port {port}`"));
+                    return Err(format!(
+                        "`{value}` includes a port; set `{host}` here and add `redis_port {port}`"
+                    ));
                 }
                 settings.redis_server.host = value.to_owned();
             }
@@ -58,12 +61,13 @@ impl Loader {
             }
             "archive_on_hosts" | "archive_on_hosts_ch" => {
                 let Some(mapping) = host_mapping(value, key == "archive_on_hosts_ch")? else {
-                    self.notes.push(Note::Warn(format!("{place}: skipping {key} `{value}` without hosts")));
+                    self.notes
+                        .push(Note::Warn(format!("{place}: skipping {key} `{value}`, which lists no hosts")));
                     return Ok(());
                 };
                 let names = mapping.hosts.iter().chain(Some(&mapping.tag).filter(|tag| tag.starts_with('=')));
-                let doubts = names.filter_map(|name| movers::doubt(name));
-                self.notes.extend(doubts.map(|doubt| Note::Warn(format!("{place}: {key}: {doubt}"))));
+                let warnings = names.filter_map(|name| movers::name_warning(name));
+                self.notes.extend(warnings.map(|warning| Note::Warn(format!("{place}: {key}: {warning}"))));
                 settings.hsm.host_mappings.push(mapping);
             }
             "batch_archives_slices_sec" => {
@@ -71,7 +75,11 @@ impl Loader {
                 let (idle, max) = match words.as_slice() {
                     [idle] => (*idle, "0"),
                     [idle, max] => (*idle, *max),
-                    _ => return Err(format!("`{value}` is not one or two numbers of seconds: IDLE [MAX]")),
+                    _ => {
+                        return Err(format!(
+                            "`{value}` is not valid; expected one or two numbers of seconds: IDLE [MAX]"
+                        ));
+                    }
                 };
                 let idle = parse_int(idle, 0, MAX_SECONDS).map_err(|error| format!("idle time: {error}"))?;
                 let max = parse_int(max, 0, MAX_SECONDS).map_err(|error| format!("maximum time: {error}"))?;
@@ -80,8 +88,12 @@ impl Loader {
             "batch_archives_slots_per_client" => self.slots = Some(parse_int(value, 0, INT_MAX)?),
             "reporting_dir" => settings.reporting_dir = Some(text(value)?),
             "reporting_hint" => {
-                let wrong =
-                    || format!("`{value}` is not the name of a hint: `cr` finds `cr=VALUE` in the data");
+                let wrong = || {
+                    format!(
+                        "`{value}` is not a valid hint name; for example, `cr` matches `cr=VALUE` in a \
+                         request's data"
+                    )
+                };
                 settings.hsm.reporting_hint = Some(hint_prefix(value).ok_or_else(wrong)?);
             }
             "reporting_schedule_interval_ms" => {
@@ -133,7 +145,7 @@ impl Loader {
             "record_max_size" => {
                 self.record.size = work_limits::bytes(value)?;
                 if self.record.size < 1 << 20 {
-                    return Err(format!("`{value}` is less than 1M"));
+                    return Err(format!("`{value}` is less than the minimum of 1M"));
                 }
             }
             "record_max_days" => {
@@ -149,7 +161,7 @@ impl Loader {
                 .or_else(|| self.locator.set(other, value))
                 .or_else(|| settings.restore_ahead.set(other, value))
                 .or_else(|| settings.security.set(other, value, place))
-                .ok_or_else(|| format!("`{other}` is a key that the server does not know"))??,
+                .ok_or_else(|| format!("`{other}` is not a key of the daemon"))??,
         }
         Ok(())
     }

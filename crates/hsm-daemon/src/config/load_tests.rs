@@ -1,4 +1,4 @@
-//! Command line, environment, file and defaults of the daemon put together.
+//! Tests of loading the daemon's settings from the command line, the environment and the file.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -144,11 +144,14 @@ fn all_keys_of_c_are_read() {
     assert_eq!(s.reporting_dir.as_deref(), Some(".reporting"));
     assert_eq!(s.hsm.reporting_hint.as_deref(), Some("cr="));
     assert_eq!(s.hsm.reporting_interval, Duration::from_secs(1));
-    assert_eq!(warnings(file), [format!("{CONF}:5: skipping archive_on_hosts `tag=none` without hosts")]);
+    assert_eq!(
+        warnings(file),
+        [format!("{CONF}:5: skipping archive_on_hosts `tag=none`, which lists no hosts")]
+    );
 }
 
 #[test]
-fn what_is_kept_alive_and_what_is_given_up_can_be_set() {
+fn keepalive_and_stranded_keys_are_read() {
     let file = "request_timeout_sec 600\nkeepalive_running_max_sec 3600\nkeepalive_rate 0\n\
         stranded_max 10\nstranded_timeout_sec 0\n";
     let hsm = settings(&["/mnt"], &[], file).hsm;
@@ -158,7 +161,7 @@ fn what_is_kept_alive_and_what_is_given_up_can_be_set() {
     let hsm = settings(&["/mnt"], &[], "").hsm;
     assert_eq!(hsm.request_timeout, Duration::from_secs(3600));
     assert_eq!(hsm.stranded_timeout, Duration::from_secs(3 * 86_400));
-    // There is no MDT to keep anything alive at.
+    // Without an MDT, keepalives are disabled.
     let none = settings(&["--lustre", "none", "--fsname", "lus"], &[], file).hsm;
     assert_eq!(none.request_timeout, Duration::ZERO);
     assert!(error(&["/mnt"], &[], "request_timeout_sec 1h\n").contains(":1: request_timeout_sec: `1h`"));
@@ -174,7 +177,7 @@ fn batching_is_off_without_slices_or_slots() {
     assert_eq!(slots("batch_archives_slices_sec 5 0\n"), Some((1, None)));
 }
 
-/// C turns `reporting_hint cr=` into `cr==`, which nothing matches.
+/// The C coordinatool turns `reporting_hint cr=` into `cr==`, which never matches.
 #[test]
 fn a_reporting_hint_may_have_its_equals_sign() {
     let hint = |file| settings(&["/mnt"], &[], file).hsm.reporting_hint;
@@ -184,9 +187,9 @@ fn a_reporting_hint_may_have_its_equals_sign() {
     assert!(error(&["/mnt"], &[], "reporting_hint a=b\n").contains("`a=b`"));
 }
 
-/// C takes a hash count that it cannot read for 0.
+/// The C coordinatool silently treats an invalid hash count as 0.
 #[test]
-fn bad_values_name_file_line_key_and_what_would_be_right() {
+fn errors_name_file_line_key_and_expected_value() {
     let cases: &[(&'static str, &str)] = &[
         (
             "host h\narchive_on_hosts_ch grouping= m0 m1\n",
@@ -203,11 +206,11 @@ fn bad_values_name_file_line_key_and_what_would_be_right() {
         ("fsname waytoolong\n", "`waytoolong`"),
         ("lustre /mnt\nlustre nope\n", ":2: lustre: `nope` is neither"),
         ("max_message_size 1T\n", "`1T` is not a size"),
-        ("max_message_size 10\n", "less than 4096"),
+        ("max_message_size 10\n", "less than the minimum of 4096"),
         ("state_dir here\n", "not an absolute path"),
         ("port 70000\n", "port: `70000` is not a port"),
         ("tls_port 70000\n", "tls_port: `70000` is not a port"),
-        ("redis_host 10.0.0.1:6380\n", "set `10.0.0.1` here and `redis_port 6380`"),
+        ("redis_host 10.0.0.1:6380\n", "set `10.0.0.1` here and add `redis_port 6380`"),
     ];
     for (file, want) in cases {
         let got = error(&["/mnt"], &[], file);
@@ -228,10 +231,10 @@ fn lines_that_are_easily_misread_are_warnings() {
         ("archive_on_hosts \"tag=a\" m1\n", "the quotes in `\"tag=a\"` are part of the value"),
         ("client_id \u{201c}m1\u{201d}\n", "quotes"),
         ("locator command /bin/locate 'a b'\n", "quotes"),
-        ("archive_on_hosts tag=a,m1,m2\n", "without hosts"),
+        ("archive_on_hosts tag=a,m1,m2\n", "lists no hosts"),
         ("archive_on_hosts tag=a m1 \\\n", "cannot be continued"),
-        ("archive_on_hosts tag=a m1 // tape\n", "only `#` after a blank begins a comment"),
-        ("archive_on_hosts tag=a m1#tape\n", "`#` included"),
+        ("archive_on_hosts tag=a m1 // tape\n", "only a `#` after a space starts a comment"),
+        ("archive_on_hosts tag=a m1#tape\n", "including the `#`"),
         ("archive_on_hosts tag=a: m1\n", "the `:` is part of `tag=a:`"),
         ("archive_on_hosts tag=* m1\n", "not as a pattern"),
         ("limit_mover mover* max=3\n", "not as a pattern"),
@@ -251,7 +254,7 @@ fn lines_that_are_easily_misread_are_warnings() {
 }
 
 #[test]
-fn ordinary_lines_are_no_warnings() {
+fn ordinary_lines_cause_no_warnings() {
     let file = "host a\nhost a\nport 05123\narchive_id 1\narchive_id 07\nredis_host \"\"\nclient_id 010\n\
         archive_on_hosts tag=a m[08-11]\narchive_on_hosts tag=b 010\nlimit_user * max=3 bytes=010G\n\
         limit_hint tag=* max=3\nreconcile_command ssh mds 'lctl get_param $X;'\nsettle_ms 0x10\n";
@@ -278,15 +281,15 @@ fn a_named_file_must_exist() {
     assert!(
         try_load(&["/mnt"], &[("COORDINATOOL_CONF", "/nowhere2")], None).unwrap_err().contains("/nowhere2")
     );
-    // -c wins over the variable.
+    // `-c` overrides the environment variable.
     let loaded = try_load(&["/mnt", "-c", CONF], &[("COORDINATOOL_CONF", "/nowhere2")], Some("port 9\n"));
     assert_eq!(loaded.unwrap().settings.port, "9");
 }
 
 #[test]
-fn there_is_one_mount_point_or_none_is_wanted() {
+fn one_mount_point_or_lustre_none_is_required() {
     assert!(try_load(&[], &[], None).unwrap_err().contains("no mount point specified"));
-    assert!(try_load(&["/a", "/b"], &[], None).unwrap_err().contains("what is `/b`?"));
+    assert!(try_load(&["/a", "/b"], &[], None).unwrap_err().contains("unexpected argument `/b`"));
     assert!(try_load(&["--lustre", "none"], &[], None).unwrap_err().contains("--fsname NAME"));
     assert!(
         try_load(&["--lustre", "none", "--fsname", "f", "/a"], &[], None).unwrap_err().contains("contradict")
@@ -310,7 +313,7 @@ fn our_own_keys_are_read() {
         limit_hint project=a bytes=1T\nlimit_user 1000 rate=5/min\ncount_bytes on\n\
         record_dir /var/log/hsm\nrecord_max_size 1T\nrecord_max_days 30\n";
     let s = settings(&["/mnt"], &[], file);
-    let record = s.record.expect("there is a record");
+    let record = s.record.expect("record_dir must enable the record");
     assert_eq!((record.directory, record.size), (PathBuf::from("/var/log/hsm"), 1 << 40));
     assert_eq!(record.age.as_secs(), 30 * 86_400);
     let q = s.hsm.quarantine;
@@ -328,7 +331,7 @@ fn our_own_keys_are_read() {
     assert_eq!((l.inputs, l.connections, l.handshake), (3 << 20, 7, Duration::ZERO));
     let s = settings(&["/mnt", "--store", "embedded", "--state-dir", "rel"], &[], file);
     assert_eq!((s.store, s.state_dir), (StoreKind::Embedded, Some(PathBuf::from("rel"))));
-    // A lease never outlives the grace.
+    // The lease is capped at the grace period.
     assert_eq!(settings(&["/mnt"], &[], "client_grace_ms 50\n").hsm.lease, Duration::from_millis(50));
 }
 
@@ -343,13 +346,13 @@ fn keys_of_reconciliation_are_read() {
     assert_eq!(s.command, ["ssh", "mds 0", "lctl", "get_param", "mdt.*.hsm.actions"]);
     assert_eq!((s.interval.as_secs(), s.timeout.as_secs()), (60, 5));
     assert_eq!(s.adopt, reconcile::Whose::All);
-    for (bad, said) in [
+    for (bad, message) in [
         ("reconcile_command ssh 'mds", "quote"),
         ("reconcile_timeout_sec 0", "0"),
         ("reconcile_adopt mine", "own, all, none"),
     ] {
         let problems = try_load(&["/mnt"], &[], Some(bad)).unwrap_err().to_string();
-        assert!(problems.contains(said) && problems.contains(":1"), "{bad}: {problems}");
+        assert!(problems.contains(message) && problems.contains(":1"), "{bad}: {problems}");
     }
 }
 
@@ -396,7 +399,7 @@ fn redis_is_described_by_its_keys() {
         ("store reddis\n", "did you mean `redis`?"),
     ];
     for (file, want) in cases {
-        let said = error(&["/mnt"], &[], file);
-        assert!(said.contains(want), "{said}");
+        let message = error(&["/mnt"], &[], file);
+        assert!(message.contains(want), "{message}");
     }
 }

@@ -1,7 +1,8 @@
-//! What the daemon is to do: command line, environment, file and defaults put together.
+//! Builds the daemon's settings from the command line, the environment, the configuration file and the
+//! defaults.
 
-mod doubts;
 mod key;
+mod lints;
 #[cfg(test)]
 mod load_tests;
 pub(crate) mod movers;
@@ -27,39 +28,37 @@ use super::locator::settings::LocatorKeys;
 use super::options::Options;
 use crate::record;
 
-/// Something to log once it is known how much is to be logged.
+/// A message from loading the configuration. It is logged later, once the log level is known.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Note {
-    /// Looks wrong.
+    /// A probable mistake in the configuration.
     Warn(String),
-    /// Good to know.
     Info(String),
 }
 
-/// Settings and what is to be said about them.
+/// The settings, and the messages from loading them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Loaded {
-    /// The settings.
     pub settings: Settings,
-    /// In the order in which they were found.
+    /// In the order in which they occurred.
     pub notes: Vec<Note>,
 }
 
-/// Everything that is wrong: one line each.
+/// All configuration errors, displayed one per line.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}", .0.iter().map(Problem::to_string).collect::<Vec<_>>().join("\n"))]
 pub struct Problems(pub Vec<Problem>);
 
-/// The outside world as far as settings come from it.
+/// Access to environment variables and files, which tests can replace.
 pub trait Sources {
-    /// The value of an environment variable.
+    /// Returns the value of an environment variable.
     fn env(&self, name: &str) -> Option<OsString>;
-    /// The content of a file.
+    /// Reads a file.
     fn file(&self, path: &Path) -> io::Result<Vec<u8>>;
 }
 
-/// The longest configuration file, in bytes: longer ones are a mistake, as is a device without end.
-const LONGEST_FILE: u64 = 16 << 20;
+/// Maximum size of the configuration file. A larger file, or an endless device, is certainly a mistake.
+const MAX_FILE_BYTES: u64 = 16 << 20;
 
 /// The real environment and files.
 #[derive(Debug, Clone, Copy, Default)]
@@ -71,36 +70,36 @@ impl Sources for System {
     }
 
     fn file(&self, path: &Path) -> io::Result<Vec<u8>> {
-        let bytes = read_up_to(std::fs::File::open(path)?, LONGEST_FILE + 1)?;
-        if bytes.len() as u64 > LONGEST_FILE {
-            let text = format!("it has more than {LONGEST_FILE} bytes");
+        let bytes = read_up_to(std::fs::File::open(path)?, MAX_FILE_BYTES + 1)?;
+        if bytes.len() as u64 > MAX_FILE_BYTES {
+            let text = format!("the file is larger than {MAX_FILE_BYTES} bytes");
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, text));
         }
         Ok(bytes)
     }
 }
 
-/// Puts command line, environment, file and defaults together, in this order of precedence.
+/// Combines the command line, the environment, the file and the defaults, in this order of precedence.
 ///
 /// # Errors
-/// Everything that is wrong, and with it what only looks wrong.
+/// Returns all errors, followed by the warnings.
 pub fn load(options: &Options, sources: &dyn Sources) -> Result<Loaded, Problems> {
     let Examined { loaded, problems, .. } = examine(options, sources);
     if problems.is_empty() { Ok(loaded) } else { Err(Problems(problems)) }
 }
 
-/// All that can be said of a configuration.
+/// The full result of loading a configuration, including an invalid one.
 #[derive(Debug)]
 pub(super) struct Examined {
-    /// What was understood of it.
+    /// The settings that could be parsed.
     pub(super) loaded: Loaded,
-    /// What is wrong. If anything is, what only looks wrong is here as well.
+    /// The errors. If there are any, the warnings are appended.
     pub(super) problems: Vec<Problem>,
-    /// Where each key was set last.
+    /// Where each key was last set.
     pub(super) places: BTreeMap<&'static str, String>,
 }
 
-/// Reads everything, however much is wrong.
+/// Loads the whole configuration, continuing after errors.
 pub(super) fn examine(options: &Options, sources: &dyn Sources) -> Examined {
     let mut loader = Loader::default();
     loader.file(options, sources);
@@ -144,14 +143,14 @@ impl Loader {
                 return self.problem(&shown, format!("cannot read the configuration file: {error}"));
             }
         };
-        let mut earlier = doubts::EarlierLines::default();
+        let mut earlier = lints::EarlierLines::default();
         for line in config::lines(&config::decode(&text)) {
             let place = format!("{shown}:{}", line.number);
             let (name, value) = match line.kind {
                 LineKind::Pair { key, value } => (key, value),
                 LineKind::Bare { key } => (key, ""),
                 LineKind::NotText => {
-                    self.problem(&place, "this line is not UTF-8 text: save the file as UTF-8");
+                    self.problem(&place, "this line is not valid UTF-8; save the file as UTF-8");
                     continue;
                 }
             };
@@ -173,10 +172,10 @@ impl Loader {
                     self.notes.push(Note::Info(format!("{place}: {} set to '{value}'", key.name)));
                 }
             }
-            let doubts =
-                [doubts::of_value(key.name, value), earlier.replaced_by(line.number, key.name, value)];
-            let warning = |doubt| Note::Warn(format!("{place}: {}: {doubt}", key.name));
-            self.notes.extend(doubts.into_iter().flatten().map(warning));
+            let findings =
+                [lints::of_value(key.name, value), earlier.replaced_by(line.number, key.name, value)];
+            let warning = |finding| Note::Warn(format!("{place}: {}: {finding}", key.name));
+            self.notes.extend(findings.into_iter().flatten().map(warning));
         }
     }
 
@@ -185,7 +184,7 @@ impl Loader {
             let Some(name) = key.env else { continue };
             let Some(value) = sources.env(name) else { continue };
             let Some(value) = value.to_str() else {
-                self.problem(name, "the value is not UTF-8 text");
+                self.problem(name, "the value is not valid UTF-8");
                 continue;
             };
             match self.set(key.name, value, name) {
@@ -221,7 +220,7 @@ impl Loader {
         if options.state_dir.is_some() {
             self.settings.state_dir.clone_from(&options.state_dir);
         }
-        // The first of them discards what the file says.
+        // Archive ids on the command line replace those from the file.
         if !options.archive.is_empty() {
             self.archive_ids.clear();
         }
@@ -232,19 +231,20 @@ impl Loader {
         self.settings.verbose = self.settings.verbose.moved(steps);
         match options.mount.as_slice() {
             [] => {
-                let told = options.lustre.is_some() || self.settings.lustre != Lustre::None;
-                // A configuration can be looked at before there is a mount point.
-                if !told && !self.lustre_none && !options.check_config {
+                let lustre_specified = options.lustre.is_some() || self.settings.lustre != Lustre::None;
+                // `--check-config` does not need a mount point.
+                if !lustre_specified && !self.lustre_none && !options.check_config {
                     self.problem(
                         "command line",
-                        "no mount point specified (or `--lustre none --fsname NAME`)",
+                        "no mount point specified; give MOUNTPOINT, or use `--lustre none --fsname \
+                             NAME`",
                     );
                 }
             }
             [mount] => {
                 let explicit_none = options.lustre.as_deref().is_some_and(|l| l.eq_ignore_ascii_case("none"));
                 if explicit_none {
-                    let text = "a mount point and `--lustre none` contradict each other: leave one out";
+                    let text = "a mount point and `--lustre none` contradict each other; remove one of them";
                     self.problem("command line", text);
                 } else {
                     self.settings.lustre = Lustre::Mount(mount.clone());
@@ -252,24 +252,26 @@ impl Loader {
             }
             [_, more @ ..] => {
                 let words: Vec<_> = more.iter().map(|path| path.display().to_string()).collect();
-                let text = format!("only one mount point can be given: what is `{}`?", words.join(" "));
+                let text =
+                    format!("unexpected argument `{}`: only one mount point can be given", words.join(" "));
                 self.problem("command line", text);
             }
         }
-        let told = self.lustre_none || !options.check_config;
-        let none = options.mount.is_empty() && self.settings.lustre == Lustre::None && told;
+        let lustre_specified = self.lustre_none || !options.check_config;
+        let none = options.mount.is_empty() && self.settings.lustre == Lustre::None && lustre_specified;
         if none && self.settings.fsname.is_none() && self.problems.is_empty() {
             self.problem("command line", "`--lustre none` needs `--fsname NAME`");
         }
     }
 
     fn finish(mut self) -> Examined {
-        // What follows from what was not understood is no news.
-        let said = self.notes.len();
+        // Warnings added below may only be consequences of an error, so they are not reported with the
+        // errors.
+        let parse_note_count = self.notes.len();
         self.problems.extend(self.settings.security.problems());
         if self.settings.store == StoreKind::Redis && self.settings.redis == Redis::Disabled {
-            let text =
-                "`store redis` needs a redis, and `redis_host` is set to nothing: leave one of them out";
+            let text = "`store redis` needs a redis server, but `redis_host` is empty; remove one of the \
+                     two settings";
             self.problem("store", text);
         }
         let hsm = &mut self.settings.hsm;
@@ -287,7 +289,7 @@ impl Loader {
             }),
         };
         if self.settings.lustre == Lustre::None {
-            // There is nobody to keep requests alive at, and nobody to give them back to.
+            // Without an MDT, requests need no keepalives and cannot be handed back.
             hsm.request_timeout = Duration::ZERO;
         }
         hsm.lease = hsm.lease.min(hsm.client_grace);
@@ -303,12 +305,12 @@ impl Loader {
             self.settings.hsm.reporting_hint = None;
         }
         if !self.record.directory.as_os_str().is_empty() {
-            // Who it was and how much: what a record is asked for.
+            // The request record needs each file's owner and size, so enable those lookups.
             self.settings.hsm.count_bytes = true;
             self.settings.record = Some(self.record);
         }
         if !self.problems.is_empty() {
-            let warnings = self.notes[..said].iter().filter_map(|note| match note {
+            let warnings = self.notes[..parse_note_count].iter().filter_map(|note| match note {
                 Note::Warn(text) => Some(text.split_once(": ").unwrap_or(("configuration", text))),
                 Note::Info(_) => None,
             });

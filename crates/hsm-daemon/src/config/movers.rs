@@ -1,11 +1,11 @@
-//! Names of movers in a line: separated by blanks or commas, `mover[0-3,07-09]` for several.
+//! Parses lists of mover names, separated by spaces or commas, with ranges such as `mover[0-3,07-09]`.
 
 use coordinatool_base::config::nodeset::NodeSet;
 
-/// The names, in their order.
+/// Returns the expanded names in their original order.
 ///
 /// # Errors
-/// Says which word cannot be read.
+/// Names the word that cannot be parsed.
 pub(crate) fn names(text: &str) -> Result<Vec<String>, String> {
     let mut names = Vec::new();
     let mut inside = false;
@@ -14,11 +14,11 @@ pub(crate) fn names(text: &str) -> Result<Vec<String>, String> {
         c.is_whitespace() || (c == ',' && !inside)
     };
     for word in text.split(separates).filter(|word| !word.is_empty()) {
-        // Only brackets make it a set: a name may have any sign.
+        // Only words with brackets are parsed as node sets, because a plain name may contain any character.
         if word.contains('[') {
-            let set: NodeSet = word
-                .parse()
-                .map_err(|why| format!("`{word}`: {why}, as in `mover[0-3]` or `mover[08-11,15]`"))?;
+            let set: NodeSet = word.parse().map_err(|why| {
+                format!("`{word}`: {why}; write ranges as `mover[0-3]` or `mover[08-11,15]`")
+            })?;
             names.extend(set.names());
         } else {
             names.push(word.to_owned());
@@ -27,11 +27,11 @@ pub(crate) fn names(text: &str) -> Result<Vec<String>, String> {
     Ok(names)
 }
 
-/// What is more likely a slip than a part of a name.
-pub(crate) fn doubt(name: &str) -> Option<String> {
+/// Returns a warning if the name contains a character that is probably a typo.
+pub(crate) fn name_warning(name: &str) -> Option<String> {
     let odd = name.find(['=', '"', '\'', ';', '<', '>', '(', ')', '#'])?;
     let sign = &name[odd..=odd];
-    Some(format!("`{name}` is taken for a name, `{sign}` included"))
+    Some(format!("`{name}` is used as a name, including the `{sign}`"))
 }
 
 #[cfg(test)]
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_and_ranges_are_unfolded_in_their_order() {
+    fn lists_and_ranges_expand_in_order() {
         for (text, want) in [
             ("m1  m0\tm2", "m1 m0 m2"),
             ("m0,m1, m2,", "m0 m1 m2"),
@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_range_is_refused() {
+    fn invalid_ranges_are_rejected() {
         for (text, want) in [
             ("m[0-3", "`m[0-3`: a bracket is not closed"),
             ("m[a-b]", "\"a\" is no number"),
@@ -66,8 +66,8 @@ mod tests {
     }
 
     #[test]
-    fn slips_in_names_are_doubted() {
-        assert_eq!(doubt("mover-0.ib_1"), None);
-        assert_eq!(doubt("tag=n1").as_deref(), Some("`tag=n1` is taken for a name, `=` included"));
+    fn suspicious_characters_cause_a_warning() {
+        assert_eq!(name_warning("mover-0.ib_1"), None);
+        assert_eq!(name_warning("tag=n1").as_deref(), Some("`tag=n1` is used as a name, including the `=`"));
     }
 }

@@ -1,4 +1,4 @@
-//! Keys of the configuration file that say whose requests go first.
+//! Configuration keys for priorities and fair share.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,17 +10,17 @@ use coordinatool_hsm_core::config::{Priorities, Priority, ShareBy};
 
 use super::values::hint_prefix;
 
-/// The longest time in milliseconds that is taken: as long as C takes seconds.
+/// Largest accepted time in milliseconds. It is the same number as the C coordinatool's limit for seconds.
 const MAX_MS: u64 = i64::MAX as u64 / 1_000_000_000;
-/// The most that a share may weigh.
+/// Largest accepted `share_weight`.
 const MAX_WEIGHT: u64 = 1000;
 
-/// What was said so far.
+/// The scheduling keys parsed so far.
 #[derive(Debug, Default)]
 pub(super) struct Scheduling {
     on: bool,
     priorities: Priorities,
-    /// A key that only means something with `priorities on`.
+    /// The last key seen that has no effect without `priorities on`.
     needs_priorities: Option<&'static str>,
     fair_share: Option<ShareBy>,
     weights: BTreeMap<String, u32>,
@@ -28,7 +28,7 @@ pub(super) struct Scheduling {
 }
 
 impl Scheduling {
-    /// Takes a key; `None` for one that is not about this.
+    /// Parses a key. Returns `None` if it is not a scheduling key.
     pub(super) fn set(&mut self, key: &'static str, value: &str) -> Option<Result<(), String>> {
         let result = match key {
             "priorities" => parse_switch(value).map(|on| self.on = on),
@@ -53,18 +53,21 @@ impl Scheduling {
         Some(result)
     }
 
-    /// Puts everything together. Returns what looks wrong.
+    /// Applies the settings to `hsm`, and returns warnings about keys that have no effect.
     pub(super) fn finish(self, hsm: &mut HsmConfig) -> Vec<String> {
         let mut warnings = Vec::new();
         if let (false, Some(key)) = (self.on, self.needs_priorities) {
-            warnings.push(format!("{key} was set without `priorities on`, which it is for: ignored"));
+            warnings.push(format!("{key} is ignored: it has no effect without `priorities on`"));
         }
         if self.on && self.priorities.bulk_restores > 0 && self.fair_share.is_none() {
-            warnings
-                .push("bulk_restores was set without fair_share, whose shares it counts: ignored".to_owned());
+            warnings.push(
+                "bulk_restores is ignored: it counts restores per share, so it has no effect \
+                     without fair_share"
+                    .to_owned(),
+            );
         }
         if !self.weights.is_empty() && self.fair_share.is_none() {
-            warnings.push("share_weight was set without fair_share, which it is for: ignored".to_owned());
+            warnings.push("share_weight is ignored: it has no effect without fair_share".to_owned());
         }
         hsm.priorities = self.on.then_some(self.priorities);
         hsm.fair_share = self.fair_share;
@@ -75,17 +78,20 @@ impl Scheduling {
 
     fn bulk_hint(&mut self, value: &str) -> Result<(), String> {
         if value.contains(',') || value.starts_with('=') {
-            return Err(format!("`{value}` is not a hint: NAME=VALUE, or a word of the data"));
+            return Err(format!(
+                "`{value}` is not a hint; expected NAME=VALUE, or a single word of a request's data"
+            ));
         }
         self.priorities.bulk_hint = Some(value.to_owned());
         Ok(())
     }
 
     fn priority_weight(&mut self, value: &str) -> Result<(), String> {
-        let (name, weight) = pair(value).ok_or_else(|| format!("`{value}` is not CLASS PERCENT"))?;
+        let (name, weight) =
+            pair(value).ok_or_else(|| format!("`{value}` is not valid; expected CLASS PERCENT"))?;
         let class = Priority::from_name(&name.to_ascii_lowercase()).ok_or_else(|| {
             let hint = did_you_mean(name, ["blocked", "restore", "bulk", "remove", "archive"]);
-            format!("`{name}` is none of blocked, restore, bulk, remove and archive{hint}")
+            format!("`{name}` is not one of blocked, restore, bulk, remove or archive{hint}")
         })?;
         let weight =
             parse_int(weight.trim_end_matches('%'), 0, 90).map_err(|error| format!("percent: {error}"))?;
@@ -94,7 +100,8 @@ impl Scheduling {
         let all: u32 = weights.iter().sum();
         if all > 90 {
             return Err(format!(
-                "the weights add up to {all} percent: 90 at most, so that the others move at all"
+                "the weights add up to {all} percent; the maximum is 90, so that the other classes \
+                     still make progress"
             ));
         }
         Ok(())
@@ -102,7 +109,10 @@ impl Scheduling {
 
     fn share_weight(&mut self, value: &str) -> Result<(), String> {
         let (name, weight) = pair(value).ok_or_else(|| {
-            format!("`{value}` is not NAME WEIGHT (NAME: the number of a user, group or project, a job or a hint's value)")
+            format!(
+                "`{value}` is not valid; expected NAME WEIGHT, where NAME is a numeric user, group or \
+                 project id, a job name or a hint's value"
+            )
         })?;
         let weight = parse_int(weight, 1, MAX_WEIGHT).map_err(|error| format!("weight: {error}"))?;
         self.weights.insert(name.to_owned(), weight as u32);
@@ -142,13 +152,16 @@ fn fair_share(value: &str) -> Result<Option<ShareBy>, String> {
         ("hint", Some(name)) => {
             hint_prefix(name).map(|prefix| Some(ShareBy::Hint(prefix))).ok_or_else(|| {
                 let name = name.strip_suffix('=').unwrap_or(name);
-                format!("`{name}` is not the name of a hint: `hint:owner` finds `owner=VALUE` in the data")
+                format!(
+                    "`{name}` is not a valid hint name; for example, `hint:owner` matches \
+                     `owner=VALUE` in a request's data"
+                )
             })
         }
-        ("hint", None) => Err("`hint` lacks its name: hint:NAME".to_owned()),
+        ("hint", None) => Err("`hint` needs a name; write hint:NAME".to_owned()),
         _ => {
             let hint = did_you_mean(word, ["off", "uid", "gid", "projid", "job", "hint"]);
-            Err(format!("`{value}` is none of off, uid, gid, projid, job and hint:NAME{hint}"))
+            Err(format!("`{value}` is not one of off, uid, gid, projid, job or hint:NAME{hint}"))
         }
     }
 }
@@ -161,7 +174,9 @@ mod tests {
         let mut scheduling = Scheduling::default();
         let errors = lines
             .iter()
-            .filter_map(|&(key, value)| scheduling.set(key, value).expect("a key of ours").err())
+            .filter_map(|&(key, value)| {
+                scheduling.set(key, value).expect("the key must be a scheduling key").err()
+            })
             .collect();
         let mut hsm = HsmConfig::default();
         let warnings = scheduling.finish(&mut hsm);
@@ -213,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_values_say_what_is_right() {
+    fn errors_describe_the_expected_value() {
         let cases = [
             ("priorities", "maybe", "neither `on` nor `off`"),
             ("priority_weight", "archive", "CLASS PERCENT"),
@@ -221,8 +236,8 @@ mod tests {
             ("priority_weight", "archive 91", "percent"),
             ("fair_share", "uuid", "did you mean `uid`?"),
             ("fair_share", "hint", "hint:NAME"),
-            ("fair_share", "hint:a,b", "name of a hint"),
-            ("fair_share", "uid:x", "none of off, uid"),
+            ("fair_share", "hint:a,b", "not a valid hint name"),
+            ("fair_share", "uid:x", "not one of off, uid"),
             ("share_weight", "alice", "NAME WEIGHT"),
             ("share_weight", "alice 0", "weight"),
             ("archives_first_when_full", "101", "percent"),
@@ -238,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn what_means_nothing_alone_is_warned_of() {
+    fn keys_without_effect_cause_warnings() {
         let cases: [(&[(&'static str, &str)], &str); 3] = [
             (&[("ageing_bulk_ms", "1")], "without `priorities on`"),
             (&[("priorities", "on"), ("bulk_restores", "5")], "without fair_share"),

@@ -1,4 +1,4 @@
-//! Everything that can be set, with its default.
+//! The daemon's settings and their defaults.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,103 +13,98 @@ use crate::locator::settings::LocatorSettings;
 use crate::security::settings::SecuritySettings;
 use crate::{reconcile, record, restore_ahead};
 
-/// Everything the daemon needs to know to start.
+/// The daemon's complete configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// Addresses to listen on: the first that can be bound is used. A list separated by commas, as clients may have it.
+    /// Comma-separated addresses to listen on, in the format that clients also accept. The first address that
+    /// can be bound is used.
     pub host: String,
     /// Port or service name.
     pub port: String,
-    /// How much is logged.
+    /// Log level.
     pub verbose: Verbosity,
-    /// Where Lustre is.
     pub lustre: Lustre,
-    /// Name of the file system, if told.
+    /// Name of the file system, if configured.
     pub fsname: Option<String>,
-    /// Where requests are kept.
     pub store: StoreKind,
-    /// Directory of the embedded store, if told.
+    /// Directory of the journal, if configured.
     pub state_dir: Option<PathBuf>,
-    /// Whether there is a redis.
+    /// Whether `redis_host` is unset, empty or set.
     pub redis: Redis,
-    /// Where it is, and what is ours in it.
     pub redis_server: RedisServer,
     /// Directory of the reporting files, relative to the mount point.
     pub reporting_dir: Option<String>,
-    /// Where what has ended is recorded, if it is.
+    /// Settings of the request record, if it is enabled.
     pub record: Option<record::Settings>,
-    /// What is restored before it is read.
+    /// Settings for restoring related files before they are read.
     pub restore_ahead: restore_ahead::Settings,
-    /// Bounds on what peers may do.
     pub limits: Limits,
-    /// What lists the requests of the MDTs.
+    /// Settings for reconciliation with the MDTs' request listings.
     pub reconcile: reconcile::Settings,
-    /// Who may do what, and how peers show who they are.
+    /// Authentication and authorization of peers.
     pub security: SecuritySettings,
-    /// Where the API for the administrator is.
+    /// Location of the admin API's Unix socket.
     pub api: local_socket::Place,
-    /// Group that may use the API besides the daemon's user.
+    /// Group with full access to the API, in addition to the daemon's user.
     pub api_group: Option<String>,
-    /// Group whose members may look over the API.
+    /// Group with read-only access to the API.
     pub api_read_group: Option<String>,
-    /// Address on which metrics are given over TCP, if they are.
+    /// TCP address on which to serve metrics, if any.
     pub metrics_listen: Option<String>,
-    /// What says where the data of restores lies.
+    /// The locator, which reports the tape and host that hold a file's archived data.
     pub locator: Option<LocatorSettings>,
-    /// For the coordinator's core; `fsname` is filled in when it is known.
+    /// Settings of the coordinator core. `fsname` is filled in once it is known.
     pub hsm: HsmConfig,
 }
 
-/// Where Lustre is.
+/// How the daemon accesses Lustre.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Lustre {
-    /// A client's mount point.
+    /// Through a Lustre client mount at this path.
     Mount(PathBuf),
-    /// Nowhere: requests come through `queue` only.
+    /// Without Lustre. Requests only arrive through the `queue` command.
     None,
 }
 
-/// Where requests are kept.
+/// Where requests are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StoreKind {
-    /// In redis, unless there is none: see [`Redis`].
+    /// In redis or in the local journal, depending on [`Redis`].
     Auto,
-    /// In redis.
     Redis,
-    /// In files of our own.
+    /// In the local journal.
     Embedded,
-    /// Nowhere: a restart forgets them.
+    /// Only in memory, so a restart loses them.
     None,
 }
 
-/// What was said about redis: the meaning of `redis_host`, as in C 0.4 but for the embedded store in place of none.
+/// The state of `redis_host`. It has the same meaning as in the C coordinatool 0.4, except that the local
+/// journal is used where that version stores nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Redis {
-    /// Nothing: the one on this host, if there is one.
+    /// Not set: use redis on this host if it is running.
     Unset,
-    /// That there is none: `redis_host` was set to nothing.
+    /// Set to an empty value: do not use redis.
     Disabled,
-    /// That there is one.
+    /// Set to a host: redis is required.
     Configured,
 }
 
-/// A redis server.
+/// Connection settings of the redis server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RedisServer {
-    /// Name, address, or path of a unix socket.
+    /// Host name, IP address, or path of a Unix socket.
     pub host: String,
-    /// TCP port.
     pub port: u16,
     /// ACL user.
     pub user: Option<String>,
-    /// File with the password.
     pub password_file: Option<PathBuf>,
-    /// First word of all keys.
+    /// Prefix of all redis keys.
     pub namespace: String,
 }
 
 impl RedisServer {
-    /// `host:port`, or the path of a socket.
+    /// Returns `host:port`, or the socket path.
     pub(crate) fn address(&self) -> String {
         if self.host.starts_with('/') { self.host.clone() } else { format!("{}:{}", self.host, self.port) }
     }
@@ -127,20 +122,20 @@ impl Default for RedisServer {
     }
 }
 
-/// Bounds on what peers may do.
+/// Resource limits for connected peers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of one message.
+    /// Maximum size of one message.
     pub message_bytes: usize,
-    /// Nesting of one message.
+    /// Maximum JSON nesting depth of one message.
     pub depth: usize,
-    /// Bytes that wait for a peer that does not read.
+    /// Maximum bytes of unsent output for a peer that is not reading.
     pub client_buffer: usize,
-    /// Bytes of messages that are not whole, of all peers together.
+    /// Maximum bytes of incomplete messages from all peers together.
     pub inputs: usize,
-    /// Connections; 0 for what the limit of open files allows.
+    /// Maximum number of connections. With 0, only the open file limit applies.
     pub connections: usize,
-    /// How long a new peer may take to send its first message; zero for as long as it wants.
+    /// Timeout for a new peer's first message. Zero disables it.
     pub handshake: Duration,
 }
 
@@ -185,8 +180,8 @@ impl Default for Settings {
     }
 }
 
-/// Name of this instance in the file system: the mount point as `systemd-escape --path` writes it (`mnt-lustre`), or the
-/// file system's name when there is no mount point.
+/// Returns the name of this daemon instance for use in paths: the mount point as escaped by `systemd-escape
+/// --path` (`mnt-lustre`), or the file system name if there is no mount point.
 pub fn instance(lustre: &Lustre, fsname: &str) -> String {
     use std::os::unix::ffi::OsStrExt;
     let Lustre::Mount(path) = lustre else { return fsname.to_owned() };

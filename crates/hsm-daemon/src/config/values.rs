@@ -1,4 +1,4 @@
-//! Values that take more than one word to check.
+//! Parsers for configuration values.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use super::StoreKind;
 use crate::config::movers;
 use crate::reconcile;
 
-/// The largest `int` of C.
+/// `INT_MAX` in C.
 pub(super) const INT_MAX: u64 = i32::MAX as u64;
 
-/// Hosts to listen on, separated by commas. Blanks separate them as well, as for clients.
+/// Normalizes a list of hosts to comma-separated form. As for clients, spaces also separate hosts.
 pub(super) fn hosts(value: &str) -> Result<String, String> {
     let names = value.split([',', ' ', '\t']).filter(|name| !name.is_empty());
     text(&names.collect::<Vec<_>>().join(","))
@@ -29,19 +29,20 @@ pub(crate) fn absolute(value: &str) -> Result<PathBuf, String> {
     if value.starts_with('/') { Ok(value.into()) } else { Err(format!("`{value}` is not an absolute path")) }
 }
 
-/// Whole seconds, at most 68 years.
+/// Parses whole seconds, up to `INT_MAX` (68 years).
 pub(super) fn seconds(value: &str) -> Result<Duration, String> {
     parse_int(value, 0, INT_MAX).map(Duration::from_secs)
 }
 
-/// `NAME=`, which finds a hint in the data of a request. C adds the `=` itself; people write it all the same.
+/// Returns the prefix `NAME=` that identifies a hint in a request's data. A trailing `=` in `name` is
+/// accepted because users write it, although the C coordinatool adds its own.
 pub(super) fn hint_prefix(name: &str) -> Option<String> {
     let name = name.strip_suffix('=').unwrap_or(name);
     (!name.is_empty() && !name.contains([',', '='])).then(|| format!("{name}="))
 }
 
 pub(super) fn at_least(value: u32, min: u32) -> Result<usize, String> {
-    if value < min { Err(format!("`{value}` is less than {min}")) } else { Ok(value as usize) }
+    if value < min { Err(format!("`{value}` is less than the minimum of {min}")) } else { Ok(value as usize) }
 }
 
 pub(super) fn adopt(value: &str) -> Result<reconcile::Whose, String> {
@@ -53,9 +54,10 @@ pub(super) fn adopt(value: &str) -> Result<reconcile::Whose, String> {
     }
 }
 
-/// Words of a command that is run without a shell, quoted as in one. None for nothing.
+/// Splits a command into words with shell quoting rules. The command is later run without a shell. An empty
+/// value gives no words.
 pub(super) fn command(value: &str) -> Result<Vec<String>, String> {
-    shlex::split(value).ok_or_else(|| format!("`{value}` has a quote that is not closed"))
+    shlex::split(value).ok_or_else(|| format!("`{value}` has an unclosed quote"))
 }
 
 pub(super) fn api_socket(value: &str) -> Result<local_socket::Place, String> {
@@ -75,7 +77,7 @@ pub(super) fn store(value: &str) -> Result<StoreKind, String> {
         "none" => Ok(StoreKind::None),
         other => {
             let hint = did_you_mean(other, ["redis", "embedded", "none"]);
-            Err(format!("`{value}` is not a store: redis, embedded or none{hint}"))
+            Err(format!("`{value}` is not a store type; expected redis, embedded or none{hint}"))
         }
     }
 }
@@ -85,26 +87,30 @@ pub(super) fn fsname(value: &str) -> Result<String, String> {
     let good = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
     if value.is_empty() || value.len() > max || !value.chars().all(good) {
         return Err(format!(
-            "`{value}` is not the name of a file system: 1 to {max} letters, digits, `_` or `-`"
+            "`{value}` is not a valid file system name; expected 1 to {max} letters, digits, `_` \
+                 or `-`"
         ));
     }
     Ok(value.to_owned())
 }
 
-/// The first word, and what follows it.
+/// Splits `text` into its first word and the remainder.
 fn first_word(text: &str) -> Option<(&str, &str)> {
     let text = text.trim_start();
     let (word, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
     (!word.is_empty()).then_some((word, rest))
 }
 
-/// `TAG HOST...`, or `TAG N HOST...` when hashed. `None` when there is no host, which C skips.
+/// Parses `TAG HOST...`, or `TAG N HOST...` if `hashed`. Returns `None` if there is no host; the C
+/// coordinatool also skips such a line.
 pub(super) fn host_mapping(value: &str, hashed: bool) -> Result<Option<HostMapping>, String> {
     let (tag, mut rest) = first_word(value).ok_or("must not be empty")?;
     let choice = if hashed {
         let (count, hosts) =
-            first_word(rest).ok_or_else(|| format!("`{value}` lacks the hash count: TAG N HOST..."))?;
-        let text = |error| format!("hash count: {error} (0 keeps the value): TAG N HOST...");
+            first_word(rest).ok_or_else(|| format!("`{value}` has no hash count; expected TAG N HOST..."))?;
+        let text = |error| {
+            format!("hash count: {error}; expected TAG N HOST... (with N = 0 the tag's value is not changed)")
+        };
         let count = parse_int(count, 0, INT_MAX).map_err(text)?;
         rest = hosts;
         HostChoice::Hash { modulus: (count > 0).then_some(count) }
@@ -113,7 +119,8 @@ pub(super) fn host_mapping(value: &str, hashed: bool) -> Result<Option<HostMappi
     };
     let mut hosts: Vec<String> = Vec::new();
     for host in movers::names(rest)? {
-        // A host named twice would only weigh double in C's random start.
+        // Drop duplicates. In the C coordinatool they only double a host's chance of being the random
+        // starting point.
         if hashed || !hosts.contains(&host) {
             hosts.push(host);
         }

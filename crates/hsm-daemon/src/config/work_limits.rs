@@ -1,4 +1,4 @@
-//! Limits on what runs, as lines of the configuration: `limit_mover ID max=N bytes=SIZE rate=N/s`.
+//! Parses the `limit_*` keys, which limit running requests: `limit_mover ID max=N bytes=SIZE rate=N/s`.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use coordinatool_hsm_core::config::{Limit, Limits, Rate};
 
 use crate::config::movers;
 
-/// Lines of each kind.
-const MOST: usize = 10_000;
+/// Maximum number of limits per key.
+const MAX_LIMITS_PER_KEY: usize = 10_000;
 
 const SYNTAX: &str = "max=N, bytes=SIZE (with K, M, G or T) or rate=N/s (or N/min, N/h)";
 
-/// Bytes, with K, M, G or T (of 1024) behind the number.
+/// Parses a size in bytes with an optional suffix K, M, G or T (powers of 1024).
 pub(crate) fn bytes(text: &str) -> Result<u64, String> {
-    let wrong = || format!("`{text}` is not a size: a number with or without K, M, G or T");
+    let wrong = || format!("`{text}` is not a size; expected a number with an optional suffix K, M, G or T");
     let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
     let shift = match text[digits.len()..].to_ascii_uppercase().as_str() {
         "" => 0,
@@ -29,9 +29,9 @@ pub(crate) fn bytes(text: &str) -> Result<u64, String> {
     number.checked_mul(1 << shift).filter(|_| plain).ok_or_else(wrong)
 }
 
-/// `N/s`, `N/min` or `N/h`.
+/// Parses `N/s`, `N/min` or `N/h`.
 fn rate(text: &str) -> Result<Rate, String> {
-    let wrong = || format!("`{text}` is not a rate: N/s, N/min or N/h");
+    let wrong = || format!("`{text}` is not a rate (expected N/s, N/min or N/h)");
     let (count, unit) = text.split_once('/').ok_or_else(wrong)?;
     let seconds = match unit {
         "s" => 1,
@@ -43,82 +43,89 @@ fn rate(text: &str) -> Result<Rate, String> {
     Ok(Rate { count: count as u32, per: Duration::from_secs(seconds) })
 }
 
-/// What follows the name in a line.
+/// Parses the `max=`, `bytes=` and `rate=` words of a line.
 fn limit<'a>(words: impl Iterator<Item = &'a str>) -> Result<Limit, String> {
     let mut limit = Limit::default();
     for word in words {
         let (name, value) =
-            word.split_once('=').ok_or_else(|| format!("what does `{word}` mean? {SYNTAX}"))?;
+            word.split_once('=').ok_or_else(|| format!("unknown limit `{word}`; expected {SYNTAX}"))?;
         let twice = match name {
             "max" => limit.max.replace(parse_int(value, 0, u64::from(u32::MAX))? as u32).is_some(),
             "bytes" => limit.bytes.replace(bytes(value)?).is_some(),
             "rate" => limit.rate.replace(rate(value)?).is_some(),
-            _ => return Err(format!("what does `{word}` mean? {SYNTAX}")),
+            _ => return Err(format!("unknown limit `{word}`; expected {SYNTAX}")),
         };
         if twice {
             return Err(format!("`{name}` is given twice"));
         }
     }
     if limit == Limit::default() {
-        return Err(format!("there is no limit in this line: {SYNTAX}"));
+        return Err(format!("no limit in this line; expected {SYNTAX}"));
     }
     Ok(limit)
 }
 
-fn room(lines: usize) -> Result<(), String> {
-    if lines < MOST { Ok(()) } else { Err(format!("more than {MOST} lines of this kind")) }
+fn check_limit_count(lines: usize) -> Result<(), String> {
+    if lines < MAX_LIMITS_PER_KEY {
+        Ok(())
+    } else {
+        Err(format!("too many limits: this key allows at most {MAX_LIMITS_PER_KEY}"))
+    }
 }
 
-/// `limit_mover ID ...`.
+/// Parses `limit_mover ID ...` and adds it to `limits`.
 pub fn mover(value: &str, limits: &mut Limits) -> Result<(), String> {
     let mut words = value.split_whitespace();
     let id = words.next().ok_or("must not be empty")?;
     let limit = limit(words)?;
     for id in movers::names(id)? {
         if limits.movers.iter().any(|(other, _)| *other == id) {
-            return Err(format!("there is a limit for mover {id} already"));
+            return Err(format!("mover {id} already has a limit"));
         }
-        room(limits.movers.len())?;
+        check_limit_count(limits.movers.len())?;
         limits.movers.push((id, limit));
     }
     Ok(())
 }
 
-/// `limit_hint NAME=VALUE ...`.
+/// Parses `limit_hint NAME=VALUE ...` and adds it to `limits`.
 pub fn hint(value: &str, limits: &mut Limits) -> Result<(), String> {
     let mut words = value.split_whitespace();
     let hint = words.next().ok_or("must not be empty")?;
     let (name, of) = hint
         .split_once('=')
         .filter(|(name, of)| !name.is_empty() && !of.is_empty() && !hint.contains(','))
-        .ok_or_else(|| format!("`{hint}` is not a hint: NAME=VALUE, or NAME=* for each value"))?;
+        .ok_or_else(|| {
+            format!("`{hint}` is not a hint; expected NAME=VALUE, or NAME=* to limit each value separately")
+        })?;
     let limit = limit(words)?;
     let of = (of != "*").then(|| of.to_owned());
     let name = format!("{name}=");
     if limits.hints.iter().any(|(other, value, _)| *other == name && *value == of) {
-        return Err(format!("there is a limit for `{hint}` already"));
+        return Err(format!("`{hint}` already has a limit"));
     }
-    room(limits.hints.len())?;
+    check_limit_count(limits.hints.len())?;
     limits.hints.push((name, of, limit));
     Ok(())
 }
 
-/// `limit_user UID ...`.
+/// Parses `limit_user UID ...` and adds it to `limits`.
 pub fn user(value: &str, limits: &mut Limits) -> Result<(), String> {
     let mut words = value.split_whitespace();
     let uid = words.next().ok_or("must not be empty")?;
     let of = match uid {
         "*" => None,
         uid => {
-            let text = |error| format!("{error}: the number of a user, or * for each");
+            let text =
+                |error| format!("{error}; expected a numeric user id, or * to limit each user separately");
             Some(parse_int(uid, 0, u64::from(u32::MAX)).map_err(text)? as u32)
         }
     };
     let limit = limit(words)?;
     if limits.users.iter().any(|(other, _)| *other == of) {
-        return Err(format!("there is a limit for user {uid} already"));
+        return Err(format!("user {uid} already has a limit"));
     }
-    room(limits.users.len())?;
+    check_limit_count(limits.users.len())?;
     limits.users.push((of, limit));
     Ok(())
 }
@@ -157,13 +164,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said() {
+    fn invalid_limits_are_explained() {
         type Read = fn(&str, &mut Limits) -> Result<(), String>;
         let cases: [(Read, &str, &str); 16] = [
             (mover, "", "empty"),
             (mover, "m0", "no limit in this line"),
-            (mover, "m0 3", "what does `3` mean"),
-            (mover, "m0 most=3", "what does `most=3` mean"),
+            (mover, "m0 3", "unknown limit `3`"),
+            (mover, "m0 most=3", "unknown limit `most=3`"),
             (mover, "m0 max=-1", "-1"),
             (mover, "m0 max=1 max=2", "twice"),
             (mover, "m0 bytes=1X", "1X"),
@@ -175,7 +182,7 @@ mod tests {
             (hint, "project max=1", "NAME=VALUE"),
             (hint, "project= max=1", "NAME=VALUE"),
             (hint, "a=b,c=d max=1", "NAME=VALUE"),
-            (user, "root max=1", "number of a user"),
+            (user, "root max=1", "numeric user id"),
         ];
         for (read, line, want) in cases {
             let error = read(line, &mut Limits::default()).unwrap_err();

@@ -1,4 +1,4 @@
-//! One peer: its socket, what it sent so far, what it is still to be sent.
+//! The state of one peer connection: its socket, identity and pending output.
 
 mod task;
 
@@ -18,25 +18,25 @@ pub use self::task::serve;
 use super::security::{Policy, Principal};
 use super::transport::Transport;
 
-/// A peer is not read while this much waits to be sent to it.
+/// Reading from a peer pauses while more than this much output is queued for it.
 const PAUSE_BYTES: usize = 256 << 10;
-/// Nor while it has this many answers to come.
+/// Reading from a peer also pauses while more than this many replies are queued for it.
 const PAUSE_PARTS: usize = 64;
-/// How long a peer may be silent below TCP before it counts as dead.
+/// How long a peer may fail to acknowledge TCP packets before it is considered dead.
 const DEAD_AFTER: Duration = Duration::from_secs(60);
 
-/// Who a peer is, and what it may do.
+/// A peer's authenticated identity and its permissions.
 #[derive(Debug)]
 pub struct PeerIdentity {
     principal: Principal,
     access: Cell<Access>,
     policy: RefCell<Arc<Policy>>,
-    /// Something was refused and logged: the rest only matters to whoever looks for it.
+    /// A refusal has already been logged as a warning, so further ones are logged at debug level.
     refused: Cell<bool>,
 }
 
 impl PeerIdentity {
-    /// For somebody with this access by this policy.
+    /// Creates the identity of a peer to which `policy` grants `access`.
     pub fn new(principal: Principal, access: Access, policy: Arc<Policy>) -> Self {
         Self { principal, access: Cell::new(access), policy: RefCell::new(policy), refused: Cell::new(false) }
     }
@@ -48,12 +48,12 @@ impl PeerIdentity {
     }
 }
 
-/// Where a peer comes from.
+/// A peer's address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Address {
-    /// Another host, or this one by TCP.
+    /// A TCP peer.
     Inet(SocketAddr),
-    /// A process of this host.
+    /// A local process, connected through the Unix socket.
     Local(String),
 }
 
@@ -66,25 +66,24 @@ impl fmt::Display for Address {
     }
 }
 
-/// The part of a connection that others reach.
+/// The connection state that the shell and the connection's task share.
 #[derive(Debug)]
 pub struct Connection {
-    /// Its number.
     pub id: ConnId,
-    /// What it is to be sent.
+    /// Output that is queued for the peer.
     pub outbox: RefCell<Outbox>,
-    /// Something for its task to do.
+    /// Wakes the connection's task.
     pub wake: Notify,
     transport: Transport,
     identity: PeerIdentity,
     label: RefCell<String>,
     half_closed: Cell<bool>,
-    gone: Cell<Option<&'static str>>,
+    close_reason: Cell<Option<&'static str>>,
     probe: Cell<bool>,
 }
 
 impl Connection {
-    /// A connection that was just accepted.
+    /// Wraps a newly accepted connection and sets its TCP options.
     pub fn new(id: ConnId, transport: Transport, label: String, identity: PeerIdentity) -> Self {
         let connection = Self {
             id,
@@ -94,66 +93,69 @@ impl Connection {
             identity,
             label: RefCell::new(label),
             half_closed: Cell::new(false),
-            gone: Cell::new(None),
+            close_reason: Cell::new(None),
             probe: Cell::new(false),
         };
         if let Err(error) =
             connection.transport.tune(DEAD_AFTER, Duration::from_secs(30), Duration::from_secs(10))
         {
-            tracing::debug!("Clients: {}: socket options: {error}", connection.label.borrow());
+            tracing::debug!("Clients: {}: cannot set socket options: {error}", connection.label.borrow());
         }
         connection
     }
 
-    /// Another policy holds: the peer goes on with what that allows, or is sent away.
+    /// Applies a new access policy. Disconnects the peer if the policy gives it no access.
     pub fn apply(&self, policy: &Arc<Policy>) {
         if let Err(why) = self.identity.apply(policy) {
-            tracing::warn!("Clients: {}: {why}: closing", self.label.borrow());
-            self.gone.set(Some("it is not allowed any more"));
+            tracing::warn!("Clients: {}: {why}; closing the connection", self.label.borrow());
+            self.close_reason.set(Some("its access was revoked"));
             self.wake.notify_one();
         }
     }
 
-    /// Whether nothing is left to be sent.
+    /// Returns whether all output has been sent.
     pub fn all_sent(&self) -> bool {
         self.outbox.borrow().is_empty() && !self.transport.holds_output()
     }
 
-    /// Finds out whether the peer is still there: the kernel asks it every second, and the connection fails when no
-    /// answer comes.
+    /// Checks whether the peer is still alive. The kernel sends a TCP keepalive every second, and the
+    /// connection fails if the peer does not respond.
     pub fn probe(&self) {
         if self.half_closed.get() {
-            self.gone.set(Some("it has closed the connection, and another claims its id"));
+            self.close_reason
+                .set(Some("it has closed its side of the connection, and another mover is using its id"));
         }
         self.probe.set(true);
         self.wake.notify_one();
     }
 
-    /// Ends a connection whose peer does not read.
+    /// Disconnects a peer whose unread output exceeds the limit.
     pub fn overflow(&self, bytes: usize, limit: usize) {
-        if self.gone.get().is_none() {
+        if self.close_reason.get().is_none() {
             tracing::warn!(
-                "Clients: {}: {bytes} bytes wait for it to read, more than max_client_buffer {limit}: closing",
+                "Clients: {}: {bytes} bytes of unread output exceed max_client_buffer ({limit}); \
+                     closing the connection",
                 self.label.borrow()
             );
         }
-        self.gone.set(Some("it does not read"));
+        self.close_reason.set(Some("it is not reading its replies"));
         self.wake.notify_one();
     }
 
-    /// Ends a connection that costs too much.
+    /// Disconnects a peer that uses too many resources.
     pub fn send_away(&self, reason: &'static str) {
-        self.gone.set(Some(reason));
+        self.close_reason.set(Some(reason));
         self.wake.notify_one();
     }
 
-    /// Sends what need not wait any more, at once while `at_once` lasts; its task does what is left.
+    /// Sends the output whose commits are durable. If the budget `at_once` is not used up, decrements it and
+    /// writes immediately. The connection's task sends the remainder.
     pub fn send_soon(&self, durable: u64, at_once: &mut usize) {
-        if *at_once > 0 && self.gone.get().is_none() {
+        if *at_once > 0 && self.close_reason.get().is_none() {
             *at_once -= 1;
             let mut outbox = self.outbox.borrow_mut();
             while let Next::Write(bytes) = outbox.next(durable)
-                // Its task meets the same error.
+                // Errors are ignored here, because the connection's task will get the same error.
                 && let Ok(written) = self.transport.try_write(bytes)
             {
                 outbox.wrote(written);
@@ -162,7 +164,7 @@ impl Connection {
         self.wake.notify_one();
     }
 
-    /// What the log calls it.
+    /// Returns the name of this peer for log messages.
     pub fn label(&self) -> String {
         self.label.borrow().clone()
     }
@@ -183,7 +185,7 @@ impl Connection {
     }
 }
 
-/// A peer's address as `host:port`, the host in digits.
+/// Formats a peer's address as `ip:port`.
 pub fn address(peer: SocketAddr) -> String {
     format!("{}:{}", peer.ip().to_canonical(), peer.port())
 }

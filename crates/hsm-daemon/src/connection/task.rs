@@ -1,4 +1,4 @@
-//! The task that reads a peer's messages and writes its answers.
+//! The per-connection task that reads a peer's messages and writes its replies.
 
 use std::io;
 use std::rc::Rc;
@@ -17,46 +17,47 @@ use crate::inputs::{Holding, Inputs};
 use crate::names::Names;
 use crate::shell::{Said, Shell};
 
-/// Messages of one peer that are handled before others have their turn.
-const TURN: usize = 64;
+/// Maximum number of one peer's messages handled in one turn, before yielding to other tasks.
+const MESSAGES_PER_TURN: usize = 64;
 
-/// Turns that a peer may have before it waits for all others: a turn ends as a rule because nothing more has come yet.
-const TURNS: u32 = 8;
+/// Maximum number of consecutive short turns before yielding. Most turns end early because no more input has
+/// arrived.
+const TURNS_PER_YIELD: u32 = 8;
 
-/// Slices of a long answer that are produced before others have their turn: about 2 ms.
-const SLICES: u32 = 4;
+/// Number of slices of a long reply to produce before yielding. This takes about 2 ms.
+const SLICES_PER_YIELD: u32 = 4;
 
-/// Requests that cannot be read and that are logged one by one, for each message.
+/// Maximum number of invalid requests in one message that are logged individually.
 const BAD_ITEMS_LOGGED: u64 = 10;
 
-/// How long a peer that has stopped sending, or that is sent away, may read nothing of its answers.
-const LINGER: Duration = Duration::from_secs(5);
+/// After reading has stopped, the connection is closed if the peer accepts no output for this long.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The same while another claims its id.
+/// Replaces `DEAD_AFTER` during a probe, while another connection claims this mover's id.
 const PROBE_DEAD_AFTER: Duration = Duration::from_millis(2000);
 
-/// How long a probe lasts; the core waits 3 s for it.
-const PROBE: Duration = Duration::from_secs(3);
+/// Duration of a probe. The core also waits 3 s for its result.
+const PROBE_DURATION: Duration = Duration::from_secs(3);
 
-/// What became of what is to be sent.
-enum Wrote {
-    /// It was sent, as far as it may be sent yet.
+/// The result of an attempt to send queued output.
+enum WriteOutcome {
+    /// All output that may be sent so far has been sent.
     AllForNow,
-    /// The socket has to become writable for more.
+    /// The socket's send buffer is full.
     Blocked,
-    /// A part, and there is more to produce.
+    /// Part of a long reply was sent, and more remains to be produced.
     Some,
 }
 
 /// Why a connection ended.
 enum End {
-    /// The peer closed it or the network failed.
+    /// The peer closed the connection or the network failed.
     Peer,
-    /// We close it.
+    /// The daemon closed the connection, for this reason.
     Closed(&'static str),
 }
 
-/// Serves one peer until it is gone.
+/// Serves one peer until its connection ends.
 pub async fn serve(
     shell: Rc<Shell>,
     connection: Rc<Connection>,
@@ -107,11 +108,11 @@ struct Task {
     inputs: Rc<Inputs>,
     /// The decoder may hold a complete message.
     more: bool,
-    /// A message that waits until the store was read; what comes after it is not read.
+    /// A message that must wait until the store has been recovered. Reading pauses until then.
     held: Option<Message>,
-    /// Turns since others had theirs.
+    /// Turns since this task last yielded.
     turns: u32,
-    /// Nothing more is read; what is in the outbox is sent, and the peer must take some of it until then.
+    /// Set once reading has stopped: the deadline by which the peer must accept more of the remaining output.
     eof: Option<Instant>,
     handshake: Option<Instant>,
     probe_until: Option<Instant>,
@@ -121,17 +122,17 @@ impl Task {
     async fn run(&mut self) -> End {
         let connection = Rc::clone(&self.connection);
         loop {
-            if let Some(reason) = connection.gone.get() {
+            if let Some(reason) = connection.close_reason.get() {
                 return End::Closed(reason);
             }
             if connection.probe.take() {
                 self.begin_probe();
             }
             let blocked = match self.write() {
-                Ok(Wrote::AllForNow) => false,
-                Ok(Wrote::Blocked) => true,
-                // A fast reader of a long answer must not keep others waiting.
-                Ok(Wrote::Some) => {
+                Ok(WriteOutcome::AllForNow) => false,
+                Ok(WriteOutcome::Blocked) => true,
+                // Yield, so that a fast reader of a long reply does not starve other tasks.
+                Ok(WriteOutcome::Some) => {
                     tokio::task::yield_now().await;
                     true
                 }
@@ -148,16 +149,16 @@ impl Task {
             }
             if self.may_read() && self.more {
                 self.messages();
-                // What this caused is written; others have their turn.
+                // The next iteration writes the replies. Yield first if this peer has used up its turn.
                 self.turns += 1;
-                if self.more || self.turns >= TURNS {
+                if self.more || self.turns >= TURNS_PER_YIELD {
                     self.turns = 0;
                     tokio::task::yield_now().await;
                 }
                 continue;
             }
             if self.shell.store_is_behind() && self.eof.is_none() && !self.shell.stopping() {
-                // Bounded, because the store may catch up between the question and the wait.
+                // Use a timeout, because the store may catch up between the check and the wait.
                 let _ = timeout(Duration::from_millis(50), self.shell.stored.notified()).await;
                 continue;
             }
@@ -206,9 +207,10 @@ impl Task {
             let label = self.connection.label.borrow();
             let bytes = self.decoder.pending_bytes();
             self.inputs.nonsense.log(format_args!(
-                "Clients: {label}: no complete message within handshake_timeout_ms ({bytes} bytes so far): closing"
+                "Clients: {label}: no complete message within handshake_timeout_ms ({bytes} bytes \
+                     received); closing the connection"
             ));
-            return Some(End::Closed("no message"));
+            return Some(End::Closed("no message within the handshake timeout"));
         }
         if self.probe_until.is_some_and(|at| at <= now) {
             self.probe_until = None;
@@ -224,9 +226,12 @@ impl Task {
     fn begin_probe(&mut self) {
         let second = Duration::from_secs(1);
         if let Err(error) = self.connection.transport.tune(PROBE_DEAD_AFTER, second, second) {
-            tracing::debug!("Clients: {}: cannot probe: {error}", self.connection.label.borrow());
+            tracing::debug!(
+                "Clients: {}: cannot check whether the peer is alive: {error}",
+                self.connection.label.borrow()
+            );
         }
-        self.probe_until = Some(Instant::now() + PROBE);
+        self.probe_until = Some(Instant::now() + PROBE_DURATION);
     }
 
     fn failed(&self, error: &io::Error) -> End {
@@ -234,8 +239,8 @@ impl Task {
         End::Peer
     }
 
-    /// Sends what can be sent now.
-    fn write(&mut self) -> Result<Wrote, End> {
+    /// Sends as much output as possible without blocking.
+    fn write(&mut self) -> Result<WriteOutcome, End> {
         let connection = &self.connection;
         let mut slices = 0;
         loop {
@@ -246,16 +251,18 @@ impl Task {
                     Ok(written) => {
                         outbox.wrote(written);
                         if self.eof.is_some() {
-                            self.eof = Some(Instant::now() + LINGER);
+                            self.eof = Some(Instant::now() + LINGER_TIMEOUT);
                         }
                     }
-                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(Wrote::Blocked),
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                        return Ok(WriteOutcome::Blocked);
+                    }
                     Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                     Err(error) => return Err(self.failed(&error)),
                 },
                 Next::Produce(cursor) => {
-                    if slices == SLICES {
-                        return Ok(Wrote::Some);
+                    if slices == SLICES_PER_YIELD {
+                        return Ok(WriteOutcome::Some);
                     }
                     slices += 1;
                     outbox.feed(|out| self.shell.status_chunk(cursor, out));
@@ -263,14 +270,14 @@ impl Task {
                 Next::Wait => {
                     drop(outbox);
                     let blocked = connection.transport.flush().map_err(|error| self.failed(&error))?;
-                    return Ok(if blocked { Wrote::Blocked } else { Wrote::AllForNow });
+                    return Ok(if blocked { WriteOutcome::Blocked } else { WriteOutcome::AllForNow });
                 }
                 Next::Close(reason) => return Err(End::Closed(reason)),
             }
         }
     }
 
-    /// Reads what has come. Returns the end if this was it.
+    /// Reads the available input into the decoder. Returns `Some` if the connection failed.
     fn read(&mut self) -> Option<End> {
         let inputs = Rc::clone(&self.inputs);
         let mut buffer = inputs.buffer.borrow_mut();
@@ -295,10 +302,10 @@ impl Task {
     fn stop_reading(&mut self) {
         self.more = false;
         self.handshake = None;
-        self.eof = Some(Instant::now() + LINGER);
+        self.eof = Some(Instant::now() + LINGER_TIMEOUT);
     }
 
-    /// What the peer is told if it may not send this.
+    /// Returns the error reply if the peer is not permitted to send this message.
     fn refusal(&self, message: &Message) -> Option<Reply> {
         let PeerIdentity { principal, access, policy, refused } = &self.connection.identity;
         if access.get() == Access::Admin {
@@ -321,17 +328,17 @@ impl Task {
         Some(refusal.reply())
     }
 
-    /// Handles some of the complete messages.
+    /// Handles up to one turn of complete messages.
     fn messages(&mut self) {
         let shell = Rc::clone(&self.shell);
-        let mut left = TURN;
+        let mut left = MESSAGES_PER_TURN;
         self.held = shell.hear(self.connection.id, || {
             left = left.checked_sub(1)?;
             self.next_message()
         });
     }
 
-    /// The next complete message, if it is to be taken now.
+    /// Returns the next complete message, or `None` if there is none or reading is paused.
     fn next_message(&mut self) -> Option<Said> {
         if self.connection.paused() {
             return None;
@@ -355,8 +362,10 @@ impl Task {
                 return None;
             }
             Err(error) => {
-                let hint = if is_tls(&error) { "it speaks TLS to the plain port: " } else { "" };
-                self.inputs.nonsense.log(format_args!("Clients: {}: {hint}{error}: closing", label.borrow()));
+                let hint = if is_tls(&error) { "the peer is using TLS on the plain port: " } else { "" };
+                self.inputs
+                    .nonsense
+                    .log(format_args!("Clients: {}: {hint}{error}; closing the connection", label.borrow()));
                 self.stop_reading();
                 return None;
             }
@@ -381,7 +390,7 @@ impl Task {
         match parsed {
             Ok(message) => Some(message),
             Err(error) => {
-                nonsense.log(format_args!("{}: {error}: closing", label.borrow()));
+                nonsense.log(format_args!("{}: {error}; closing the connection", label.borrow()));
                 self.stop_reading();
                 None
             }
@@ -389,7 +398,7 @@ impl Task {
     }
 }
 
-/// Whether a stream that cannot be read begins as TLS does (RFC 8446, 5.1: a handshake record).
+/// Returns whether the undecodable input starts with a TLS handshake record (RFC 8446, section 5.1).
 fn is_tls(error: &DecodeError) -> bool {
     const HANDSHAKE: Found = Found(22);
     match error {

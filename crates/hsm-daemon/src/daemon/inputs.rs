@@ -1,4 +1,4 @@
-//! What other threads report, and time: both reach the core through here.
+//! Delivers timer ticks and messages from other threads to the core.
 
 use std::rc::Rc;
 
@@ -12,15 +12,15 @@ use crate::committer;
 use crate::restore_ahead::RestoreAhead;
 use crate::shell::Shell;
 
-/// Everything that happens on other threads.
+/// A message from another thread.
 pub(super) enum Input {
     Lustre(FromLustre),
-    /// What the threads that look at files have found.
+    /// A result from the file lookup threads.
     Files(Event),
     Store(committer::Report),
 }
 
-/// Calls the core when it wants to be.
+/// Sends the core a tick at each of its deadlines.
 pub(super) async fn timers(shell: Rc<Shell>) {
     loop {
         let Some(at) = shell.next_deadline() else {
@@ -33,7 +33,7 @@ pub(super) async fn timers(shell: Rc<Shell>) {
                     return;
                 }
                 shell.handle(Event::Tick);
-                // A core with much to do wants to be called at once, again and again: others have their turn.
+                // A busy core repeatedly sets an immediate deadline, so yield to other tasks.
                 tokio::task::yield_now().await;
             }
             () = shell.timer.notified() => {}
@@ -41,10 +41,10 @@ pub(super) async fn timers(shell: Rc<Shell>) {
     }
 }
 
-/// How the store was closed; `None` when nobody is left to say.
+/// The result of closing the store, or `None` if all senders were dropped without one.
 pub(super) type Closed = Option<Result<(), String>>;
 
-/// Feeds what other threads report to the shell, until the store is closed.
+/// Forwards messages from other threads to the shell until the store is closed.
 pub(super) async fn feed(
     shell: Rc<Shell>,
     fsname: String,

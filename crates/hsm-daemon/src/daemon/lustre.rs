@@ -1,4 +1,5 @@
-//! Lustre: the registration, taken over or new, what asks it, and what is left to the next run.
+//! Connects the daemon to Lustre: adopts or creates the copytool registration, starts the worker threads, and
+//! hands the registration over to the next run.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
@@ -20,8 +21,8 @@ use crate::handover;
 use crate::handover::Registration;
 use crate::shell::{LustreCalls, Shell};
 
-/// How long a process that ends waits for the MDTs.
-const LAST_WORDS: Duration = Duration::from_secs(2);
+/// How long an exiting process waits for the MDTs to end its registrations.
+const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Daemon<'_> {
     /// Returns the mount, and the registration of the previous run if there is one for this mount.
@@ -38,12 +39,15 @@ impl Daemon<'_> {
             Ok(mount) => {
                 let mount = CurrentMount::new(mount);
                 let ids = self.settings.hsm.archive_ids.clone();
-                let copytool = Copytool::adopt(mount.clone(), ids, tell_of(inputs), pipe)?;
+                let copytool = Copytool::adopt(mount.clone(), ids, lustre_sender(inputs), pipe)?;
                 Ok((Some(mount), Some(copytool)))
             }
             Err((mount, root)) => {
-                tracing::warn!("something else is mounted now: the registration of the last run is given up");
-                // A kernel that waits for room in the pipe lets go first.
+                tracing::warn!(
+                    "the mount has changed since the previous run; discarding that run's copytool \
+                     registration"
+                );
+                // Close the pipe first, to unblock the kernel if it is waiting to write to it.
                 drop(pipe);
                 self.old_roots.push(root);
                 Ok((Some(CurrentMount::new(mount)), None))
@@ -58,7 +62,7 @@ impl Daemon<'_> {
         shell: &Rc<Shell>,
         inputs: &UnboundedSender<Input>,
     ) -> Result<Option<Copytool>, DaemonError> {
-        let tell = tell_of(inputs);
+        let tell = lustre_sender(inputs);
         let Some(mount) = mount else {
             shell.connect_lustre(Rc::new(NoLustre { tell }), self.start_files(None, inputs)?);
             return Ok(None);
@@ -76,7 +80,7 @@ impl Daemon<'_> {
         Ok(Some(copytool))
     }
 
-    /// Starts what looks at files and at the file system.
+    /// Starts the threads that query files and the file system.
     fn start_files(
         &self,
         mount: Option<CurrentMount>,
@@ -85,13 +89,14 @@ impl Daemon<'_> {
         let inputs = inputs.clone();
         let space = self.settings.hsm.archives_first_when_full.is_some();
         let files = Files::start(mount, self.settings.locator.clone(), space, move |event| {
-            // The loop only goes away with the process.
+            // The send only fails while the process is exiting.
             let _ = inputs.send(Input::Files(event));
         });
         Ok(Rc::new(files?))
     }
 
-    /// Leaves what the next run can go on with to the service manager, if there is one. Everything that was read is stored.
+    /// Passes the listening sockets and the registration to the service manager, if there is one, for the
+    /// next run. All requests read from the pipe must already be stored.
     pub(super) fn hand_over(&self, listeners: &[std::net::TcpListener], copytool: Option<Copytool>) {
         if !handover::possible() {
             return;
@@ -102,10 +107,16 @@ impl Daemon<'_> {
         let ids = &self.settings.hsm.archive_ids;
         let listeners: Vec<_> = listeners.iter().map(AsFd::as_fd).collect();
         match handover::keep(&listeners, registration.as_ref(), ids) {
-            Ok(()) => tracing::info!("left to the next run: what listens, and the registration at lustre"),
-            Err(error) => tracing::warn!("nothing can be left to the next run: {error}"),
+            Ok(()) => tracing::info!(
+                "passed the listening sockets and the copytool registration to the service manager for \
+                 the next run"
+            ),
+            Err(error) => tracing::warn!(
+                "cannot pass the listening sockets and the copytool registration to the next run: {error}"
+            ),
         }
-        // Where nobody keeps them: a kernel that waits for room in the pipe lets go before the registration ends.
+        // In case the service manager did not keep them, close the pipe first. That unblocks the kernel
+        // before the registration ends.
         if let Some(Registration { pipe, root }) = registration {
             drop(pipe);
             drop(root);
@@ -113,7 +124,8 @@ impl Daemon<'_> {
     }
 }
 
-/// Ends what earlier runs have registered through these roots, as far as the MDTs answer soon: this process ends.
+/// Ends the copytool registrations that previous runs made through these mount roots. Waits only briefly for
+/// the MDTs, because the process is about to exit.
 pub fn end_registrations(roots: Vec<OwnedFd>) {
     if roots.is_empty() {
         return;
@@ -121,25 +133,26 @@ pub fn end_registrations(roots: Vec<OwnedFd>) {
     let (ended, wait) = std::sync::mpsc::channel();
     let end = move || {
         roots.into_iter().for_each(mount::end_registration);
-        // Nobody may wait any more.
+        // The receiver may already have timed out.
         let _ = ended.send(());
     };
     if std::thread::Builder::new().name("unregister".into()).spawn(end).is_ok() {
-        // Disconnected or too late: the roots are closed with this process.
-        let _ = wait.recv_timeout(LAST_WORDS);
+        // On an error or timeout, the roots are closed when the process exits.
+        let _ = wait.recv_timeout(UNREGISTER_TIMEOUT);
     }
 }
 
-/// How threads that talk to Lustre reach the loop.
-fn tell_of(inputs: &UnboundedSender<Input>) -> Tell {
+/// Returns the callback through which the Lustre threads send messages to the main loop.
+fn lustre_sender(inputs: &UnboundedSender<Input>) -> Tell {
     let inputs = inputs.clone();
     Arc::new(move |message| {
-        // The loop only goes away with the process.
+        // The send only fails while the process is exiting.
         let _ = inputs.send(Input::Lustre(message));
     })
 }
 
-/// Without a Lustre nobody else knows of a request.
+/// Replaces the Lustre calls when the daemon runs without Lustre. Every call fails, because no MDT has the
+/// request.
 struct NoLustre {
     tell: Tell,
 }

@@ -1,4 +1,4 @@
-//! From start to stop.
+//! The daemon's life cycle: startup, serving and shutdown.
 
 mod inputs;
 mod lustre;
@@ -49,47 +49,34 @@ use crate::api::sockets::Api;
 use crate::handover::Inherited;
 use crate::{reconcile, stores};
 
-/// Why the daemon cannot run.
+/// An error that stops the daemon or prevents its start.
 #[derive(Debug, thiserror::Error)]
 pub enum DaemonError {
-    /// The mount point or the registration.
+    /// The mount point cannot be used, or the copytool registration failed.
     #[error(transparent)]
     Mount(#[from] MountError),
-    /// The store.
+    /// The store cannot be opened or recovered.
     #[error(transparent)]
     Store(#[from] OpenError),
-    /// A way in.
+    /// A listener for movers and clients cannot be set up.
     #[error(transparent)]
     Entrance(#[from] ListenError),
-    /// The directory of the reporting files.
+    /// The directory of the reporting files cannot be opened.
     #[error("cannot open reporting_dir {dir} in {mount}: {source}")]
-    Reporting {
-        /// As configured.
-        dir: String,
-        /// The mount point.
-        mount: PathBuf,
-        /// What the system said.
-        source: io::Error,
-    },
-    /// The record.
+    Reporting { dir: String, mount: PathBuf, source: io::Error },
+    /// The request record cannot be opened.
     #[error("cannot write to record_dir {}: {source}", dir.display())]
-    Record {
-        /// As configured.
-        dir: PathBuf,
-        /// What the system said.
-        source: io::Error,
-    },
-    /// Where the API is to be.
+    Record { dir: PathBuf, source: io::Error },
+    /// The API cannot be started.
     #[error("cannot serve the API: {0}")]
     Api(io::Error),
-    /// Something that the system has to provide.
+    /// An operating system resource, such as a thread, is unavailable.
     #[error("cannot start: {0}")]
     System(#[from] io::Error),
-    /// Told twice to stop.
-    #[error("Got killed twice, no longer waiting: what was not stored yet is lost")]
+    /// A second stop signal arrived before the clean shutdown finished.
+    #[error("Got killed twice, no longer waiting: changes that were not stored yet are lost")]
     KilledTwice,
-    /// The store could not be closed.
-    #[error("the store could not be closed cleanly: {0}")]
+    #[error("cannot close the store cleanly: {0}")]
     NotClosed(String),
     /// Another daemon serves the file system.
     #[error(
@@ -97,7 +84,6 @@ pub enum DaemonError {
          stop the other one first"
     )]
     SecondDaemon {
-        /// The name of the file system.
         fsname: String,
         /// The daemon that is serving.
         other: Claim,
@@ -105,30 +91,24 @@ pub enum DaemonError {
     /// Another daemon took over while this one was evicted from Lustre or not responding.
     #[error("stopped serving {fsname}: {other} has taken over")]
     Replaced {
-        /// The name of the file system.
         fsname: String,
         /// The daemon that has taken over.
         other: Claim,
     },
     /// The claims of other daemons could not be read.
     #[error("cannot check for a second daemon in {}: {source}", directory.display())]
-    Claim {
-        /// The directory of the claims.
-        directory: PathBuf,
-        /// The cause.
-        source: io::Error,
-    },
+    Claim { directory: PathBuf, source: io::Error },
 }
 
 impl DaemonError {
-    /// The units do not restart a daemon that exits with `EX_UNAVAILABLE` (69): it would take over as soon as the serving
-    /// daemon is restarted.
+    /// Returns the process exit code. The systemd units do not restart a daemon that exits with
+    /// `EX_UNAVAILABLE` (69), because it would take over as soon as the serving daemon is restarted.
     pub(super) fn exit_code(&self) -> u8 {
         if matches!(self, Self::SecondDaemon { .. }) { 69 } else { 1 }
     }
 }
 
-/// Starts, serves and stops.
+/// Starts the daemon, serves until it is stopped, and shuts it down.
 pub fn run(
     options: &Options,
     loaded: Loaded,
@@ -136,7 +116,7 @@ pub fn run(
     ha: Option<&HaChild>,
     mut inherited: Inherited,
 ) -> Result<(), DaemonError> {
-    say(&loaded.notes);
+    log_notes(&loaded.notes);
     let settings = loaded.settings;
     let files = coordinatool_system::file_limit::raise_file_limit();
     let mount = match &settings.lustre {
@@ -152,7 +132,7 @@ pub fn run(
     let fsname = match (&mount, &settings.fsname) {
         (Some(mount), _) => mount.fsname().to_owned(),
         (None, Some(told)) => told.clone(),
-        // The configuration was refused without one.
+        // Not reached: a configuration without a mount point must have `fsname`.
         (None, None) => String::new(),
     };
     let old_roots = inherited.old_roots();
@@ -173,7 +153,7 @@ pub fn run(
     runtime.block_on(local.run_until(daemon.serve()))
 }
 
-fn say(notes: &[Note]) {
+fn log_notes(notes: &[Note]) {
     for note in notes {
         match note {
             Note::Warn(text) => tracing::warn!("{text}"),
@@ -182,7 +162,7 @@ fn say(notes: &[Note]) {
     }
 }
 
-/// Where the reporting files are, if there are any.
+/// Starts the writer of the reporting files, if `reporting_dir` is set.
 fn start_reporting(settings: &Settings) -> Result<Option<Reporting>, DaemonError> {
     let Some(dir) = &settings.reporting_dir else { return Ok(None) };
     let mount = match &settings.lustre {
@@ -190,7 +170,8 @@ fn start_reporting(settings: &Settings) -> Result<Option<Reporting>, DaemonError
         Lustre::None if dir.starts_with('/') => PathBuf::from("/"),
         Lustre::None => {
             tracing::warn!(
-                "reporting_dir {dir} is relative to a mount point and there is none: reporting disabled"
+                "reporting_dir {dir} is a relative path, but there is no mount point; reporting \
+                     disabled"
             );
             return Ok(None);
         }
@@ -199,7 +180,7 @@ fn start_reporting(settings: &Settings) -> Result<Option<Reporting>, DaemonError
     Reporting::start(&mount, dir).map(Some).map_err(failed)
 }
 
-/// A seed for the choice among equals.
+/// Returns the random seed with which the core breaks ties.
 fn seed(clock: &Clock) -> u64 {
     clock.now().wall.0.unsigned_abs() ^ (u64::from(std::process::id()) << 32)
 }
@@ -208,16 +189,16 @@ struct Daemon<'a> {
     options: &'a Options,
     settings: Settings,
     logging: &'a Logging,
-    /// The HA role, which is told to reload as well.
+    /// The HA manager child process, which also reloads on SIGHUP.
     ha: Option<&'a HaChild>,
     mount: Option<Mount>,
     fsname: String,
     files: usize,
-    /// What an earlier run left.
+    /// Descriptors from the previous run.
     inherited: Inherited,
-    /// Roots through which earlier runs have registered.
+    /// Mount roots with copytool registrations from previous runs, which must be ended.
     old_roots: Vec<OwnedFd>,
-    /// What peers are judged by, once somebody can come in.
+    /// The credentials and access policy. Set once the listeners are bound.
     credentials: Option<Credentials>,
 }
 
@@ -230,20 +211,22 @@ impl Daemon<'_> {
         let hsm = HsmConfig { fsname: self.fsname.clone(), ask_lustre, ..self.settings.hsm.clone() };
         let mut core = Coordinator::new(hsm, seed(&clock), clock.now());
 
-        // The kernel waits while nobody reads its pipe, so what an earlier run left is read first of all.
+        // Start reading an inherited pipe first, because the kernel blocks while the pipe is full.
         let (mount, mut adopted) = self.take_over(&inputs)?;
 
         let store = stores::open(&self.settings, &self.fsname)?;
         match &store {
-            Some(opened) => tracing::info!("requests are kept in the {}", opened.store.describe()),
-            None => tracing::warn!("requests are kept in memory only: a restart forgets them"),
+            Some(opened) => tracing::info!("requests are stored in the {}", opened.store.describe()),
+            None => {
+                tracing::warn!("requests are kept in memory only and will be lost if the daemon restarts")
+            }
         }
         let kind = store.as_ref().map(|opened| opened.store.describe()).unwrap_or_default();
         let reporting = start_reporting(&self.settings)?;
         let record = self.start_record(clock.now().wall)?;
         let names = Names::start()?;
 
-        // Whoever finds the daemon listening finds the API as well.
+        // Bind the API first, so that it exists as soon as the mover port accepts connections.
         let mut api = self.bind_api()?;
         let listeners = Listeners::bind(&self.settings, &self.fsname, self.files, &mut self.inherited)?;
         let credentials = listeners.credentials.clone();
@@ -260,7 +243,8 @@ impl Daemon<'_> {
                 return Ok(());
             }
         }
-        // Only with the port and the claim: a second daemon must not take over the requests in a shared store.
+        // Read the store only after acquiring the port and the claim: a second daemon must not take over the
+        // requests in a shared store.
         let (committer, found) = match store {
             None => (None, None),
             Some(opened) => {
@@ -276,15 +260,15 @@ impl Daemon<'_> {
             shell.record_to(record);
         }
         tokio::task::spawn_local(timers(Rc::clone(&shell)));
-        // Movers are let in at once; they get work when all is known.
+        // Accept movers immediately. They are dispatched requests once recovery has finished.
         let max = self.max_connections(limits, listeners.handshakes());
         let open = listeners.open(Acceptor::new(Rc::clone(&shell), names, limits, max, credentials))?;
-        let told_to_stop = match found {
+        let stop_requested = match found {
             None => false,
             Some(found) => recover(&shell, found, &mut signals).await?,
         };
 
-        // What was there before comes before anything new.
+        // Connect to Lustre after recovery, so that recovered requests are queued before new ones.
         let mut copytool = self.connect_lustre(mount.clone(), adopted, &shell, &inputs)?;
         let (reconcile, told) = watch::channel(self.settings.reconcile.clone());
         let ahead = RestoreAhead::start(&self.settings.restore_ahead, mount.clone())?;
@@ -302,7 +286,7 @@ impl Daemon<'_> {
         tracing::info!(target: NOTICE, "Starting main loop");
         supervisor::ready(&format!("serving {}", self.fsname));
 
-        if !told_to_stop {
+        if !stop_requested {
             let successor = tokio::select! {
                 () = self.until_stopped(&shell, &reconcile, &mut signals) => None,
                 other = sole_daemon::replaced(sole.as_mut()) => Some(other),
@@ -337,11 +321,11 @@ impl Daemon<'_> {
         Record::start(settings.clone(), &self.fsname, now).map(Some).map_err(failed)
     }
 
-    /// What this daemon is, in one line.
+    /// Returns the one-line startup summary for the log.
     fn serving(&self, addresses: &str, store: &str) -> String {
         let mount = match &self.settings.lustre {
             Lustre::Mount(path) => format!("mounted on {}", path.display()),
-            Lustre::None => "without a Lustre".to_owned(),
+            Lustre::None => "without Lustre".to_owned(),
         };
         let kept = if store.is_empty() { "memory only".to_owned() } else { format!("the {store}") };
         format!(
@@ -367,7 +351,8 @@ impl Daemon<'_> {
         if limits.connections == 0 { files } else { limits.connections.min(files) }
     }
 
-    /// Serves until a signal, or until nothing runs any more after `lock` 2.
+    /// Handles reloads and the watchdog until a stop signal arrives, or until the last running request
+    /// completes after `lock` 2 (lock and quit).
     async fn until_stopped(
         &mut self,
         shell: &Rc<Shell>,
@@ -384,7 +369,8 @@ impl Daemon<'_> {
                     return;
                 }
                 () = shell.terminate.notified() => {
-                    tracing::info!(target: NOTICE, "nothing runs any more and the lock says to quit, exiting");
+                    tracing::info!(target: NOTICE, "the daemon was locked with the quit option and no request is running any \
+                         more, exiting");
                     return;
                 }
                 _ = signals.hangup.recv() => {

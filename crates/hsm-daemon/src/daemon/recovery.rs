@@ -1,4 +1,4 @@
-//! What the store held: read on its own thread, given to the core in parts.
+//! Recovers the stored requests on the store thread and feeds them to the core in parts.
 
 use std::io;
 use std::rc::Rc;
@@ -15,10 +15,11 @@ use crate::shell::Shell;
 use crate::stores;
 use crate::stores::{OpenError, Opened};
 
-/// Parts of what the store held that are read ahead of the coordinator.
+/// Maximum number of recovered parts that may be queued for the core.
 const RECOVERED_PARTS: usize = 16;
 
-/// Reads the store on the thread that writes it afterwards. Gives what it finds, in parts.
+/// Starts the store thread, which first recovers the store. Returns the committer and a channel that delivers
+/// the recovered parts.
 pub(super) fn read_store(
     opened: Opened,
     inputs: UnboundedSender<Input>,
@@ -31,7 +32,7 @@ pub(super) fn read_store(
         match read {
             Ok(()) => true,
             Err(error) => {
-                // The loop only goes away with the process.
+                // The send only fails while the process is exiting.
                 let _ = parts.blocking_send(Err(error));
                 false
             }
@@ -43,7 +44,8 @@ pub(super) fn read_store(
     Ok((committer, found))
 }
 
-/// Gives the core what the store held. Returns whether a signal came meanwhile: all is read nevertheless.
+/// Feeds the recovered requests to the core. Returns whether a stop signal arrived in the meantime; recovery
+/// still runs to the end.
 pub(super) async fn recover(
     shell: &Rc<Shell>,
     mut found: Receiver<Result<Event, StoreError>>,
@@ -58,7 +60,7 @@ pub(super) async fn recover(
                     tracing::warn!("Got signal {name} again");
                     return Err(DaemonError::KilledTwice);
                 }
-                tracing::info!("Got signal {name}, exiting when the store was read");
+                tracing::info!("Got signal {name}, exiting after the store has been recovered");
                 stop = true;
                 continue;
             }
@@ -70,9 +72,9 @@ pub(super) async fn recover(
             }
             Some(Ok(part)) => shell.handle(part),
             Some(Err(error)) => return Err(OpenError::Store(error).into()),
-            None => return Err(io::Error::other("the thread that reads the store has died").into()),
+            None => return Err(io::Error::other("the store thread exited during recovery").into()),
         }
-        // Peers have their turn.
+        // Let connection tasks run between parts.
         tokio::task::yield_now().await;
     }
 }

@@ -1,17 +1,18 @@
-//! The configuration, read again.
+//! Reloads the configuration on SIGHUP.
 
 use std::rc::Rc;
 
 use coordinatool_hsm_core::{Event, HsmConfig};
 use coordinatool_system::logging::NOTICE;
 
-use super::{Daemon, say};
+use super::{Daemon, log_notes};
 use crate::config;
 use crate::config::{Lustre, Problems, Settings, System};
 use crate::shell::Shell;
 
 impl Daemon<'_> {
-    /// Takes up what can be taken up while running, and says what cannot. A configuration with an error changes nothing.
+    /// Applies the settings that can change at run time, and logs those that need a restart. An invalid
+    /// configuration changes nothing.
     pub(super) fn reload(&mut self, shell: &Rc<Shell>) {
         let loaded = match config::load(self.options, &System) {
             Ok(loaded) => loaded,
@@ -19,19 +20,19 @@ impl Daemon<'_> {
                 for problem in problems {
                     tracing::error!("{problem}");
                 }
-                tracing::error!("the configuration was not loaded again: the old one stays");
+                tracing::error!("configuration reload failed; keeping the previous configuration");
                 return;
             }
         };
         self.logging.set(loaded.settings.verbose);
-        say(&loaded.notes);
+        log_notes(&loaded.notes);
         let new = loaded.settings;
         for key in needs_restart(&self.settings, &new) {
-            tracing::warn!("{key} has changed: that takes a restart");
+            tracing::warn!("{key} has changed; restart the daemon to apply the change");
         }
         let hsm = HsmConfig {
             fsname: self.fsname.clone(),
-            // Without its threads a locator would only fail.
+            // Locating stays off unless the locator threads were created at startup.
             locating: new.hsm.locating.clone().filter(|_| self.settings.locator.is_some()),
             ask_lustre: matches!(self.settings.lustre, Lustre::Mount(_)),
             archive_ids: self.settings.hsm.archive_ids.clone(),
@@ -40,21 +41,23 @@ impl Daemon<'_> {
         };
         shell.handle(Event::Reconfigured(Box::new(hsm.clone())));
         self.settings.hsm = hsm;
-        // Which ports there are takes a restart; what is behind them does not.
+        // Opening or closing the TLS port needs a restart, but credentials and roles can be reloaded.
         let mut security = new.security;
         security.tls = self.settings.security.tls;
         if let Some(credentials) = &self.credentials {
             match credentials.reconfigure(security.sources(), security.policy) {
                 Ok(()) => shell.apply(&credentials.policy()),
-                Err(error) => tracing::error!("TLS: roles, certificates and keys stay as they were: {error}"),
+                Err(error) => tracing::error!(
+                    "TLS: reload failed; keeping the previous roles, certificates and keys: {error}"
+                ),
             }
         }
         self.settings.reconcile = new.reconcile;
-        tracing::info!(target: NOTICE, "configuration loaded again");
+        tracing::info!(target: NOTICE, "configuration reloaded");
     }
 }
 
-/// Keys whose new value is not taken up while running.
+/// Returns the changed keys that only take effect after a restart.
 fn needs_restart(old: &Settings, new: &Settings) -> Vec<&'static str> {
     let changed = [
         ("host", old.host != new.host),
@@ -64,7 +67,7 @@ fn needs_restart(old: &Settings, new: &Settings) -> Vec<&'static str> {
         ("store", old.store != new.store),
         ("state_dir", old.state_dir != new.state_dir),
         ("redis_host", old.redis != new.redis),
-        ("a key of redis", old.redis_server != new.redis_server),
+        ("a redis connection setting (redis_*)", old.redis_server != new.redis_server),
         ("archive_id", old.hsm.archive_ids != new.hsm.archive_ids),
         ("reporting_dir", old.reporting_dir != new.reporting_dir),
         ("record_dir", old.record != new.record),
@@ -79,7 +82,7 @@ fn needs_restart(old: &Settings, new: &Settings) -> Vec<&'static str> {
         ("api_group", old.api_group != new.api_group),
         ("api_read_group", old.api_read_group != new.api_read_group),
         ("metrics_listen", old.metrics_listen != new.metrics_listen),
-        ("a limit on peers", old.limits != new.limits),
+        ("a connection limit (max_* or handshake_timeout_ms)", old.limits != new.limits),
         ("tls", old.security.tls != new.security.tls),
         ("tls_port", old.security.tls_port != new.security.tls_port),
         ("plain", old.security.plain != new.security.plain),

@@ -1,4 +1,4 @@
-//! Signals: those that mean to stop, and the one that means to read the configuration again.
+//! Handles the stop signals (SIGTERM, SIGINT, SIGQUIT) and the reload signal (SIGHUP).
 
 use std::io;
 use std::time::Duration;
@@ -6,9 +6,10 @@ use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::Instant;
 
-/// Signals within this time are one: `timeout` of coreutils sends its signal to the program and then to the whole process group
-/// (`cleanup` in `src/timeout.c`), and a terminal and a service manager may both mean the same stop.
-const TOGETHER: Duration = Duration::from_secs(1);
+/// Stop signals within this interval count as one. The coreutils `timeout` sends its signal to the program
+/// and then to the whole process group (`cleanup` in `src/timeout.c`), and a terminal and a service manager
+/// may both signal the same stop.
+const DUPLICATE_SIGNAL_WINDOW: Duration = Duration::from_secs(1);
 
 pub(super) struct Signals {
     pub(super) stop: StopSignals,
@@ -19,7 +20,7 @@ pub(super) struct StopSignals {
     term: Signal,
     int: Signal,
     quit: Signal,
-    /// When the last one came.
+    /// Arrival time of the last stop signal that counted.
     last: Option<Instant>,
 }
 
@@ -36,7 +37,7 @@ impl Signals {
 }
 
 impl StopSignals {
-    /// Waits for one that means to stop, and was not sent together with the last one.
+    /// Waits for a stop signal and returns its name. Skips duplicates of the previous signal.
     pub(super) async fn next(&mut self) -> &'static str {
         loop {
             let name = tokio::select! {
@@ -45,18 +46,18 @@ impl StopSignals {
                 _ = self.quit.recv() => "QUIT",
             };
             let now = Instant::now();
-            if is_another(self.last, now) {
+            if is_new_request(self.last, now) {
                 self.last = Some(now);
                 return name;
             }
-            tracing::debug!("Got signal {name} together with the last one");
+            tracing::debug!("Got signal {name} right after another stop signal; ignoring it");
         }
     }
 }
 
-/// Whether a signal is meant for itself.
-fn is_another(last: Option<Instant>, now: Instant) -> bool {
-    last.is_none_or(|last| now.duration_since(last) >= TOGETHER)
+/// Returns whether a signal at `now` is a new stop request rather than a duplicate.
+fn is_new_request(last: Option<Instant>, now: Instant) -> bool {
+    last.is_none_or(|last| now.duration_since(last) >= DUPLICATE_SIGNAL_WINDOW)
 }
 
 #[cfg(test)]
@@ -64,10 +65,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_signal_some_time_later_still_means_hurry() {
+    fn signal_after_the_duplicate_window_counts_again() {
         let first = Instant::now();
-        let after = |millis| is_another(Some(first), first + Duration::from_millis(millis));
-        assert!(is_another(None, first));
+        let after = |millis| is_new_request(Some(first), first + Duration::from_millis(millis));
+        assert!(is_new_request(None, first));
         assert_eq!([after(0), after(100), after(1000), after(5000)], [false, false, true, true]);
     }
 }

@@ -12,10 +12,10 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use super::DaemonError;
 use super::signals::Signals;
 
-/// After this time without a verdict, the log explains the delay.
+/// If there is no verdict after this time, a log message explains the delay.
 const SLOW_VERDICT: Duration = Duration::from_secs(10);
 
-/// The right to serve a file system.
+/// The exclusive right to serve a file system.
 pub(super) struct SoleDaemon {
     _guard: Guard,
     verdicts: UnboundedReceiver<Verdict>,
@@ -45,18 +45,19 @@ impl SoleDaemon {
                         return Err(DaemonError::SecondDaemon { fsname, other });
                     }
                     Some(Verdict::Failed(source)) => return Err(DaemonError::Claim { directory, source }),
-                    None => return Err(std::io::Error::other("the guard thread has ended").into()),
+                    None => return Err(std::io::Error::other("the second-daemon guard thread exited").into()),
                     Some(Verdict::Waiting(other)) => {
                         *adopted = None;
                         format!(
-                            "not serving {fsname} yet: {other} holds the lock but does not answer. Stop that daemon; if its \
-                             host is down, the lock is freed when Lustre evicts the client"
+                            "not serving {fsname} yet: {other} holds the lock but is not \
+                                 responding. Stop that daemon; if its host is down, the lock is freed \
+                                 when Lustre evicts the client"
                         )
                     }
                 },
                 () = tokio::time::sleep(SLOW_VERDICT), if explained.is_empty() => format!(
-                    "not serving {fsname} yet: Lustre is slow to answer for {}. MDT 0 is down, or it is about to evict the \
-                     client of a failed daemon",
+                    "not serving {fsname} yet: Lustre is slow to respond for {}. Either MDT 0 is \
+                         down, or it is about to evict the client of a failed daemon",
                     directory.display()
                 ),
                 name = signals.stop.next() => {
@@ -73,7 +74,7 @@ impl SoleDaemon {
     }
 }
 
-/// Completes when another daemon has taken over. Without a Lustre there is no guard, and it never completes.
+/// Completes when another daemon has taken over. Without Lustre there is no guard, so it never completes.
 pub(super) async fn replaced(sole: Option<&mut SoleDaemon>) -> Claim {
     if let Some(sole) = sole
         && let Some(Verdict::Replaced(successor)) = sole.verdicts.recv().await

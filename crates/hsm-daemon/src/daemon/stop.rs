@@ -1,4 +1,4 @@
-//! The clean stop.
+//! Clean shutdown.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,14 +11,16 @@ use super::inputs::Closed;
 use crate::handover;
 use crate::shell::Shell;
 
-/// How long a clean stop waits for the kernel's pipe to be emptied.
-const STOP_LUSTRE: Duration = Duration::from_secs(2);
-/// How long it waits for the store.
-const STOP_STORE: Duration = Duration::from_secs(10);
-/// How long it waits for peers to read their answers, and for reporting files and the record.
-const STOP_OUTPUT: Duration = Duration::from_secs(1);
+/// How long the shutdown waits for the kernel pipe to be drained.
+const LUSTRE_STOP_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the shutdown waits for the store.
+const STORE_STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the shutdown waits for peers to read their replies, and for each writer of reporting files and
+/// the request record.
+const OUTPUT_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Stops without losing anything: movers keep what they have, and what was acknowledged is stored.
+/// Shuts down without losing requests: movers keep their running requests, and every acknowledged request is
+/// stored.
 pub(super) async fn stop(
     shell: &Rc<Shell>,
     copytool: Option<&mut Copytool>,
@@ -31,31 +33,33 @@ pub(super) async fn stop(
         } else {
             copytool.stop();
         }
-        if tokio::time::timeout(STOP_LUSTRE, shell.lustre_stopped.notified()).await.is_err() {
-            tracing::warn!("lustre does not answer: its registration ends with this process");
+        if tokio::time::timeout(LUSTRE_STOP_TIMEOUT, shell.lustre_stopped.notified()).await.is_err() {
+            tracing::warn!(
+                "Lustre is not responding; the copytool registration will end when this process exits"
+            );
         }
     }
-    wait_for(STOP_STORE, || shell.all_stored()).await;
-    wait_for(STOP_OUTPUT, || shell.all_sent()).await;
+    wait_for(STORE_STOP_TIMEOUT, || shell.all_stored()).await;
+    wait_for(OUTPUT_FLUSH_TIMEOUT, || shell.all_sent()).await;
     let (committer, reporting) = shell.take_outputs();
     let reporting = reporting.and_then(|mut reporting| reporting.finish());
     let record = shell.take_record().and_then(|mut record| record.finish());
     for thread in reporting.into_iter().chain(record) {
-        wait_for(STOP_OUTPUT, || thread.is_finished()).await;
+        wait_for(OUTPUT_FLUSH_TIMEOUT, || thread.is_finished()).await;
     }
     let Some(mut committer) = committer else { return Ok(()) };
     committer.close();
-    match tokio::time::timeout(STOP_STORE, closed).await {
+    match tokio::time::timeout(STORE_STOP_TIMEOUT, closed).await {
         Ok(Ok(Some(Err(error)))) => Err(DaemonError::NotClosed(error)),
         Ok(_) => {
             committer.join();
             Ok(())
         }
-        Err(_) => Err(DaemonError::NotClosed("it does not answer".to_owned())),
+        Err(_) => Err(DaemonError::NotClosed("timed out waiting for the store".to_owned())),
     }
 }
 
-/// Waits until `done`, but no longer than `limit`.
+/// Polls until `done` returns `true` or `limit` has passed.
 async fn wait_for(limit: Duration, done: impl Fn() -> bool) {
     let end = Instant::now() + limit;
     while !done() && Instant::now() < end {

@@ -1,4 +1,4 @@
-//! A locator that is asked over HTTP.
+//! Queries a locator over HTTP.
 
 use std::io;
 use std::time::Duration;
@@ -7,10 +7,9 @@ use axum::body::Body;
 use axum::http::{Method, Request, Uri, header};
 use coordinatool_http_client::{Connection, connect_tcp, read_body};
 
-/// The most that an answer may have.
-const MAX_ANSWER: usize = 4 << 20;
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
-/// Sends a POST with this JSON and gives the body of the answer. Blocks; for a thread of its own.
+/// POSTs a JSON body and returns the response body. This blocks, so call it on a worker thread.
 pub fn post(url: &str, body: Vec<u8>, timeout: Duration) -> io::Result<Vec<u8>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let answer = runtime.block_on(async { tokio::time::timeout(timeout, exchange(url, body)).await });
@@ -19,7 +18,7 @@ pub fn post(url: &str, body: Vec<u8>, timeout: Duration) -> io::Result<Vec<u8>> 
 
 async fn exchange(url: &str, body: Vec<u8>) -> io::Result<Vec<u8>> {
     let uri: Uri = url.parse().map_err(io::Error::other)?;
-    let authority = uri.authority().ok_or_else(|| io::Error::other("the URL names no host"))?;
+    let authority = uri.authority().ok_or_else(|| io::Error::other("the URL has no host"))?;
     let host = authority.host().trim_matches(['[', ']']);
     let stream = connect_tcp((host, authority.port_u16().unwrap_or(80))).await?;
     let connection = Connection::start(stream).await.map_err(io::Error::other)?;
@@ -33,9 +32,9 @@ async fn exchange(url: &str, body: Vec<u8>) -> io::Result<Vec<u8>> {
         .map_err(io::Error::other)?;
     let response = connection.send(request).await.map_err(io::Error::other)?;
     let status = response.status();
-    let answer = read_body(response.into_body(), MAX_ANSWER).await?;
+    let answer = read_body(response.into_body(), MAX_RESPONSE_BYTES).await?;
     if !status.is_success() {
-        return Err(io::Error::other(format!("it answers {status}")));
+        return Err(io::Error::other(format!("the server responded with HTTP status {status}")));
     }
     Ok(answer.to_vec())
 }
@@ -47,7 +46,8 @@ mod tests {
 
     use super::*;
 
-    /// Answers one request with this text; gives what it was sent.
+    /// Starts a server that responds to one request with `answer`. Returns its URL and a thread that yields
+    /// the request.
     fn serve(answer: &'static str) -> (String, std::thread::JoinHandle<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}/locate?x=1", listener.local_addr().unwrap());
@@ -78,11 +78,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_answer_is_an_error() {
+    fn error_status_timeout_and_bad_url_are_errors() {
         let (url, _) = serve("HTTP/1.1 500 No\r\nContent-Length: 0\r\n\r\n");
         let error = post(&url, b"BODY".to_vec(), Duration::from_secs(60)).unwrap_err();
         assert!(error.to_string().contains("500"), "{error}");
-        // Nobody accepts: the connection is made by the kernel, and then nothing comes.
+        // The kernel completes the connection, but the server never accepts it or responds.
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}/", listener.local_addr().unwrap());
         let error = post(&url, Vec::new(), Duration::from_millis(50)).unwrap_err();

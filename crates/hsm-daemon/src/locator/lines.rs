@@ -1,4 +1,4 @@
-//! What is said to a locator and what it answers, as lines and as JSON.
+//! The line and JSON formats of locator queries and responses.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -7,21 +7,19 @@ use coordinatool_hsm_core::{Located, Location};
 use lustreapi_sys::Fid;
 use serde::{Deserialize, Serialize};
 
-/// One request, as a locator sees it.
+/// A locator query for one request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Question {
-    /// The file.
     #[serde(serialize_with = "fid_text")]
     pub fid: Fid,
     /// `RESTORE` or `REMOVE`.
     pub action: &'static str,
-    /// Archive id.
     pub archive_id: u32,
-    /// The mover with the least work.
+    /// The least loaded mover.
     pub focus: Option<String>,
-    /// Name of the object in the back end, where the file says it.
+    /// The object's id in the archive back end, if the file's extended attribute provides one.
     pub oid: Option<String>,
-    /// Data of the request.
+    /// The request's data field.
     pub data: String,
 }
 
@@ -29,10 +27,11 @@ fn fid_text<S: serde::Serializer>(fid: &Fid, serializer: S) -> Result<S::Ok, S::
     serializer.collect_str(fid)
 }
 
-/// What was found, by file. What is not in it was not answered.
+/// Locations by file. Files for which the locator returned nothing are missing.
 pub type Answers = BTreeMap<Fid, Located>;
 
-/// `FID ACTION ARCHIVE FOCUS OID` for each, `-` for what is not known. The OID is the rest of the line.
+/// Formats one line `FID ACTION ARCHIVE FOCUS OID` per query, with `-` for unknown values. The OID extends to
+/// the end of the line.
 pub fn write(questions: &[Question]) -> String {
     fn or_dash(text: &Option<String>, is_bad: fn(char) -> bool) -> &str {
         text.as_deref().filter(|text| !text.is_empty() && !text.contains(is_bad)).unwrap_or("-")
@@ -46,13 +45,14 @@ pub fn write(questions: &[Question]) -> String {
     questions.iter().map(line).collect()
 }
 
-/// Reads lines of `FID [TAPE [HOST [POSITION]]]`, `-` for what is not known. Returns also what could not be read.
+/// Parses lines of `FID [TAPE [HOST [POSITION]]]`, with `-` for unknown values. Also returns an error message
+/// for each invalid line.
 pub fn read(text: &str) -> (Answers, Vec<String>) {
     let lines = text.lines().filter(|line| !line.trim().is_empty());
-    sort_out(lines.map(|line| read_line(line).map_err(|why| format!("`{line}`: {why}"))))
+    partition_results(lines.map(|line| read_line(line).map_err(|why| format!("`{line}`: {why}"))))
 }
 
-fn sort_out(all: impl Iterator<Item = Result<(Fid, Location), String>>) -> (Answers, Vec<String>) {
+fn partition_results(all: impl Iterator<Item = Result<(Fid, Location), String>>) -> (Answers, Vec<String>) {
     let mut answers = Answers::new();
     let mut bad = Vec::new();
     for one in all {
@@ -67,16 +67,19 @@ fn sort_out(all: impl Iterator<Item = Result<(Fid, Location), String>>) -> (Answ
 fn read_line(line: &str) -> Result<(Fid, Location), String> {
     let mut words = line.split_whitespace();
     let fid = words.next().unwrap_or_default();
-    let fid = Fid::from_str(fid).map_err(|_| "it does not begin with a FID".to_owned())?;
+    let fid = Fid::from_str(fid).map_err(|_| "the line does not start with a FID".to_owned())?;
     let mut word = || words.next().filter(|&word| word != "-").map(str::to_owned);
     let tape = word();
     let host = word();
     let position = word();
     let position = position
-        .map(|text| text.parse().map_err(|_| format!("`{text}` is not a position, a number from 0 on")))
+        .map(|text| {
+            text.parse()
+                .map_err(|_| format!("`{text}` is not a valid position; expected a non-negative integer"))
+        })
         .transpose()?;
     if words.next().is_some() {
-        return Err("more than FID TAPE HOST POSITION".to_owned());
+        return Err("the line has more than the four fields FID TAPE HOST POSITION".to_owned());
     }
     Ok((fid, Location { tape, host, position }))
 }
@@ -99,15 +102,16 @@ struct Place {
     position: Option<u64>,
 }
 
-/// `{"requests": [...]}`.
+/// Formats the queries as `{"requests": [...]}`.
 pub fn write_json(questions: &[Question]) -> Result<Vec<u8>, serde_json::Error> {
     serde_json::to_vec(&Body { requests: questions })
 }
 
-/// `{"locations": [{"fid": ..., "tape": ..., "host": ..., "position": ...}]}`.
+/// Parses `{"locations": [{"fid": ..., "tape": ..., "host": ..., "position": ...}]}`. Also returns an error
+/// message for each invalid FID.
 pub fn read_json(bytes: &[u8]) -> Result<(Answers, Vec<String>), serde_json::Error> {
     let reply: Reply = serde_json::from_slice(bytes)?;
-    Ok(sort_out(reply.locations.into_iter().map(|Place { fid, tape, host, position }| {
+    Ok(partition_results(reply.locations.into_iter().map(|Place { fid, tape, host, position }| {
         let fid = Fid::from_str(&fid).map_err(|_| format!("`{fid}` is not a FID"))?;
         Ok((fid, Location { tape, host, position }))
     })))
@@ -142,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_may_be_short_and_bad_ones_are_told() {
+    fn short_responses_are_accepted_and_invalid_ones_reported() {
         let text = "[0x200000401:0x1:0x0] T1 mover1 17\n0x200000401:0x2:0x0 - mover2\n\n\
                     [0x200000401:0x3:0x0]\nnonsense T1\n[0x200000401:0x4:0x0] T1 - -1\n\
                     [0x200000401:0x5:0x0] a b 1 d\n";

@@ -1,7 +1,7 @@
-//! Locators: what says on which medium and behind which host the data of a request lies.
+//! Locators report which medium holds a request's data and which host can read it.
 //!
-//! A few threads ask, each question has a deadline, answers are remembered for a while, and whatever fails is told the core as
-//! a failure: it places the request without.
+//! Queries run on a small thread pool, with a timeout and a result cache. Any failure is reported to the
+//! core, which then schedules the request without a location.
 
 pub mod command;
 pub mod http;
@@ -21,67 +21,67 @@ use lustreapi_sys::Fid;
 
 use self::lines::{Answers, Question};
 use self::settings::{LocatorSettings, Means};
-use super::lookup_pool::{Oracle, Patience, Pool, Sizes};
+use super::lookup_pool::{BatchTimeout, Pool, PoolConfig, Resolver};
 
-/// Answers that are remembered.
-const REMEMBERED: usize = 100_000;
-/// What one says in the log about answers that cannot be read: this many examples.
-const EXAMPLES: usize = 3;
-/// The longest name of an object.
+/// Maximum number of cached locations.
+const MAX_CACHED_LOCATIONS: usize = 100_000;
+/// Number of unparsable locator responses to quote in the log.
+const MAX_LOGGED_EXAMPLES: usize = 3;
+/// Maximum length of an object id, in bytes.
 const MAX_OID: usize = 4096;
 
-/// What was found.
+/// The result for each request.
 pub type Found = Vec<(RequestKey, Located)>;
 
-/// A question that hangs in spite of its own timeout is given up on so much later.
-const GRACE: Duration = Duration::from_secs(5);
+/// Extra time after a query's own timeout before the pool treats it as hung.
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
 
-/// The threads that ask.
-pub struct Locator(Pool<Places>);
+/// Handle to the locator threads.
+pub struct Locator(Pool<LocationResolver>);
 
 impl Locator {
-    /// Starts the threads. `mount` is where the names of objects are read.
+    /// Starts the threads. Object ids are read from extended attributes on `mount`.
     pub fn start(
         settings: LocatorSettings,
         mount: Option<CurrentMount>,
-        tell: impl Fn(Found) + Send + Sync + 'static,
+        on_result: impl Fn(Found) + Send + Sync + 'static,
     ) -> io::Result<Self> {
-        tracing::info!(means = ?settings.means, "restores are placed by a locator");
-        let sizes = Sizes {
+        tracing::info!(means = ?settings.means, "using a locator to select movers for restores");
+        let sizes = PoolConfig {
             name: "locator",
             threads: settings.threads,
             batch: settings.batch,
-            patience: Patience::SinceBegun(settings.timeout + GRACE),
-            remembered: (REMEMBERED, settings.cache),
+            timeout: BatchTimeout::SinceStarted(settings.timeout + TIMEOUT_MARGIN),
+            cache: (MAX_CACHED_LOCATIONS, settings.cache),
         };
         let or_failed = |(key, located): (_, Option<Located>)| (key, located.unwrap_or(Located::Failed));
-        let tell = move |found: Vec<_>| tell(found.into_iter().map(or_failed).collect());
-        Pool::start(Places { settings, mount }, sizes, tell).map(Self)
+        let on_result = move |found: Vec<_>| on_result(found.into_iter().map(or_failed).collect());
+        Pool::start(LocationResolver { settings, mount }, sizes, on_result).map(Self)
     }
 
-    /// Begins to ask; every request is answered. Never blocks for the locator. What waits for a thread waits as long as the
-    /// core lets it.
+    /// Queues queries without blocking. Every request gets a result. The pool does not limit the time spent
+    /// waiting for a free thread; the core has its own timeout for that.
     pub fn locate(&self, sought: Vec<Sought>) {
         self.0.ask(sought);
     }
 }
 
-struct Places {
+struct LocationResolver {
     settings: LocatorSettings,
-    /// For the names of objects.
+    /// Used to read object ids.
     mount: Option<CurrentMount>,
 }
 
-impl Oracle for Places {
+impl Resolver for LocationResolver {
     type Question = Sought;
     type Answer = Located;
-    const SILENT: &'static str = "the locator hangs";
+    const TIMEOUT_MESSAGE: &'static str = "the locator is not responding; treating these lookups as failed";
 
     fn key(sought: &Sought) -> RequestKey {
         sought.key
     }
 
-    fn lasts(answer: &Located) -> bool {
+    fn is_cacheable(answer: &Located) -> bool {
         matches!(answer, Located::At(_))
     }
 
@@ -96,7 +96,10 @@ impl Oracle for Places {
             Means::Phobos { library, copies } => {
                 match phobos::command(library, *copies).and_then(|argv| run(&argv)) {
                     Ok((_, Some(code))) if code == i32::from(phobos::NO_LIBRARY) => {
-                        tracing::warn!(library, "there is no phobos to ask: restores go to any mover");
+                        tracing::warn!(
+                            library,
+                            "cannot use the Phobos library; restores are dispatched to any mover"
+                        );
                         let nowhere = Located::At(Location::default());
                         return questions.iter().map(|question| (question.fid, nowhere.clone())).collect();
                     }
@@ -111,13 +114,16 @@ impl Oracle for Places {
         match answer {
             Ok((answers, bad)) => {
                 if !bad.is_empty() {
-                    let examples = bad[..bad.len().min(EXAMPLES)].join("; ");
-                    tracing::warn!(lines = bad.len(), "answers of the locator cannot be read: {examples}");
+                    let examples = bad[..bad.len().min(MAX_LOGGED_EXAMPLES)].join("; ");
+                    tracing::warn!(
+                        lines = bad.len(),
+                        "cannot parse some responses of the locator: {examples}"
+                    );
                 }
                 let missing =
                     questions.iter().filter(|question| !answers.contains_key(&question.fid)).count();
                 if missing > 0 {
-                    tracing::warn!(requests = missing, "the locator does not say where these lie");
+                    tracing::warn!(requests = missing, "the locator returned no location for some requests");
                 }
                 answers
             }
@@ -129,9 +135,10 @@ impl Oracle for Places {
     }
 }
 
-fn question(places: &Places, sought: &Sought) -> Question {
-    let xattr = places.settings.xattr.as_deref();
-    let oid = xattr.zip(places.mount.as_ref()).and_then(|(name, mount)| oid_of(mount, sought.key.fid, name));
+fn question(resolver: &LocationResolver, sought: &Sought) -> Question {
+    let xattr = resolver.settings.xattr.as_deref();
+    let oid =
+        xattr.zip(resolver.mount.as_ref()).and_then(|(name, mount)| oid_of(mount, sought.key.fid, name));
     Question {
         fid: sought.key.fid,
         action: sought.action.name(),
@@ -146,6 +153,8 @@ fn oid_of(mount: &CurrentMount, fid: Fid, name: &str) -> Option<String> {
     let path = mount.get().path().join(by_fid(fid));
     let mut buffer = vec![0u8; MAX_OID];
     let len = rustix::fs::lgetxattr(&path, name, &mut buffer[..]);
-    let len = len.inspect_err(|error| tracing::debug!(%fid, "no {name}: {error}")).ok()?;
+    let len = len
+        .inspect_err(|error| tracing::debug!(%fid, "cannot read the extended attribute {name}: {error}"))
+        .ok()?;
     Some(std::str::from_utf8(buffer.get(..len)?).ok()?.trim_end_matches('\0').to_owned())
 }

@@ -1,18 +1,18 @@
-//! Phobos as a locator: `coordinatool locate-phobos LIBRARY COPIES` reads lines as any locator that is a program does, and asks
-//! `phobos_locate` for each.
+//! The Phobos locator. `coordinatool locate-phobos LIBRARY COPIES` reads the same lines as any locator
+//! program, and calls `phobos_locate` for each.
 //!
-//! The library runs in a process of its own: it talks to a database, keeps state behind our back, and what crashes or
-//! hangs there must not reach the daemon.
+//! The library runs in a separate process because it connects to a database and keeps hidden state, and a
+//! crash or hang in it must not affect the daemon.
 
 use std::io::{BufRead, Write};
 use std::process::ExitCode;
 
 use super::phobos_sys::Phobos;
 
-/// The word on the command line that makes the daemon's program this one.
+/// The subcommand that runs the Phobos locator instead of the daemon.
 pub const COMMAND: &str = "locate-phobos";
 
-/// The command line for this library.
+/// Returns the command line that runs the Phobos locator with this library.
 pub fn command(library: &str, copies: bool) -> std::io::Result<Vec<String>> {
     let program = std::env::current_exe()?;
     let program = program.to_str().ok_or(std::io::ErrorKind::InvalidInput)?;
@@ -23,16 +23,16 @@ pub fn command(library: &str, copies: bool) -> std::io::Result<Vec<String>> {
 /// Exit code when the library cannot be used.
 pub const NO_LIBRARY: u8 = 3;
 
-/// Runs until the end of the input.
+/// Answers queries from stdin until EOF.
 pub fn main(arguments: &[String]) -> ExitCode {
     let [library, copies] = arguments else {
-        eprintln!("coordinatool {COMMAND}: LIBRARY copies|no-copies");
+        eprintln!("usage: coordinatool {COMMAND} LIBRARY copies|no-copies");
         return ExitCode::FAILURE;
     };
     let phobos = match Phobos::load(library, copies == "copies") {
         Ok(phobos) => phobos,
         Err(error) => {
-            eprintln!("coordinatool: phobos cannot be asked: {error}");
+            eprintln!("coordinatool: cannot load the Phobos library: {error}");
             return ExitCode::from(NO_LIBRARY);
         }
     };
@@ -42,15 +42,15 @@ pub fn main(arguments: &[String]) -> ExitCode {
         let fid = words.next().unwrap_or_default();
         let focus = words.nth(2).filter(|&focus| focus != "-");
         let Some(oid) = words.next().filter(|&oid| oid != "-") else {
-            eprintln!("coordinatool: {fid} does not say what it is called in phobos");
+            eprintln!("coordinatool: cannot locate {fid}: the file has no Phobos object id");
             continue;
         };
-        // What is not answered has failed.
+        // The daemon treats a file without a response line as a failed lookup.
         let written = match phobos.locate(oid, focus) {
             Ok(Some(host)) => writeln!(out, "{fid} - {host}"),
             Ok(None) => writeln!(out, "{fid}"),
             Err(error) => {
-                eprintln!("coordinatool: phobos does not locate {fid} ({oid}): {error}");
+                eprintln!("coordinatool: Phobos cannot locate {fid} ({oid}): {error}");
                 Ok(())
             }
         };

@@ -1,7 +1,7 @@
-//! `libphobos_store`, loaded at run time, and all that is unsafe about it.
+//! Loads `libphobos_store` at run time. All unsafe calls into Phobos are in this module.
 //!
-//! The functions are those of `phobos_store.h`: `phobos_init` without arguments, and `phobos_locate` with the signature of
-//! phobos 1.95 to 2.2, or of phobos 3 with the name of a copy.
+//! The functions come from `phobos_store.h`: `phobos_init`, which has no arguments, and `phobos_locate`, with
+//! either the signature of Phobos 1.95 to 2.2 or that of Phobos 3, which adds a copy name.
 
 use std::ffi::{CStr, CString, c_char, c_int};
 use std::io;
@@ -28,48 +28,50 @@ type LocateCopy = unsafe extern "C" fn(
     *mut c_int,
 ) -> c_int;
 
-/// A loaded and initialised library. It is never unloaded: it may have threads.
+/// The loaded and initialized library. It is never unloaded, because it may have started threads.
 pub(super) struct Phobos {
     library: std::mem::ManuallyDrop<Library>,
     copies: bool,
 }
 
 impl Phobos {
-    /// Loads and initialises it. `copies` says which signature its `phobos_locate` has.
+    /// Loads and initializes the library. `copies` selects the Phobos 3 signature of `phobos_locate`.
     pub(super) fn load(name: &str, copies: bool) -> Result<Self, String> {
-        // SAFETY: the administrator names the library; its constructors run as those of any library that is linked.
+        // SAFETY: the administrator chooses the library, and its constructors are trusted like those of any
+        // linked library.
         let library = unsafe { Library::new(name) }.map_err(|error| error.to_string())?;
         let library = std::mem::ManuallyDrop::new(library);
-        // SAFETY: the symbol has this type in phobos_store.h; it is called once, before anything else, on one thread.
-        // Versions before 3 may lack it.
+        // SAFETY: the symbol has this type in phobos_store.h. It is called once, on one thread, before any
+        // other function. Versions before 3 may not have it.
         let init = unsafe { library.get::<Init>(b"phobos_init\0") };
         match init {
             Ok(init) => {
-                // SAFETY: as above; it takes nothing.
+                // SAFETY: as above; the function has no arguments.
                 let result = unsafe { init() };
                 if result != 0 {
                     let error = io::Error::from_raw_os_error(result.saturating_neg());
-                    return Err(format!("phobos_init of {name}: {error}"));
+                    return Err(format!("phobos_init in {name} failed: {error}"));
                 }
             }
             Err(error) if copies => return Err(error.to_string()),
             Err(_) => {}
         }
-        // Now rather than at the first request.
-        // SAFETY: only looked up, not called.
+        // Detect a missing symbol now rather than at the first request.
+        //
+        // SAFETY: the symbol is only looked up, not called.
         unsafe { library.get::<Locate>(b"phobos_locate\0") }.map_err(|error| error.to_string())?;
         Ok(Self { library, copies })
     }
 
-    /// The host that can best read this object. `focus` is the one preferred among equals.
+    /// Returns the host that is best placed to read this object. `focus` is preferred in a tie.
     pub(super) fn locate(&self, oid: &str, focus: Option<&str>) -> io::Result<Option<String>> {
         let oid = CString::new(oid)?;
         let focus = focus.map(CString::new).transpose()?;
         let focus = focus.as_ref().map_or(null(), |focus| focus.as_ptr());
         let mut host: *mut c_char = null_mut();
         let mut locks: c_int = 0;
-        // SAFETY: the symbol has the type that the administrator's choice of `copies` says (phobos_store.h); all pointers
-        // are NULL or point to what lives until the call has returned; the library has been initialised.
+        // SAFETY: the symbol has the type in phobos_store.h that the administrator selected with `copies`.
+        // All pointers are NULL or valid for the duration of the call, and the library has been initialized.
         let result = unsafe {
             if self.copies {
                 let locate = self.library.get::<LocateCopy>(b"phobos_locate\0").map_err(io::Error::other)?;
@@ -80,9 +82,10 @@ impl Phobos {
             }
         };
         let name = (!host.is_null()).then(|| {
-            // SAFETY: it is NUL-terminated and ours; the library allocated it with malloc.
+            // SAFETY: the library returned a NUL-terminated string allocated with malloc, which the caller
+            // now owns.
             let name = unsafe { CStr::from_ptr(host) }.to_string_lossy().into_owned();
-            // SAFETY: as above; nothing refers to it any more.
+            // SAFETY: as above, and no reference to the string remains.
             unsafe { libc::free(host.cast()) };
             name
         });

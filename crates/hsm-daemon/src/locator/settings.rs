@@ -1,4 +1,4 @@
-//! Keys of the configuration file about locators and tapes.
+//! Configuration keys for locators and tape scheduling.
 
 use std::time::Duration;
 
@@ -9,40 +9,39 @@ use coordinatool_hsm_core::config::{HostRule, Locating};
 
 const DAY_MS: u64 = 86_400_000;
 
-/// How a locator is asked.
+/// How the locator is queried.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Means {
-    /// A program with its arguments: lines in, lines out.
+    /// A program and its arguments. The program reads and prints lines.
     Command(Vec<String>),
-    /// A POST of JSON to `http://HOST[:PORT]/PATH`.
+    /// A JSON POST to `http://HOST[:PORT]/PATH`.
     Http(String),
-    /// `phobos_locate` of this library.
+    /// A call of `phobos_locate` in a shared library.
     Phobos {
-        /// Name or path.
+        /// Name or path of the library.
         library: String,
-        /// The signature of phobos 3, which has the name of a copy; otherwise that of 1.95 to 2.2.
+        /// Selects the Phobos 3 signature, which has a copy name, instead of that of Phobos 1.95 to 2.2.
         copies: bool,
     },
 }
 
-/// A locator and how much it may do.
+/// A locator and its limits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocatorSettings {
-    /// How it is asked.
     pub means: Means,
-    /// How long one question may take (`locator_timeout_ms`).
+    /// Timeout of one query (`locator_timeout_ms`).
     pub timeout: Duration,
-    /// Questions at a time (`locator_threads`).
+    /// Number of concurrent queries (`locator_threads`).
     pub threads: usize,
-    /// Files in one question (`locator_batch`).
+    /// Maximum number of files per query (`locator_batch`).
     pub batch: usize,
-    /// How long an answer is remembered (`locator_cache_ms`).
+    /// How long a location is cached (`locator_cache_ms`).
     pub cache: Duration,
-    /// Extended attribute that holds the name of the object (`locator_xattr`).
+    /// Extended attribute that holds the object id (`locator_xattr`).
     pub xattr: Option<String>,
 }
 
-/// What was said so far.
+/// The locator keys parsed so far.
 #[derive(Debug, Default)]
 pub(crate) struct LocatorKeys {
     means: Option<Means>,
@@ -54,12 +53,12 @@ pub(crate) struct LocatorKeys {
     batch: Option<usize>,
     cache: Option<Duration>,
     xattr: Option<String>,
-    /// A key that means nothing without `locator`.
-    alone: Option<&'static str>,
+    /// The last key seen that has no effect without `locator`.
+    needs_locator: Option<&'static str>,
 }
 
 impl LocatorKeys {
-    /// Takes a key; `None` for one that is not about this.
+    /// Parses a key. Returns `None` if it is not a locator key.
     pub(crate) fn set(&mut self, key: &'static str, value: &str) -> Option<Result<(), String>> {
         let count = |min, max| parse_int(value, min, max).map(|count| count as usize);
         let millis = |min| parse_int(value, min, DAY_MS).map(Duration::from_millis);
@@ -82,19 +81,21 @@ impl LocatorKeys {
             _ => return None,
         };
         if result.is_ok() {
-            self.alone = Some(key);
+            self.needs_locator = Some(key);
         }
         Some(result)
     }
 
-    /// Puts everything together. Returns the locator, and what looks wrong.
+    /// Applies the settings to `hsm`. Returns the locator's settings, and warnings about keys that have no
+    /// effect.
     pub(crate) fn finish(self, hsm: &mut HsmConfig) -> (Option<LocatorSettings>, Vec<String>) {
         let Some(means) = self.means else {
             let warning =
-                self.alone.map(|key| format!("{key} was set without locator, which it is for: ignored"));
+                self.needs_locator.map(|key| format!("{key} is ignored: it has no effect without locator"));
             return (None, warning.into_iter().collect());
         };
-        // C 0.4 with phobos: strict, and asked again after the grace.
+        // With Phobos, the defaults match the C coordinatool 0.4: the host is binding, and the locator is
+        // queried again after the grace period.
         let phobos = matches!(means, Means::Phobos { .. });
         hsm.locating = Some(Locating {
             host: self.host.unwrap_or(if phobos { HostRule::Strict } else { HostRule::Soft }),
@@ -120,11 +121,11 @@ fn means(value: &str) -> Result<Option<Means>, String> {
         ["command", program, ..] if program.starts_with('/') => {
             Ok(Some(Means::Command(words[1..].iter().map(|&word| word.to_owned()).collect())))
         }
-        ["command", ..] => {
-            Err(format!("`{value}` lacks the absolute path of a program: command PROGRAM ARGUMENT..."))
-        }
+        ["command", ..] => Err(format!(
+            "`{value}` needs the absolute path of a program; expected command PROGRAM ARGUMENT..."
+        )),
         ["http", url] if url.starts_with("http://") => Ok(Some(Means::Http((*url).to_owned()))),
-        ["http", ..] => Err(format!("`{value}` is not `http http://HOST[:PORT]/PATH`")),
+        ["http", ..] => Err(format!("`{value}` is not valid; expected `http http://HOST[:PORT]/PATH`")),
         [name @ ("phobos" | "phobos-2" | "phobos-1.95"), rest @ ..] if rest.len() <= 1 => {
             let library = rest.first().copied().unwrap_or("libphobos_store.so").to_owned();
             Ok(Some(Means::Phobos { library, copies: *name == "phobos" }))
@@ -132,7 +133,9 @@ fn means(value: &str) -> Result<Option<Means>, String> {
         _ => {
             let first = words.first().copied().unwrap_or_default();
             let hint = did_you_mean(first, ["off", "command", "http", "phobos"]);
-            Err(format!("`{value}` is none of off, command PROGRAM..., http URL and phobos [LIBRARY]{hint}"))
+            Err(format!(
+                "`{value}` is not one of off, command PROGRAM..., http URL or phobos [LIBRARY]{hint}"
+            ))
         }
     }
 }
@@ -142,7 +145,7 @@ fn host_rule(value: &str) -> Result<HostRule, String> {
         "ignore" => Ok(HostRule::Ignore),
         "soft" => Ok(HostRule::Soft),
         "strict" => Ok(HostRule::Strict),
-        _ => Err(format!("`{value}` is none of ignore, soft and strict")),
+        _ => Err(format!("`{value}` is not one of ignore, soft or strict")),
     }
 }
 
@@ -157,7 +160,7 @@ fn failure(value: &str) -> Result<bool, String> {
 fn xattr(value: &str) -> Result<String, String> {
     let spaces = ["user.", "trusted.", "security.", "system.", "lustre."];
     if value.contains(char::is_whitespace) || !spaces.iter().any(|space| value.starts_with(space)) {
-        return Err(format!("`{value}` is not the name of an extended attribute, as trusted.hsm_fuid"));
+        return Err(format!("`{value}` is not a valid extended attribute name, such as trusted.hsm_fuid"));
     }
     Ok(value.to_owned())
 }
@@ -172,7 +175,7 @@ mod tests {
         let mut keys = LocatorKeys::default();
         let errors = lines
             .iter()
-            .filter_map(|&(key, value)| keys.set(key, value).expect("a key of ours").err())
+            .filter_map(|&(key, value)| keys.set(key, value).expect("the key must be a locator key").err())
             .collect();
         let mut hsm = HsmConfig::default();
         let (settings, warnings) = keys.finish(&mut hsm);
@@ -180,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_locator_there_is_none() {
+    fn locator_is_off_by_default() {
         for lines in [&[][..], &[("locator", "off")][..]] {
             let (hsm, settings, warnings, errors) = take(lines);
             assert_eq!((hsm, settings), (HsmConfig::default(), None));
@@ -192,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn each_means_has_its_defaults() {
+    fn each_locator_type_has_its_defaults() {
         let cases = [
             ("command /bin/locate -x", Means::Command(vec!["/bin/locate".into(), "-x".into()]), false),
             ("http http://h:1/p", Means::Http("http://h:1/p".into()), false),
@@ -241,14 +244,14 @@ mod tests {
     }
 
     #[test]
-    fn bad_values_say_what_is_right() {
+    fn errors_describe_the_expected_value() {
         let cases = [
             ("locator", "comand /x", "did you mean `command`?"),
             ("locator", "command locate", "absolute path"),
             ("locator", "http https://x", "http http://"),
-            ("locator", "phobos a b", "none of"),
+            ("locator", "phobos a b", "not one of"),
             ("locator_xattr", "hsm_fuid", "trusted.hsm_fuid"),
-            ("locator_host", "hard", "ignore, soft and strict"),
+            ("locator_host", "hard", "ignore, soft or strict"),
             ("locator_failure", "wait", "plain"),
             ("locator_threads", "0", ""),
         ];

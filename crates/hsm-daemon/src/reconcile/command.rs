@@ -1,4 +1,5 @@
-//! A command whose output is a listing: run without a shell, for a bounded time, its output never held as a whole.
+//! Runs the command that lists the MDTs' requests. It runs without a shell and with a timeout, and its output
+//! is streamed rather than buffered.
 
 use std::io;
 use std::process::ExitStatus;
@@ -7,51 +8,41 @@ use std::time::Duration;
 use coordinatool_system::program;
 use coordinatool_system::program::{Keep, Output, RunError, Running, Sink};
 
-/// Most bytes of output: ten million requests.
-const MOST_OUTPUT: u64 = 4 << 30;
-/// What is kept of what it says on standard error.
-const MOST_ERRORS: usize = 2048;
+/// Maximum output size, enough for ten million requests.
+const MAX_STDOUT_BYTES: u64 = 4 << 30;
+/// How much of the command's stderr is kept for the error message.
+const MAX_STDERR_BYTES: usize = 2048;
 
-/// Why a command gave no listing.
+/// Why the command produced no listing.
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
-    /// There is no program in it.
     #[error("the command is empty")]
     Empty,
-    /// It cannot be started.
+    /// The program cannot be started.
     #[error("cannot run `{program}`: {source}")]
-    Start {
-        /// The program.
-        program: String,
-        /// What the system said.
-        source: io::Error,
-    },
-    /// Its output cannot be read.
-    #[error("cannot read what the command prints: {0}")]
+    Start { program: String, source: io::Error },
+    #[error("cannot read the command's output: {0}")]
     Read(io::Error),
-    /// It took too long and was killed.
-    #[error("the command did not end within {} s and was killed", .0.as_secs_f64())]
+    #[error("the command did not finish within {} s and was killed", .0.as_secs_f64())]
     Timeout(Duration),
-    /// It printed too much and was killed.
-    #[error("the command printed more than {MOST_OUTPUT} bytes and was killed")]
+    #[error("the command printed more than {MAX_STDOUT_BYTES} bytes and was killed")]
     TooMuch,
-    /// It failed.
-    #[error("the command failed: {status}{}", said(.errors))]
+    /// The command exited unsuccessfully.
+    #[error("the command failed: {status}{}", stderr_suffix(.errors))]
     Failed {
-        /// How.
         status: ExitStatus,
-        /// What it said.
+        /// The beginning of the command's stderr.
         errors: String,
     },
 }
 
-fn said(errors: &str) -> String {
+fn stderr_suffix(errors: &str) -> String {
     let errors = errors.trim();
     if errors.is_empty() { String::new() } else { format!(": {errors}") }
 }
 
-/// Runs a command and hands over what it prints, part by part; each part is waited for. A command that does not succeed has
-/// printed nothing that can be relied on.
+/// Runs a command and passes its output to `take` in parts, awaiting each call. If this returns an error, the
+/// output must not be trusted.
 pub async fn run(argv: &[String], limit: Duration, take: impl AsyncFnMut(&[u8])) -> Result<(), CommandError> {
     let (program, arguments) = argv.split_first().ok_or(CommandError::Empty)?;
     let why = |error| match error {
@@ -62,7 +53,7 @@ pub async fn run(argv: &[String], limit: Duration, take: impl AsyncFnMut(&[u8]))
     };
     let child =
         Running::start(program::command(program).args(arguments).process_group(0), b"").map_err(why)?;
-    let mut errors = Output::new(Keep::First(MOST_ERRORS));
+    let mut errors = Output::new(Keep::First(MAX_STDERR_BYTES));
     let status = child.finish(&mut Parts { take, total: 0 }, &mut errors, limit).await.map_err(why)?;
     if status.success() { Ok(()) } else { Err(CommandError::Failed { status, errors: errors.text() }) }
 }
@@ -75,8 +66,8 @@ struct Parts<F> {
 impl<F: AsyncFnMut(&[u8])> Sink for Parts<F> {
     async fn take(&mut self, part: &[u8]) -> Result<(), RunError> {
         self.total += part.len() as u64;
-        if self.total > MOST_OUTPUT {
-            return Err(RunError::TooMuch(MOST_OUTPUT));
+        if self.total > MAX_STDOUT_BYTES {
+            return Err(RunError::TooMuch(MAX_STDOUT_BYTES));
         }
         (self.take)(part).await;
         Ok(())
@@ -100,7 +91,7 @@ mod tests {
     const LONG: Duration = Duration::from_secs(60);
 
     #[tokio::test]
-    async fn output_comes_in_parts_and_a_failure_says_why() {
+    async fn output_is_streamed_and_errors_include_stderr() {
         let (all, result) = run_for("seq 1 100000", LONG).await;
         assert!(result.is_ok());
         assert_eq!(all.len(), 588_895);
@@ -113,29 +104,29 @@ mod tests {
         assert!(matches!(run(&[], LONG, async |_: &[u8]| ()).await, Err(CommandError::Empty)));
     }
 
-    /// More than a pipe holds, on standard error.
+    /// The command writes more to stderr than a pipe can hold.
     #[tokio::test]
-    async fn a_talkative_command_does_not_hang() {
+    async fn large_stderr_does_not_block_the_command() {
         let (all, result) = run_for("seq 1 100000 >&2; echo end", LONG).await;
         assert!(result.is_ok());
         assert_eq!(all, b"end\n");
     }
 
-    /// Also what it left in the background, which holds its output open.
+    /// The timeout also kills a background process that keeps the output pipe open.
     #[tokio::test]
-    async fn what_takes_too_long_is_killed_with_all_it_started() {
+    async fn timeout_kills_background_processes_too() {
         let script = "sleep 600 & echo $!; wait";
         let (all, result) = run_for(script, Duration::from_millis(300)).await;
         assert!(matches!(result, Err(CommandError::Timeout(_))), "{result:?}");
         let sleeper: i32 = String::from_utf8(all).unwrap().trim().parse().unwrap();
         let state = || std::fs::read_to_string(format!("/proc/{sleeper}/stat")).ok();
-        // Its parent is gone; whoever inherited it may take a moment to take note.
+        // The parent is dead, and the process that inherited the child may take a moment to reap it.
         for _ in 0..500 {
             if state().is_none_or(|stat| stat.rsplit(')').next().unwrap().trim_start().starts_with('Z')) {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        panic!("it still runs: {:?}", state());
+        panic!("the background process is still running: {:?}", state());
     }
 }

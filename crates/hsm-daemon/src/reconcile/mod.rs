@@ -1,8 +1,9 @@
-//! Compares what is known here with what the MDTs list.
+//! Reconciles the daemon's requests with the listings of the MDTs.
 //!
-//! A listing goes to the core in steps, whoever hands it in: a command that is run at intervals ([`periodic`]), or an
-//! administrator, perhaps from another thread. [`Intake::begin`] says what it is; [`super::shell::Shell::reconcile`] begins;
-//! [`Feed`] makes steps of its bytes, which go to [`super::shell::Shell::reconcile_step`].
+//! A listing comes from a periodic command ([`periodic`]) or from an administrator, possibly on another
+//! thread, and reaches the core in steps. [`Intake::begin`] describes the listing, and
+//! [`super::shell::Shell::reconcile`] starts the comparison. [`Feed`] then parses the bytes into steps for
+//! [`super::shell::Shell::reconcile_step`].
 
 pub mod command;
 pub mod periodic;
@@ -22,27 +23,25 @@ use lustreapi_sys::Fid;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// What lists the requests of the MDTs, and when.
+/// Settings of periodic reconciliation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// The command's words; none for no command.
+    /// The command that lists the MDTs' requests, split into words. Empty if there is none.
     pub command: Vec<String>,
-    /// From one run to the next; zero for one run only, at the start.
+    /// Time between runs. With zero, the command runs only once, at startup.
     pub interval: Duration,
-    /// How long it may take.
+    /// Timeout of one run.
     pub timeout: Duration,
-    /// What may be adopted.
     pub adopt: Whose,
 }
 
-/// Whose requests may be adopted.
+/// Which listed requests the daemon may adopt if it does not have them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Whose {
-    /// Nobody's.
     None,
-    /// Those that were given to this client mount.
+    /// Requests that the MDT sent to this client mount.
     Own,
-    /// Everybody's: there is no other copytool on this file system.
+    /// All requests. Only safe if the file system has no other copytool.
     All,
 }
 
@@ -58,7 +57,7 @@ impl Default for Settings {
 }
 
 impl Whose {
-    /// What that means on this mount.
+    /// Returns the adoption rule for this mount.
     pub fn on(self, mount: Option<&Mount>) -> Adopt {
         match (self, mount) {
             (Self::None, _) | (_, None) => Adopt::Nothing,
@@ -67,8 +66,9 @@ impl Whose {
                 Ok(uuid) => Adopt::Agent(uuid.into()),
                 Err(error) => {
                     tracing::warn!(
-                        "the uuid of this client cannot be read, so requests that only the MDT knows are not adopted: \
-                         {error} (`reconcile_adopt all` adopts them, where no other copytool is registered)"
+                        "cannot read the UUID of this Lustre client: {error}; requests that only \
+                             the MDT has will not be adopted (if no other copytool is registered, \
+                             `reconcile_adopt all` adopts them)"
                     );
                     Adopt::Nothing
                 }
@@ -77,32 +77,31 @@ impl Whose {
     }
 }
 
-/// What whoever hands in a listing needs.
+/// Shared state for processing MDT listings and for querying the MDTs.
 #[derive(Debug, Clone)]
 pub struct Intake {
     fsname: Arc<str>,
     mount: Option<CurrentMount>,
     settings: watch::Receiver<Settings>,
-    /// What the MDTs are set to, as far as anybody said.
+    /// The MDTs' tunables, as far as listings or sysfs have reported them.
     mdts: Arc<Mutex<Tunables>>,
     /// When an MDT last listed no registered copytool.
     no_agent_at: Arc<Mutex<Option<Instant>>>,
     sequences: Arc<Sequences>,
 }
 
-/// On which MDTs sequences of FIDs are. They stay there.
+/// A cache that maps FID sequences to MDT indexes. A sequence never moves to another MDT.
 #[derive(Debug, Default)]
 struct Sequences {
     known: Mutex<BTreeMap<u64, u32>>,
-    /// Held while Lustre is asked; counts how often it was.
-    asking: Mutex<u64>,
+    /// Held while Lustre is being queried. Counts the rounds of queries.
+    query_lock: Mutex<u64>,
 }
 
-/// Sequences that are remembered. One is some 100,000 files of one client.
-const MOST_SEQUENCES: usize = 100_000;
+/// Maximum number of cached sequences. One sequence covers about 100,000 files of one client.
+const MAX_CACHED_SEQUENCES: usize = 100_000;
 
 impl Intake {
-    /// For this file system.
     pub fn new(fsname: &str, mount: Option<CurrentMount>, settings: watch::Receiver<Settings>) -> Self {
         Self {
             fsname: fsname.into(),
@@ -114,21 +113,22 @@ impl Intake {
         }
     }
 
-    /// Begins a listing: of some MDTs, whose requests may be adopted as configured. Asks the kernel for a name and reads a
-    /// file, but waits for no MDT.
+    /// Starts a listing that covers only some MDTs and uses the configured adoption rule. Queries the kernel
+    /// for the mount's name and reads a file, but never waits for an MDT.
     pub fn begin(&self, source: &str) -> (Listing, Feed) {
         let whose = self.settings.borrow().adopt;
         let listing = Listing { source: source.to_owned(), all_mdts: false, adopt: self.adopt(whose) };
         (listing, Feed::new(&self.fsname))
     }
 
-    /// What may be adopted where somebody says so for one listing. Asks and reads as [`Intake::begin`] does.
+    /// Returns the adoption rule for a listing that overrides the configured one. Does the same I/O as
+    /// [`Intake::begin`].
     pub fn adopt(&self, whose: Whose) -> Adopt {
         whose.on(self.mount.as_ref().map(CurrentMount::get).as_deref())
     }
 
-    /// Takes note of what MDTs are set to, and says once in the log what looks wrong. Returns how often requests are to be kept
-    /// alive.
+    /// Records the MDTs' tunables and logs each suspicious setting once. Returns the shortest request
+    /// timeout, which determines the keepalive interval.
     pub fn learn(&self, found: &Tunables) -> Option<Duration> {
         if found.mdts().values().any(|mdt| mdt.agents == Some(0)) {
             *self.no_agent_at.lock() = Some(Instant::now());
@@ -143,8 +143,9 @@ impl Intake {
         known.shortest_timeout()
     }
 
-    /// What may keep MDTs from handing out requests: it is known where they or their settings were listed. `given` says how many
-    /// each has handed to us that have not ended.
+    /// Returns conditions that may stop MDTs from sending requests. They are only known for MDTs whose
+    /// requests or tunables were listed. `given` is the number of unfinished requests that each MDT has sent
+    /// to this daemon.
     pub fn obstacles(&self, given: &BTreeMap<u32, u64>) -> Vec<Remark> {
         let mut obstacles = self.mdts.lock().obstacles(given);
         let listed_at = *self.no_agent_at.lock();
@@ -154,42 +155,44 @@ impl Intake {
         obstacles
     }
 
-    /// The state of the registration and of the guard against a second daemon.
+    /// Returns the state of the copytool registration and of the guard against a second daemon.
     pub(crate) fn health(&self) -> Health {
         self.mount.as_ref().map(|mount| mount.health().clone()).unwrap_or_default()
     }
 
-    /// Asks Lustre on which MDTs these sequences of FIDs are. Waits while an MDT is away that has to say so; others do not ask
-    /// meanwhile.
+    /// Queries Lustre for the MDT of each FID sequence and caches the results. Blocks while a required MDT is
+    /// unavailable; concurrent calls return immediately.
     pub fn find_mdts(&self, sequences: &BTreeSet<u64>) {
-        let (Some(mount), Some(mut asking)) = (&self.mount, self.sequences.asking.try_lock()) else { return };
+        let (Some(mount), Some(mut query_lock)) = (&self.mount, self.sequences.query_lock.try_lock()) else {
+            return;
+        };
         let mount = mount.get();
         for &seq in sequences {
             if !self.sequences.known.lock().contains_key(&seq)
                 && let Ok(mdt) = mount.mdt_of(Fid::new(seq, 1, 0))
             {
                 let mut known = self.sequences.known.lock();
-                if known.len() >= MOST_SEQUENCES {
+                if known.len() >= MAX_CACHED_SEQUENCES {
                     known.clear();
                 }
                 known.insert(seq, mdt);
             }
         }
-        *asking += 1;
+        *query_lock += 1;
     }
 
-    /// Where these sequences are, as far as it is known.
+    /// Returns the cached MDT indexes of these sequences.
     pub fn known_mdts(&self, sequences: &BTreeSet<u64>) -> BTreeMap<u64, u32> {
         let known = self.sequences.known.lock();
         sequences.iter().filter_map(|seq| Some((*seq, *known.get(seq)?))).collect()
     }
 
-    /// What its MDT still has to do for a file, and whether a copytool was told. Waits while the MDT is away.
+    /// Returns the file's pending HSM action on its MDT, and whether it was sent to a copytool. Blocks while
+    /// the MDT is unavailable.
     pub fn action_of(&self, fid: Fid) -> Option<(Action, bool)> {
         self.mount.as_ref()?.get().action_of(fid).ok().flatten()
     }
 
-    /// Name of the file system.
     pub fn fsname(&self) -> &str {
         &self.fsname
     }

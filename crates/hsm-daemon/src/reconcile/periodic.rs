@@ -1,4 +1,4 @@
-//! Runs the command that lists requests when the daemon starts and at intervals.
+//! Runs `reconcile_command` at startup and then periodically.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use super::{Intake, Settings};
 use crate::reconcile::command;
 use crate::shell::Shell;
 
-/// How often the settings of MDTs on this host are read.
-const LOOK_AT_SYSFS: Duration = Duration::from_secs(60);
+/// Interval between reads of the tunables of MDTs on this host.
+const SYSFS_POLL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What is done at intervals.
+/// The task that runs periodic reconciliation.
 #[derive(Debug)]
 pub struct Periodic {
     shell: Rc<Shell>,
@@ -24,18 +24,17 @@ pub struct Periodic {
 }
 
 impl Periodic {
-    /// Of listings that are handed in there.
     pub fn new(shell: Rc<Shell>, intake: Intake) -> Self {
         Self { shell, intake, failing: false }
     }
 
-    /// Goes on until the task is dropped. `first` is how long to wait before the first run: what movers hold from before
-    /// should be claimed by then.
+    /// Runs until the task is dropped. `first` is the delay before the first run, which gives movers time to
+    /// reconnect and claim their running requests.
     pub async fn run(mut self, first: Duration) {
         let mut settings = self.intake.settings.clone();
-        self.look_at_sysfs().await;
+        self.read_local_tunables().await;
         let mut next = Some(tokio::time::Instant::now() + first);
-        let mut sysfs = tokio::time::interval(LOOK_AT_SYSFS);
+        let mut sysfs = tokio::time::interval(SYSFS_POLL_INTERVAL);
         loop {
             let due = async {
                 match next {
@@ -53,17 +52,17 @@ impl Periodic {
                 }
                 changed = settings.changed() => {
                     if changed.is_err() {
-                        // The daemon stops.
+                        // The daemon is stopping.
                         return;
                     }
                     next = Some(tokio::time::Instant::now());
                 }
-                _ = sysfs.tick() => self.look_at_sysfs().await,
+                _ = sysfs.tick() => self.read_local_tunables().await,
             }
         }
     }
 
-    /// Runs the command once.
+    /// Runs the command once, and logs a failure.
     async fn reconcile(&mut self, settings: &Settings) {
         match self.run_command(settings).await {
             Ok(OperatorReply::Refused(reason)) => self.failed(&reason),
@@ -78,7 +77,7 @@ impl Periodic {
         let shell = &self.shell;
         let step = async |step| {
             shell.reconcile_step(ask, step);
-            // Others have their turn.
+            // Let other tasks run between steps.
             tokio::task::yield_now().await;
         };
         let ran = command::run(&settings.command, settings.timeout, async |bytes: &[u8]| {
@@ -96,24 +95,24 @@ impl Periodic {
             step(last).await;
         }
         self.learn(&summary.tunables);
-        let gone = || OperatorReply::Refused("the daemon stops".to_owned());
+        let gone = || OperatorReply::Refused("the daemon is stopping".to_owned());
         Ok(reply.await.unwrap_or_else(|_| gone()))
     }
 
-    /// Said once, until it works again.
+    /// Logs a failure, but only the first of a series.
     fn failed(&mut self, why: &str) {
         if !std::mem::replace(&mut self.failing, true) {
-            tracing::warn!("the listing of the MDTs' requests failed: {why}");
+            tracing::warn!("cannot reconcile with the MDTs' request listing: {why}");
         }
     }
 
-    async fn look_at_sysfs(&mut self) {
+    async fn read_local_tunables(&mut self) {
         let fsname = self.intake.fsname().to_owned();
-        // Reading takes locks in the kernel.
+        // Reading sysfs takes kernel locks and may block.
         let read = tokio::task::spawn_blocking(move || Tunables::read_here(&fsname));
         match read.await {
             Ok(Ok(found)) => self.learn(&found),
-            Ok(Err(error)) => tracing::debug!("cannot read the settings of MDTs: {error}"),
+            Ok(Err(error)) => tracing::debug!("cannot read the tunables of local MDTs: {error}"),
             Err(_) => {}
         }
     }

@@ -1,7 +1,9 @@
-//! Which files were archived with which value of a hint. Lustre forgets that with the request.
+//! An index of the hint value with which each file was archived. Lustre discards the hint when the request
+//! completes.
 //!
-//! Format 1: the directory `FSNAME.1` has up to 4,096 files of lines `KEY VALUE;`, each key in the file that its CRC names. A FID
-//! leads to its set, a set to its FIDs. Lines are only appended, and not synced: one that is lost costs a wait, never data.
+//! Format 1: the directory `FSNAME.1` has up to 4,096 files with lines `KEY VALUE;`. The CRC of a key selects
+//! its file. A FID maps to its set, and a set maps to its FIDs. Lines are appended without a sync, because a
+//! lost line only delays a restore and never loses data.
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Write};
@@ -27,24 +29,24 @@ impl HintIndex {
     }
 
     pub(super) fn add(&self, file: Fid, value: &[u8]) -> io::Result<()> {
-        // Users choose the value: any bytes.
+        // Users choose the value, so it can contain any bytes and must be encoded.
         let file = file.to_string();
         let set = BASE64_STANDARD_NO_PAD.encode(value);
         self.append(&file, &set).and_then(|()| self.append(&set, &file)).map_err(|error| self.failed(&error))
     }
 
-    /// The set with which a file was archived last.
+    /// Returns the set with which the file was last archived.
     pub(super) fn set_of(&self, file: Fid) -> io::Result<Option<String>> {
         Ok(self.values(&file.to_string())?.pop())
     }
 
-    /// In the order in which they were archived.
+    /// Returns the files of a set, in the order in which they were archived.
     pub(super) fn files(&self, set: &str) -> io::Result<Vec<Fid>> {
         self.values(set)
     }
 
     fn append(&self, key: &str, value: &str) -> io::Result<()> {
-        // The line break comes first, so that a torn line spoils no other.
+        // Write the newline first, so that a torn line cannot corrupt the next one.
         let line = format!("\n{key} {value};");
         OpenOptions::new().append(true).create(true).open(self.shard(key))?.write_all(line.as_bytes())
     }
@@ -71,7 +73,7 @@ impl HintIndex {
     }
 
     fn failed(&self, error: &io::Error) -> io::Error {
-        io::Error::new(error.kind(), format!("the index of hints in {}: {error}", self.0.display()))
+        io::Error::new(error.kind(), format!("cannot access the hint index in {}: {error}", self.0.display()))
     }
 }
 
@@ -80,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_torn_line_costs_only_itself() {
+    fn torn_line_does_not_affect_other_lines() {
         let directory = tempfile::tempdir().unwrap();
         let index = HintIndex::open(directory.path(), "fs").unwrap();
         let [one, two, three] = [1, 2, 3].map(|number| Fid::new(0x400, number, 0));

@@ -1,4 +1,5 @@
-//! The shell of [`coordinatool_hsm_core::restore_ahead`]: a thread of its own, since all that it does waits while an MDT is away.
+//! Performs the I/O for [`coordinatool_hsm_core::restore_ahead`]. It runs on a dedicated thread, because all
+//! its calls block while an MDT is unavailable.
 
 mod hint_index;
 mod sets;
@@ -19,37 +20,39 @@ use self::sets::Sets;
 pub use self::settings::{Grouping, Settings};
 use crate::space;
 
-/// How often files are looked at and requested.
-const ROUND: Duration = Duration::from_secs(1);
-/// Once in so many rounds one request is looked for in its MDT's log, which is costly: it may have failed.
-const LOG_ROUNDS: usize = 5;
-/// Requests that may wait for the thread. More are not counted; they are served all the same.
-const BACKLOG: usize = 65_536;
-/// How often a trouble is logged.
-const SAY_AGAIN: Duration = Duration::from_secs(60);
+/// Interval between rounds that check files and request restores.
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+/// Every this many rounds, one restore is looked up in its MDT's action log to detect whether it failed. That
+/// lookup is expensive.
+const ROUNDS_PER_MDT_CHECK: usize = 5;
+/// Capacity of the thread's queue. Restore-ahead ignores further requests, but the daemon still processes
+/// them.
+const QUEUE_CAPACITY: usize = 65_536;
+/// Minimum interval between logged errors.
+const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 enum Seen {
     Read(Fid),
-    /// With this value of the hint.
+    /// The file is being archived with this hint value.
     Archived(Fid, Box<[u8]>),
 }
 
-/// The way to the thread, which ends with this.
+/// Handle to the restore-ahead thread, which exits when the handle is dropped.
 pub struct RestoreAhead {
     seen: SyncSender<Seen>,
     hint: Option<String>,
 }
 
 impl RestoreAhead {
-    /// Starts the thread, if anything is to be restored ahead.
+    /// Starts the thread. Returns `None` if restore-ahead is off or there is no mount.
     ///
     /// # Errors
-    /// When there can be no thread, or no index of hints.
+    /// Fails if the thread cannot be created or the hint index cannot be opened.
     pub fn start(settings: &Settings, mount: Option<CurrentMount>) -> io::Result<Option<Self>> {
         let (Some(grouping), Some(mount)) = (&settings.grouping, mount) else { return Ok(None) };
         let sets = Sets::open(grouping, mount.get().fsname())?;
         let worker = Worker { sets, plan: Plan::new(settings.pace), clock: Clock::new(), rounds: 0 };
-        let (seen, received) = sync_channel(BACKLOG);
+        let (seen, received) = sync_channel(QUEUE_CAPACITY);
         std::thread::Builder::new()
             .name("restore-ahead".into())
             .spawn(move || worker.run(&mount, &received))?;
@@ -57,7 +60,7 @@ impl RestoreAhead {
         Ok(Some(Self { seen, hint }))
     }
 
-    /// These requests have come from Lustre. Never waits.
+    /// Passes new requests from Lustre to the thread. Never blocks.
     pub fn notice(&self, items: &[ActionItem]) {
         for item in items {
             let seen = match self.hint.as_ref().and_then(|hint| archived_with(item, hint)) {
@@ -89,7 +92,7 @@ impl Worker {
                 Some(Err(RecvTimeoutError::Disconnected)) => return,
                 Some(Err(RecvTimeoutError::Timeout)) | None => {
                     let result = self.round(&mount.get());
-                    next_round = Instant::now() + ROUND;
+                    next_round = Instant::now() + ROUND_INTERVAL;
                     result
                 }
             };
@@ -97,7 +100,7 @@ impl Worker {
                 && Instant::now() >= quiet_until
             {
                 tracing::warn!("restore_ahead: {error}");
-                quiet_until = Instant::now() + SAY_AGAIN;
+                quiet_until = Instant::now() + ERROR_LOG_INTERVAL;
             }
         }
     }
@@ -106,7 +109,7 @@ impl Worker {
         let Some(set) = self.sets.set_of(mount, file)? else { return Ok(()) };
         if self.plan.read(self.clock.now().mono, &set, file) {
             let files = self.sets.files(mount, &set, file)?;
-            tracing::info!(fid = %file, files = files.len(), "restoring ahead");
+            tracing::info!(fid = %file, files = files.len(), "restoring related files ahead of their use");
             self.plan.add(&set, files, file);
         }
         Ok(())
@@ -116,30 +119,32 @@ impl Worker {
         if self.plan.is_idle() {
             return Ok(());
         }
-        self.find_ended(mount);
+        self.detect_finished_restores(mount);
         let used = space::used(mount)?;
         if self.plan.space_used(used) {
             return Err(io::Error::other(format!(
-                "given up: the file system is {used} % full (restore_ahead_full)"
+                "stopped restoring ahead because the file system is {used} % full (see \
+                     restore_ahead_full)"
             )));
         }
         while let Some(file) = self.plan.candidate() {
-            // A file that is gone needs no restore.
+            // A deleted file needs no restore.
             if self.plan.looked(mount.released_size(file).unwrap_or_default())
                 && let Err(error) = mount.restore(file, HINT.as_bytes())
             {
                 self.plan.ended(file);
-                return Err(io::Error::other(format!("cannot request {file}: {error}")));
+                return Err(io::Error::other(format!("cannot request a restore of {file}: {error}")));
             }
         }
         Ok(())
     }
 
-    fn find_ended(&mut self, mount: &Mount) {
+    fn detect_finished_restores(&mut self, mount: &Mount) {
         self.rounds += 1;
         let files = self.plan.under_way();
         for (number, file) in files.iter().enumerate() {
-            let its_turn = self.rounds % (LOG_ROUNDS * files.len()) == number * LOG_ROUNDS;
+            let its_turn =
+                self.rounds % (ROUNDS_PER_MDT_CHECK * files.len()) == number * ROUNDS_PER_MDT_CHECK;
             let released = matches!(mount.released_size(*file), Ok(Some(_)));
             if !released || (its_turn && matches!(mount.action_of(*file), Ok(None))) {
                 self.plan.ended(*file);

@@ -1,4 +1,4 @@
-//! The keys `restore_ahead*`.
+//! The `restore_ahead*` configuration keys.
 
 use std::path::PathBuf;
 
@@ -7,33 +7,33 @@ use coordinatool_hsm_core::restore_ahead::Pace;
 
 use crate::config::work_limits::bytes;
 
-/// What makes files a set.
+/// How files are grouped into sets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Grouping {
-    /// They are in one directory.
+    /// Files in the same directory form a set.
     Directory,
-    /// They were archived with one value of a hint.
+    /// Files archived with the same value of a hint form a set.
     Hint {
-        /// `NAME=`.
+        /// The hint's name followed by `=`.
         prefix: String,
-        /// The directory in which that is noted.
+        /// Directory of the hint index.
         index: PathBuf,
     },
-    /// This program says so: it knows the archive's tapes, for instance.
+    /// A program defines the sets, for example from the archive's tape layout.
     Command(Vec<String>),
 }
 
-/// What is restored ahead.
+/// Settings of restore-ahead.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Settings {
-    /// `None`: nothing.
+    /// `None` disables restore-ahead.
     pub grouping: Option<Grouping>,
-    /// When, and how much.
+    /// When restore-ahead starts and how much it may restore.
     pub pace: Pace,
 }
 
 impl Settings {
-    /// Takes a key; `None` for one that is not about this.
+    /// Parses a key. Returns `None` if it is not a restore-ahead key.
     pub(crate) fn set(&mut self, key: &str, value: &str) -> Option<Result<(), String>> {
         let pace = &mut self.pace;
         Some(match key {
@@ -65,7 +65,8 @@ fn grouping(value: &str) -> Result<Option<Grouping>, String> {
             Ok(Some(Grouping::Command(words[1..].to_vec())))
         }
         _ => Err(format!(
-            "`{value}` is none of `off`, `directory`, `hint NAME /DIRECTORY` and `command /PROGRAM ARG...`"
+            "`{value}` is not one of `off`, `directory`, `hint NAME /DIRECTORY` or `command \
+                 /PROGRAM ARG...`"
         )),
     }
 }

@@ -1,4 +1,4 @@
-//! The daemon's certificates and pre-shared keys, read again when their files change.
+//! The daemon's certificates and pre-shared keys, which are reloaded when their files change.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -18,12 +18,12 @@ use rustls::server::AlwaysResolvesServerRawPublicKeys;
 
 use super::policy::{Policy, Principal};
 
-/// Which files there are.
+/// Paths of the credential files.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Sources {
-    /// Certificates, if peers may come with them.
+    /// The certificate files, if certificate authentication is enabled.
     pub certificate: Option<Paths>,
-    /// Pre-shared keys and what their holders may do.
+    /// The pre-shared key files, each with the access that it grants.
     pub keys: Vec<(PathBuf, Access)>,
 }
 
@@ -34,7 +34,7 @@ impl Sources {
     }
 }
 
-/// What the files held when they were last good.
+/// The credentials from the last successful load.
 #[derive(Debug)]
 struct Loaded {
     certificate: Option<Identity>,
@@ -54,7 +54,10 @@ impl Loaded {
         for (path, access) in &sources.keys {
             let psk = Psk::read(path)?;
             if keys.iter().any(|(other, _)| other.id() == psk.id()) {
-                return Err(FileError::new(path, "holds the same key as the file of another role"));
+                return Err(FileError::new(
+                    path,
+                    "contains the same key as the file of another role; each role needs its own key",
+                ));
             }
             keys.push((psk, *access));
         }
@@ -66,7 +69,7 @@ impl Loaded {
     }
 }
 
-/// Certificates, keys and policy, shared by the thread that shakes hands and the one that serves.
+/// Certificates, keys and the access policy, shared by the TLS handshake thread and the main loop.
 #[derive(Debug, Clone)]
 pub struct Credentials(Arc<Mutex<State>>);
 
@@ -76,17 +79,17 @@ struct State {
     stamps: Vec<Stamp>,
     loaded: Loaded,
     policy: Arc<Policy>,
-    /// By ALPN name: how to go on with a client that asks for it. Made anew when anything changes.
+    /// The TLS configuration for each ALPN protocol name. Rebuilt after every change.
     configs: BTreeMap<Vec<u8>, Arc<ServerConfig>>,
 }
 
 impl Credentials {
-    /// Reads the files for the first time. `policy`'s keys are filled in here.
+    /// Loads the credential files and fills in the key ids of `policy`.
     ///
     /// # Errors
-    /// Names the file.
+    /// Fails if a file cannot be used. The error names the file.
     pub fn open(sources: Sources, policy: Policy) -> Result<Self, FileError> {
-        // Before the files are read: a change in between is seen the next time.
+        // Take the stamps before reading, so that a concurrent change is detected by the next refresh.
         let stamps = sources.stamps();
         let loaded = Loaded::read(&sources)?;
         let mut state = State { sources, stamps, loaded, policy: Arc::new(policy), configs: BTreeMap::new() };
@@ -94,20 +97,20 @@ impl Credentials {
         Ok(Self(Arc::new(Mutex::new(state))))
     }
 
-    /// What holds now.
+    /// Returns the current access policy.
     pub fn policy(&self) -> Arc<Policy> {
         Arc::clone(&self.state().policy)
     }
 
-    /// What an operator should know: certificates that end soon or have ended.
+    /// Returns warnings about certificates that have expired or expire soon.
     pub fn warnings(&self, now: SystemTime) -> Vec<String> {
         self.state().loaded.certificate.iter().flat_map(|identity| identity.warnings(now)).collect()
     }
 
-    /// Takes another policy and other files. Nothing changes after an error.
+    /// Replaces the policy and the credential files.
     ///
     /// # Errors
-    /// Names the file.
+    /// Fails, without changing anything, if a file cannot be used. The error names the file.
     pub fn reconfigure(&self, sources: Sources, policy: Policy) -> Result<(), FileError> {
         let stamps = sources.stamps();
         let loaded = Loaded::read(&sources)?;
@@ -117,8 +120,8 @@ impl Credentials {
         state.renew()
     }
 
-    /// Reads the files again if they have changed; says so in the log. What was there before stays in use while they are no
-    /// good. Blocks. Returns whether anything is different.
+    /// Reloads the files if they have changed, and logs the result. If the new files are invalid, the
+    /// previous credentials stay in use. Does blocking I/O. Returns whether the credentials were replaced.
     pub fn refresh(&self) -> bool {
         let (sources, before) = {
             let state = self.state();
@@ -138,20 +141,23 @@ impl Credentials {
             Ok(loaded) => {
                 state.loaded = loaded;
                 match state.renew() {
-                    Ok(()) => tracing::info!("TLS: certificates and keys were read again"),
+                    Ok(()) => tracing::info!("TLS: reloaded the certificates and keys"),
                     Err(error) => tracing::warn!("TLS: {error}"),
                 }
                 true
             }
             Err(error) => {
-                tracing::warn!("TLS: changed, but not in use: {error}");
+                tracing::warn!(
+                    "TLS: the changed certificate or key files are not usable; keeping the previous \
+                     ones: {error}"
+                );
                 false
             }
         }
     }
 
-    /// How to go on with a client that asks for one of these ALPN names. One that asks for none is taken for one with a
-    /// certificate.
+    /// Returns the TLS configuration for a client that offers these ALPN names. A client without ALPN is
+    /// assumed to use a certificate.
     pub fn config<'a>(&self, asked: Option<impl Iterator<Item = &'a [u8]>>) -> Option<Arc<ServerConfig>> {
         let state = self.state();
         match asked {
@@ -160,12 +166,13 @@ impl Credentials {
         }
     }
 
-    /// Any of them, for a client that asks for none of them: it is told so.
+    /// Returns an arbitrary TLS configuration, which is needed to send an alert to a client whose ALPN names
+    /// are all unknown.
     pub fn any_config(&self) -> Option<Arc<ServerConfig>> {
         self.state().configs.values().next().cloned()
     }
 
-    /// Who has shaken hands: the client's certificate or raw key, and the ALPN name that was agreed on.
+    /// Identifies a peer from the negotiated ALPN name and the certificate or raw key that it presented.
     pub fn principal(&self, alpn: Option<&[u8]>, shown: &CertificateDer<'_>) -> Result<Principal, String> {
         let key = alpn.and_then(|name| std::str::from_utf8(name).ok());
         if let Some(id) = key.and_then(|name| name.strip_prefix(coordinatool_tls::mover::ALPN_PSK)) {
@@ -175,13 +182,13 @@ impl Credentials {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // Nothing is ever left half done in it.
+        // The state is consistent whenever the lock is released.
         self.0.lock()
     }
 }
 
 impl State {
-    /// Makes everything that follows from what was read.
+    /// Rebuilds the policy's keys and the TLS configurations from the loaded credentials.
     fn renew(&mut self) -> Result<(), FileError> {
         let mut policy = Policy::clone(&self.policy);
         policy.keys = self.loaded.ids();
@@ -205,7 +212,7 @@ impl State {
     }
 }
 
-/// How to go on with a client that asked for this key.
+/// Builds the TLS configuration for clients that use this pre-shared key.
 fn psk_config(psk: &Psk) -> Result<ServerConfig, rustls::Error> {
     let provider = coordinatool_tls::mover::provider();
     let verifier = OnlyThisKey::new(psk.client_public()?, Arc::clone(&provider));

@@ -1,4 +1,4 @@
-//! All the ways in: the plain port, the port for TLS, the socket of local administrators.
+//! The listeners for movers and clients: the plain port, the TLS port and the local admin socket.
 
 use std::io;
 use std::path::PathBuf;
@@ -20,52 +20,44 @@ use crate::listener;
 use crate::listener::Acceptor;
 use crate::security::local;
 
-/// The options that say the same as `host` and `port`.
+/// Error message suffix that names the command line options for `host` and `port`.
 const HOST_AND_PORT: &str = ", or give -H and -p";
 
-/// Why peers cannot be let in.
+/// An error from setting up the listeners.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
-    /// An address to listen on.
+    /// An address cannot be bound.
     #[error("cannot listen on {host}:{port}: {source} (set `host` and `{key}`{option})")]
     Listen {
-        /// As configured.
         host: String,
-        /// As configured.
         port: String,
-        /// The key of the port.
+        /// The configuration key that sets the port.
         key: &'static str,
-        /// The option that says the same.
+        /// Message suffix that names the equivalent command line options, if any.
         option: &'static str,
-        /// What the system said.
         source: io::Error,
     },
-    /// A certificate or a key.
+    /// A certificate or key cannot be loaded.
     #[error("TLS: {0}")]
     Credentials(#[from] FileError),
-    /// The socket of local administrators.
+    /// The local admin socket cannot be created.
     #[error("local_socket {}: {source}", path.display())]
-    Local {
-        /// Where.
-        path: PathBuf,
-        /// What is in the way.
-        source: io::Error,
-    },
+    Local { path: PathBuf, source: io::Error },
 }
 
-/// Sockets that listen, and that nobody is accepted from yet.
+/// Sockets that are bound but not accepting connections yet.
 #[derive(Debug)]
 pub struct Listeners {
     plain: Option<std::net::TcpListener>,
     tls: Option<std::net::TcpListener>,
     local: Option<(tokio::net::UnixListener, Local)>,
-    /// What peers are judged by.
+    /// The credentials and access policy for peers.
     pub credentials: Credentials,
     handshake: Duration,
     files: usize,
 }
 
-/// Accepting ends when this is dropped.
+/// The running listeners. Dropping this stops accepting connections.
 #[derive(Debug)]
 pub struct Open {
     tasks: Vec<AbortHandle>,
@@ -80,10 +72,11 @@ impl Drop for Open {
 }
 
 impl Listeners {
-    /// Reads certificates and keys, and listens wherever the configuration says. So many files may be open.
+    /// Loads the certificates and keys, and binds all configured sockets. `files` is the number of file
+    /// descriptors available for peers.
     ///
     /// # Errors
-    /// Says what cannot be opened.
+    /// Names the file or socket that cannot be opened.
     pub fn bind(
         settings: &Settings,
         fsname: &str,
@@ -104,20 +97,21 @@ impl Listeners {
             .map_err(|error| refused(&settings.host, &settings.port, "port", HOST_AND_PORT, error))?;
         if hosts == config::THIS_HOST && settings.host != hosts {
             tracing::warn!(
-                "nobody knows the name `{}`, the default of `host`: listening for this host only ({hosts}). For movers of other \
-                 hosts set `host` to a name or address of this one, in {} here and there",
+                "`{}`, the default of `host`, does not resolve; listening on {hosts}, which only \
+                     this host can reach. To serve movers on other hosts, set `host` to a name or \
+                     address of this host in {} on this host and on the movers",
                 settings.host,
                 config::DEFAULT_PATH
             );
         }
-        let mut listen = |port: &str, key, option, what| {
-            listener::adopt_or_bind(inherited, &hosts, port, what)
+        let mut listen = |port: &str, key, option, log_label| {
+            listener::adopt_or_bind(inherited, &hosts, port, log_label)
                 .map_err(|source| refused(&hosts, port, key, option, source))
         };
         let plain = if security.plain {
             Some(listen(&settings.port, "port", HOST_AND_PORT, "")?)
         } else {
-            tracing::info!("no plain port: `plain off`");
+            tracing::info!("the plain port is disabled (`plain off`)");
             None
         };
         let tls =
@@ -130,10 +124,10 @@ impl Listeners {
                     tracing::info!("Listening on {} for local administrators", path.display());
                     Some((listener, local))
                 }
-                // Nobody asked for it, and nobody needs it.
+                // The socket was not explicitly configured and is optional, so only warn.
                 Err(error) if security.local == Default::default() => {
                     tracing::warn!(
-                        "no socket for local administrators at {}: {error} ({})",
+                        "cannot create the local admin socket {}: {error}; continuing without it ({})",
                         path.display(),
                         local_socket::advice(&error, fsname, "local_socket", "off")
                     );
@@ -145,15 +139,15 @@ impl Listeners {
         Ok(Self { plain, tls, local, credentials, handshake: settings.limits.handshake, files })
     }
 
-    /// The sockets of ports, for the next run.
+    /// Duplicates the TCP listeners, so that they can be handed over to the next run.
     ///
     /// # Errors
-    /// As duplicating a descriptor.
+    /// Fails if a descriptor cannot be duplicated.
     pub fn listeners(&self) -> io::Result<Vec<std::net::TcpListener>> {
         self.plain.iter().chain(&self.tls).map(std::net::TcpListener::try_clone).collect()
     }
 
-    /// Where peers of other hosts come in.
+    /// Formats the TCP listen addresses for the log.
     pub fn addresses(&self) -> String {
         let address =
             |listener: &std::net::TcpListener| listener.local_addr().ok().map(|address| address.to_string());
@@ -162,34 +156,37 @@ impl Listeners {
         plain.into_iter().chain(tls).collect::<Vec<_>>().join(" and ")
     }
 
-    /// Who may do what on the plain port, and the key that says so; `None` without one.
+    /// Returns a log message that describes the access granted on the plain port, or `None` if that port is
+    /// disabled.
     pub fn plain_rule(&self) -> Option<String> {
         let address = self.plain.as_ref()?.local_addr().ok()?;
         let here = address.ip().is_loopback();
-        let who = if here { "every user of this host" } else { "everybody who reaches it" };
+        let who = if here { "every user of this host" } else { "anyone who can connect to it" };
         let role = self.credentials.policy().plain;
         let rule = match role {
             Access::Admin => {
-                "may do everything, lock the daemon and empty its queues too; `plain_role mover` leaves that to \
-                              administrators"
+                "has full access, including locking the daemon and emptying its queues; set \
+                     `plain_role mover` to restrict that to administrators"
             }
-            Access::Mover => "may be a mover; the rest is for administrators",
+            Access::Mover => "can act as a mover; other commands require an administrator",
             Access::ReadOnly => {
-                "may look at the status; the rest is for movers and administrators with TLS, and for root here"
+                "can query the status; other commands require a mover or administrator with TLS, \
+                     or root on this host"
             }
         };
-        Some(format!("port {} is plain (plain_role {role}): {who} {rule}", address.port()))
+        Some(format!("port {} is unauthenticated (plain_role {role}): {who} {rule}", address.port()))
     }
 
-    /// How many of the files that may be open are for handshakes, which are no connections yet.
+    /// Returns the number of file descriptors reserved for TLS handshakes, which do not count as connections
+    /// yet.
     pub fn handshakes(&self) -> usize {
         if self.tls.is_some() { MOST.min(self.files / 4) } else { 0 }
     }
 
-    /// Accepts peers from now on.
+    /// Starts accepting connections.
     ///
     /// # Errors
-    /// As making a thread.
+    /// Fails if the TLS thread cannot be created or a socket cannot be registered with the runtime.
     pub fn open(self, acceptor: Acceptor) -> io::Result<Open> {
         let handshakes = self.handshakes();
         let acceptor = Rc::new(acceptor);

@@ -1,4 +1,4 @@
-//! The socket for administrators of this host.
+//! The Unix socket for local administrators.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use tokio::net::unix::UCred;
 
 use super::settings::LocalSocket;
 
-/// A listening socket in the file system. The name goes with it.
+/// The socket file, which is removed on drop.
 #[derive(Debug)]
 pub struct Local {
     path: PathBuf,
@@ -21,23 +21,25 @@ pub struct Local {
     group: Option<Gid>,
 }
 
-/// Whom a socket was made for.
+/// Checks the credentials of local peers.
 #[derive(Debug, Clone)]
 pub struct Gate {
     group: Option<Gid>,
 }
 
 impl Local {
-    /// Listens at `path`, for root and a group.
+    /// Listens on `path`, with access for root and the configured group.
     ///
     /// # Errors
-    /// Says what is in the way; a daemon that listens there already is.
+    /// Fails if the group does not exist or the path cannot be bound, for example because another daemon is
+    /// listening on it.
     pub fn listen(settings: &LocalSocket, path: &Path) -> io::Result<(UnixListener, Self)> {
         let group = match &settings.group {
             None => None,
             Some(name) => {
                 let found = Group::from_name(name).map_err(io::Error::from)?;
-                let found = found.ok_or_else(|| io::Error::other(format!("there is no group `{name}`")))?;
+                let found =
+                    found.ok_or_else(|| io::Error::other(format!("the group `{name}` does not exist")))?;
                 Some(found.gid)
             }
         };
@@ -46,7 +48,7 @@ impl Local {
         Ok((listener, Self { path: path.to_owned(), inode, group }))
     }
 
-    /// Who may come in.
+    /// Returns the access check for this socket.
     pub fn gate(&self) -> Gate {
         Gate { group: self.group }
     }
@@ -54,7 +56,7 @@ impl Local {
 
 impl Drop for Local {
     fn drop(&mut self) {
-        // A daemon that has taken our place keeps its socket.
+        // Do not remove a socket that another daemon has since created at this path.
         if fs::symlink_metadata(&self.path).is_ok_and(|found| found.ino() == self.inode) {
             let _ = fs::remove_file(&self.path);
         }
@@ -62,16 +64,16 @@ impl Drop for Local {
 }
 
 impl Gate {
-    /// Whether somebody may come in: root, whoever runs the daemon, and the members of the group.
+    /// Admits root, the daemon's own user and members of the configured group.
     ///
     /// # Errors
-    /// Says why not.
+    /// Returns the reason for rejecting any other user.
     pub fn admit(&self, peer: &UCred) -> Result<(), String> {
         let uid = Uid::from_raw(peer.uid());
         if uid.is_root() || uid == Uid::effective() {
             return Ok(());
         }
-        let refused = || format!("user {uid} is neither root nor in the group of local_group");
+        let refused = || format!("user {uid} is neither root nor a member of the group set by local_group");
         let group = self.group.ok_or_else(refused)?;
         if Gid::from_raw(peer.gid()) == group {
             return Ok(());
@@ -81,11 +83,11 @@ impl Gate {
     }
 }
 
-/// Accepts local peers for ever.
+/// Accepts local connections forever and passes the permitted ones to `serve`.
 pub async fn accept(
     listener: UnixListener,
     gate: Gate,
-    mut welcome: impl FnMut(tokio::net::UnixStream, String) -> Result<(), String>,
+    mut serve: impl FnMut(tokio::net::UnixStream, String) -> Result<(), String>,
 ) {
     let warnings = RateLimitedLog::default();
     let mut incoming = Incoming::new(listener, "Clients: Could not accept a local connection");
@@ -95,7 +97,7 @@ pub async fn accept(
             gate.admit(&peer)?;
             Ok(format!("local:{}", peer.pid().unwrap_or(0)))
         });
-        if let Err(why) = admitted.and_then(|name| welcome(stream, name)) {
+        if let Err(why) = admitted.and_then(|name| serve(stream, name)) {
             warnings.log(format_args!("Clients: a local peer was refused: {why}"));
         }
     }

@@ -1,4 +1,4 @@
-//! Who may do what at the daemon: TLS, roles, the socket of the local administrator.
+//! Authentication and authorization of peers: TLS, roles and the local admin socket.
 
 pub mod credentials;
 pub mod listeners;

@@ -1,4 +1,4 @@
-//! Who may do what. Pure: names and messages in, yes or no out.
+//! The access policy, which determines the messages that each peer may send. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,16 +9,16 @@ use coordinatool_hsm_protocol::message::{Message, Reply};
 use coordinatool_http::access::Access;
 use coordinatool_tls::pki::{Peer, Role};
 
-/// Who a peer has proven to be.
+/// The authenticated identity of a peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Principal {
-    /// Somebody who reached the plain port.
+    /// An unauthenticated peer on the plain port.
     Plain,
-    /// A process of this host, root's or one of the configured group.
+    /// A local process that belongs to root or to the configured group.
     Local,
     /// The holder of a certificate.
     Certificate(Box<Peer>),
-    /// A holder of the pre-shared key with this id, whose file gives this access.
+    /// The holder of a pre-shared key. The file that contains the key determines the access.
     Key {
         /// [`coordinatool_tls::mover::Psk::id`].
         id: String,
@@ -36,23 +36,23 @@ impl fmt::Display for Principal {
     }
 }
 
-/// What whoever wants more than a mover on the plain port is told.
-const NOT_FOR_EVERYBODY: &str = "not permitted for the role mover, which everybody has on the plain port; root of the daemon's \
-                                 host may, with -H /run/coordinatool/mover-FSNAME.sock";
+/// The error for a peer on the plain port whose command needs more than the mover role.
+const PLAIN_PORT_REFUSAL: &str = "not permitted for the role mover, which all peers on the plain port have; run the command as root \
+     on the daemon's host with -H /run/coordinatool/mover-FSNAME.sock";
 
-/// What is configured.
+/// The configured access rules.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Policy {
-    /// What peers of the plain port may do.
+    /// The access of peers on the plain port.
     pub plain: Access,
-    /// What holders of certificates with these names may do, whatever the certificate says; `None` for nothing at all.
-    /// In lower case.
+    /// Access by lower-case certificate name, which overrides the role in the certificate. `None` denies all
+    /// access.
     pub roles: BTreeMap<String, Option<Access>>,
-    /// The holder of a mover's certificate may only be the mover that it names.
+    /// Whether a mover's id must match a name in its certificate.
     pub bind_ids: bool,
-    /// What holders of pre-shared keys may do, by the key's id.
+    /// Access by pre-shared key id.
     pub keys: BTreeMap<String, Access>,
-    /// The most that a page may ask of the API.
+    /// The highest API permission that the web UI can get.
     pub web: Permission,
 }
 
@@ -69,27 +69,29 @@ impl Default for Policy {
 }
 
 impl Policy {
-    /// What somebody may do. The error says why that is nothing.
+    /// Returns the access of a principal.
     ///
     /// # Errors
-    /// See above.
+    /// Returns the reason if the principal has no access at all.
     pub fn access(&self, principal: &Principal) -> Result<Access, String> {
         match principal {
             Principal::Plain => Ok(self.plain),
             Principal::Local => Ok(Access::Admin),
             Principal::Key { id } => {
-                self.keys.get(id).copied().ok_or_else(|| format!("the pre-shared key {id} is not in use"))
+                self.keys.get(id).copied().ok_or_else(|| format!("the pre-shared key {id} is not configured"))
             }
             Principal::Certificate(peer) => self.of_certificate(peer),
         }
     }
 
-    /// What the holder of this certificate may do, or why nothing.
+    /// Returns the access of a certificate's holder, or the reason why it has none.
     pub(super) fn of_certificate(&self, peer: &Peer) -> Result<Access, String> {
-        let mut told = peer.names.iter().filter_map(|name| Some((name, *self.roles.get(name)?))).peekable();
-        if told.peek().is_some() {
-            // A certificate with several names gets the least of what they are given, and nothing if one is barred.
-            let least = told.min_by_key(|(_, access)| *access);
+        let mut configured =
+            peer.names.iter().filter_map(|name| Some((name, *self.roles.get(name)?))).peekable();
+        if configured.peek().is_some() {
+            // A certificate with several configured names gets the lowest of their roles, and no access if
+            // any name is denied.
+            let least = configured.min_by_key(|(_, access)| *access);
             return match least {
                 Some((_, Some(access))) => Ok(access),
                 Some((name, None)) => Err(format!("{name} has the role none")),
@@ -101,23 +103,24 @@ impl Policy {
             Some(Role::Mover) => Ok(Access::Mover),
             Some(Role::ReadOnly | Role::Web) => Ok(Access::ReadOnly),
             Some(role @ (Role::Agent | Role::Manager)) => Err(format!(
-                "the certificate of {peer} is for the role {role}, of high availability; `role NAME ROLE` allows more"
+                "the certificate of {peer} is for the role {role}, which is only valid for HA; add \
+                     a `role NAME ROLE` line to grant access"
             )),
             None => Err(format!(
-                "the certificate of {peer} does not say what it may be used for, and no line `role NAME ROLE` does"
+                "the certificate of {peer} contains no role, and no `role NAME ROLE` line assigns one"
             )),
         }
     }
 
-    /// Whether somebody with this access may send this. The error is for the peer.
+    /// Checks whether a principal with this access may send this message.
     ///
     /// # Errors
-    /// See above.
+    /// Returns the refusal to send to the peer.
     pub fn may(&self, principal: &Principal, access: Access, message: &Message) -> Result<(), Refusal> {
         let refuse = |why| Err(Refusal { command: command(message), why });
-        if access < needed(message) {
+        if access < required_access(message) {
             return refuse(match access {
-                Access::Mover if *principal == Principal::Plain => NOT_FOR_EVERYBODY,
+                Access::Mover if *principal == Principal::Plain => PLAIN_PORT_REFUSAL,
                 Access::ReadOnly => "not permitted for the role read_only",
                 Access::Mover => "not permitted for the role mover",
                 Access::Admin => "not permitted",
@@ -126,26 +129,26 @@ impl Policy {
         if let (Message::Ehlo(ehlo), Principal::Certificate(peer), Access::Mover, true) =
             (message, principal, access, self.bind_ids)
             && let Some(id) = &ehlo.id
-            && !is_called(peer, id)
+            && !matches_certificate_name(peer, id)
         {
-            return refuse("the certificate is for another id");
+            return refuse("the mover id does not match a name in the certificate");
         }
         Ok(())
     }
 }
 
-/// Whether a mover may have this id: a name in its certificate, or the part of a name before the first dot, which is the id
-/// of movers that are not given one.
-fn is_called(peer: &Peer, id: &str) -> bool {
+/// Returns whether a mover may use this id. It must be a name in the certificate, or the part of such a name
+/// before the first dot, which is a mover's default id.
+fn matches_certificate_name(peer: &Peer, id: &str) -> bool {
     let id = id.to_ascii_lowercase();
     peer.names.iter().any(|name| *name == id || short_name(name) == id)
 }
 
-/// The least access that a message needs. What is not listed needs the most.
-fn needed(message: &Message) -> Access {
+/// Returns the minimum access that a message requires.
+fn required_access(message: &Message) -> Access {
     match message {
         Message::Status { .. } => Access::ReadOnly,
-        // Without an id nobody becomes a mover; every client greets so.
+        // Every client sends an `ehlo`. Without an id it does not register a mover.
         Message::Ehlo(ehlo) if ehlo.id.is_none() && ehlo.hai_list.is_none() => Access::ReadOnly,
         Message::Ehlo(_)
         | Message::EhloBadArchiveId
@@ -160,7 +163,7 @@ fn needed(message: &Message) -> Access {
     }
 }
 
-/// What the answer to a message begins with.
+/// Returns the command name for the reply to a message.
 fn command(message: &Message) -> &'static str {
     match message {
         Message::Ehlo(_) | Message::EhloBadArchiveId => "ehlo",
@@ -177,17 +180,18 @@ fn command(message: &Message) -> &'static str {
     }
 }
 
-/// A message that was not acted on.
+/// The rejection of a message that the peer may not send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Refusal {
-    /// Which.
+    /// Name of the rejected command.
     pub command: &'static str,
-    /// Why.
+    /// The reason, which is sent to the peer.
     pub why: &'static str,
 }
 
 impl Refusal {
-    /// The answer: EPERM, with the sign that C gives errors of this command.
+    /// Returns the error reply. Its status is EPERM, with the sign that the C coordinatool uses for errors of
+    /// this command.
     pub fn reply(&self) -> Reply {
         let status = if self.command == "queue" { -libc::EPERM } else { libc::EPERM };
         Reply::Error { command: self.command, status, error: self.why }
@@ -236,7 +240,7 @@ mod tests {
             }
         }
         let refused = policy.may(&Principal::Plain, Access::Mover, &Message::Lock(None)).unwrap_err();
-        assert_eq!(refused.reply(), Reply::Error { command: "lock", status: 1, error: NOT_FOR_EVERYBODY });
+        assert_eq!(refused.reply(), Reply::Error { command: "lock", status: 1, error: PLAIN_PORT_REFUSAL });
         let refused = policy.may(&Principal::Plain, Access::Mover, &Message::Queue(Queue::default()));
         assert!(matches!(refused.unwrap_err().reply(), Reply::Error { status: -1, .. }));
     }
@@ -261,8 +265,8 @@ mod tests {
             (&["oss1"], Some(Role::Agent), Err("is for the role agent")),
             (&["mgs"], Some(Role::Manager), Err("is for the role manager")),
             (&["mgmt"], Some(Role::Manager), Ok(Access::Mover)),
-            (&["a"], None, Err("does not say what it may be used for")),
-            (&[], None, Err("does not say")),
+            (&["a"], None, Err("contains no role")),
+            (&[], None, Err("contains no role")),
             (&["mover9"], None, Ok(Access::Admin)),
             (&["mover9", "both"], Some(Role::Admin), Ok(Access::ReadOnly)),
             (&["stolen"], Some(Role::Mover), Err("stolen has the role none")),
@@ -294,7 +298,7 @@ mod tests {
         for (id, good) in table {
             let answer = policy.may(&mover, Access::Mover, &ehlo(Some(id)));
             assert_eq!(answer.is_ok(), good, "{id}");
-            // An administrator may be anybody, and so may whoever shares a key or the plain port.
+            // Administrators may use any id, and so may peers that use a shared key or the plain port.
             for principal in [&mover, &Principal::Plain, &Principal::Key { id: "k".into() }] {
                 let access = if *principal == mover { Access::Admin } else { Access::Mover };
                 assert!(policy.may(principal, access, &ehlo(Some(id))).is_ok(), "{id}");
@@ -305,14 +309,14 @@ mod tests {
     }
 
     #[test]
-    fn keys_and_the_plain_port_have_what_is_configured() {
+    fn keys_and_plain_port_get_the_configured_access() {
         let mut policy = Policy { plain: Access::ReadOnly, ..Policy::default() };
         policy.keys.insert("k1".into(), Access::Mover);
         assert_eq!(policy.access(&Principal::Plain), Ok(Access::ReadOnly));
         assert_eq!(policy.access(&Principal::Local), Ok(Access::Admin));
         assert_eq!(policy.access(&Principal::Key { id: "k1".into() }), Ok(Access::Mover));
         let gone = policy.access(&Principal::Key { id: "k2".into() }).unwrap_err();
-        assert_eq!(gone, "the pre-shared key k2 is not in use");
+        assert_eq!(gone, "the pre-shared key k2 is not configured");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What is configured about security.
+//! Configuration keys for TLS, roles and the local admin socket.
 
 use std::path::{Path, PathBuf};
 
@@ -12,47 +12,43 @@ use super::credentials::Sources;
 use super::policy::Policy;
 use crate::config::{movers, values};
 
-/// Everything that is configured about security.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SecuritySettings {
-    /// Whether there is a port for TLS.
+    /// Whether the TLS port is enabled.
     pub tls: bool,
-    /// Which.
     pub tls_port: String,
-    /// Certificates of the authorities that peers' certificates may come from.
+    /// Certificates of the CAs that may issue peer certificates.
     pub ca: Option<PathBuf>,
     /// The daemon's certificate.
     pub certificate: Option<PathBuf>,
-    /// Its key.
+    /// The private key of the daemon's certificate.
     pub key: Option<PathBuf>,
-    /// The key of movers, of administrators, and of those who only look.
+    /// The pre-shared key files for movers, administrators and read-only clients, in this order.
     pub psk: [Option<PathBuf>; 3],
-    /// Whether there is a plain port.
+    /// Whether the plain port is enabled.
     pub plain: bool,
-    /// The socket for local administrators.
     pub local: LocalSocket,
-    /// Where the API listens with TLS.
+    /// The address on which the API listens with TLS.
     pub api_listen: Option<String>,
-    /// Who may do what.
     pub policy: Policy,
-    /// Where `tls` and `plain` were set, for what is wrong with them only in the end.
+    /// Where `tls` and `plain` were set, for errors that are only detected after all keys have been read.
     tls_place: String,
     plain_place: String,
 }
 
-/// The socket for local administrators.
+/// Settings of the local admin socket.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LocalSocket {
-    /// There is none.
+    /// The socket is disabled.
     pub off: bool,
-    /// Where, if told.
+    /// The configured path, if any.
     pub path: Option<PathBuf>,
-    /// Who may use it besides root.
+    /// Group that may use the socket, in addition to root.
     pub group: Option<String>,
 }
 
 impl LocalSocket {
-    /// Where it is for a file system.
+    /// Returns the socket path for a file system, or `None` if the socket is disabled.
     pub fn place(&self, fsname: &str) -> Option<PathBuf> {
         let by_default = || Path::new(DIRECTORY).join(format!("{PREFIX}{fsname}.sock"));
         (!self.off).then(|| self.path.clone().unwrap_or_else(by_default))
@@ -78,11 +74,11 @@ impl Default for SecuritySettings {
     }
 }
 
-/// The roles of [`SecuritySettings::psk`].
+/// The access that each entry of [`SecuritySettings::psk`] grants.
 const PSK_ACCESS: [Access; 3] = [Access::Mover, Access::Admin, Access::ReadOnly];
 
 impl SecuritySettings {
-    /// Takes a key's value; `None` for a key that is not about security.
+    /// Parses a key. Returns `None` if it is not a security key.
     pub fn set(&mut self, key: &str, value: &str, place: &str) -> Option<Result<(), String>> {
         let result = match key {
             "tls" => parse_switch(value).map(|on| (self.tls, self.tls_place) = (on, place.to_owned())),
@@ -111,20 +107,20 @@ impl SecuritySettings {
         Some(result)
     }
 
-    /// `NAME ROLE`.
+    /// Parses `NAME ROLE`.
     fn role(&mut self, value: &str) -> Result<(), String> {
         let words: Vec<&str> = value.split_whitespace().collect();
         let [name, role] = words.as_slice() else {
-            return Err(format!("`{value}` is not NAME ROLE, as in `mover0 mover`"));
+            return Err(format!("`{value}` is not valid; expected NAME ROLE, for example `mover0 mover`"));
         };
         let access = if role.eq_ignore_ascii_case("none") {
             None
         } else {
-            Some(role.parse().map_err(|error| format!("{error}; `none` bars the name"))?)
+            Some(role.parse().map_err(|error| format!("{error}; use `none` to deny all access"))?)
         };
         for name in movers::names(&name.to_ascii_lowercase())? {
             if self.policy.roles.insert(name.clone(), access).is_some_and(|before| before != access) {
-                return Err(format!("`{name}` was given another role before"));
+                return Err(format!("an earlier line gives `{name}` a different role"));
             }
         }
         Ok(())
@@ -142,7 +138,7 @@ impl SecuritySettings {
         Ok(())
     }
 
-    /// What is wrong with all of it together.
+    /// Returns errors in the combination of the security keys.
     pub fn problems(&self) -> Vec<Problem> {
         let mut problems = Vec::new();
         let parts = [("tls_ca", &self.ca), ("tls_cert", &self.certificate), ("tls_key", &self.key)];
@@ -155,23 +151,23 @@ impl SecuritySettings {
             );
             problems.push(Problem::at(&self.tls_place, text));
         } else if self.tls && missing.len() == 3 && self.psk.iter().all(Option::is_none) {
-            let text = "tls: on needs tls_ca, tls_cert and tls_key, or psk_file";
+            let text = "tls: `tls on` needs either tls_ca, tls_cert and tls_key, or psk_file";
             problems.push(Problem::at(&self.tls_place, text));
         }
         if self.api_listen.is_some() && !missing.is_empty() {
             problems.push(Problem::at(
                 "api_listen",
-                format!("it needs a certificate; missing: {}", missing.join(", ")),
+                format!("serving the API over TCP needs a certificate; missing: {}", missing.join(", ")),
             ));
         }
         if !self.plain && !self.tls {
-            let text = "plain: off without `tls on` leaves movers no way in";
+            let text = "plain: with `plain off`, movers cannot connect unless you set `tls on`";
             problems.push(Problem::at(&self.plain_place, text));
         }
         problems
     }
 
-    /// The files of certificates and keys; none without TLS.
+    /// Returns the certificate and key files, or none if TLS is off.
     pub fn sources(&self) -> Sources {
         if !self.tls {
             return Sources::default();
@@ -181,7 +177,7 @@ impl SecuritySettings {
         Sources { certificate: self.certificate_files(), keys }
     }
 
-    /// The files of the daemon's certificate, if it has one.
+    /// Returns the files of the daemon's certificate if all three are configured.
     pub fn certificate_files(&self) -> Option<Paths> {
         Some(Paths {
             authority: self.ca.clone()?,
@@ -191,7 +187,8 @@ impl SecuritySettings {
     }
 }
 
-/// An absolute path; empty for none, so that a variable can take back what the file says.
+/// Parses an absolute path. An empty value means none, so that an environment variable can unset a path from
+/// the file.
 fn path(value: &str) -> Result<Option<PathBuf>, String> {
     if value.is_empty() { Ok(None) } else { values::absolute(value).map(Some) }
 }
@@ -213,30 +210,36 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_secure_unless_told() {
+    fn security_is_off_by_default() {
         let settings = read(&[]).unwrap();
         assert!(settings.plain && !settings.tls && settings.policy.plain == Access::Admin);
         assert_eq!(settings.sources(), Sources::default());
         assert_eq!(settings.local.place("lus"), Some("/run/coordinatool/mover-lus.sock".into()));
         assert!(SecuritySettings::default().set("host", "a", "").is_none());
-        // Files without `tls on` are the client's.
+        // Without `tls on`, the daemon ignores credential files; they are meant for clients.
         assert_eq!(read(&["psk_file /a"]).unwrap().sources(), Sources::default());
     }
 
     #[test]
-    fn what_is_wrong_is_said_with_its_place() {
+    fn errors_name_the_problem_and_its_location() {
         for (lines, want) in [
             (&["tls maybe"][..], "`maybe` is neither `on` nor `off`"),
-            (&["tls on"], "file:1: tls: on needs tls_ca, tls_cert and tls_key, or psk_file"),
+            (&["tls on"], "file:1: tls: `tls on` needs either tls_ca, tls_cert and tls_key, or psk_file"),
             (
                 &["tls_ca /a", "tls on"],
                 "file:2: tls: a certificate needs tls_ca, tls_cert and tls_key; missing: tls_cert, tls_key",
             ),
-            (&["plain off"], "file:1: plain: off without `tls on` leaves movers no way in"),
+            (
+                &["plain off"],
+                "file:1: plain: with `plain off`, movers cannot connect unless you set `tls on`",
+            ),
             (&["tls_ca a"], "`a` is not an absolute path"),
-            (&["role mover0"], "`mover0` is not NAME ROLE, as in `mover0 mover`"),
-            (&["role mover0 root"], "`root` is not a role: read_only, mover or admin; `none` bars the name"),
-            (&["role m mover", "role M admin"], "`m` was given another role before"),
+            (&["role mover0"], "`mover0` is not valid; expected NAME ROLE, for example `mover0 mover`"),
+            (
+                &["role mover0 root"],
+                "`root` is not a role: read_only, mover or admin; use `none` to deny all access",
+            ),
+            (&["role m mover", "role M admin"], "an earlier line gives `m` a different role"),
             (&["plain_role adm"], "`adm` is not a role: read_only, mover or admin"),
             (&["local_socket run"], "`run` is neither an absolute path nor `off`"),
         ] {

@@ -1,5 +1,5 @@
-//! The port for TLS, on a thread of its own: whoever shakes hands, slowly or a thousand times a second, delays nobody who
-//! is inside.
+//! Accepts TLS connections on a dedicated thread, so that slow or frequent handshakes do not delay connected
+//! peers.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -23,51 +23,49 @@ use super::credentials::Credentials;
 use super::policy::Principal;
 use crate::listener::accept;
 
-/// Handshakes under way at most, or fewer where few files may be open. When there is another, the one that has lasted longest ends: those of honest peers last
-/// milliseconds.
+/// Maximum number of concurrent handshakes. A low open file limit reduces it. At the maximum, a new handshake
+/// aborts the oldest one, because legitimate handshakes take only milliseconds.
 pub const MOST: usize = 512;
-/// Peers that have shaken hands and that the daemon has not taken yet.
-const ARRIVALS: usize = 64;
-/// How long a handshake may last, unless `handshake_timeout_ms` is less.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// How long a handshake waits for a look at the files.
-const FILES: Duration = Duration::from_secs(1);
-/// How long a peer that is refused may take to read why.
-const FAREWELL: Duration = Duration::from_secs(2);
+/// Maximum number of authenticated connections queued for the main loop.
+const MAX_QUEUED_ARRIVALS: usize = 64;
+/// Timeout of a handshake, unless `handshake_timeout_ms` is lower.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a handshake waits for the credential files to be checked for changes.
+const FILE_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a rejected peer gets to read the TLS alert.
+const ALERT_LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A peer that has shown who it is.
+/// A connection that has completed the TLS handshake.
 #[derive(Debug)]
 pub struct Arrival {
-    /// Its socket, which does not block.
+    /// The socket, in non-blocking mode.
     pub stream: std::net::TcpStream,
-    /// TLS around it.
     pub session: Box<ServerConnection>,
-    /// Its address.
     pub address: SocketAddr,
-    /// Who it is.
     pub principal: Principal,
 }
 
-/// The thread. It ends when this is dropped.
+/// Handle to the TLS thread, which exits when the handle is dropped.
 #[derive(Debug)]
 pub struct TlsListener {
     _stop: oneshot::Sender<()>,
 }
 
 impl TlsListener {
-    /// Starts it.
+    /// Starts the thread and returns a channel of authenticated connections.
     ///
     /// # Errors
-    /// Fails when the system has no thread.
+    /// Fails if the thread or its runtime cannot be created.
     pub fn start(
         listener: std::net::TcpListener,
         credentials: Credentials,
         handshake: Duration,
-        most: usize,
+        max_handshakes: usize,
     ) -> io::Result<(Self, Receiver<Arrival>)> {
         let (stop, stopped) = oneshot::channel::<()>();
-        let (arrived, arrivals) = channel(ARRIVALS);
-        let patience = if handshake.is_zero() { PATIENCE } else { PATIENCE.min(handshake) };
+        let (arrived, arrivals) = channel(MAX_QUEUED_ARRIVALS);
+        let handshake_timeout =
+            if handshake.is_zero() { HANDSHAKE_TIMEOUT } else { HANDSHAKE_TIMEOUT.min(handshake) };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         std::thread::Builder::new().name("tls".into()).spawn(move || {
             let local = tokio::task::LocalSet::new();
@@ -79,17 +77,17 @@ impl TlsListener {
                 let watched = credentials.clone();
                 let handshakes = Handshakes {
                     credentials,
-                    patience,
-                    most,
+                    handshake_timeout,
+                    max_handshakes,
                     arrived,
                     under_way: Rc::default(),
-                    looking: Rc::default(),
+                    checking_files: Rc::default(),
                     warnings: Rc::default(),
                     flood: RateLimitedLog::default(),
                     last: 0.into(),
                 };
                 tokio::select! {
-                    () = accept(listener, |stream, address| handshakes.shake(stream, address)) => {}
+                    () = accept(listener, |stream, address| handshakes.start_handshake(stream, address)) => {}
                     () = warn(watched) => {}
                     _ = stopped => {}
                 }
@@ -99,7 +97,7 @@ impl TlsListener {
     }
 }
 
-/// Says every day what is going to end.
+/// Logs a daily warning about certificates that expire soon.
 async fn warn(credentials: Credentials) {
     loop {
         tokio::time::sleep(Duration::from_secs(86_400)).await;
@@ -109,55 +107,62 @@ async fn warn(credentials: Credentials) {
     }
 }
 
-/// Handshakes under way.
+/// The state of all handshakes in progress.
 struct Handshakes {
     credentials: Credentials,
-    patience: Duration,
-    most: usize,
+    handshake_timeout: Duration,
+    max_handshakes: usize,
     arrived: Sender<Arrival>,
-    /// By number, so that the first is the oldest.
+    /// Keyed by sequence number, so the first entry is the oldest.
     under_way: Rc<RefCell<BTreeMap<u64, AbortHandle>>>,
-    /// Somebody looks at the files.
-    looking: Rc<Cell<bool>>,
+    /// A check of the credential files is in progress.
+    checking_files: Rc<Cell<bool>>,
     warnings: Rc<RateLimitedLog>,
     flood: RateLimitedLog,
     last: Cell<u64>,
 }
 
 impl Handshakes {
-    fn shake(&self, stream: TcpStream, address: SocketAddr) -> Result<(), String> {
+    fn start_handshake(&self, stream: TcpStream, address: SocketAddr) -> Result<(), String> {
         let number = self.last.get() + 1;
         self.last.set(number);
-        if self.under_way.borrow().len() >= self.most
+        if self.under_way.borrow().len() >= self.max_handshakes
             && let Some((_, oldest)) = self.under_way.borrow_mut().pop_first()
         {
             oldest.abort();
-            let most = self.most;
-            self.flood.log(format_args!("TLS: more than {most} handshakes at a time: the oldest is ended"));
+            let max_handshakes = self.max_handshakes;
+            self.flood.log(format_args!(
+                "TLS: more than {max_handshakes} concurrent handshakes; aborting the oldest"
+            ));
         }
         let credentials = self.credentials.clone();
-        let patience = self.patience;
+        let handshake_timeout = self.handshake_timeout;
         let arrived = self.arrived.clone();
         let warnings = Rc::clone(&self.warnings);
         let under_way = Rc::clone(&self.under_way);
-        let looking = Rc::clone(&self.looking);
+        let checking_files = Rc::clone(&self.checking_files);
         let task = tokio::task::spawn_local(async move {
-            let shaken =
-                tokio::time::timeout(patience, handshake(stream, address, &credentials, &looking)).await;
-            if matches!(shaken, Ok(Ok(_))) {
+            let outcome = tokio::time::timeout(
+                handshake_timeout,
+                handshake(stream, address, &credentials, &checking_files),
+            )
+            .await;
+            if matches!(outcome, Ok(Ok(_))) {
                 under_way.borrow_mut().remove(&number);
             }
-            match shaken {
-                // Waits for the daemon to take it, and keeps others out meanwhile.
+            match outcome {
+                // Waits while the queue to the main loop is full.
                 Ok(Ok(arrival)) => drop(arrived.send(arrival).await),
                 Ok(Err((error, stream))) => {
                     warnings.log(format_args!("TLS: {address} refused: {}", explain(&error)));
                     if let Some(stream) = stream {
-                        farewell(stream).await;
+                        close_gracefully(stream).await;
                     }
                 }
                 Err(_) => {
-                    warnings.log(format_args!("TLS: {address} refused: no handshake within {patience:?}"));
+                    warnings.log(format_args!(
+                        "TLS: {address} refused: the handshake did not finish within {handshake_timeout:?}"
+                    ));
                 }
             }
             under_way.borrow_mut().remove(&number);
@@ -167,36 +172,39 @@ impl Handshakes {
     }
 }
 
-/// What went wrong, for the administrator.
+/// Describes a handshake error for the log.
 fn explain(error: &io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
-        Some(rustls::Error::InvalidMessage(_)) => format!("it does not speak TLS ({error})"),
+        Some(rustls::Error::InvalidMessage(_)) => format!("the peer is not using TLS ({error})"),
         Some(rustls::Error::InvalidCertificate(CertificateError::Other(reason))) => reason.0.to_string(),
-        Some(rustls::Error::InvalidCertificate(reason)) => format!("its certificate: {reason}"),
-        Some(rustls::Error::AlertReceived(alert)) => format!("it does not trust us ({alert:?})"),
+        Some(rustls::Error::InvalidCertificate(reason)) => format!("invalid peer certificate: {reason}"),
+        Some(rustls::Error::AlertReceived(alert)) => {
+            format!("the peer rejected the handshake and may not trust this daemon (TLS alert {alert:?})")
+        }
         _ => error.to_string(),
     }
 }
 
-/// Finds out who a peer is. The error is for the log; the stream of a peer that is to read why comes with it.
+/// Performs the handshake and authenticates the peer. On failure, returns the error to log, and the stream if
+/// the peer still has to read a TLS alert.
 async fn handshake(
     stream: TcpStream,
     address: SocketAddr,
     credentials: &Credentials,
-    looking: &Rc<Cell<bool>>,
+    checking_files: &Rc<Cell<bool>>,
 ) -> Result<Arrival, (io::Error, Option<TcpStream>)> {
-    look_at_files(credentials, looking).await;
+    refresh_credentials(credentials, checking_files).await;
     let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(|error| (error, None))?;
     let config = credentials.config(start.client_hello().alpn());
     let Some(config) = config else {
-        // This ends with the right alert.
+        // Continue with any configuration, so that the handshake fails with the correct alert.
         let nothing = credentials.any_config();
-        let asked = asked(start.client_hello().alpn());
+        let unsupported_alpn_message = unsupported_alpn_message(start.client_hello().alpn());
         let stream = match nothing {
             Some(config) => start.into_stream(config).into_fallible().await.err().map(|(_, stream)| stream),
             None => None,
         };
-        return Err((io::Error::other(asked), stream));
+        return Err((io::Error::other(unsupported_alpn_message), stream));
     };
     let stream = match start.into_stream(Arc::clone(&config)).into_fallible().await {
         Ok(stream) => stream,
@@ -205,7 +213,7 @@ async fn handshake(
     let (stream, session) = stream.into_inner();
     let arrive = || {
         let shown = session.peer_certificates().and_then(|shown| shown.first());
-        let shown = shown.ok_or_else(|| io::Error::other("it showed no certificate"))?;
+        let shown = shown.ok_or_else(|| io::Error::other("the peer presented no certificate"))?;
         let principal = credentials.principal(session.alpn_protocol(), shown).map_err(io::Error::other)?;
         credentials.policy().access(&principal).map_err(io::Error::other)?;
         Ok(principal)
@@ -215,24 +223,25 @@ async fn handshake(
     Ok(Arrival { stream, session: Box::new(session), address, principal })
 }
 
-/// Has changed files read again. Files may hang; handshakes then go on with what was read before, and nobody else looks until
-/// the first does.
-async fn look_at_files(credentials: &Credentials, looking: &Rc<Cell<bool>>) {
-    if looking.replace(true) {
+/// Reloads the credential files if they have changed. If the file system hangs, handshakes continue with the
+/// previous credentials, and no second check starts until the first finishes.
+async fn refresh_credentials(credentials: &Credentials, checking_files: &Rc<Cell<bool>>) {
+    if checking_files.replace(true) {
         return;
     }
     let files = credentials.clone();
-    let looking = Rc::clone(looking);
+    let checking_files = Rc::clone(checking_files);
     let look = tokio::task::spawn_local(async move {
-        // An error is a panic there, which ends the daemon.
+        // The task only fails if it panics, and a panic terminates the daemon.
         let _ = tokio::task::spawn_blocking(move || files.refresh()).await;
-        looking.set(false);
+        checking_files.set(false);
     });
-    let _ = tokio::time::timeout(FILES, look).await;
+    let _ = tokio::time::timeout(FILE_CHECK_TIMEOUT, look).await;
 }
 
-/// Lets a peer that is refused read why: what it has sent and nobody reads would take the alert from it.
-async fn farewell(mut stream: TcpStream) {
+/// Closes a rejected connection gracefully. Closing with unread input would reset the connection, and the
+/// peer could lose the TLS alert.
+async fn close_gracefully(mut stream: TcpStream) {
     let _ = stream.shutdown().await;
     let drained = async {
         let mut rest = [0; 4096];
@@ -242,22 +251,24 @@ async fn farewell(mut stream: TcpStream) {
             }
         }
     };
-    let _ = tokio::time::timeout(FAREWELL, drained).await;
+    let _ = tokio::time::timeout(ALERT_LINGER_TIMEOUT, drained).await;
 }
 
-/// What a client asked for that we do not have.
-fn asked<'a>(alpn: Option<impl Iterator<Item = &'a [u8]>>) -> String {
+/// Explains why none of the client's ALPN names is supported.
+fn unsupported_alpn_message<'a>(alpn: Option<impl Iterator<Item = &'a [u8]>>) -> String {
     let names = alpn.into_iter().flatten().take(4);
     let names: Vec<String> =
         names.map(|name| String::from_utf8_lossy(&name[..name.len().min(64)]).into()).collect();
     let psk = names.iter().find_map(|name| name.strip_prefix(coordinatool_tls::mover::ALPN_PSK));
     match psk {
-        Some(id) => format!("it holds the pre-shared key {id:?}, which is none of ours"),
+        Some(id) => {
+            format!("the peer uses the pre-shared key {id:?}, which is not configured on this daemon")
+        }
         None if names.is_empty()
             || names.iter().any(|name| name.as_bytes() == coordinatool_tls::mover::ALPN_CERTIFICATE) =>
         {
-            "it comes with a certificate, and only pre-shared keys are configured".to_owned()
+            "the peer uses a certificate, but only pre-shared keys are configured".to_owned()
         }
-        None => format!("it asks for {names:?}, which is not the mover protocol"),
+        None => format!("the peer requested the protocols {names:?} instead of the mover protocol"),
     }
 }

@@ -1,49 +1,49 @@
-//! What the store's thread reports, and what waits until it does.
+//! Handles reports from the store thread, and releases the effects that were waiting for them.
 
 use coordinatool_hsm_core::{Effect, Event};
 use coordinatool_hsm_store::{Health, Snapshot};
 
 use super::Shell;
-use super::routing::SENT_AT_ONCE;
+use super::routing::MAX_IMMEDIATE_SENDS;
 use crate::committer;
 
-/// Operations that may wait for the store before peers are no longer read: what they would send next could only wait too.
+/// Above this many unsynced operations, reading from peers pauses. Further messages would only add to the
+/// backlog.
 const MAX_UNSTORED: usize = 100_000;
 
-/// Requests in one part of a snapshot for the store.
+/// Number of requests per snapshot part.
 const SNAPSHOT_PART: usize = 1000;
 
-/// How it goes with the store.
+/// The size of the store's backlog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoreState {
-    /// Operations that are not durable yet.
+    /// Number of operations that are not durable yet.
     pub unstored: usize,
-    /// They are so many that peers are not read.
+    /// The backlog is so large that reading from peers is paused.
     pub behind: bool,
 }
 
 impl Shell {
-    /// The last commit that is durable, or given up on.
+    /// Returns the number of the last commit that is durable or has failed.
     pub fn durable(&self) -> u64 {
         self.inner.borrow().gate.durable()
     }
 
-    /// Whether so much waits for the store that peers should not be read.
+    /// Returns whether the store's backlog is so large that reading from peers should pause.
     pub fn store_is_behind(&self) -> bool {
         self.inner.borrow().unstored_ops > MAX_UNSTORED
     }
 
-    /// How it goes with the store.
     pub fn store_state(&self) -> StoreState {
         StoreState { unstored: self.inner.borrow().unstored_ops, behind: self.store_is_behind() }
     }
 
-    /// Whether all that was to be stored is, or was given up on.
+    /// Returns whether every commit is durable or has failed.
     pub fn all_stored(&self) -> bool {
         self.inner.borrow().gate.all_stored()
     }
 
-    /// Takes what the store's thread reports.
+    /// Handles a report from the store thread.
     pub fn store_report(&self, report: committer::Report) {
         match report {
             committer::Report::Done { upto, failed } => {
@@ -55,10 +55,11 @@ impl Shell {
                 }
                 let later = inner.waiting.split_off(&(upto + 1));
                 let ready = std::mem::replace(&mut inner.waiting, later);
-                let mut at_once = SENT_AT_ONCE;
+                let mut at_once = MAX_IMMEDIATE_SENDS;
                 for (commit, conns) in ready {
                     let errno = failed.iter().find(|(number, _)| *number == commit).map(|(_, errno)| *errno);
-                    // Whoever gets work before whoever asked for it: that answer came first.
+                    // Iterate in reverse, so that a mover receives a request before the client that queued it
+                    // receives its reply, which was added first.
                     for conn in conns.into_iter().rev() {
                         let Some(connection) = inner.connections.get(&conn) else { continue };
                         if let Some(errno) = errno {
@@ -84,12 +85,12 @@ impl Shell {
         }
     }
 
-    /// How the store is.
+    /// Returns the health that the store last reported.
     pub fn store_health(&self) -> Health {
         self.inner.borrow().store_health.clone()
     }
 
-    /// Gives the store the next part of all requests, as they are after the commits that it was given so far.
+    /// Sends the next snapshot part to the store. The part reflects all commits sent so far.
     fn send_snapshot_part(&self, number: u64) {
         let mut inner = self.inner.borrow_mut();
         let Some((_, from)) = inner.snapshot.filter(|(wanted, _)| *wanted == number) else { return };
@@ -105,12 +106,13 @@ impl Shell {
     pub(super) fn release(&self) {
         loop {
             let mut inner = self.inner.borrow_mut();
-            // A request that was recovered may have to be ended before the mount is ready.
+            // A recovered request can complete before the mount is ready. Such effects must wait for the
+            // mount.
             let mounted = inner.mount.is_some();
             let Some(effect) = inner.gate.release(|effect| mounted || !needs_mount(effect)) else { break };
             match effect {
                 Effect::Operator { ask, reply } => {
-                    // Whoever asked may have gone away meanwhile.
+                    // The operator may have disconnected in the meantime.
                     if let Some(waiting) = inner.operators.remove(&ask) {
                         let _ = waiting.send(reply);
                     }
@@ -134,7 +136,7 @@ impl Shell {
                         Effect::AskLustre(call) => lustre.ask(call),
                         Effect::Locate(sought) => files.locate(sought),
                         Effect::LookUp { keys, wanted } => files.look_up(keys, wanted),
-                        other => unreachable!("{other:?} goes to a connection"),
+                        other => unreachable!("{other:?} should have been routed to a connection"),
                     }
                 }
             }

@@ -1,6 +1,7 @@
 //! Feeds events to the coordinator's core and carries out its effects.
 //!
-//! Everything here runs on one thread; tasks of connections, timers and threads' messages call [`Shell::handle`].
+//! All of this runs on one thread. The tasks for connections, timers and messages from other threads call
+//! [`Shell::handle`].
 
 mod commits;
 mod routing;
@@ -35,50 +36,50 @@ use super::record::Record;
 use super::reporting::Reporting;
 use super::security::Policy;
 
-/// What happened and is kept for followers that are slower than it happens.
-const HAPPENED: usize = 8192;
+/// Number of events buffered for slow subscribers.
+const EVENT_BUFFER_CAPACITY: usize = 8192;
 
-/// What a peer has said.
+/// A message from a peer, after the access check.
 #[derive(Debug)]
 pub enum Said {
-    /// For the core.
+    /// A permitted message for the core.
     Message(Message),
-    /// What it may not say, with the answer to that.
+    /// The error reply to a message that the peer may not send.
     Refused(Reply),
 }
 
-/// Carries out what the core wants of the MDTs. Nothing here blocks.
+/// The core's calls to the MDTs. The methods must not block.
 pub trait LustreCalls {
-    /// Begins to end a request; [`Event::LustreEnded`] must follow.
+    /// Starts reporting a request's completion to Lustre. [`Event::LustreEnded`] must follow.
     fn end(&self, item: ActionItem, errno: i32);
 
-    /// Begins any other call; [`Event::LustreAnswered`] must follow.
+    /// Starts any other call. [`Event::LustreAnswered`] must follow.
     fn ask(&self, call: LustreCall);
 }
 
-/// Looks at files. Nothing here blocks.
+/// The core's file lookups. The methods must not block.
 pub trait FileCalls {
-    /// Begins to find out whose files these are; [`Event::LookedUp`] must follow.
+    /// Starts looking up the attributes of these files. [`Event::LookedUp`] must follow.
     fn look_up(&self, keys: Vec<RequestKey>, wanted: Wanted);
 
-    /// Begins to ask the locator; [`Event::Located`] must follow.
+    /// Starts a locator query. [`Event::Located`] must follow.
     fn locate(&self, sought: Vec<Sought>);
 }
 
-/// The core and what its effects reach.
+/// Owns the core and connects its effects to the store, the peers and Lustre.
 pub struct Shell {
     clock: Clock,
     inner: RefCell<Inner>,
-    /// The next deadline has changed.
+    /// Notified when the core's next deadline changes.
     pub timer: Notify,
-    /// The store has caught up, or the daemon stops.
+    /// Notified when the store has caught up or the daemon is stopping.
     pub stored: Notify,
-    /// Nothing runs any more after `lock` 2.
+    /// Notified when no request is running any more after `lock` 2 (lock and quit).
     pub terminate: Notify,
-    /// The registration at Lustre has ended.
+    /// Notified when the copytool registration has ended.
     pub lustre_stopped: Notify,
     stopping: Cell<bool>,
-    /// The outputs are gone: nothing that happens now could be stored first.
+    /// The store has been taken for closing. Events are ignored, because their changes could not be stored.
     closed: Cell<bool>,
     max_client_buffer: usize,
 }
@@ -89,24 +90,24 @@ struct Inner {
     fsname: String,
     connections: BTreeMap<ConnId, Rc<Connection>>,
     committer: Option<Committer>,
-    /// Commits, and effects on others than connections.
+    /// Tracks commits, and holds back effects that do not go to a connection until their commit is durable.
     gate: Gate<Effect>,
-    /// Operations of commits that are not durable, by commit.
+    /// The number and operation count of each commit that is not durable yet.
     unstored: VecDeque<(u64, usize)>,
     unstored_ops: usize,
     /// Connections that have something to send once a commit is durable, by commit.
     waiting: BTreeMap<u64, Vec<ConnId>>,
     /// `None` until the mount is ready.
     mount: Option<(Rc<dyn LustreCalls>, Rc<dyn FileCalls>)>,
-    /// Who waits for what became of an order.
+    /// Reply channels of the operator commands in progress.
     operators: BTreeMap<AskId, oneshot::Sender<OperatorReply>>,
     asks: u64,
     reporting: Option<Reporting>,
     record: Option<Record>,
-    /// The snapshot that the store wants, and where its next part begins.
+    /// The number of the requested snapshot, and the position of its next part.
     snapshot: Option<(u64, u32)>,
     store_health: Health,
-    /// To those who follow what happens, while there are any.
+    /// Broadcasts events while there are subscribers.
     followers: Option<broadcast::Sender<Happening>>,
 }
 
@@ -117,7 +118,8 @@ impl std::fmt::Debug for Shell {
 }
 
 impl Shell {
-    /// A shell around `core`. Without a committer nothing is stored and everything is visible at once.
+    /// Creates a shell around `core`. Without a committer, nothing is stored and all effects are released
+    /// immediately.
     pub fn new(
         core: Coordinator,
         clock: Clock,
@@ -158,37 +160,38 @@ impl Shell {
         }
     }
 
-    /// From now on requests can be ended at Lustre and files looked at; what had to wait is done.
+    /// Enables calls to Lustre and file lookups, and releases the effects that were waiting for them.
     pub fn connect_lustre(&self, lustre: Rc<dyn LustreCalls>, files: Rc<dyn FileCalls>) {
         self.inner.borrow_mut().mount = Some((lustre, files));
         self.release();
     }
 
-    /// From now on what ends is recorded.
+    /// Starts writing completed requests to `record`.
     pub fn record_to(&self, record: Record) {
         let mut inner = self.inner.borrow_mut();
         inner.core.record_ends();
         inner.record = Some(record);
     }
 
-    /// Hands out the record, to be closed.
+    /// Takes the request record, so that it can be closed.
     pub fn take_record(&self) -> Option<Record> {
         self.inner.borrow_mut().record.take()
     }
 
-    /// Gives the core an event and carries out what follows; nothing after [`Shell::take_outputs`].
+    /// Passes an event to the core and carries out its effects. Does nothing after [`Shell::take_outputs`].
     pub fn handle(&self, event: Event) {
         if !self.closed.get() {
             self.step(None, |inner, now| inner.core.handle(now, event, &mut inner.effects));
         }
     }
 
-    /// Has `feed` give events to the core, and carries out what follows. The task of `asker` sends its part itself.
+    /// Lets `feed` pass events to the core, and then carries out their effects. Output for `asker` is left to
+    /// that connection's own task.
     fn step<R>(&self, asker: Option<ConnId>, feed: impl FnOnce(&mut Inner, Now) -> R) -> R {
         let mut inner = self.inner.borrow_mut();
         let before = inner.core.next_deadline();
         let result = feed(&mut inner, self.clock.now());
-        inner.tell_followers();
+        inner.publish_events();
         inner.dispatch(self.max_client_buffer, asker);
         if inner.core.next_deadline() != before {
             self.timer.notify_one();
@@ -198,17 +201,18 @@ impl Shell {
         result
     }
 
-    /// Gives the core what a peer says, until `next` has no more. Returns a message that has to wait until the store was
-    /// read. The peer's own task calls this, and sends it what follows.
+    /// Passes a peer's messages to the core until `next` returns `None`. Returns a message that must wait
+    /// until the store has been recovered. The peer's own task calls this and then sends the replies.
     ///
-    /// Movers end their requests in bunches: what follows from ends is carried out together with what follows from the
-    /// message behind them.
+    /// Movers report completions in bursts, so consecutive `done` messages and the message after them are
+    /// handled in one step.
     pub fn hear(&self, conn: ConnId, mut next: impl FnMut() -> Option<Said>) -> Option<Message> {
-        while let Some(said) = next() {
+        while let Some(received_input) = next() {
             if self.closed.get() {
                 continue;
             }
-            let held = self.step(Some(conn), |inner, now| inner.hear_bunch(now, conn, said, &mut next));
+            let held =
+                self.step(Some(conn), |inner, now| inner.handle_burst(now, conn, received_input, &mut next));
             if held.is_some() {
                 return held;
             }
@@ -216,12 +220,13 @@ impl Shell {
         None
     }
 
-    /// Whether a message would be dealt with now. While the store is read most have to wait.
+    /// Returns whether the core would handle this message now. Most messages must wait while the store is
+    /// being recovered.
     pub fn takes_now(&self, message: &Message) -> bool {
         self.inner.borrow().core.takes_now(message)
     }
 
-    /// The store was read: whoever had to wait goes on.
+    /// Ends recovery and wakes the connections whose messages were waiting for it.
     pub fn recovered(&self) {
         self.handle(Event::RecoveryEnded);
         for connection in self.inner.borrow().connections.values() {
@@ -229,52 +234,54 @@ impl Shell {
         }
     }
 
-    /// Gives the core an operator's order. What came of it is known once it is durable.
+    /// Passes an operator command to the core. The reply arrives once the command's effects are durable.
     pub fn operator(&self, who: String, order: Order) -> oneshot::Receiver<OperatorReply> {
-        let (ask, reply) = self.inner.borrow_mut().new_ask();
+        let (ask, reply) = self.inner.borrow_mut().new_reply_channel();
         self.handle(Event::Operator { ask, who, order });
         reply
     }
 
-    /// Begins a comparison with what the MDTs list. What came of it is known some time after the last step.
+    /// Starts a reconciliation with an MDT listing. The reply arrives some time after the last step.
     pub fn reconcile(&self, listing: Listing) -> (AskId, oneshot::Receiver<OperatorReply>) {
-        let (ask, reply) = self.inner.borrow_mut().new_ask();
+        let (ask, reply) = self.inner.borrow_mut().new_reply_channel();
         self.reconcile_step(ask, Reconcile::Begin(listing));
         (ask, reply)
     }
 
-    /// Goes on with it.
+    /// Passes the next step of a reconciliation to the core.
     pub fn reconcile_step(&self, ask: AskId, step: Reconcile) {
         self.handle(Event::Reconcile { ask, step });
     }
 
-    /// Looks at the core, for answers that change nothing.
+    /// Runs a read-only query on the core.
     pub fn look<R>(&self, look: impl FnOnce(&Coordinator, Now) -> R) -> R {
         let now = self.clock.now();
         look(&self.inner.borrow().core, now)
     }
 
-    /// What happens from now on. Whoever reads it more slowly than it happens misses some, and is told how much.
+    /// Subscribes to future events. A subscriber that reads too slowly misses events and receives their count
+    /// instead.
     pub fn follow(&self) -> broadcast::Receiver<Happening> {
         let mut inner = self.inner.borrow_mut();
         inner.core.watch(true);
-        inner.followers.get_or_insert_with(|| broadcast::channel(HAPPENED).0).subscribe()
+        inner.followers.get_or_insert_with(|| broadcast::channel(EVENT_BUFFER_CAPACITY).0).subscribe()
     }
 
-    /// When the core wants to be called.
+    /// Returns when the core needs its next tick.
     pub fn next_deadline(&self) -> Option<Instant> {
         let deadline = self.inner.borrow().core.next_deadline()?;
         self.clock.instant(deadline)
     }
 
-    /// Adds a connection and tells the core.
+    /// Registers a connection and notifies the core.
     pub fn connected(&self, connection: Rc<Connection>, peer: String) {
         let conn = connection.id;
         self.inner.borrow_mut().connections.insert(conn, connection);
         self.handle(Event::Connected { conn, peer });
     }
 
-    /// Forgets a connection and tells the core, unless the daemon stops: then movers keep what they have.
+    /// Removes a connection and notifies the core. During shutdown the core is not notified, so that movers
+    /// keep their requests.
     pub fn disconnected(&self, conn: ConnId) {
         {
             let mut inner = self.inner.borrow_mut();
@@ -290,35 +297,35 @@ impl Shell {
         }
     }
 
-    /// Produces the next part of a running answer. Returns whether that was the last.
+    /// Appends the next part of a status response to `out`. Returns whether it was the last part.
     pub fn status_chunk(&self, cursor: StatusCursor, out: &mut Vec<u8>) -> bool {
         let now = self.clock.now();
         self.inner.borrow_mut().core.status_chunk(now, cursor, SLICE, out)
     }
 
-    /// How many peers are connected.
+    /// Returns the number of connected peers.
     pub fn connections(&self) -> usize {
         self.inner.borrow().connections.len()
     }
 
-    /// Whether every peer has been sent everything.
+    /// Returns whether all output has been sent to all peers.
     pub fn all_sent(&self) -> bool {
         self.inner.borrow().connections.values().all(|connection| connection.all_sent())
     }
 
-    /// Another policy holds for everybody who is connected.
+    /// Applies a new access policy to all connected peers.
     pub fn apply(&self, policy: &Arc<Policy>) {
         for connection in self.inner.borrow().connections.values() {
             connection.apply(policy);
         }
     }
 
-    /// Whether peers are no longer read.
+    /// Returns whether [`Shell::stop`] has been called.
     pub fn stopping(&self) -> bool {
         self.stopping.get()
     }
 
-    /// Stops reading peers.
+    /// Stops reading from peers.
     pub fn stop(&self) {
         self.stopping.set(true);
         let inner = self.inner.borrow();
@@ -328,19 +335,19 @@ impl Shell {
         self.stored.notify_waiters();
     }
 
-    /// Hands out the store and the reporting files, to be closed. Events are ignored from now on: a mover would see work
-    /// that no store knows it has.
+    /// Takes the committer and the writer of reporting files, so that they can be closed. Later events are
+    /// ignored, because a mover could otherwise receive a request whose assignment is not stored.
     pub fn take_outputs(&self) -> (Option<Committer>, Option<Reporting>) {
         self.closed.set(true);
         let mut inner = self.inner.borrow_mut();
-        // So that followers are told the end.
+        // Closing the channel notifies the subscribers of the shutdown.
         inner.followers = None;
         (inner.committer.take(), inner.reporting.take())
     }
 }
 
 impl Inner {
-    fn new_ask(&mut self) -> (AskId, oneshot::Receiver<OperatorReply>) {
+    fn new_reply_channel(&mut self) -> (AskId, oneshot::Receiver<OperatorReply>) {
         let (send, reply) = oneshot::channel();
         self.asks += 1;
         let ask = AskId(self.asks);
@@ -348,8 +355,9 @@ impl Inner {
         (ask, reply)
     }
 
-    /// Tells the record and those who follow what happened; nobody collects it when there is nobody left.
-    fn tell_followers(&mut self) {
+    /// Passes completions to the request record and events to the subscribers. Stops collecting events once
+    /// there is no subscriber.
+    fn publish_events(&mut self) {
         if let (Some(record), Some(ended)) = (&self.record, self.core.unrecorded()) {
             record.add(ended);
         }
@@ -360,21 +368,22 @@ impl Inner {
             return;
         }
         for happening in self.core.take_happened() {
-            // It fails when the last of them has just gone.
+            // The send fails if the last subscriber has just disconnected.
             let _ = followers.send(happening);
         }
     }
 
-    /// Takes ends up to the first message that is none, and this one. Returns a message that has to wait.
-    fn hear_bunch(
+    /// Handles consecutive `done` messages and the first message after them. Returns a message that must wait
+    /// for recovery.
+    fn handle_burst(
         &mut self,
         now: Now,
         conn: ConnId,
         first: Said,
         next: &mut impl FnMut() -> Option<Said>,
     ) -> Option<Message> {
-        let mut said = Some(first);
-        while let Some(one) = said {
+        let mut received_input = Some(first);
+        while let Some(one) = received_input {
             let message = match one {
                 Said::Message(message) if self.core.takes_now(&message) => message,
                 Said::Message(message) => return Some(message),
@@ -385,7 +394,7 @@ impl Inner {
             };
             let is_end = matches!(message, Message::Done(_));
             self.core.handle(now, Event::Message { conn, message }, &mut self.effects);
-            said = if is_end { next() } else { None };
+            received_input = if is_end { next() } else { None };
         }
         None
     }

@@ -1,4 +1,4 @@
-//! What follows from a step of the core, sorted to whom it concerns: the store, peers, others.
+//! Routes the effects of a core step to the store, to peers and to the commit gate.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -10,34 +10,35 @@ use coordinatool_hsm_protocol::wire::outbox::Outbox;
 use super::Inner;
 use crate::connection::Connection;
 
-/// Peers that are sent their part within the step that it follows from; the tasks of the others do it, in turn.
-pub(super) const SENT_AT_ONCE: usize = 16;
+/// Maximum number of peers whose output is written within the step that produced it. Other peers' output is
+/// written later by their own tasks.
+pub(super) const MAX_IMMEDIATE_SENDS: usize = 16;
 
-/// Where effects on connections go.
+/// Delivers effects to the outboxes of connections.
 struct Outboxes<'a> {
     connections: &'a BTreeMap<ConnId, Rc<Connection>>,
     waiting: &'a mut BTreeMap<u64, Vec<ConnId>>,
     durable: u64,
-    /// Whose message this all follows from.
+    /// The connection whose message caused these effects.
     asker: Option<ConnId>,
     max_client_buffer: usize,
-    /// How many more peers are sent their part in this step.
+    /// Remaining number of peers that may be written to in this step.
     at_once: usize,
-    /// Whom the last effect went to.
+    /// The recipient of the previous effect.
     to: Option<Addressee<'a>>,
 }
 
 struct Addressee<'a> {
     connection: &'a Connection,
-    /// The last commit that something waits for.
+    /// The latest commit that any of the added output waits for.
     last: u64,
-    /// Something waits for no commit.
+    /// Some of the added output can be sent immediately.
     some_ready: bool,
 }
 
 impl Inner {
-    /// Sends the operations to the store and sorts the effects to whom they concern. The task of `asker` looks for itself
-    /// what it has to send.
+    /// Sends the store operations to the committer and routes all other effects. The task of `asker` sends
+    /// its own output.
     pub(super) fn dispatch(&mut self, max_client_buffer: usize, asker: Option<ConnId>) {
         if self.effects.is_empty() {
             return;
@@ -49,7 +50,7 @@ impl Inner {
             durable: self.gate.durable(),
             asker,
             max_client_buffer,
-            at_once: SENT_AT_ONCE,
+            at_once: MAX_IMMEDIATE_SENDS,
             to: None,
         };
         for effect in self.effects.visible.drain(..) {
@@ -60,13 +61,14 @@ impl Inner {
         peers.finish();
     }
 
-    /// Returns the number that effects have to wait for, 0 for none.
+    /// Commits the pending store operations. Returns the commit number that effects must wait for, or 0 if
+    /// there is none.
     fn begin_commit(&mut self) -> u64 {
         if self.effects.store.is_empty() {
             return 0;
         }
         let Some(committer) = &self.committer else {
-            // Keep the memory.
+            // Clear the vector to keep its allocation.
             self.effects.store.clear();
             return 0;
         };
@@ -101,7 +103,8 @@ impl Peers for Outboxes<'_> {
 }
 
 impl Outboxes<'_> {
-    /// Everything for a peer was added that follows each other.
+    /// Finishes a run of consecutive effects for one peer: enforces the buffer limit, and sends the output or
+    /// registers it as waiting for its commit.
     fn finish(&mut self) {
         let Some(Addressee { connection, last, some_ready }) = self.to.take() else { return };
         let bytes = connection.outbox.borrow().bytes();

@@ -1,4 +1,4 @@
-//! What the shell promises to peers, with a store that answers when the test says so.
+//! Tests of the shell's guarantees to peers. Each test decides when commits become durable.
 
 use std::io::Read;
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -10,7 +10,7 @@ use coordinatool_hsm_protocol::wire::outbox::Next;
 use coordinatool_http::access::Access;
 use lustreapi_sys::Fid;
 
-use super::routing::SENT_AT_ONCE;
+use super::routing::MAX_IMMEDIATE_SENDS;
 use super::*;
 use crate::committer;
 use crate::connection::PeerIdentity;
@@ -22,7 +22,7 @@ fn item() -> ActionItem {
     ActionItem::new(Action::Archive, fid, 1, 1)
 }
 
-/// A connection that the shell knows, and its peer's side.
+/// Registers a connection with the shell, and returns it together with the peer's socket.
 async fn connect(shell: &Shell, number: u64) -> (Rc<Connection>, TcpStream) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let stream = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
@@ -41,7 +41,7 @@ fn shell_with(committer: Option<Committer>) -> Shell {
     Shell::new(core, clock, "lus".into(), committer, None, 1 << 20)
 }
 
-/// What the store's thread reports does not reach the shell: nothing is durable until the test says so.
+/// Returns a committer whose reports are discarded, so that nothing is durable until the test reports it.
 fn silent_store() -> Committer {
     Committer::start(Box::new(coordinatool_hsm_store::NoStore), |_| {}).unwrap()
 }
@@ -51,9 +51,10 @@ fn queue(shell: &Shell, conn: u64) {
     shell.handle(Event::Message { conn: ConnId(conn), message: Message::Queue(queue) });
 }
 
-/// The second peer's request is the first one's, whose commit is not durable: a crash now would lose it for both.
+/// The second peer queues the same request as the first, whose commit is not durable yet. A crash at this
+/// point would lose the request for both.
 #[tokio::test]
-async fn a_duplicate_is_not_acknowledged_before_what_it_repeats_is_durable() {
+async fn duplicate_is_not_acknowledged_before_the_original_is_durable() {
     let shell = shell_with(Some(silent_store()));
     let (first, mut first_peer) = connect(&shell, 1).await;
     let (second, mut second_peer) = connect(&shell, 2).await;
@@ -66,7 +67,7 @@ async fn a_duplicate_is_not_acknowledged_before_what_it_repeats_is_durable() {
     assert_eq!(received(&mut second_peer), "{\"command\": \"queue\", \"skipped\": 1}");
 }
 
-/// What a peer gets that has been sent something.
+/// Reads the output that has been sent to a peer.
 fn received(peer: &mut TcpStream) -> String {
     peer.set_read_timeout(Some(std::time::Duration::from_secs(20))).unwrap();
     let mut buffer = [0; 4096];
@@ -79,20 +80,20 @@ fn hear(shell: &Shell, conn: u64, said: Vec<Said>) -> Option<Message> {
     shell.hear(ConnId(conn), || said.next())
 }
 
-fn mover_says() -> (Message, Message, Message) {
+fn mover_messages() -> (Message, Message, Message) {
     let ehlo = Ehlo { id: Some("m".into()), ..Ehlo::default() };
     let recv = Recv { max_archive: None, max_restore: None, max_remove: None, max_bytes: 1 << 20 };
     let done = Done { cookie: 1, dfid: item().fid, status: 0 };
     (Message::Ehlo(ehlo), Message::Recv(recv), Message::Done(done))
 }
 
-/// Nothing runs between the event and this test's look at the socket: the mover's task has had no turn.
+/// The mover's task never runs in this test, so the shell itself must have written to the socket.
 #[tokio::test]
-async fn a_mover_that_waits_is_sent_its_work_before_the_queuer_its_answer() {
+async fn idle_mover_gets_the_request_before_the_client_gets_its_reply() {
     let shell = shell_with(None);
     let (mover, mut peer) = connect(&shell, 1).await;
     let (queuer, _) = connect(&shell, 2).await;
-    let (ehlo, recv, _) = mover_says();
+    let (ehlo, recv, _) = mover_messages();
     hear(&shell, 1, vec![Said::Message(ehlo), Said::Message(recv)]);
     let queue = Queue { fsname: None, items: Some(vec![item()]), bad_items: 0 };
     hear(&shell, 2, vec![Said::Message(Message::Queue(queue))]);
@@ -102,11 +103,12 @@ async fn a_mover_that_waits_is_sent_its_work_before_the_queuer_its_answer() {
     assert!(!queuer.outbox.borrow().is_empty());
 }
 
-/// One event may be work for very many: whoever else is to be served must not wait until all of it is sent.
+/// One event can dispatch requests to many movers. Other tasks must not have to wait until all of them are
+/// sent.
 #[tokio::test]
 async fn a_step_sends_to_few_and_leaves_the_others_to_their_tasks() {
     let shell = shell_with(None);
-    let count = SENT_AT_ONCE as u32 + 4;
+    let count = MAX_IMMEDIATE_SENDS as u32 + 4;
     let mut movers = Vec::new();
     let mut peers = Vec::new();
     for number in 1..=count {
@@ -134,11 +136,11 @@ async fn a_step_sends_to_few_and_leaves_the_others_to_their_tasks() {
 }
 
 #[tokio::test]
-async fn ends_in_a_bunch_are_one_commit_with_what_follows_them() {
+async fn consecutive_completions_share_one_commit() {
     let shell = shell_with(Some(silent_store()));
     let (_, mut peer) = connect(&shell, 1).await;
     queue(&shell, 1);
-    let (ehlo, recv, done) = mover_says();
+    let (ehlo, recv, done) = mover_messages();
     let before = shell.inner.borrow().gate.last();
     let refusal = Reply::Error { command: "lock", status: 1, error: "no" };
     let other = Message::Done(Done { cookie: 2, dfid: item().fid, status: 0 });
@@ -151,20 +153,20 @@ async fn ends_in_a_bunch_are_one_commit_with_what_follows_them() {
         Said::Message(recv),
     ];
     assert_eq!(hear(&shell, 1, said), None);
-    // One for the assignment, one for the end.
+    // One commit for the assignment and one for the completions.
     assert_eq!(shell.inner.borrow().gate.last(), before + 2);
     shell.store_report(committer::Report::Done { upto: before + 2, failed: Vec::new() });
     let text = received(&mut peer);
     let places = ["queue", "ehlo", "hsm_action_list", "\"done\"", "\"done\"", "lock"];
     let mut rest = &text[..];
     for place in places {
-        let at = rest.find(place).unwrap_or_else(|| panic!("{place} is not where it belongs: {text}"));
+        let at = rest.find(place).unwrap_or_else(|| panic!("{place} is missing or out of order: {text}"));
         rest = &rest[at + place.len()..];
     }
 }
 
 #[tokio::test]
-async fn nothing_is_acknowledged_once_the_store_is_handed_out() {
+async fn nothing_is_acknowledged_after_take_outputs() {
     let shell = shell_with(Some(silent_store()));
     let (peer, _) = connect(&shell, 1).await;
     let _outputs = shell.take_outputs();

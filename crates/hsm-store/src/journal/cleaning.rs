@@ -1,18 +1,19 @@
-//! Cleaning: what still counts in the oldest segment is written again at the end, then the segment is deleted.
+//! Journal cleaning: copies the live records of the oldest segment to the end of the journal, and then
+//! deletes that segment.
 
 use tracing::{error, warn};
 
-use super::free_space::SPARES;
+use super::free_space::SPARE_SEGMENTS;
 use super::index::Location;
-use super::{END_ROOM, Journal};
+use super::{END_RESERVE_BYTES, Journal};
 use crate::record::{FIRST_FRAME, FRAME_HEAD, FrameAt, Kind, frame_len};
 use crate::segments::Segments;
 use crate::{StoreError, record};
 
-/// Bytes that one step of cleaning handles at least and at most.
-pub(super) const CLEAN_STEP: (usize, usize) = (64 << 10, 4 << 20);
+/// Minimum and maximum number of bytes that one cleaning step processes.
+pub(super) const CLEAN_STEP_BYTES: (usize, usize) = (64 << 10, 4 << 20);
 
-/// A segment being cleaned: the oldest one.
+/// Progress of cleaning the oldest segment.
 #[derive(Debug)]
 pub(super) struct Cleaner {
     bytes: Vec<u8>,
@@ -21,11 +22,11 @@ pub(super) struct Cleaner {
 }
 
 impl<S: Segments> Journal<S> {
-    /// One step of cleaning, after everything was synced.
+    /// Runs one cleaning step. All appended frames must have been synced.
     pub(super) fn clean(&mut self) {
-        let budget = (4 * std::mem::take(&mut self.appended)).clamp(CLEAN_STEP.0, CLEAN_STEP.1);
+        let budget = (4 * std::mem::take(&mut self.appended)).clamp(CLEAN_STEP_BYTES.0, CLEAN_STEP_BYTES.1);
         if let Err(error) = self.clean_step(budget) {
-            warn!(store = self.describe(), %error, "cannot clean the oldest segment now");
+            warn!(store = self.describe(), %error, "cannot clean the oldest journal segment; retrying at the next sync");
         }
     }
 
@@ -35,7 +36,7 @@ impl<S: Segments> Journal<S> {
         }
         let Some(mut cleaner) = self.cleaner.take() else { return Ok(()) };
         if cleaner.next == cleaner.frames.len() {
-            // The last step's records have been synced since.
+            // The records copied by the previous step have been synced by now.
             return self.drop_oldest();
         }
         let moved = self.move_records(&mut cleaner, budget);
@@ -51,11 +52,12 @@ impl<S: Segments> Journal<S> {
         let live: u64 = self.segments.iter().map(|s| s.live_bytes).sum();
         let used: u64 = self.segments.iter().map(|s| u64::from(s.size) - FIRST_FRAME as u64).sum();
         let segment = u64::from(self.options.segment_bytes) - FIRST_FRAME as u64;
-        if self.spares.len() < SPARES {
-            // Full: worth it if all that counts certainly needs a segment less, and if there is room to move to. Anything
-            // weaker would move the same records round and round. What ends batches takes a little.
+        if self.spares.len() < SPARE_SEGMENTS {
+            // The disk is full. Clean only if there is space to copy to, and the live records are certain to
+            // fit into one segment fewer. A weaker condition would copy the same records forever. The
+            // estimate allows for the frames that end batches.
             let room = !self.spares.is_empty() || oldest.live_bytes <= self.free() as u64;
-            let lost = self.segments.len() * (END_ROOM + self.longest) + used as usize / 64;
+            let lost = self.segments.len() * (END_RESERVE_BYTES + self.max_frame_bytes) + used as usize / 64;
             return room && used >= live + segment + lost as u64;
         }
         used > 2 * live + 3 * segment
@@ -71,12 +73,12 @@ impl<S: Segments> Journal<S> {
         Ok(Some(Cleaner { bytes, frames, next: 0 }))
     }
 
-    /// Writes again what still counts, about `budget` bytes of it.
+    /// Copies about `budget` bytes of live records to the end of the journal.
     fn move_records(&mut self, cleaner: &mut Cleaner, budget: usize) -> Result<(), StoreError> {
         let Some(oldest) = self.segments.front().copied() else { return Ok(()) };
         let mut done = 0;
         while let Some(frame) = cleaner.frames.get(cleaner.next).filter(|_| done < budget) {
-            // Looking at a record that is dead costs something too.
+            // Skipping a dead record also counts against the budget.
             done += FRAME_HEAD;
             let payload = frame.payload_in(&cleaner.bytes);
             let location = Location::of(oldest.head.id, frame);
@@ -91,8 +93,8 @@ impl<S: Segments> Journal<S> {
                     self.make_spares(1)?;
                     self.rotate()?;
                     if self.free() < frame_len(payload.len()) {
-                        // A record larger than a usual segment.
-                        self.make_room(frame_len(payload.len()), false)?;
+                        // The record is larger than a normal segment.
+                        self.reserve_space(frame_len(payload.len()), false)?;
                     }
                 }
                 let moved = self.push(frame.kind, payload);
@@ -110,12 +112,13 @@ impl<S: Segments> Journal<S> {
     fn drop_oldest(&mut self) -> Result<(), StoreError> {
         let Some(oldest) = self.segments.front().copied() else { return Ok(()) };
         if oldest.live > 0 {
-            // It was good when it was read at start, and is not now.
+            // These records were valid at startup and have been corrupted since.
             error!(
                 store = self.describe(),
                 segment = oldest.head.id,
                 records = oldest.live,
-                "records became unreadable; their requests are still known until the next restart"
+                "journal records have become unreadable; their requests are still in memory, but \
+                     will be lost at the next restart"
             );
         }
         self.disk.remove(oldest.head.id).map_err(self.io("cannot remove a segment"))?;

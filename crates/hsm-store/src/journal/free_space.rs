@@ -1,41 +1,43 @@
-//! Room for what is to be written: segments that are made beforehand, and what is done when the disk is full.
+//! Space management of the journal: preallocates spare segments and handles a full disk.
 
 use std::io;
 
 use tracing::{info, warn};
 
-use super::cleaning::CLEAN_STEP;
-use super::{END_ROOM, Journal, Segment};
+use super::cleaning::CLEAN_STEP_BYTES;
+use super::{END_RESERVE_BYTES, Journal, Segment};
 use crate::StoreError;
 use crate::record::{FIRST_FRAME, Kind, SegmentHead};
 use crate::segments::Segments;
 
-/// Empty segments that are kept ready while new requests are taken.
-pub(super) const SPARES: usize = 2;
-/// Steps of cleaning in which room is looked for at once: what ends meanwhile waits for them.
-const ROOM_STEPS: usize = 8;
+/// Number of empty segments that must exist before new requests are accepted.
+pub(super) const SPARE_SEGMENTS: usize = 2;
+/// Maximum number of cleaning steps per `has_room` call. The limit matters because completions cannot be
+/// written during the call.
+const MAX_CLEAN_STEPS_WHEN_FULL: usize = 8;
 
 impl<S: Segments> Journal<S> {
-    /// Bytes that records may still take in the last segment.
+    /// Returns the number of bytes available for records in the last segment.
     pub(super) fn free(&self) -> usize {
-        self.segments.back().map_or(0, |s| ((s.size - s.end) as usize).saturating_sub(END_ROOM))
+        self.segments.back().map_or(0, |s| ((s.size - s.end) as usize).saturating_sub(END_RESERVE_BYTES))
     }
 
-    pub(super) fn make_room(&mut self, bytes: usize, new_requests: bool) -> Result<(), StoreError> {
+    pub(super) fn reserve_space(&mut self, bytes: usize, new_requests: bool) -> Result<(), StoreError> {
         if new_requests {
-            self.make_spares(SPARES)?;
+            self.make_spares(SPARE_SEGMENTS)?;
         }
         if self.free() >= bytes {
             return Ok(());
         }
-        let size = FIRST_FRAME + bytes + END_ROOM;
+        let size = FIRST_FRAME + bytes + END_RESERVE_BYTES;
         let size = u32::try_from(size).map_err(|_| StoreError::Io {
             store: self.describe(),
-            context: "cannot store so much at once".to_owned(),
+            context: "the batch is too large for one journal segment".to_owned(),
             source: io::ErrorKind::InvalidInput.into(),
         })?;
         while let Some(spare) = self.spares.front().filter(|spare| spare.size < size) {
-            // Its number is lower than that of the larger one to come.
+            // Remove this small spare. Its number is lower than that of the larger segment to be created, so
+            // it could not be used afterwards.
             let id = spare.head.id;
             self.disk.remove(id).map_err(self.io("cannot remove an empty segment"))?;
             self.spares.pop_front();
@@ -47,7 +49,7 @@ impl<S: Segments> Journal<S> {
         self.rotate()
     }
 
-    /// Ends the last segment and goes on in a spare one, which must be there.
+    /// Seals the last segment and switches to a spare segment, which must exist.
     pub(super) fn rotate(&mut self) -> Result<(), StoreError> {
         self.end_segment(Kind::Seal)?;
         debug_assert!(self.pending.is_empty() && !self.spares.is_empty());
@@ -56,19 +58,22 @@ impl<S: Segments> Journal<S> {
         Ok(())
     }
 
-    /// Makes spare segments if there is room; says so once when there is none, and once when there is again.
+    /// Tries to allocate the spare segments. Logs once when that starts to fail, and once when it succeeds
+    /// again.
     pub(super) fn refill(&mut self) {
-        let full = self.make_spares(SPARES).is_err();
+        let full = self.make_spares(SPARE_SEGMENTS).is_err();
         if full != std::mem::replace(&mut self.is_full, full) {
             let store = self.describe();
             if full {
                 let needs = self.options.segment_bytes;
                 warn!(
                     store,
-                    needs, "no room for another segment of so many bytes: new requests cannot be stored"
+                    needs,
+                    "no disk space for another journal segment (`needs` is its size in bytes); new \
+                         requests cannot be stored"
                 );
             } else {
-                info!(store, "there is room again");
+                info!(store, "the journal has free disk space again");
             }
         }
     }
@@ -83,22 +88,23 @@ impl<S: Segments> Journal<S> {
 
     pub(super) fn create(&mut self, size: u32) -> Result<Segment, StoreError> {
         let id = self.next_id;
-        // Neighbouring numbers give unrelated nonces.
+        // Mix the bits, so that consecutive segment numbers get unrelated nonces.
         let nonce = (self.options.seed ^ u64::from(id)).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29);
         let head = SegmentHead { id, nonce };
-        self.disk.create(id, size, &head.encode()).map_err(self.io("cannot make a segment"))?;
+        self.disk.create(id, size, &head.encode()).map_err(self.io("cannot create a segment"))?;
         self.next_id = id.saturating_add(1);
         Ok(Segment { head, size, end: FIRST_FRAME as u32, live: 0, live_bytes: 0 })
     }
-    /// Whether new requests can be stored. Tries to make room where there is none.
+    /// Returns whether new requests can be stored. If the disk is full, first tries to free space by
+    /// cleaning.
     pub fn has_room(&mut self) -> bool {
-        for _ in 0..ROOM_STEPS {
+        for _ in 0..MAX_CLEAN_STEPS_WHEN_FULL {
             self.refill();
             if !self.is_full {
                 return true;
             }
             let idle = self.cleaner.is_none() && !self.wants_cleaning();
-            if idle || self.flush_pending().is_err() || self.clean_step(CLEAN_STEP.1).is_err() {
+            if idle || self.flush_pending().is_err() || self.clean_step(CLEAN_STEP_BYTES.1).is_err() {
                 return false;
             }
         }

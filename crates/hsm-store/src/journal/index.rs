@@ -1,13 +1,15 @@
-//! Where the records of each request are: the memory that the journal needs for each.
+//! The in-memory index that maps each request to the locations of its records. It determines the journal's
+//! memory use per request.
 //!
-//! What is known of a request lies in chunks, so that none of it is moved when there is more, and is found by a sharded hash
-//! index of numbers. Few requests are with a mover at a time, so assignments are beside that.
+//! Entries are stored in fixed-size chunks, so that growth never moves them, and are found through a sharded
+//! hash index of slot numbers. Assignments are kept in a separate map, because few requests are assigned at
+//! any time.
 
 use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_hsm_protocol::index::{Index, Near};
 use rustc_hash::FxHashMap;
 
-/// Where a frame is.
+/// The location and payload length of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Location {
     pub(super) segment: u32,
@@ -16,38 +18,38 @@ pub(super) struct Location {
 }
 
 impl Location {
-    /// Nowhere: no payload is as long.
+    /// Stands for a missing location. No real payload has this length.
     const NONE: Self = Self { segment: 0, offset: 0, payload: u32::MAX };
 }
 
-/// What is known of a request.
+/// The index entry of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Entry {
-    /// Number of its admission: requests are handed out in this order.
+    /// Sequence number in order of arrival. Recovery returns requests in this order.
     pub(super) sequence: u64,
-    /// `None` only while reading, where an assignment may stand before a record that was moved behind it.
+    /// `None` only during recovery, where an assignment can precede a request record that cleaning has moved.
     pub(super) put: Option<Location>,
     pub(super) assign: Option<Location>,
 }
 
-/// The same as it is kept.
+/// The compact form of an entry, without the assignment.
 #[derive(Debug, Clone, Copy)]
-struct Kept {
+struct StoredEntry {
     key: RequestKey,
     sequence: u64,
     put: Location,
 }
 
-const CHUNK: usize = 4096;
+const ENTRIES_PER_CHUNK: usize = 4096;
 
-/// All requests that are stored.
+/// The index of all stored requests.
 #[derive(Debug)]
 pub(super) struct Requests {
     index: Index,
-    chunks: Vec<Vec<Kept>>,
-    /// Numbers below the highest that are not in use.
+    chunks: Vec<Vec<StoredEntry>>,
+    /// Slot numbers that are free for reuse.
     free: Vec<u32>,
-    /// How many numbers were given out.
+    /// Number of slots allocated so far.
     used: u32,
     assigned: FxHashMap<u32, Location>,
 }
@@ -76,16 +78,17 @@ impl Requests {
         Some(self.entry(number, self.assigned.get(&number).copied()))
     }
 
-    /// Notes where a request's record is, and of which admission. Returns where it was.
+    /// Sets the location and sequence number of a request's record. Returns the previous location.
     pub(super) fn set_put(&mut self, key: RequestKey, sequence: u64, put: Location) -> Option<Location> {
         let number = self.number(&key).unwrap_or_else(|| self.add(key));
-        let kept = self.at_mut(number);
-        kept.sequence = sequence;
-        let old = std::mem::replace(&mut kept.put, put);
+        let stored = self.at_mut(number);
+        stored.sequence = sequence;
+        let old = std::mem::replace(&mut stored.put, put);
         (old != Location::NONE).then_some(old)
     }
 
-    /// Makes a request known of which only the assignment was found so far. Returns whether it was not known.
+    /// Adds a placeholder for a request whose assignment was found before its record. Returns `false` if the
+    /// request is already indexed.
     pub(super) fn add_unknown(&mut self, key: RequestKey) -> bool {
         let new = !self.contains(&key);
         if new {
@@ -94,8 +97,8 @@ impl Requests {
         new
     }
 
-    /// Notes where the assignment of a request is, if it has one. Returns where it was, `None` for a request that is not
-    /// known.
+    /// Sets or clears the location of a request's assignment. Returns the previous value, or `None` if the
+    /// request is not indexed.
     pub(super) fn set_assign(
         &mut self,
         key: &RequestKey,
@@ -117,38 +120,38 @@ impl Requests {
     }
 
     fn entry(&self, number: u32, assign: Option<Location>) -> Entry {
-        let kept = self.at(number);
-        let put = (kept.put != Location::NONE).then_some(kept.put);
-        Entry { sequence: kept.sequence, put, assign }
+        let stored = self.at(number);
+        let put = (stored.put != Location::NONE).then_some(stored.put);
+        Entry { sequence: stored.sequence, put, assign }
     }
 
     fn number(&self, key: &RequestKey) -> Option<u32> {
         self.index.find(key.near(), |number| self.at(number).key == *key)
     }
 
-    fn at(&self, number: u32) -> &Kept {
-        &self.chunks[number as usize / CHUNK][number as usize % CHUNK]
+    fn at(&self, number: u32) -> &StoredEntry {
+        &self.chunks[number as usize / ENTRIES_PER_CHUNK][number as usize % ENTRIES_PER_CHUNK]
     }
 
-    fn at_mut(&mut self, number: u32) -> &mut Kept {
-        &mut self.chunks[number as usize / CHUNK][number as usize % CHUNK]
+    fn at_mut(&mut self, number: u32) -> &mut StoredEntry {
+        &mut self.chunks[number as usize / ENTRIES_PER_CHUNK][number as usize % ENTRIES_PER_CHUNK]
     }
 
     fn add(&mut self, key: RequestKey) -> u32 {
-        let kept = Kept { key, sequence: 0, put: Location::NONE };
+        let stored = StoredEntry { key, sequence: 0, put: Location::NONE };
         let number = match self.free.pop() {
             Some(number) => {
-                *self.at_mut(number) = kept;
+                *self.at_mut(number) = stored;
                 number
             }
             None => {
                 let number = self.used;
                 assert!(number < u32::MAX, "more than 4 billion requests");
-                if (number as usize).is_multiple_of(CHUNK) {
-                    self.chunks.push(Vec::with_capacity(CHUNK));
+                if (number as usize).is_multiple_of(ENTRIES_PER_CHUNK) {
+                    self.chunks.push(Vec::with_capacity(ENTRIES_PER_CHUNK));
                 }
                 if let Some(chunk) = self.chunks.last_mut() {
-                    chunk.push(kept);
+                    chunk.push(stored);
                 }
                 self.used += 1;
                 number
@@ -174,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_removed_is_gone_and_its_room_is_used_again() {
+    fn removed_entries_free_their_slots() {
         let mut requests = Requests::new();
         for number in 0..10_000 {
             assert_eq!(requests.set_put(key(number), u64::from(number), location(number * 8)), None);
@@ -198,12 +201,12 @@ mod tests {
             let want = (number % 2 == 1).then_some(u64::from(number));
             assert_eq!(requests.get(&key(number)).map(|entry| entry.sequence), want);
         }
-        // Nothing is left of the assignment of whoever had the place before.
+        // A reused slot must not inherit the assignment of its previous request.
         assert_eq!(requests.get(&key(20_000)).map(|entry| entry.assign), Some(None));
     }
 
     #[test]
-    fn an_assignment_may_come_first_and_each_note_replaces_the_last() {
+    fn assignment_may_precede_put_and_updates_replace_locations() {
         let mut requests = Requests::new();
         assert_eq!(requests.set_assign(&key(1), Some(location(8))), None);
         assert_eq!(requests.get(&key(1)), None);

@@ -1,12 +1,13 @@
-//! The journal of the embedded store: what happened, in order, in segments of fixed size.
+//! The journal of the embedded store: an ordered log of operations in fixed-size segments.
 //!
-//! A record is written once at the end of the newest segment. Of each request the index keeps only where its records are.
-//! Segments are cleaned strictly from the oldest on: what still counts in it is written again at the end, a slice at each
-//! sync, and once that is durable the segment is deleted. As nothing older is left then, a deleted segment's removals are
-//! not missed by anything.
+//! Records are appended to the newest segment, and the in-memory index only keeps the location of each
+//! request's records. Segments are cleaned strictly oldest first. The live records of the oldest segment are
+//! copied to the end of the journal, a few at each sync, and the segment is deleted once the copies are
+//! durable. Its removal records can be discarded safely, because no older segment remains.
 //!
-//! The next segment is always made beforehand, and one more that cleaning needs to go on. When that fails the disk is full:
-//! new requests are refused, and what becomes of the known ones goes into the room that there still is.
+//! Two spare segments are always preallocated: one for new records, and one so that cleaning can make
+//! progress. If that allocation fails, the disk is full. New requests are then rejected, while updates of
+//! stored requests use the remaining space.
 
 mod cleaning;
 mod free_space;
@@ -26,17 +27,16 @@ use super::segments::Segments;
 use super::{StoreError, key_of};
 use crate::record;
 
-/// Room that each segment keeps for the frames that end it.
-const END_ROOM: usize = 4 * FRAME_HEAD;
-/// Unsynced bytes kept in memory; beyond, they are synced without being asked for.
-const PENDING_BYTES: usize = 8 << 20;
+/// Space that each segment reserves for its closing frames.
+const END_RESERVE_BYTES: usize = 4 * FRAME_HEAD;
+/// When more unsynced data than this is buffered, it is synced without waiting for a call to `sync`.
+const MAX_PENDING_BYTES: usize = 8 << 20;
 
-/// What can be chosen.
 #[derive(Debug, Clone, Copy)]
 pub struct JournalOptions {
-    /// Bytes of a segment; more for one that must hold a larger record.
+    /// Size of a segment in bytes. A segment is made larger if a record requires it.
     pub segment_bytes: u32,
-    /// Random bits for the nonces of segments.
+    /// Random seed for the segment nonces.
     pub seed: u64,
 }
 
@@ -54,41 +54,42 @@ impl Location {
 struct Segment {
     head: SegmentHead,
     size: u32,
-    /// Where its frames end.
+    /// Offset just after the last frame.
     end: u32,
-    /// Frames that count, and their bytes.
+    /// Number of live frames. `live_bytes` is their total size.
     live: u32,
     live_bytes: u64,
 }
 
-/// The journal on some disk.
+/// A journal on a real or simulated disk.
 #[derive(Debug)]
 pub struct Journal<S> {
     disk: S,
     options: JournalOptions,
     index: Requests,
-    /// Oldest first; the last one is written to.
+    /// Oldest first. New records go to the last one.
     segments: VecDeque<Segment>,
-    /// Made beforehand, empty, with higher numbers than all others, in their order.
+    /// Preallocated empty segments in ascending order. Their numbers are higher than those of all used
+    /// segments.
     spares: VecDeque<Segment>,
-    /// Frames of the last segment that are not durable yet, up to its end.
+    /// The unsynced frames at the end of the last segment.
     pending: Vec<u8>,
     next_sequence: u64,
     next_id: u32,
     cleaner: Option<Cleaner>,
-    /// Bytes appended since the last step of cleaning.
+    /// Bytes appended since the last cleaning step.
     appended: usize,
-    /// The longest frame of a record that was seen: so much may be lost at the end of a segment.
-    longest: usize,
-    /// Whether the want of room was logged.
+    /// Size of the largest record frame seen. Up to this much space can be wasted at the end of a segment.
+    max_frame_bytes: usize,
+    /// The last attempt to allocate the spare segments failed, and this was logged.
     is_full: bool,
     payload: Vec<u8>,
 }
 
 impl<S: Segments> Journal<S> {
-    /// A journal that has not been read yet: [`Journal::recover`] comes first.
+    /// Creates a journal. Call [`Journal::recover`] before using it.
     pub fn new(disk: S, options: JournalOptions) -> Self {
-        let least = (FIRST_FRAME + END_ROOM + 256) as u32;
+        let least = (FIRST_FRAME + END_RESERVE_BYTES + 256) as u32;
         let options = JournalOptions { segment_bytes: options.segment_bytes.max(least), ..options };
         Self {
             disk,
@@ -101,43 +102,42 @@ impl<S: Segments> Journal<S> {
             next_id: 1,
             cleaner: None,
             appended: 0,
-            longest: 0,
+            max_frame_bytes: 0,
             is_full: false,
             payload: Vec::new(),
         }
     }
 
-    /// The disk below.
+    /// Returns the underlying disk.
     pub fn disk(&self) -> &S {
         &self.disk
     }
 
-    /// The disk below, to inject faults.
+    /// Returns the underlying disk, for fault injection.
     pub fn disk_mut(&mut self) -> &mut S {
         &mut self.disk
     }
 
-    /// Takes the disk out.
+    /// Returns the underlying disk without flushing.
     pub fn into_disk(self) -> S {
         self.disk
     }
 
-    /// Requests that are stored.
+    /// Returns the number of stored requests.
     pub fn len(&self) -> usize {
         self.index.len()
     }
 
-    /// Whether no request is stored.
     pub fn is_empty(&self) -> bool {
         self.index.len() == 0
     }
 
-    /// Whether a request is stored, or will be by the next sync.
+    /// Returns whether a request is stored, including one that is not synced yet.
     pub fn holds(&self, key: &RequestKey) -> bool {
         self.index.contains(key)
     }
 
-    /// For logs.
+    /// Returns a description for log messages.
     pub fn describe(&self) -> String {
         format!("embedded store {}", self.disk.describe())
     }
@@ -145,16 +145,16 @@ impl<S: Segments> Journal<S> {
     fn io(&self, context: &str) -> impl FnOnce(io::Error) -> StoreError + use<S> {
         let store = self.describe();
         let context = context.to_owned();
-        move |source| StoreError::of_system(store, context, source)
+        move |source| StoreError::from_io(store, context, source)
     }
 
-    // The index and what counts in each segment.
+    // Maintenance of the index and of each segment's live counts.
 
     fn account(&mut self, location: &Location, alive: bool) {
         let Ok(at) = self.segments.binary_search_by_key(&location.segment, |s| s.head.id) else { return };
         let segment = &mut self.segments[at];
         if alive {
-            self.longest = self.longest.max(location.bytes() as usize);
+            self.max_frame_bytes = self.max_frame_bytes.max(location.bytes() as usize);
             segment.live += 1;
             segment.live_bytes += location.bytes();
         } else {
@@ -189,8 +189,8 @@ impl<S: Segments> Journal<S> {
 
     // Appending.
 
-    /// Takes operations, all or none. What concerns a request that is not stored (it was refused for want of room) is
-    /// passed over.
+    /// Appends all of the operations or none of them. Operations on a request that is not stored, because it
+    /// was rejected for lack of space, are skipped.
     pub fn append(&mut self, ops: &[StoreOp]) -> Result<(), StoreError> {
         let new_requests = ops.iter().any(|op| matches!(op, StoreOp::Put(_)));
         let mut needed = 0;
@@ -198,7 +198,7 @@ impl<S: Segments> Journal<S> {
             let key = key_of(op);
             let payload = record::payload_len(op);
             if payload > record::MAX_PAYLOAD {
-                let reason = format!("its record of {payload} bytes is too long");
+                let reason = format!("its record of {payload} bytes exceeds the maximum record size");
                 return Err(StoreError::Unstorable { store: self.describe(), key, reason });
             }
             if new_requests || self.index.contains(&key) {
@@ -208,13 +208,13 @@ impl<S: Segments> Journal<S> {
         if needed == 0 {
             return Ok(());
         }
-        self.make_room(needed, new_requests)?;
+        self.reserve_space(needed, new_requests)?;
         for op in ops {
             self.write_op(op);
         }
         self.appended += needed;
-        if self.pending.len() > PENDING_BYTES {
-            // The operations are taken all the same: a later sync tries again.
+        if self.pending.len() > MAX_PENDING_BYTES {
+            // The append has succeeded even if this flush fails. The next sync retries it.
             let _ = self.flush(Kind::Commit);
         }
         Ok(())
@@ -244,18 +244,20 @@ impl<S: Segments> Journal<S> {
         }
     }
 
-    /// Appends a frame to the last segment, for which there must be room.
+    /// Appends a frame to the last segment. The caller must have reserved the space.
     fn push(&mut self, kind: Kind, payload: &[u8]) -> Location {
-        let Some(segment) = self.segments.back_mut() else { unreachable!("room was made before") };
+        let Some(segment) = self.segments.back_mut() else {
+            unreachable!("the caller must have reserved a segment")
+        };
         let offset = segment.end;
         record::push_frame(&segment.head, offset, kind, payload, &mut self.pending);
         segment.end += frame_len(payload.len()) as u32;
-        assert!(segment.end <= segment.size, "room was made before");
+        assert!(segment.end <= segment.size, "the caller must have reserved space for the frame");
         Location { segment: segment.head.id, offset, payload: payload.len() as u32 }
     }
 
-    /// Makes everything appended so far durable. After a failure everything is still there, and is written again by the
-    /// next call: nothing is assumed of what a failed sync left on the disk.
+    /// Makes all appended operations durable. After a failure they stay buffered and the next call writes
+    /// them again, because a failed sync leaves the disk contents unknown.
     pub fn sync(&mut self) -> Result<(), StoreError> {
         self.flush_pending()?;
         self.clean();
@@ -285,12 +287,12 @@ impl<S: Segments> Journal<S> {
         if self.pending.is_empty() { Ok(()) } else { self.flush(Kind::Commit) }
     }
 
-    /// Makes everything durable and notes a clean stop.
+    /// Syncs all operations and records a clean shutdown.
     pub fn close(&mut self) -> Result<(), StoreError> {
         self.end_segment(Kind::CleanStop)
     }
 
-    /// Flushes with this frame at the end, if the last segment has room for one.
+    /// Flushes the pending frames followed by an `end` frame, if the last segment has space for it.
     fn end_segment(&mut self, end: Kind) -> Result<(), StoreError> {
         let has_room = self.segments.back().is_some_and(|s| (s.size - s.end) as usize >= FRAME_HEAD);
         if has_room { self.flush(end) } else { Ok(()) }

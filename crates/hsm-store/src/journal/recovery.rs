@@ -1,44 +1,45 @@
-//! Reading a journal at start: each segment's frames in order, then the requests that have not ended.
+//! Recovers the journal at startup: replays the frames of all segments in order, and then returns the
+//! unfinished requests.
 
 use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
 use coordinatool_hsm_protocol::store_op::StoreOp;
 use tracing::{error, info};
 
-use super::free_space::SPARES;
+use super::free_space::SPARE_SEGMENTS;
 use super::index::Location;
 use super::{Journal, Segment};
 use crate::record::{FIRST_FRAME, FRAME_HEAD, FrameAt, HeadFound, Kind, Record, SegmentHead};
 use crate::segments::Segments;
 use crate::{Recovery, StoreError, record};
 
-/// Bytes read at once when requests are handed out at start.
-const WINDOW: usize = 256 << 10;
+/// Read size used when loading the recovered requests.
+const READ_AHEAD_BYTES: usize = 256 << 10;
 
-/// What reading found so far.
+/// State collected while replaying the segments.
 #[derive(Default)]
 struct Replay {
-    /// All admissions seen, those of ended requests among them.
+    /// Sequence number and location of every `Put` record, including those of completed requests.
     puts: Vec<(u64, Location)>,
-    /// Requests of which an assignment came first.
+    /// Requests whose assignment was found before their record.
     orphans: Vec<RequestKey>,
-    /// Of each segment: what is behind its frames.
-    rests: Vec<Rest>,
-    /// The last frame of all.
+    /// The state of each segment after its last valid frame.
+    tails: Vec<Tail>,
+    /// Kind of the last frame in the journal.
     last: Option<Kind>,
 }
 
-/// What is behind the frames of a segment.
+/// The content of a segment after its last valid frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Rest {
+enum Tail {
     /// Zeros only.
     Empty,
-    /// A write that a crash cut.
+    /// A write that was torn by a crash.
     Unfinished,
-    /// Nobody knows: a part of the segment cannot be read.
+    /// Unknown, because part of the segment cannot be read.
     Unreadable,
 }
 
-/// Bytes read ahead.
+/// A read-ahead buffer.
 #[derive(Default)]
 struct Window {
     segment: u32,
@@ -57,7 +58,7 @@ impl Window {
 }
 
 impl<S: Segments> Journal<S> {
-    /// Reads everything and hands out the requests that have not ended, in the order of their admission.
+    /// Reads all segments and passes the unfinished requests to `found`, in order of arrival.
     pub fn recover(
         &mut self,
         found: &mut dyn FnMut(ActionItem, Option<String>),
@@ -70,22 +71,22 @@ impl<S: Segments> Journal<S> {
             self.replay(id, &mut replay, &mut recovery)?;
         }
         for key in &replay.orphans {
-            // The request itself was in a damaged place.
+            // Drop an assignment whose request record was lost to corruption.
             if self.index.get(key).is_some_and(|entry| entry.put.is_none()) {
                 self.forget(key);
             }
         }
-        self.settle_segments(&replay.rests)?;
+        self.select_active_segment(&replay.tails)?;
         replay.puts.sort_unstable();
-        self.hand_out(&replay.puts, &mut recovery, found)?;
+        self.deliver_requests(&replay.puts, &mut recovery, found)?;
         let store = self.describe();
         let clean_stop = replay.last.is_none_or(|kind| kind == Kind::CleanStop);
-        info!(store, requests = recovery.requests, clean_stop, "journal read");
+        info!(store, requests = recovery.requests, clean_stop, "journal recovered");
         self.refill();
         Ok(recovery)
     }
 
-    /// Reads one segment.
+    /// Replays one segment into the index.
     fn replay(&mut self, id: u32, replay: &mut Replay, recovery: &mut Recovery) -> Result<(), StoreError> {
         let (bytes, readable) = self.read_segment(id)?;
         let head = match SegmentHead::decode(id, &bytes) {
@@ -94,8 +95,8 @@ impl<S: Segments> Journal<S> {
                 return Err(StoreError::Incompatible {
                     store: self.describe(),
                     reason: format!(
-                        "segment {id} has version {version}, this program knows up to {}; use the newer program, or \
-                         move the directory away",
+                        "segment {id} has version {version}, but this program supports only \
+                             versions up to {}; use the newer program, or move the directory away",
                         record::VERSION
                     ),
                 });
@@ -113,29 +114,35 @@ impl<S: Segments> Journal<S> {
         }
         let size = bytes.len() as u32;
         self.segments.push_back(Segment { head, size, end: scan.end as u32, live: 0, live_bytes: 0 });
-        replay.rests.push(match (readable, scan.clean_rest) {
-            (false, _) => Rest::Unreadable,
-            (true, false) => Rest::Unfinished,
-            (true, true) => Rest::Empty,
+        replay.tails.push(match (readable, scan.clean_rest) {
+            (false, _) => Tail::Unreadable,
+            (true, false) => Tail::Unfinished,
+            (true, true) => Tail::Empty,
         });
         for frame in &scan.frames {
             self.apply(id, frame, frame.payload_in(&bytes), replay);
             replay.last = Some(frame.kind);
         }
         if !scan.clean_rest {
-            info!(store = self.describe(), id, at = scan.end, "an unfinished write ends this segment");
+            info!(
+                store = self.describe(),
+                id,
+                at = scan.end,
+                "ignoring an incomplete write at the end of this journal segment"
+            );
         }
         Ok(())
     }
 
-    /// Brings the index up to date with one frame that was read.
+    /// Applies one replayed frame to the index.
     fn apply(&mut self, id: u32, frame: &FrameAt, payload: &[u8], replay: &mut Replay) {
         let Some(key) = record::key_of(payload) else { return };
         let location = Location::of(id, frame);
         match frame.kind {
             Kind::Put => {
                 let Some(sequence) = record::sequence_of(payload) else { return };
-                // A new admission starts anew; otherwise the record was only moved, or replaced.
+                // A different sequence number means a new request with the same key. Otherwise the record was
+                // only moved or updated.
                 if self.index.get(&key).is_some_and(|e| e.put.is_some() && e.sequence != sequence) {
                     self.forget(&key);
                 }
@@ -155,7 +162,8 @@ impl<S: Segments> Journal<S> {
         }
     }
 
-    /// Keeps a damaged piece and reports it, once. Returns whether it is kept.
+    /// Saves damaged data to a quarantine file, and reports it unless an earlier run already did. Returns
+    /// whether the data is saved.
     pub(super) fn set_aside(
         &mut self,
         id: u32,
@@ -165,50 +173,53 @@ impl<S: Segments> Journal<S> {
     ) -> bool {
         let name = format!("quarantine-{id:08x}-{offset:08x}");
         let end = offset + bytes.len();
-        let what = if offset == 0 { "its head is damaged" } else { "a record is damaged" };
-        let place = format!("segment {id}, bytes {offset} to {end}: {what}");
+        let defect = if offset == 0 { "the segment header is damaged" } else { "a record is damaged" };
+        let place = format!("segment {id}, bytes {offset} to {end}: {defect}");
         let (report, kept) = match self.disk.quarantine(&name, bytes) {
             Ok(false) => return true,
-            Ok(true) => (format!("{place}; kept in {name}"), true),
-            Err(error) => (format!("{place}; cannot be kept: {error}"), false),
+            Ok(true) => (format!("{place}; saved as {name}"), true),
+            Err(error) => (format!("{place}; cannot save a copy: {error}"), false),
         };
         error!(store = self.describe(), "{report}");
         recovery.quarantined.push(report);
         kept
     }
 
-    /// Decides which segment is written to next: the last one with frames, unless something is left behind them, which
-    /// must never be taken for written later. `rests` says so of each segment.
-    fn settle_segments(&mut self, rests: &[Rest]) -> Result<(), StoreError> {
+    /// Selects the segment for new records. This is the last segment with frames, unless leftover data
+    /// follows those frames: that data must never be mistaken for frames written later. `tails` has this
+    /// state for each segment.
+    fn select_active_segment(&mut self, tails: &[Tail]) -> Result<(), StoreError> {
         while self.segments.back().is_some_and(|s| s.end as usize == FIRST_FRAME)
-            && rests.get(self.segments.len() - 1) == Some(&Rest::Empty)
+            && tails.get(self.segments.len() - 1) == Some(&Tail::Empty)
         {
             self.spares.extend(self.segments.pop_back());
         }
         self.spares.make_contiguous().reverse();
-        let rest = self.segments.len().checked_sub(1).and_then(|last| rests.get(last));
-        if rest == Some(&Rest::Empty) {
+        let tail = self.segments.len().checked_sub(1).and_then(|last| tails.get(last));
+        if tail == Some(&Tail::Empty) {
             return Ok(());
         }
-        match self.make_spares(SPARES + 1) {
+        match self.make_spares(SPARE_SEGMENTS + 1) {
             Ok(()) | Err(StoreError::Full { .. }) => {}
             Err(error) => return Err(error),
         }
-        // Where there is no room for another one, none is given up for a write that was cut.
-        if self.spares.len() <= SPARES && rest == Some(&Rest::Unfinished) && self.wipe_rest().is_ok() {
+        // If there is no space for another segment, erase the torn write instead of using up a spare.
+        if self.spares.len() <= SPARE_SEGMENTS && tail == Some(&Tail::Unfinished) && self.zero_tail().is_ok()
+        {
             return Ok(());
         }
         match self.spares.pop_front() {
             Some(spare) => self.segments.push_back(spare),
-            // Nothing can be written until there is room.
+            // Mark the last segment as full. Nothing can be written until space is freed.
             None => self.segments.back_mut().into_iter().for_each(|last| last.size = last.end),
         }
         Ok(())
     }
 
-    /// Makes the last segment as if nothing had ever been behind its frames. None of that counts now, nor does any part of it
-    /// if this is cut: what is there begins with something that is no frame, and ends no batch.
-    fn wipe_rest(&mut self) -> Result<(), StoreError> {
+    /// Overwrites everything after the last segment's valid frames with zeros. A crash during this is safe:
+    /// the remaining data still starts with an invalid frame and contains no end of batch, so recovery
+    /// ignores it.
+    fn zero_tail(&mut self) -> Result<(), StoreError> {
         let Some(last) = self.segments.back().copied() else { return Ok(()) };
         let zeros = vec![0; (last.size - last.end) as usize];
         let id = last.head.id;
@@ -216,7 +227,7 @@ impl<S: Segments> Journal<S> {
         wiped.map_err(self.io(&format!("cannot write segment {id}")))
     }
 
-    fn hand_out(
+    fn deliver_requests(
         &mut self,
         puts: &[(u64, Location)],
         recovery: &mut Recovery,
@@ -252,15 +263,16 @@ impl<S: Segments> Journal<S> {
         Ok(())
     }
 
-    /// The payload at a location; empty if the segment ends before it does.
+    /// Returns the payload at `location`, or an empty slice if the segment is too short.
     fn fetch<'w>(&mut self, location: &Location, window: &'w mut Window) -> Result<&'w [u8], StoreError> {
         let len = FRAME_HEAD + location.payload as usize;
         if window.get(location, len).is_none() {
             let context = format!("cannot read segment {}", location.segment);
-            window.bytes = vec![0; len.max(WINDOW)];
+            window.bytes = vec![0; len.max(READ_AHEAD_BYTES)];
             let mut read = self.disk.read(location.segment, location.offset, &mut window.bytes);
             if read.is_err() {
-                // Something behind it may be on a bad sector: the frame itself could be read before.
+                // The read-ahead may have hit a bad sector. The frame itself was readable during replay, so
+                // retry with only the frame.
                 window.bytes.truncate(len);
                 read = self.disk.read(location.segment, location.offset, &mut window.bytes);
             }
@@ -271,18 +283,20 @@ impl<S: Segments> Journal<S> {
         Ok(window.get(location, len).and_then(|frame| frame.get(FRAME_HEAD..)).unwrap_or_default())
     }
 
-    /// All bytes of a segment, and whether all could be read. Those that could not are zero, so that what they held is
-    /// found damaged and the rest is not lost with it.
+    /// Reads a whole segment, and returns whether all of it was readable. Unreadable pages are returned as
+    /// zeros, so that their records count as damaged and the other records survive.
     pub(super) fn read_segment(&mut self, id: u32) -> Result<(Vec<u8>, bool), StoreError> {
         const PAGE: usize = 4096;
-        let size = self.disk.size(id).map_err(self.io(&format!("cannot look at segment {id}")))?;
+        let size = self.disk.size(id).map_err(self.io(&format!("cannot get the size of segment {id}")))?;
         let mut bytes = vec![0; size as usize];
         match self.disk.read(id, 0, &mut bytes) {
             Ok(count) => {
                 bytes.truncate(count);
                 return Ok((bytes, true));
             }
-            Err(error) => error!(store = self.describe(), id, %error, "a segment cannot be read as a whole"),
+            Err(error) => {
+                error!(store = self.describe(), id, %error, "cannot read a journal segment; retrying page by page")
+            }
         }
         for (i, page) in bytes.chunks_mut(PAGE).enumerate() {
             if self.disk.read(id, (i * PAGE) as u32, page).is_err() {

@@ -1,3 +1,5 @@
+//! Tests of the journal's on-disk format.
+
 use super::*;
 
 fn item(data: &[u8]) -> ActionItem {
@@ -28,7 +30,7 @@ fn ops() -> Vec<StoreOp> {
 }
 
 #[test]
-fn records_round_trip_and_no_cut_one_is_taken() {
+fn records_round_trip_and_truncated_ones_are_rejected() {
     for op in ops() {
         let mut payload = Vec::new();
         let kind = push_payload(&op, 77, &mut payload);
@@ -41,7 +43,7 @@ fn records_round_trip_and_no_cut_one_is_taken() {
         }
         for cut in 0..payload.len() {
             let short = decode(kind, &payload[..cut]);
-            // A mover's id is all that may be shorter.
+            // Only an assignment can be truncated and still decode, because the mover id has no length field.
             assert_eq!(
                 short.is_ok(),
                 kind == Kind::Assign && (cut == 24 || cut == 25),
@@ -74,7 +76,8 @@ fn heads_survive_one_damaged_copy() {
     assert_eq!(SegmentHead::decode(5, &newer), HeadFound::Newer(2));
 }
 
-/// A segment with all records, each batch ended, and room behind.
+/// Builds a segment with one batch for each kind of record, followed by free space. Also returns the end of
+/// the frames.
 fn segment(head: &SegmentHead) -> (Vec<u8>, usize) {
     let mut bytes = head.encode();
     for op in ops() {
@@ -103,7 +106,7 @@ fn a_damaged_byte_costs_at_most_one_frame() {
         let found = scan(&head, &bad);
         let lost = whole.frames.iter().filter(|f| !found.frames.contains(f)).count();
         assert!(lost <= 1 && found.frames.len() + lost == 8, "byte {at}: {found:?}");
-        // All but the last frame were followed by the end of a batch.
+        // Damage is reported for every frame except the last, which no end of batch follows.
         let in_last = at >= whole.frames[7].offset as usize;
         assert_eq!(found.damaged.len(), usize::from(lost == 1 && !in_last), "byte {at}");
     }
@@ -120,18 +123,18 @@ fn an_unfinished_write_ends_the_segment() {
         let found = scan(&head, &torn);
         assert!(found.damaged.is_empty(), "cut at {cut}");
         assert!(whole.frames.starts_with(&found.frames), "cut at {cut}");
-        // Zeros at the end of a payload may be missing and equal what was there.
+        // A frame survives the cut if the bytes that were cut off were zeros anyway.
         assert!(found.frames.iter().all(|f| torn[..f.end()] == bytes[..f.end()]));
     }
 }
 
-/// `hai_data` that looks like frames, inside of a damaged record.
+/// A damaged record contains `hai_data` that looks like frames.
 #[test]
 fn data_is_never_taken_for_a_frame() {
     let head = SegmentHead { id: 1, nonce: 2 };
     let mut fake = Vec::new();
     for offset in (FIRST_FRAME as u32..FIRST_FRAME as u32 + 512).step_by(8) {
-        // The attacker knows all but the nonce.
+        // The attacker knows everything except the nonce.
         push_frame(&SegmentHead { id: 1, nonce: 3 }, offset, Kind::Commit, b"", &mut fake);
     }
     let mut payload = Vec::new();
@@ -144,7 +147,7 @@ fn data_is_never_taken_for_a_frame() {
         let mut bad = bytes.clone();
         bad[damaged] ^= 0xff;
         let found = scan(&head, &bad);
-        assert_eq!(found.frames.len(), 1, "only the real end of the batch");
+        assert_eq!(found.frames.len(), 1, "only the real commit frame may be found");
         assert_eq!(found.damaged, [(FIRST_FRAME, at as usize)]);
     }
 }

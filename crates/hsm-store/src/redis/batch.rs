@@ -1,4 +1,4 @@
-//! What operations of the coordinator change in the hashes.
+//! Translates store operations into changes of the redis hashes.
 
 use std::collections::VecDeque;
 
@@ -12,35 +12,37 @@ use super::names::Hash as Table;
 use super::values::Place;
 use crate::redis::values;
 
-/// Where requests are that are not in the usual place, and assignments of which C could not read the mover.
+/// Tracks the requests that are not stored in their default place, and the assignments whose mover id the C
+/// coordinatool cannot read.
 ///
-/// It is changed as transactions are put together. What redis does not confirm is put together again: from where it was then.
+/// It is updated while transactions are built. An undo log restores the confirmed state, so that unconfirmed
+/// transactions can be rebuilt.
 #[derive(Debug, Default)]
 pub struct Places {
     unusual: FxHashMap<RequestKey, Place>,
     own: u64,
     odd_movers: FxHashSet<RequestKey>,
-    /// What is not confirmed, as it was before, oldest first.
-    before: VecDeque<Before>,
-    /// How much of it was confirmed, ever.
+    /// Undo log of the unconfirmed changes, oldest first.
+    before: VecDeque<UndoEntry>,
+    /// Total number of undo log entries confirmed so far.
     confirmed: u64,
 }
 
-/// How something was.
+/// An undo log entry: the value before a change.
 #[derive(Debug)]
-enum Before {
+enum UndoEntry {
     Place(RequestKey, Option<Place>),
     OddMover(RequestKey, bool),
 }
 
 impl Places {
-    /// Where a request is.
+    /// Returns where a request is stored.
     pub fn of(&self, key: &RequestKey) -> Place {
         let unusual = if self.unusual.is_empty() { None } else { self.unusual.get(key) };
         unusual.copied().unwrap_or(Place::usual(key))
     }
 
-    /// Notes where a request is from now on; returns where it was.
+    /// Records where a request is stored, and returns its previous place.
     pub fn set(&mut self, key: RequestKey, place: Place) -> Place {
         let old = self.change(key, (place != Place::usual(&key)).then_some(place));
         old.unwrap_or(Place::usual(&key))
@@ -52,7 +54,7 @@ impl Places {
         }
         let old = self.replace(key, place);
         if old != place {
-            self.before.push_back(Before::Place(key, old));
+            self.before.push_back(UndoEntry::Place(key, old));
         }
         old
     }
@@ -67,51 +69,52 @@ impl Places {
         old
     }
 
-    /// Notes that the mover of a request is kept apart.
+    /// Records that a request's assignment is in the separate hash, because the C coordinatool cannot read
+    /// its mover id.
     pub fn set_odd_mover(&mut self, key: RequestKey) {
         if self.odd_movers.insert(key) {
-            self.before.push_back(Before::OddMover(key, false));
+            self.before.push_back(UndoEntry::OddMover(key, false));
         }
     }
 
-    /// Notes that it is not any more. Returns whether it was.
+    /// Reverts [`Places::set_odd_mover`]. Returns whether the mark was set.
     fn forget_odd_mover(&mut self, key: &RequestKey) -> bool {
         let was = !self.odd_movers.is_empty() && self.odd_movers.remove(key);
         if was {
-            self.before.push_back(Before::OddMover(*key, true));
+            self.before.push_back(UndoEntry::OddMover(*key, true));
         }
         was
     }
 
-    /// A moment, for [`Places::confirm`].
+    /// Returns the current position in the undo log, for [`Places::confirm`].
     pub fn now(&self) -> u64 {
         self.confirmed + self.before.len() as u64
     }
 
-    /// What was noted until that moment is so in redis.
+    /// Discards the undo log up to position `until`, because redis has confirmed those changes.
     pub fn confirm(&mut self, until: u64) {
         let count = until.saturating_sub(self.confirmed).min(self.before.len() as u64);
         self.before.drain(..count as usize);
         self.confirmed += count;
     }
 
-    /// What was not confirmed may not be so: back to what was.
+    /// Rolls back all unconfirmed changes.
     pub fn take_back(&mut self) {
         while let Some(before) = self.before.pop_back() {
             match before {
-                Before::Place(key, place) => drop(self.replace(key, place)),
-                Before::OddMover(key, true) => drop(self.odd_movers.insert(key)),
-                Before::OddMover(key, false) => drop(self.odd_movers.remove(&key)),
+                UndoEntry::Place(key, place) => drop(self.replace(key, place)),
+                UndoEntry::OddMover(key, true) => drop(self.odd_movers.insert(key)),
+                UndoEntry::OddMover(key, false) => drop(self.odd_movers.remove(&key)),
             }
         }
     }
 
-    /// How many requests C would not see.
+    /// Returns the number of requests that the C coordinatool would not recover.
     pub fn own(&self) -> u64 {
         self.own
     }
 
-    /// Forgets everything.
+    /// Removes all entries.
     pub fn clear(&mut self) {
         *self = Self { confirmed: self.now(), ..Self::default() };
     }
@@ -127,14 +130,14 @@ impl Batch {
         self.set(hash, name, |out| out.extend_from_slice(text.as_bytes()));
     }
 
-    /// Removes a request from a place, with its assignment.
+    /// Removes a request and its assignment from the hashes of `place`.
     fn remove_request(&mut self, place: Place, key: &RequestKey) {
         let (requests, assigned) = place.hashes();
         self.remove(requests, name_of(place, key));
         self.remove(assigned, name_of(place, key));
     }
 
-    /// Adds an operation.
+    /// Adds the hash changes for one operation.
     pub fn add(&mut self, op: &StoreOp, places: &mut Places) {
         match op {
             StoreOp::Put(item) => self.put(item, places),
@@ -198,12 +201,13 @@ mod tests {
     use super::*;
     use crate::samples::{assign, item, put, remove, unassign};
 
-    /// Without an archive id: C could not read it.
+    /// Stores a request without an archive id, which the C coordinatool cannot read.
     fn put_odd(cookie: u64) -> StoreOp {
         StoreOp::Put(ActionItem { archive_id: 0, ..item(cookie) })
     }
 
-    /// The commands as words, values cut to a few letters and fields to their cookie.
+    /// Returns the redis commands for `ops` as text. Request values are shortened to `JSON`, and fields to
+    /// their cookie.
     fn commands(ops: &[StoreOp], places: &mut Places) -> Vec<String> {
         let names = Names::new("n");
         let mut batch = Batch::new(|hash| names.hash(hash));
@@ -250,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_change_of_each_field_is_one_of_few_commands() {
+    fn changes_are_merged_into_few_commands_and_the_last_wins() {
         let mut places = Places::default();
         let ops = [put(1), put(2), assign(1, "m"), assign(2, "m"), unassign(2), remove(3), put(4), remove(4)];
         let want = [
@@ -281,12 +285,12 @@ mod tests {
     }
 
     #[test]
-    fn what_c_cannot_read_goes_where_c_does_not_look() {
+    fn requests_unreadable_by_c_use_separate_hashes() {
         let mut places = Places::default();
         assert_eq!(
             commands(&[put_odd(5)], &mut places)[0],
             "HDEL n_requests 5",
-            "an earlier one that C could read"
+            "an earlier copy in the shared hash must be deleted"
         );
         assert_eq!(places.own(), 1);
         assert_eq!(commands(&[assign(5, "m")], &mut places), ["HSET n_rs_assigned 5 m"]);
@@ -312,7 +316,7 @@ mod tests {
     fn a_moved_data_fid_is_found_again() {
         let mut places = Places::default();
         let moved = ActionItem { dfid: Fid::new(9, 9, 9), ..item(1) };
-        // Not where C would look for it: an earlier one may be there.
+        // The request is stored under its data FID, so an earlier copy under its FID must be deleted.
         let want = ["HSET n_requests 1moved JSON", "HDEL n_requests 1", "HDEL n_assigned 1"];
         assert_eq!(commands(&[StoreOp::Put(moved)], &mut places), want);
         assert_eq!(commands(&[remove(1)], &mut places), ["HDEL n_requests 1moved", "HDEL n_assigned 1moved"]);
@@ -320,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn what_redis_did_not_confirm_is_put_together_again_from_where_it_was() {
+    fn unconfirmed_changes_are_rolled_back_and_rebuilt() {
         let mut places = Places::default();
         let moved = || StoreOp::Put(ActionItem { dfid: Fid::new(9, 9, 9), ..item(1) });
         commands(&[moved(), put(2), put_odd(3), assign(2, "m\x001")], &mut places);
@@ -331,7 +335,7 @@ mod tests {
         assert_eq!(places.own(), 1);
         assert_eq!(commands(&ops, &mut places), first);
         places.take_back();
-        // What is confirmed is not taken back.
+        // Confirmed changes are not rolled back.
         let gone = ["HDEL n_requests 1moved", "HDEL n_assigned 1moved"];
         assert_eq!(commands(&ops[..1], &mut places), gone);
         places.confirm(places.now());

@@ -1,8 +1,8 @@
-//! From when redis does not have everything until it has.
+//! Brings redis up to date after an outage or data loss.
 //!
-//! What it lacks is in the spill. A server that comes back as we left it gets the spill's changes in order. One that lost
-//! something, or was never to be relied on, is written anew: the spill gets a snapshot of all requests, which is put
-//! together in keys beside the real ones and takes their place in one transaction.
+//! The missing changes are in the spill files on the local disk. If redis returns with its data intact, they
+//! are replayed in order. If it has lost data or cannot be trusted, it is rebuilt: a snapshot of all requests
+//! is written to the spill, replayed into temporary keys, and renamed over the real keys in one transaction.
 
 use std::time::{Duration, Instant};
 
@@ -19,63 +19,65 @@ use super::store::RedisStore;
 use super::transaction::Transaction;
 use crate::{Snapshot, StoreError};
 
-/// Time between attempts to connect.
-const RETRY: Duration = Duration::from_secs(1);
-/// How soon an attempt that is under way is looked at again.
-const LOOK: Duration = Duration::from_millis(20);
-/// How often somebody else who writes is looked at again, and a snapshot tried again that could not be written.
-const LATER: Duration = Duration::from_secs(10);
-/// How often the log says that it still is so.
-const COMPLAIN: Duration = Duration::from_secs(60);
-/// Bytes that are replayed before new changes have their turn.
+/// Interval between connection attempts.
+const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval for polling a connection attempt in progress.
+const CONNECT_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Delay before checking again whether another daemon uses the keys, and before retrying a failed snapshot.
+const SLOW_RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval between log messages while redis is out of date.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// Bytes to replay in one step, before new commits are processed again.
 const STEP_BYTES: usize = 1 << 20;
-/// A spill that has grown to this, and to three times what its last snapshot was, is replaced by a snapshot.
+/// A spill that exceeds both this size and three times the size of its last snapshot is replaced by a new
+/// snapshot.
 const COMPACT_BYTES: u64 = 256 << 20;
 
-/// Whether redis, or the spill, is to be written anew.
+/// Progress of rebuilding redis, or compacting the spill, from a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Anew {
-    /// Redis is as we left it, as far as we know.
+enum Rebuild {
+    /// No snapshot is needed, because redis is not known to have lost data.
     No,
-    /// A snapshot is needed, from then on.
+    /// A snapshot will be requested at this time.
     Due(Instant),
-    /// The one with this number is asked for.
+    /// The snapshot with this number has been requested.
     Wanted(u64),
-    /// It is being written to the spill, from this file on.
+    /// The snapshot with this number is being written to the spill, starting in the file with this number.
     Running(u64, u32),
-    /// The spill begins with it.
+    /// The spill starts with a complete snapshot.
     Done,
 }
 
-/// How far redis is behind.
+/// The state of catching up while redis is out of date.
 #[derive(Debug)]
 pub struct Behind {
     reason: String,
-    complained: Instant,
+    last_logged: Instant,
     connecting: Option<Connecting>,
     next_try: Instant,
-    anew: Anew,
-    /// Whether the server was found fit to be written to since the last connection was made.
+    rebuild: Rebuild,
+    /// Whether the server's metadata has been checked on the current connection and allows writing.
     checked: bool,
     replay: Option<Replay>,
     replayed: u64,
-    /// Bytes of the spill after its last snapshot.
+    /// Size of the spill after its last snapshot, in bytes.
     snapshot_bytes: u64,
 }
 
 impl Behind {
     pub(super) fn wants_snapshot(&self) -> Option<u64> {
-        match self.anew {
-            Anew::Wanted(number) => Some(number),
+        match self.rebuild {
+            Rebuild::Wanted(number) => Some(number),
             _ => None,
         }
     }
 
-    /// The spill cannot be relied on, but the coordinator knows everything.
-    fn spill_is_bad(&mut self, wait: Duration) -> Option<Duration> {
-        self.anew = Anew::Due(Instant::now() + wait);
+    /// Schedules a new snapshot because the spill is unusable. The coordinator still has all requests in
+    /// memory.
+    fn schedule_snapshot(&mut self, wait: Duration) -> Option<Duration> {
+        self.rebuild = Rebuild::Due(Instant::now() + wait);
         self.replay = None;
-        Some(wait.max(LOOK))
+        Some(wait.max(CONNECT_POLL_INTERVAL))
     }
 
     pub(super) fn trouble(&self, server: &Server) -> String {
@@ -83,20 +85,21 @@ impl Behind {
     }
 }
 
-/// How far the spill has been replayed.
+/// The position of the spill replay.
 #[derive(Debug)]
 struct Replay {
-    /// The file being read, as it was.
+    /// Number of the spill file being replayed. `file` is its content when it was read.
     number: u32,
     file: SpillFile,
     next: usize,
 }
 
 impl RedisStore {
-    /// From now on changes go to the spill. `lost` says that redis is there, but not what it was.
+    /// Starts writing changes to the spill instead of redis. `lost` means that redis is reachable but does
+    /// not have the expected data.
     pub(super) fn fall_behind(&mut self, reason: &str, lost: bool) {
         tracing::error!(
-            "{}: {reason}; changes are kept in {} until it has everything",
+            "{}: {reason}; buffering changes in {} until redis is up to date",
             self.server,
             self.spill.path().display()
         );
@@ -106,36 +109,39 @@ impl RedisStore {
         }
         self.behind = Some(Behind {
             reason: reason.to_owned(),
-            complained: now,
+            last_logged: now,
             connecting: None,
             next_try: now,
-            anew: if lost { Anew::Due(now) } else { Anew::No },
-            checked: lost && self.stranger.is_none(),
+            rebuild: if lost { Rebuild::Due(now) } else { Rebuild::No },
+            checked: lost && self.other_daemon.is_none(),
             replay: None,
             replayed: 0,
             snapshot_bytes: 0,
         });
     }
 
-    /// As [`RedisStore::fall_behind`], with a spill that an earlier run left and that redis does not take.
-    pub(super) fn fall_behind_from_the_start(&mut self, reason: &str, plan: Plan) {
+    /// Like [`RedisStore::fall_behind`], but at startup, when redis rejects the spill of a previous run.
+    pub(super) fn fall_behind_at_startup(&mut self, reason: &str, plan: Plan) {
         self.fall_behind(reason, false);
         if let Some(behind) = &mut self.behind {
-            behind.anew = match plan {
-                Plan::Anew(_) => Anew::Done,
-                Plan::Changes => Anew::No,
-                _ => Anew::Due(Instant::now()),
+            behind.rebuild = match plan {
+                Plan::Rebuild(_) => Rebuild::Done,
+                Plan::Changes => Rebuild::No,
+                _ => Rebuild::Due(Instant::now()),
             };
         }
     }
 
-    /// Does the next step; returns how long it can wait with the one after it.
+    /// Performs one step of catching up. Returns the delay until the next step.
     pub(super) fn catch_up(&mut self, now: Instant) -> Duration {
         let Some(mut behind) = self.behind.take() else { return Duration::ZERO };
-        if now >= behind.complained + COMPLAIN {
-            behind.complained = now;
+        if now >= behind.last_logged + LOG_INTERVAL {
+            behind.last_logged = now;
             let bytes = self.spill.bytes();
-            tracing::warn!("{}: {bytes} bytes wait for it", behind.trouble(&self.server));
+            tracing::warn!(
+                "{}; {bytes} bytes of changes are buffered on the local disk",
+                behind.trouble(&self.server)
+            );
         }
         match self.step(&mut behind, now) {
             Ok(None) => {
@@ -159,9 +165,9 @@ impl RedisStore {
                 self.link = None;
                 self.places.take_back();
                 (behind.checked, behind.replay) = (false, None);
-                behind.next_try = now + RETRY;
+                behind.next_try = now + RECONNECT_INTERVAL;
                 self.behind = Some(behind);
-                RETRY
+                RECONNECT_INTERVAL
             }
         }
     }
@@ -169,29 +175,29 @@ impl RedisStore {
     fn step(&mut self, behind: &mut Behind, now: Instant) -> Result<Option<Duration>, RedisError> {
         let full = COMPACT_BYTES.max(3 * behind.snapshot_bytes);
         if behind.replay.is_none()
-            && matches!(behind.anew, Anew::No | Anew::Done)
+            && matches!(behind.rebuild, Rebuild::No | Rebuild::Done)
             && self.spill.bytes() > full
         {
-            behind.anew = Anew::Due(now);
+            behind.rebuild = Rebuild::Due(now);
         }
-        match behind.anew {
-            Anew::Due(at) if now >= at => {
+        match behind.rebuild {
+            Rebuild::Due(at) if now >= at => {
                 self.snapshots += 1;
-                behind.anew = Anew::Wanted(self.snapshots);
-                return Ok(Some(RETRY));
+                behind.rebuild = Rebuild::Wanted(self.snapshots);
+                return Ok(Some(RECONNECT_INTERVAL));
             }
-            // The parts come when the coordinator has time for them.
-            Anew::Wanted(_) | Anew::Running(..) => return Ok(Some(RETRY)),
-            Anew::Due(_) | Anew::No | Anew::Done => {}
+            // Wait for the coordinator to send the snapshot parts.
+            Rebuild::Wanted(_) | Rebuild::Running(..) => return Ok(Some(RECONNECT_INTERVAL)),
+            Rebuild::Due(_) | Rebuild::No | Rebuild::Done => {}
         }
         if self.link.is_none() {
             return self.connect_again(behind, now).map(Some);
         }
         if !behind.checked {
-            return self.look_at_server(behind, now).map(Some);
+            return self.check_server(behind, now).map(Some);
         }
-        if matches!(behind.anew, Anew::Due(_)) {
-            return Ok(Some(RETRY));
+        if matches!(behind.rebuild, Rebuild::Due(_)) {
+            return Ok(Some(RECONNECT_INTERVAL));
         }
         self.replay(behind)
     }
@@ -202,25 +208,27 @@ impl RedisStore {
                 return Ok(behind.next_try - now);
             }
             behind.connecting = Some(self.server.connect_beside()?);
-            return Ok(LOOK);
+            return Ok(CONNECT_POLL_INTERVAL);
         };
-        let Some(result) = connecting.poll() else { return Ok(LOOK) };
+        let Some(result) = connecting.poll() else { return Ok(CONNECT_POLL_INTERVAL) };
         behind.connecting = None;
         self.link = Some(result?);
         behind.checked = false;
         Ok(Duration::ZERO)
     }
 
-    /// Finds out whether the server is as we left it.
-    fn look_at_server(&mut self, behind: &mut Behind, now: Instant) -> Result<Duration, RedisError> {
-        let Some(link) = &mut self.link else { return Ok(RETRY) };
+    /// Checks whether the server still has the expected data and whether another daemon has written to it.
+    fn check_server(&mut self, behind: &mut Behind, now: Instant) -> Result<Duration, RedisError> {
+        let Some(link) = &mut self.link else { return Ok(RECONNECT_INTERVAL) };
         let found = Meta::read(link, &self.names)?;
-        self.stranger = self.stranger.or(found.stamp.filter(|stamp| stamp.is_strange_to(self.confirmed)));
-        let refused = match (found.check(&self.server, &self.names, &self.fsname), self.stranger) {
+        self.other_daemon =
+            self.other_daemon.or(found.stamp.filter(|stamp| stamp.is_strange_to(self.confirmed)));
+        let refused = match (found.check(&self.server, &self.names, &self.fsname), self.other_daemon) {
             (Err(error), _) => Some(error.to_string()),
             (Ok(()), Some(stamp)) => Some(format!(
-                "another coordinatool uses the keys `{}_...` since we did (its run is {stamp}, ours {}): nothing more is \
-                 written there; stop one of the two, and start this one again if it is the one to stay",
+                "another coordinatool has taken over the keys `{}_...` (its stamp is {stamp}, this \
+                     daemon's is {}), so this daemon no longer writes to redis; stop one of the two \
+                     daemons, and restart this one if it should keep running",
                 self.names.namespace(),
                 self.confirmed
             )),
@@ -232,34 +240,35 @@ impl RedisStore {
                 behind.reason = reason;
             }
             self.link = None;
-            behind.next_try = now + LATER;
-            return Ok(LATER);
+            behind.next_try = now + SLOW_RETRY_INTERVAL;
+            return Ok(SLOW_RETRY_INTERVAL);
         }
         behind.checked = true;
-        if behind.anew == Anew::No && !self.spill_head().follows(found.stamp_of_all()) {
-            behind.reason = "it came back without what it had confirmed, and is written anew".to_owned();
+        if behind.rebuild == Rebuild::No && !self.spill_head().follows(found.stamp_of_all()) {
+            behind.reason =
+                "redis came back without data that it had confirmed; rewriting all requests".to_owned();
             tracing::error!("{}: {}", self.server, behind.reason);
-            behind.anew = Anew::Due(now);
+            behind.rebuild = Rebuild::Due(now);
         }
         Ok(Duration::ZERO)
     }
 
-    /// Replays a part of the spill. `None` when that was all.
+    /// Replays part of the spill. Returns the delay until the next step, or `None` when redis is up to date.
     fn replay(&mut self, behind: &mut Behind) -> Result<Option<Duration>, RedisError> {
-        let anew = behind.anew == Anew::Done;
+        let rebuild = behind.rebuild == Rebuild::Done;
         let Some(first) = self.spill.files().first().copied() else {
-            self.finish(anew)?;
+            self.finish(rebuild)?;
             return Ok(None);
         };
-        if anew && behind.replay.is_none() {
+        if rebuild && behind.replay.is_none() {
             self.places.clear();
             self.unlink_all(true)?;
         }
         let mut replay = match behind.replay.take().map_or_else(|| self.read_spill(first, 0), Ok) {
             Ok(replay) => replay,
-            Err(wait) => return Ok(behind.spill_is_bad(wait)),
+            Err(wait) => return Ok(behind.schedule_snapshot(wait)),
         };
-        let mut batch = self.batch(anew);
+        let mut batch = self.batch(rebuild);
         loop {
             if replay.next < replay.file.len() {
                 if let Some(op) = replay.file.op(replay.next) {
@@ -272,19 +281,19 @@ impl RedisStore {
                 }
                 continue;
             }
-            // What was appended since it was read.
+            // Read the file again to get frames that were appended in the meantime.
             let mut more = self.read_spill(replay.number, replay.next);
             if more.as_ref().is_ok_and(|more| more.next >= more.file.len()) {
                 let Some(next) = self.spill.files().into_iter().find(|number| *number > replay.number) else {
                     self.write(&mut batch)?;
-                    self.finish(anew)?;
+                    self.finish(rebuild)?;
                     return Ok(None);
                 };
                 more = self.read_spill(next, 0);
             }
             replay = match more {
                 Ok(more) => more,
-                Err(wait) => return Ok(behind.spill_is_bad(wait)),
+                Err(wait) => return Ok(behind.schedule_snapshot(wait)),
             };
         }
         self.write(&mut batch)?;
@@ -292,7 +301,8 @@ impl RedisStore {
         Ok(Some(Duration::ZERO))
     }
 
-    /// Reads a file of the spill, to be replayed from frame `next` on; says when to go on if that is not possible.
+    /// Reads a spill file for replay from frame `next`. On failure, returns the delay before a new snapshot
+    /// should be taken.
     fn read_spill(&self, number: u32, next: usize) -> Result<Replay, Duration> {
         match self.spill.read(number) {
             Ok(file) if file.damaged.is_empty() => Ok(Replay { number, file, next }),
@@ -302,7 +312,7 @@ impl RedisStore {
             }
             Err(error) => {
                 tracing::error!("{}", self.spill_error(error));
-                Err(LATER)
+                Err(SLOW_RETRY_INTERVAL)
             }
         }
     }
@@ -319,11 +329,12 @@ impl RedisStore {
         Ok(())
     }
 
-    /// Everything is in redis: says so there, and forgets the spill.
-    fn finish(&mut self, anew: bool) -> Result<(), RedisError> {
+    /// Completes the catch-up: activates the rebuilt hashes if there are any, writes the new stamp, and
+    /// deletes the spill.
+    fn finish(&mut self, rebuild: bool) -> Result<(), RedisError> {
         let stamp = self.confirmed.at(self.attempted + 1);
         let mut pipe = Pipe::atomic();
-        if anew {
+        if rebuild {
             let mut exist = Pipe::default();
             for hash in Hash::ALL {
                 exist.cmd("EXISTS").arg(self.names.hash_in_the_making(hash));
@@ -346,10 +357,10 @@ impl RedisStore {
             meta::write_stamp(&self.names, stamp, &mut pipe);
             let before = meta::stamp_of_all_read(self.linked()?.send(&pipe)?);
             if !self.spill_head().follows(before) {
-                // Our stamp must not stand there as if nothing had happened.
+                // Delete the stamp just written, because it would hide the data loss.
                 let key = self.names.meta();
                 self.linked()?.ask::<()>(Command::new("DEL").arg(key))?;
-                let why = "it lost what it had while it was being brought up to date";
+                let why = "redis lost its data while buffered changes were being replayed";
                 return Err(std::io::Error::other(why).into());
             }
         }
@@ -360,27 +371,27 @@ impl RedisStore {
         Ok(())
     }
 
-    /// A part of the snapshot that was asked for.
+    /// Writes a part of the requested snapshot to the spill.
     pub(super) fn take_snapshot(&mut self, part: &Snapshot) -> Result<(), StoreError> {
         let Some(mut behind) = self.behind.take() else { return Ok(()) };
         let taken = self.write_snapshot(&mut behind, part);
         if taken.is_err() {
-            behind.anew = Anew::Due(Instant::now() + LATER);
+            behind.rebuild = Rebuild::Due(Instant::now() + SLOW_RETRY_INTERVAL);
         }
         self.behind = Some(behind);
         taken.map_err(|error| self.spill_error(error))
     }
 
     fn write_snapshot(&mut self, behind: &mut Behind, part: &Snapshot) -> std::io::Result<()> {
-        let begun = match behind.anew {
-            Anew::Wanted(number) if number == part.number => {
+        let begun = match behind.rebuild {
+            Rebuild::Wanted(number) if number == part.number => {
                 self.spill.begin(&self.spill_head(), true)?;
                 let begun = self.spill.current().unwrap_or_default();
-                behind.anew = Anew::Running(number, begun);
+                behind.rebuild = Rebuild::Running(number, begun);
                 begun
             }
-            Anew::Running(number, begun) if number == part.number => begun,
-            // Of one that was given up.
+            Rebuild::Running(number, begun) if number == part.number => begun,
+            // The part belongs to an abandoned snapshot.
             _ => return Ok(()),
         };
         let mut ops = Vec::with_capacity(2 * part.requests.len());
@@ -400,7 +411,7 @@ impl RedisStore {
         self.spill.append(&ops)?;
         if part.last {
             self.spill.end_snapshot(begun)?;
-            behind.anew = Anew::Done;
+            behind.rebuild = Rebuild::Done;
             behind.replay = None;
             behind.snapshot_bytes = self.spill.bytes();
         }

@@ -1,5 +1,5 @@
-//! Transactions that redis was sent and has not answered. It answers them in order, so that several can be on their way: while
-//! it carries out one, the next is put together.
+//! Tracks the transactions that were sent to redis and have no reply yet. Redis replies in order, so they are
+//! pipelined: the next transaction is built while redis executes the previous one.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,80 +7,81 @@ use std::time::{Duration, Instant};
 
 use coordinatool_hsm_protocol::store_op::StoreOp;
 
-use super::link::{ANSWER, Answer, not_connected};
+use super::link::{Answer, REPLY_TIMEOUT, not_connected};
 use super::message::RedisError;
 use super::meta::{self, Stamp};
-use super::resp::too_late;
-use super::store::{Found, RedisStore};
+use super::resp::reply_timeout;
+use super::store::{RedisStore, StampCheck};
 use crate::{StoreError, UnderWay};
 
-/// Operations of one transaction: enough that what comes with each does not count, and few enough that whoever waits for
-/// them need not wait for many others.
-pub(super) const OPERATIONS: usize = 1000;
-/// Transactions that are sent before the first one is answered.
-const MOST: usize = 8;
-/// Operations of a transaction from which on many come at a time.
-const MANY: usize = 64;
-/// How long one that is smaller than the one before then waits for others, when nothing is on its way.
-const GATHER: Duration = Duration::from_micros(300);
+/// Target number of operations per transaction. It is large enough to amortize the overhead, and small enough
+/// to keep latency low.
+pub(super) const OPS_PER_TRANSACTION: usize = 1000;
+/// Maximum number of transactions without a reply.
+const MAX_IN_FLIGHT: usize = 8;
+/// A sync with at least this many operations indicates high load.
+const HIGH_LOAD_OPS: usize = 64;
+/// Under high load with nothing in flight, how long a sync that is smaller than the previous one waits for
+/// more operations.
+const BATCHING_DELAY: Duration = Duration::from_micros(300);
 
-/// What was begun together.
+/// The operations of one `begin_sync` call.
 #[derive(Debug)]
 struct Sync {
     ops: Vec<Arc<Vec<StoreOp>>>,
-    /// Transactions that are not answered.
+    /// Number of its transactions that have no reply yet.
     left: usize,
 }
 
-/// One transaction.
+/// A transaction that is waiting for its reply.
 #[derive(Debug)]
 struct Sent {
-    /// What it leaves.
+    /// The stamp that the transaction writes.
     stamp: Stamp,
-    /// Where requests are after it, by [`super::batch::Places::now`].
+    /// The undo log position after the transaction, from [`super::batch::Places::now`].
     places: u64,
     answer: Answer,
 }
 
-/// All that is under way.
+/// All syncs and transactions in flight.
 #[derive(Debug, Default)]
 pub(super) struct InFlight {
     syncs: VecDeque<Sync>,
     sent: VecDeque<Sent>,
-    /// When redis was last heard, or was sent something that it has not answered.
-    heard: Option<Instant>,
-    /// Operations that were begun together last.
+    /// Start of the reply timeout: when redis last replied, or when a transaction was sent on an idle
+    /// connection.
+    last_activity: Option<Instant>,
+    /// Number of operations in the most recent sync.
     last: usize,
-    /// Whether an answer showed that redis lost something.
+    /// A reply showed that redis has lost data.
     lost: bool,
 }
 
 impl InFlight {
-    /// Whether there is nothing.
     pub fn is_empty(&self) -> bool {
         self.syncs.is_empty()
     }
 
-    /// Whether nothing should be added.
+    /// Returns whether no further transaction should be sent for now.
     pub fn is_full(&self) -> bool {
-        self.sent.len() >= MOST || self.lost
+        self.sent.len() >= MAX_IN_FLIGHT || self.lost
     }
 
-    /// How many syncs there are.
+    /// Returns the number of syncs in flight.
     pub fn begun(&self) -> usize {
         self.syncs.len()
     }
 
-    /// These operations are being sent.
+    /// Registers a new sync with these operations.
     pub fn begin(&mut self, ops: Vec<Arc<Vec<StoreOp>>>) {
         if self.sent.is_empty() {
-            self.heard = Some(Instant::now());
+            self.last_activity = Some(Instant::now());
         }
         self.last = ops.iter().map(|ops| ops.len()).sum();
         self.syncs.push_back(Sync { ops, left: 0 });
     }
 
-    /// A transaction with some of them was sent.
+    /// Registers a transaction of the most recent sync.
     pub fn add(&mut self, stamp: Stamp, places: u64, commands: usize) {
         self.sent.push_back(Sent { stamp, places, answer: Answer::of_transaction(commands) });
         if let Some(sync) = self.syncs.back_mut() {
@@ -88,7 +89,7 @@ impl InFlight {
         }
     }
 
-    /// The first transaction was answered.
+    /// Removes the oldest transaction after its reply, and any sync that this completes.
     fn answered(&mut self) {
         self.sent.pop_front();
         if let Some(sync) = self.syncs.front_mut() {
@@ -99,7 +100,7 @@ impl InFlight {
         }
     }
 
-    /// Gives up all of it.
+    /// Abandons all syncs and returns their operations.
     fn take(&mut self) -> Vec<Arc<Vec<StoreOp>>> {
         let Self { syncs, .. } = std::mem::take(self);
         syncs.into_iter().flat_map(|sync| sync.ops).collect()
@@ -107,54 +108,59 @@ impl InFlight {
 }
 
 impl RedisStore {
-    /// Whether a transaction may be sent now: redis is looked at only when nothing is on its way.
+    /// Returns whether a transaction may be sent now. When the periodic stamp check is due, the pipeline must
+    /// drain first.
     pub(super) fn may_send(&self) -> bool {
         self.in_flight.is_empty() || !self.in_flight.is_full() && !self.watch_is_due()
     }
 
-    /// While many operations come, a transaction is better as large as the one before it: each costs redis and us the same
-    /// again. Says how many operations it still waits for, and until when at most.
-    pub(super) fn gathers(&self) -> Option<(usize, Instant)> {
-        let InFlight { heard, last, .. } = self.in_flight;
-        let missing = last.min(OPERATIONS).saturating_sub(self.pending_ops);
-        if !self.in_flight.is_empty() || last < MANY || self.pending_ops == 0 || missing == 0 {
+    /// Decides whether to delay a sync. Each transaction has a fixed cost, so under high load it pays to wait
+    /// until it is as large as the previous one. Returns the number of missing operations and the deadline
+    /// for waiting.
+    pub(super) fn batching_delay(&self) -> Option<(usize, Instant)> {
+        let InFlight { last_activity, last, .. } = self.in_flight;
+        let missing = last.min(OPS_PER_TRANSACTION).saturating_sub(self.pending_ops);
+        if !self.in_flight.is_empty() || last < HIGH_LOAD_OPS || self.pending_ops == 0 || missing == 0 {
             return None;
         }
-        let until = heard? + GATHER;
+        let until = last_activity? + BATCHING_DELAY;
         (Instant::now() < until).then_some((missing, until))
     }
 
-    /// What is to be waited for.
+    /// Returns the descriptor and deadline that the committer should wait for.
     pub(super) fn waits_for(&self) -> Option<UnderWay<'_>> {
         let link = self.link.as_ref()?;
-        if let Some((enough, until)) = self.gathers() {
+        if let Some((enough, until)) = self.batching_delay() {
             return Some(UnderWay { descriptor: link.descriptor(), until, enough });
         }
         if self.in_flight.is_empty() {
             return None;
         }
-        let until = self.in_flight.heard.unwrap_or_else(Instant::now) + ANSWER;
-        let enough = if self.may_send() { OPERATIONS.saturating_sub(self.pending_ops) } else { usize::MAX };
+        let until = self.in_flight.last_activity.unwrap_or_else(Instant::now) + REPLY_TIMEOUT;
+        let enough =
+            if self.may_send() { OPS_PER_TRANSACTION.saturating_sub(self.pending_ops) } else { usize::MAX };
         Some(UnderWay { descriptor: link.descriptor(), until, enough })
     }
 
-    /// Takes the answers that have come, or waits for some. Returns how many syncs are done with them.
-    pub(super) fn take_answers(&mut self, wait: bool) -> Result<usize, StoreError> {
+    /// Processes the available replies, blocking for input first if `wait` is set. Returns the number of
+    /// syncs that finished.
+    pub(super) fn process_replies(&mut self, wait: bool) -> Result<usize, StoreError> {
         let before = self.in_flight.begun();
         if before == 0 {
             return Ok(0);
         }
-        match self.try_take_answers(wait) {
-            Ok(Found::Intact) => {}
-            Ok(found @ Found::Other) => self.fall_behind(found.as_reason(), true),
-            Ok(found @ Found::Stranger) => self.give_up(found.as_reason())?,
-            Err(error) => self.give_up(&error.to_string())?,
+        match self.try_process_replies(wait) {
+            Ok(StampCheck::Intact) => {}
+            Ok(found @ StampCheck::DataLost) => self.fall_behind(found.as_reason(), true),
+            Ok(found @ StampCheck::OtherDaemon) => self.spill_in_flight(found.as_reason())?,
+            Err(error) => self.spill_in_flight(&error.to_string())?,
         }
         Ok(before - self.in_flight.begun())
     }
 
-    /// Redis may lack what is under way, and what follows: it goes to the spill.
-    pub(super) fn give_up(&mut self, reason: &str) -> Result<(), StoreError> {
+    /// Drops the connection and writes the in-flight operations to the spill, because redis may not have
+    /// them. Later operations also go to the spill.
+    pub(super) fn spill_in_flight(&mut self, reason: &str) -> Result<(), StoreError> {
         let lost = self.in_flight.lost;
         let all = self.in_flight.take();
         self.places.take_back();
@@ -162,51 +168,54 @@ impl RedisStore {
             link.abandon();
         }
         self.fall_behind(reason, lost);
-        // What of it redis has got nevertheless is written again, which changes nothing.
+        // Some of these operations may have reached redis. Replaying them is idempotent.
         let spilled = self.sync_to_spill(&all);
         if spilled.is_err() {
-            // It comes again, with all that was not durable.
+            // After the error, the caller appends all operations that are not durable again.
             self.pending.clear();
             self.pending_ops = 0;
         }
         spilled
     }
 
-    fn try_take_answers(&mut self, wait: bool) -> Result<Found, RedisError> {
+    fn try_process_replies(&mut self, wait: bool) -> Result<StampCheck, RedisError> {
         let Some(link) = &mut self.link else { return Err(not_connected()) };
         let in_flight = &mut self.in_flight;
         if wait {
             link.wait()?;
         } else {
-            link.read_what_is_there()?;
+            link.read_available()?;
         }
         while let Some(sent) = in_flight.sent.front_mut() {
             let stamp = sent.stamp;
             let places = sent.places;
             let left = sent.answer.left();
             let results = link.next_of(&mut sent.answer)?;
-            // Single bytes are no answer.
+            // Only a complete value resets the timeout, so that a trickle of bytes cannot extend it forever.
             if sent.answer.left() < left {
-                in_flight.heard = Some(Instant::now());
+                in_flight.last_activity = Some(Instant::now());
             }
             let Some(results) = results else {
-                let late = in_flight.heard.is_some_and(|heard| heard.elapsed() >= ANSWER);
-                return if late { Err(too_late().into()) } else { Ok(Found::Intact) };
+                let late = in_flight
+                    .last_activity
+                    .is_some_and(|last_activity| last_activity.elapsed() >= REPLY_TIMEOUT);
+                return if late { Err(reply_timeout().into()) } else { Ok(StampCheck::Intact) };
             };
             let found = meta::stamp_read(results);
             let ours = self.confirmed;
-            if let Some(stranger) = found.filter(|found| found.is_strange_to(ours)) {
-                // It finds our stamp now, and will write all that it knows anew.
-                self.stranger = Some(stranger);
-                return Ok(Found::Stranger);
+            if let Some(other_daemon) = found.filter(|found| found.is_strange_to(ours)) {
+                // The other daemon will find this daemon's stamp and rewrite all of its own requests.
+                self.other_daemon = Some(other_daemon);
+                return Ok(StampCheck::OtherDaemon);
             }
             in_flight.lost |= found != Some(ours);
             self.confirmed = stamp;
             self.places.confirm(places);
             in_flight.answered();
         }
-        // Only now: redis has all that was on its way as well.
-        Ok(if std::mem::take(&mut in_flight.lost) { Found::Other } else { Found::Intact })
+        // Report a data loss only after all replies have arrived, when redis has executed every in-flight
+        // transaction.
+        Ok(if std::mem::take(&mut in_flight.lost) { StampCheck::DataLost } else { StampCheck::Intact })
     }
 }
 
@@ -224,31 +233,33 @@ mod tests {
     use crate::Store;
     use crate::samples::put;
 
-    /// What a played server does with a transaction.
+    /// How the mock server handles a transaction.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-    enum Play {
+    enum MockAction {
         Run,
         Refuse,
         HangUp,
     }
-    use Play::{HangUp, Refuse, Run};
+    use MockAction::{HangUp, Refuse, Run};
 
-    /// Plays these transactions to whoever comes first. Returns which of them were carried out, and the last stamp.
-    fn play(
+    /// Runs a mock server that handles the first client's transactions according to `script`. The thread
+    /// returns the numbers of the executed transactions and the last stamp.
+    fn mock(
         listener: UnixListener,
         mut stamp: String,
-        script: Vec<Play>,
+        script: Vec<MockAction>,
     ) -> JoinHandle<(Vec<usize>, String)> {
         let word = |value: &Value| match value {
             Value::Text(bytes) => String::from_utf8_lossy(bytes).into_owned(),
             other => panic!("{other:?}"),
         };
-        // Whoever has sent all this may be gone: what it sent is carried out all the same.
+        // Ignore write errors: like redis, the mock executes received commands even if the client has
+        // disconnected.
         let answer = |input: &mut Reader<UnixStream>, text: &[u8]| drop(input.stream().write_all(text));
         std::thread::spawn(move || {
             let mut input = Reader::new(listener.accept().unwrap().0);
             let mut run = Vec::new();
-            for (number, play) in script.into_iter().enumerate() {
+            for (number, mock) in script.into_iter().enumerate() {
                 let mut commands = 0;
                 let mut new = String::new();
                 loop {
@@ -262,7 +273,7 @@ mod tests {
                         }
                     }
                 }
-                match play {
+                match mock {
                     Run => {
                         run.push(number + 1);
                         let others = ":1\r\n".repeat(commands - 1);
@@ -279,7 +290,7 @@ mod tests {
         })
     }
 
-    /// A store whose server is whoever takes the connection.
+    /// Opens a store that is connected to the returned listener.
     fn open(directory: &std::path::Path) -> (RedisStore, UnixListener) {
         let host = directory.join("socket").to_str().unwrap().to_owned();
         let listener = UnixListener::bind(&host).unwrap();
@@ -288,62 +299,66 @@ mod tests {
         (RedisStore::open(options, &directory.join("spill")).unwrap().unwrap(), listener)
     }
 
-    /// Few operations wait for others: while something is on its way, and for a moment after many.
+    /// A small sync waits for more operations while another is in flight, and briefly after a large one.
     #[test]
-    fn a_transaction_is_sent_when_that_is_worth_it() {
+    fn small_transactions_wait_for_more_operations() {
         let directory = tempfile::tempdir().unwrap();
         let (mut store, _listener) = open(directory.path());
-        // Redis was just looked at, which would come first otherwise.
+        // Postpone the periodic stamp check, which would otherwise take priority.
         store.watched = Some(Instant::now() + Duration::from_secs(3600));
         let now = Instant::now();
         let later = now + Duration::from_secs(3600);
         let earlier = now.checked_sub(Duration::from_secs(1)).unwrap();
-        // How many are on their way, when redis answered, how many operations were begun last, how many there are; whether
-        // they are sent, also if more is coming; how many more are awaited otherwise.
+        // Inputs: transactions in flight, time of the last reply, size of the last sync, and pending
+        // operations. Expected: `wants_sync(false)`, `wants_sync(true)`, and the number of further operations
+        // to wait for.
         let cases = [
             (0, None, 0, 1, true, false, None),
-            (0, None, 0, OPERATIONS, true, true, None),
-            (1, Some(later), 1, 1, false, false, Some(OPERATIONS - 1)),
-            (1, Some(later), 1, OPERATIONS, true, true, Some(0)),
-            (MOST, Some(later), 1, OPERATIONS, false, false, Some(usize::MAX)),
-            (0, Some(later), MANY, MANY - 1, false, false, Some(1)),
-            (0, Some(later), MANY, MANY, true, false, None),
-            (0, Some(later), 5 * OPERATIONS, 1, false, false, Some(OPERATIONS - 1)),
-            (0, Some(later), MANY - 1, 1, true, false, None),
-            (0, Some(earlier), MANY, 1, true, false, None),
+            (0, None, 0, OPS_PER_TRANSACTION, true, true, None),
+            (1, Some(later), 1, 1, false, false, Some(OPS_PER_TRANSACTION - 1)),
+            (1, Some(later), 1, OPS_PER_TRANSACTION, true, true, Some(0)),
+            (MAX_IN_FLIGHT, Some(later), 1, OPS_PER_TRANSACTION, false, false, Some(usize::MAX)),
+            (0, Some(later), HIGH_LOAD_OPS, HIGH_LOAD_OPS - 1, false, false, Some(1)),
+            (0, Some(later), HIGH_LOAD_OPS, HIGH_LOAD_OPS, true, false, None),
+            (0, Some(later), 5 * OPS_PER_TRANSACTION, 1, false, false, Some(OPS_PER_TRANSACTION - 1)),
+            (0, Some(later), HIGH_LOAD_OPS - 1, 1, true, false, None),
+            (0, Some(earlier), HIGH_LOAD_OPS, 1, true, false, None),
         ];
-        for case @ (sent, heard, last, pending, alone, with_more, enough) in cases {
+        for case @ (sent, last_activity, last, pending, alone, with_more, enough) in cases {
             store.in_flight = InFlight::default();
             for _ in 0..sent {
                 store.in_flight.begin(Vec::new());
                 store.in_flight.add(store.confirmed, 0, 1);
             }
-            (store.in_flight.heard, store.in_flight.last, store.pending_ops) = (heard, last, pending);
+            (store.in_flight.last_activity, store.in_flight.last, store.pending_ops) =
+                (last_activity, last, pending);
             assert_eq!((store.wants_sync(false), store.wants_sync(true)), (alone, with_more), "{case:?}");
             assert_eq!(store.under_way().map(|waits| waits.enough), enough, "{case:?}");
         }
     }
 
-    /// Five syncs are begun before the first is answered. Whatever becomes of them: what redis has not confirmed is in the
-    /// spill, in order and without a gap, before it is said to be durable; and whether redis can just be given that is known.
+    /// Five syncs start before the first reply. In every case, unconfirmed operations must be in the spill,
+    /// in order and without gaps, before they are reported as durable. The store must also detect whether a
+    /// replay is enough or redis needs a rebuild.
     #[test]
-    fn what_redis_did_not_confirm_is_spilled_in_order() {
-        /// What redis does and holds, what it runs, what it confirms, whether it is written anew.
-        type Case = (&'static [Play], &'static str, &'static [usize], u64, bool);
+    fn unconfirmed_operations_are_spilled_in_order() {
+        /// The server's script and initial stamp, then the expected executed transactions, last confirmed
+        /// transaction, and need for a rebuild.
+        type Case = (&'static [MockAction], &'static str, &'static [usize], u64, bool);
         let ours = "0 0000000000000007 0";
         let cases: [Case; 6] = [
             (&[Run, Run, Run, Run, Run], ours, &[1, 2, 3, 4, 5], 5, false),
             (&[Run, Run, Refuse, Run, Run], ours, &[1, 2, 4, 5], 2, false),
             (&[Run, HangUp], ours, &[1], 1, false),
             (&[HangUp], ours, &[], 0, false),
-            // It was emptied before: all five are in it, and it is written anew.
+            // Redis was flushed beforehand. It executes all five transactions, but still needs a rebuild.
             (&[Run, Run, Run, Run, Run], "nothing", &[1, 2, 3, 4, 5], 5, true),
             (&[Run, Run, HangUp], "nothing", &[1, 2], 2, true),
         ];
-        for (script, stamp, run, confirms, anew) in cases {
+        for (script, stamp, run, confirms, rebuild) in cases {
             let directory = tempfile::tempdir().unwrap();
             let (mut store, listener) = open(directory.path());
-            let server = play(listener, stamp.to_owned(), script.to_vec());
+            let server = mock(listener, stamp.to_owned(), script.to_vec());
             let mut done = 0;
             for cookie in 1..=5 {
                 store.append(&[put(cookie)]).unwrap();
@@ -351,25 +366,25 @@ mod tests {
             }
             while !store.in_flight.is_empty() {
                 assert!(store.under_way().is_some());
-                done += store.take_answers(true).unwrap();
-                // None is said to be durable before redis has it, but for what is spilled.
+                done += store.process_replies(true).unwrap();
+                // Unless the store is spilling, a sync only finishes when redis has confirmed it.
                 assert!(store.behind.is_some() || done as u64 == store.confirmed.sequence);
             }
             assert_eq!(done, 5, "{script:?}");
             let last = store.confirmed.sequence;
             store.link = None;
             let (was_run, stamp) = server.join().unwrap();
-            // What was confirmed was run. Of what came after, it may not have got all.
+            // Every confirmed transaction was executed. The server may not have received all later ones.
             assert!(run.starts_with(&was_run) && was_run.len() as u64 >= last, "{script:?} {was_run:?}");
-            // That it hung up may be noticed before its last answers are read.
+            // The store may notice the disconnect before it has read the last replies.
             assert!(last == confirms || last < confirms && script.contains(&HangUp), "{script:?} {last}");
             let files: Vec<_> = store.spill.files().iter().map(|n| store.spill.read(*n).unwrap()).collect();
             let ops = files.iter().flat_map(|file| file.ops());
             assert_eq!(ops.collect::<Vec<_>>(), (last + 1..6).map(put).collect::<Vec<_>>(), "{script:?}");
-            assert_eq!(store.behind.is_some(), last < 5 || anew, "{script:?}");
+            assert_eq!(store.behind.is_some(), last < 5 || rebuild, "{script:?}");
             assert!(store.spill_head().follows(Stamp::parse(&stamp)), "{script:?} {stamp}");
             store.tend();
-            assert_eq!(store.wants_snapshot().is_some(), anew && last > 0, "{script:?}");
+            assert_eq!(store.wants_snapshot().is_some(), rebuild && last > 0, "{script:?}");
         }
     }
 }

@@ -15,14 +15,14 @@ use super::resp::Reader;
 use super::transaction::Transaction;
 use crate::StoreError;
 
-/// How long a connection may take to be made.
-const CONNECT: Duration = Duration::from_secs(3);
-/// How long an answer may take. A server that is busy saving its data, or with a slow command of somebody else, is not away.
-pub(super) const ANSWER: Duration = Duration::from_secs(5);
-/// How long a server may take at our start to read its data.
-const LOAD: Duration = Duration::from_secs(60);
-/// How often it is asked meanwhile.
-const LOAD_PAUSE: Duration = Duration::from_millis(100);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout for a reply. It allows for a server that is busy saving its data or running another client's slow
+/// command.
+pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait at startup for a server that is loading its data.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
+/// Interval between retries while the server is loading.
+const LOAD_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Connects to a host and a port, or to the absolute path of a unix socket.
 fn connect(host: &str, port: u16) -> io::Result<Socket> {
@@ -31,12 +31,13 @@ fn connect(host: &str, port: u16) -> io::Result<Socket> {
     } else {
         connect_tcp(host, port)?.into()
     };
-    socket.set_read_timeout(Some(ANSWER))?;
-    socket.set_write_timeout(Some(ANSWER))?;
+    socket.set_read_timeout(Some(REPLY_TIMEOUT))?;
+    socket.set_write_timeout(Some(REPLY_TIMEOUT))?;
     Ok(socket)
 }
 
-/// `localhost` is this host, whether or not anybody knows the name (RFC 6761, 6.3).
+/// Resolves a host. `localhost` falls back to the loopback address if the resolver fails (RFC 6761, section
+/// 6.3).
 fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     match (host, port).to_socket_addrs() {
         Err(_) if host.eq_ignore_ascii_case("localhost") => Ok(vec![(Ipv4Addr::LOCALHOST, port).into()]),
@@ -47,7 +48,7 @@ fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
 fn connect_tcp(host: &str, port: u16) -> io::Result<TcpStream> {
     let mut last = None;
     for address in addresses(host, port)? {
-        match TcpStream::connect_timeout(&address, CONNECT) {
+        match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
             Ok(stream) => {
                 stream.set_nodelay(true)?;
                 return Ok(stream);
@@ -55,19 +56,17 @@ fn connect_tcp(host: &str, port: u16) -> io::Result<TcpStream> {
             Err(error) => last = Some(error),
         }
     }
-    Err(last.unwrap_or_else(|| io::Error::other(format!("{host} has no address"))))
+    Err(last.unwrap_or_else(|| io::Error::other(format!("{host} resolves to no address"))))
 }
 
-/// Where a server is, and who we are there.
+/// The address and credentials of a redis server.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Server {
-    /// Name or address, or the absolute path of a unix socket.
+    /// Host name, IP address, or the absolute path of a Unix socket.
     pub host: String,
-    /// TCP port.
     pub port: u16,
     /// ACL user, if any.
     pub user: Option<String>,
-    /// Password, if any.
     pub password: Option<String>,
 }
 
@@ -93,10 +92,10 @@ impl fmt::Display for Server {
 }
 
 impl Server {
-    /// Connects, within a few seconds.
+    /// Connects and authenticates, with timeouts of a few seconds.
     ///
     /// # Errors
-    /// Whatever keeps it from it.
+    /// Fails if the server is unreachable or rejects the credentials.
     pub fn connect(&self) -> Result<Link, RedisError> {
         let mut link = Link { input: Reader::new(connect(&self.host, self.port)?) };
         if let Some(password) = &self.password {
@@ -109,29 +108,29 @@ impl Server {
         Ok(link)
     }
 
-    /// Another connection, to read hashes.
+    /// Opens a second connection for scanning hashes.
     ///
     /// # Errors
-    /// Whatever keeps it from it.
+    /// See [`Server::connect`].
     pub(super) fn scanner(&self) -> Result<Reader<Socket>, RedisError> {
         Ok(self.connect()?.input)
     }
 
-    /// Connects on a thread of its own, so that nothing waits for it.
+    /// Connects on a background thread, so that the caller does not block.
     ///
     /// # Errors
-    /// When there can be no thread.
+    /// Fails if the thread cannot be created.
     pub fn connect_beside(&self) -> io::Result<Connecting> {
         let (send, result) = mpsc::channel();
         let server = self.clone();
         std::thread::Builder::new().name("redis-connect".into()).spawn(move || {
-            // Whoever asked may be gone.
+            // The receiver may have been dropped.
             let _ = send.send(server.connect());
         })?;
         Ok(Connecting { result })
     }
 
-    /// The error of the store for one of redis.
+    /// Converts a redis error to a store error that names this server.
     pub fn error(&self, context: &str, error: RedisError) -> StoreError {
         StoreError::Io {
             store: self.to_string(),
@@ -141,69 +140,72 @@ impl Server {
     }
 }
 
-/// Whether an error of [`Server::connect`] says that nobody listens there, rather than that somebody refuses us.
+/// Returns whether an error from [`Server::connect`] means that no server is running, as opposed to a server
+/// that rejects this client.
 pub fn nobody_listens(error: &RedisError) -> bool {
-    // Without a server there is no unix socket either.
+    // `NotFound` means that the Unix socket does not exist.
     use io::ErrorKind::{ConnectionRefused, NotFound};
     matches!(error, RedisError::Io(error) if matches!(error.kind(), ConnectionRefused | NotFound))
 }
 
-/// There is no connection.
+/// Returns the error for a missing connection.
 pub(super) fn not_connected() -> RedisError {
     io::Error::from(io::ErrorKind::NotConnected).into()
 }
 
-/// `None` where the server has something against a command: not everybody may ask everything.
+/// Maps an error reply to `None`, for commands that the user may not be permitted to run. I/O errors are
+/// passed on.
 pub(super) fn if_allowed<T>(answer: Result<T, RedisError>) -> Result<Option<T>, RedisError> {
     answer.map(Some).or_else(|error| if error.is_io_error() { Err(error) } else { Ok(None) })
 }
 
-/// Whether an error says that the server answers but takes nothing now: its memory or its disk is full, or it is a replica.
-/// (`redis.conf`: `maxmemory`, `stop-writes-on-bgsave-error`, `replica-read-only`, `min-replicas-to-write`)
+/// Returns whether an error means that the server is running but rejects writes, because its memory or disk
+/// is full or because of replication. See `maxmemory`, `stop-writes-on-bgsave-error`, `replica-read-only` and
+/// `min-replicas-to-write` in `redis.conf`.
 pub fn takes_nothing(error: &RedisError) -> bool {
     matches!(error.code(), Some("OOM" | "MISCONF" | "READONLY" | "NOREPLICAS"))
 }
 
-/// Asks again, for a while, as long as the server is still reading its data from its disk.
+/// Calls `ask`, and retries for a limited time while the server is still loading its data from disk.
 ///
 /// # Errors
-/// The last one.
+/// Returns the last error.
 pub fn once_loaded<T>(mut ask: impl FnMut() -> Result<T, RedisError>) -> Result<T, RedisError> {
-    let until = Instant::now() + LOAD;
+    let until = Instant::now() + LOAD_TIMEOUT;
     loop {
         match ask() {
             Err(error) if error.code() == Some("LOADING") && Instant::now() < until => {
                 tracing::debug!("redis is loading its data");
-                std::thread::sleep(LOAD_PAUSE);
+                std::thread::sleep(LOAD_RETRY_INTERVAL);
             }
             result => return result,
         }
     }
 }
 
-/// A connection in the making.
+/// A connection attempt in progress.
 #[derive(Debug)]
 pub struct Connecting {
     result: Receiver<Result<Link, RedisError>>,
 }
 
 impl Connecting {
-    /// What came of it, if that is known yet.
+    /// Returns the result of the attempt, or `None` if it is still in progress.
     pub fn poll(&self) -> Option<Result<Link, RedisError>> {
         match self.result.try_recv() {
             Ok(result) => Some(result),
             Err(TryRecvError::Empty) => None,
             Err(TryRecvError::Disconnected) => {
-                Some(Err(io::Error::other("the thread that connects has died").into()))
+                Some(Err(io::Error::other("the thread that connects to redis exited unexpectedly").into()))
             }
         }
     }
 }
 
-/// What was answered to some commands.
+/// Collects the replies to a group of commands.
 #[derive(Debug)]
 pub(super) struct Answer {
-    /// Values that have not come.
+    /// Number of replies still expected.
     left: usize,
     results: Vec<Value>,
     refused: Option<RedisError>,
@@ -211,17 +213,17 @@ pub(super) struct Answer {
 }
 
 impl Answer {
-    /// Nothing yet, of so many commands.
+    /// Expects the replies to this number of pipelined commands.
     fn of(commands: usize) -> Self {
         Self { left: commands, results: Vec::new(), refused: None, transaction: false }
     }
 
-    /// Nothing yet, of a transaction with so many commands in it.
+    /// Expects the replies to a transaction with this number of commands between `MULTI` and `EXEC`.
     pub fn of_transaction(commands: usize) -> Self {
         Self { transaction: true, ..Self::of(commands + 2) }
     }
 
-    /// Values that have not come.
+    /// Returns the number of replies still expected.
     pub fn left(&self) -> usize {
         self.left
     }
@@ -230,13 +232,13 @@ impl Answer {
         self.left -= 1;
         match value {
             Value::Error(text) => drop(self.refused.get_or_insert(RedisError::Refused(text))),
-            // What comes before the last one only says that the commands were taken.
+            // Keep only the reply to `EXEC`. The earlier replies are just `OK` and `QUEUED`.
             value if self.transaction => self.results = vec![value],
             value => self.results.push(value),
         }
     }
 
-    /// The results of the commands.
+    /// Returns the result of each command, or the first error.
     fn results(&mut self) -> Result<Vec<Value>, RedisError> {
         if let Some(error) = self.refused.take() {
             return Err(error);
@@ -246,7 +248,7 @@ impl Answer {
             results = match results.pop() {
                 Some(Value::Array(results)) => results,
                 other => {
-                    return Err(io::Error::other(format!("no result of a transaction: {other:?}")).into());
+                    return Err(io::Error::other(format!("unexpected reply to EXEC: {other:?}")).into());
                 }
             };
         }
@@ -254,7 +256,7 @@ impl Answer {
     }
 }
 
-/// An open connection. After an error of input or output it is of no more use.
+/// An open connection. It must not be used after an I/O error.
 pub struct Link {
     input: Reader<Socket>,
 }
@@ -266,66 +268,66 @@ impl fmt::Debug for Link {
 }
 
 impl Link {
-    /// Sends commands and gives their results, one for each.
+    /// Sends the commands and returns one result for each.
     ///
     /// # Errors
-    /// Of the connection, or the first one of the commands; in a transaction none of them was carried out then, unless one
-    /// met a key of another type.
+    /// Returns a connection error or the first command error. In a transaction, a command error means that no
+    /// command was executed, unless the error is a key of the wrong type.
     pub fn send(&mut self, pipe: &Pipe) -> Result<Vec<Value>, RedisError> {
         self.write(&pipe.bytes())?;
         let commands = pipe.commands().len();
         self.answer(if pipe.is_atomic() { Answer::of_transaction(commands) } else { Answer::of(commands) })
     }
 
-    /// Sends a transaction and gives the results of its commands.
+    /// Sends a transaction and returns the results of its commands.
     ///
     /// # Errors
-    /// As [`Link::send`].
+    /// See [`Link::send`].
     pub fn transact(&mut self, transaction: &Transaction) -> Result<Vec<Value>, RedisError> {
         self.write(transaction.bytes())?;
         self.answer(Answer::of_transaction(transaction.commands()))
     }
 
-    /// Sends a transaction without waiting for its answer, [`Answer::of_transaction`].
+    /// Sends a transaction without waiting for the reply. Use [`Answer::of_transaction`] to collect it.
     ///
     /// # Errors
-    /// Of the connection.
+    /// Fails on a connection error.
     pub(super) fn begin(&mut self, transaction: &Transaction) -> io::Result<()> {
         self.write(transaction.bytes())
     }
 
-    /// What becomes readable when there is an answer.
+    /// Returns the socket, which becomes readable when a reply arrives.
     pub(super) fn descriptor(&self) -> BorrowedFd<'_> {
         self.input.descriptor()
     }
 
-    /// Reads what has come, without waiting. Returns whether there was something.
+    /// Buffers the available input without blocking. Returns whether there was any.
     ///
     /// # Errors
-    /// Of the connection.
-    pub(super) fn read_what_is_there(&mut self) -> io::Result<bool> {
-        self.input.fill_with_what_is_there()
+    /// Fails on a connection error.
+    pub(super) fn read_available(&mut self) -> io::Result<bool> {
+        self.input.fill_nonblocking()
     }
 
-    /// Waits until more has come.
+    /// Blocks until more input has been buffered.
     ///
     /// # Errors
-    /// Of the connection.
+    /// Fails on a connection error or timeout.
     pub(super) fn wait(&mut self) -> io::Result<()> {
         self.input.fill()
     }
 
-    /// What was sent and is not answered is not wanted any more: it must not come to the server after what the next
-    /// connection sends.
+    /// Aborts the connection, so that unsent commands cannot reach the server after those of the next
+    /// connection.
     pub(super) fn abandon(mut self) {
-        // The system throws away what it has not sent, and tells the server.
+        // With a linger time of zero, the kernel discards unsent data and resets the connection.
         let _ = self.input.stream().set_linger(Some(Duration::ZERO));
     }
 
-    /// Takes what was read of an answer. Gives the results when it is complete.
+    /// Adds the buffered replies to `answer`. Returns the results once all replies have arrived.
     ///
     /// # Errors
-    /// As [`Link::send`].
+    /// See [`Link::send`].
     pub(super) fn next_of(&mut self, answer: &mut Answer) -> Result<Option<Vec<Value>>, RedisError> {
         while answer.left > 0 {
             let Some(value) = self.input.next()? else { return Ok(None) };
@@ -342,10 +344,10 @@ impl Link {
         answer.results()
     }
 
-    /// Sends one command and reads its answer.
+    /// Sends one command and returns its reply.
     ///
     /// # Errors
-    /// Of the connection or of the command.
+    /// Fails on a connection error or an error reply.
     pub fn ask<T: FromValue>(&mut self, command: &Command) -> Result<T, RedisError> {
         let mut bytes = Vec::new();
         command.push(&mut bytes);
@@ -355,7 +357,9 @@ impl Link {
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.input.stream().write_all(bytes).map_err(|error| match error.kind() {
-            io::ErrorKind::WouldBlock => io::Error::new(io::ErrorKind::TimedOut, "it does not read"),
+            io::ErrorKind::WouldBlock => {
+                io::Error::new(io::ErrorKind::TimedOut, "timed out sending commands to redis")
+            }
             _ => error,
         })
     }
@@ -366,7 +370,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_that_loads_is_asked_again_and_others_are_not() {
+    fn only_loading_errors_are_retried() {
         let loading = || RedisError::Refused("LOADING Redis is loading the dataset in memory".into());
         let mut asked = 0;
         let answer = once_loaded(|| {

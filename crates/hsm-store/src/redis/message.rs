@@ -1,26 +1,26 @@
-//! What is said to redis and what it answers (RESP 2: redis.io/docs/latest/develop/reference/protocol-spec).
+//! Redis commands, replies and errors (RESP 2: redis.io/docs/latest/develop/reference/protocol-spec).
 
 use std::collections::HashMap;
 use std::io;
 
 use super::transaction::{push_command, push_head, push_word};
 
-/// Why redis did not do what it was asked for.
+/// An error from a redis command.
 #[derive(Debug, thiserror::Error)]
 pub enum RedisError {
-    /// The connection, or what comes through it.
+    /// A connection or protocol error.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// What the server has against a command, in its words: `OOM command not allowed when used memory > 'maxmemory'.`
+    /// An error reply from the server, such as `OOM command not allowed when used memory > 'maxmemory'.`
     #[error("{0}")]
     Refused(String),
-    /// An answer of another kind than the command has.
-    #[error("it answers {0:?}")]
+    /// A reply of the wrong type for the command.
+    #[error("unexpected reply from redis: {0:?}")]
     Unexpected(Value),
 }
 
 impl RedisError {
-    /// The word with which the server says what kind of error it is: `OOM`, `LOADING`, `WRONGTYPE`.
+    /// Returns the first word of an error reply, such as `OOM`, `LOADING` or `WRONGTYPE`.
     pub fn code(&self) -> Option<&str> {
         match self {
             Self::Refused(text) => text.split(' ').next(),
@@ -28,34 +28,33 @@ impl RedisError {
         }
     }
 
-    /// Whether the connection is of no more use.
+    /// Returns whether the error makes the connection unusable.
     pub fn is_io_error(&self) -> bool {
         matches!(self, Self::Io(_))
     }
 }
 
-/// An answer.
+/// A reply from redis.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value {
-    /// There is nothing.
+    /// A null reply.
     Nil,
-    /// A number, or 0 and 1 for no and yes.
+    /// An integer. Booleans are 0 or 1.
     Int(i64),
-    /// A word of the server: `OK`, `QUEUED`.
+    /// A simple string, such as `OK` or `QUEUED`.
     Status(String),
-    /// What is stored, or a text of the server.
+    /// A bulk string.
     Text(Vec<u8>),
-    /// What the server has against the command.
+    /// An error reply.
     Error(String),
-    /// Several.
     Array(Vec<Value>),
 }
 
 impl Value {
-    /// Makes an error of one.
+    /// Converts an error reply to `Err`, and returns any other value unchanged.
     ///
     /// # Errors
-    /// If it is one.
+    /// Returns [`RedisError::Refused`] for an error reply.
     pub fn or_error(self) -> Result<Self, RedisError> {
         match self {
             Self::Error(text) => Err(RedisError::Refused(text)),
@@ -73,16 +72,16 @@ impl Value {
     }
 }
 
-/// What an answer can be read as.
+/// Conversion from a redis reply.
 pub trait FromValue: Sized {
-    /// Reads it.
+    /// Converts a reply.
     ///
     /// # Errors
-    /// [`RedisError::Unexpected`] when it is something else.
+    /// Returns [`RedisError::Unexpected`] if the reply has the wrong type.
     fn from_value(value: Value) -> Result<Self, RedisError>;
 }
 
-/// Whatever it is.
+/// Accepts and discards any reply.
 impl FromValue for () {
     fn from_value(_: Value) -> Result<Self, RedisError> {
         Ok(())
@@ -113,7 +112,7 @@ impl FromValue for String {
     }
 }
 
-/// Fields and values, one after the other.
+/// Converts an array of alternating fields and values.
 impl FromValue for HashMap<String, String> {
     fn from_value(value: Value) -> Result<Self, RedisError> {
         let Value::Array(values) = value else { return Err(RedisError::Unexpected(value)) };
@@ -126,37 +125,37 @@ impl FromValue for HashMap<String, String> {
     }
 }
 
-/// A command in the making.
+/// A builder for one command.
 #[derive(Debug, Clone)]
 pub struct Command {
-    /// As they are sent.
+    /// The encoded name and arguments.
     words: Vec<u8>,
     count: usize,
 }
 
 impl Command {
-    /// Its name.
+    /// Starts the command `name`.
     pub fn new(name: &str) -> Self {
         let mut command = Self { words: Vec::new(), count: 0 };
         command.arg(name);
         command
     }
 
-    /// One more word.
+    /// Adds an argument.
     pub fn arg(&mut self, word: impl AsRef<[u8]>) -> &mut Self {
         push_word(word.as_ref(), &mut self.words);
         self.count += 1;
         self
     }
 
-    /// Appends it as it is sent.
+    /// Appends the encoded command to `out`.
     pub(super) fn push(&self, out: &mut Vec<u8>) {
         push_head(self.count, out);
         out.extend_from_slice(&self.words);
     }
 }
 
-/// Commands that are sent together.
+/// A pipeline of commands that are sent together.
 #[derive(Debug, Clone, Default)]
 pub struct Pipe {
     commands: Vec<Command>,
@@ -164,29 +163,28 @@ pub struct Pipe {
 }
 
 impl Pipe {
-    /// None yet, of a transaction: all of them are carried out, or none.
+    /// Creates an empty pipeline that is sent as a `MULTI`/`EXEC` transaction.
     pub fn atomic() -> Self {
         Self { atomic: true, ..Self::default() }
     }
 
-    /// Whether it is a transaction.
+    /// Returns whether the pipeline is a transaction.
     pub fn is_atomic(&self) -> bool {
         self.atomic
     }
 
-    /// One more command.
+    /// Adds a command and returns it, so that arguments can be added.
     pub fn cmd(&mut self, name: &str) -> &mut Command {
         let at = self.commands.len();
         self.commands.push(Command::new(name));
         &mut self.commands[at]
     }
 
-    /// The commands.
     pub fn commands(&self) -> &[Command] {
         &self.commands
     }
 
-    /// As they are sent.
+    /// Returns the encoded commands.
     pub(super) fn bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         if self.atomic {
@@ -217,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_read_as_what_is_asked_for() {
+    fn replies_convert_to_the_requested_type() {
         let text = |text: &str| Value::Text(text.into());
         assert_eq!(String::from_value(text("a")).ok(), Some("a".into()));
         assert_eq!(String::from_value(Value::Status("OK".into())).ok(), Some("OK".into()));
@@ -234,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_say_their_kind() {
+    fn errors_expose_their_code() {
         let error = Value::Error("OOM command not allowed".into()).or_error().unwrap_err();
         assert_eq!((error.code(), error.is_io_error()), (Some("OOM"), false));
         assert_eq!(error.to_string(), "OOM command not allowed");

@@ -1,4 +1,4 @@
-//! What we keep about a namespace: for which file system it is, who wrote last, and how that ended.
+//! The metadata of a namespace: its file system, its last writer, and whether that writer stopped cleanly.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -8,7 +8,7 @@ use super::message::{Command, FromValue, Pipe, RedisError, Value};
 use super::names::{CANARY, Hash, Names};
 use crate::StoreError;
 
-/// Version of our keys.
+/// Format version of the keys that the C coordinatool does not use.
 const VERSION: u64 = 1;
 
 const FIELD_VERSION: &str = "version";
@@ -17,16 +17,16 @@ const FIELD_STAMP: &str = "stamp";
 const FIELD_CLEAN: &str = "clean";
 const FIELD_CLEAN_ON: &str = "clean_on";
 
-/// Which commit of which run was the last one.
+/// Identifies the last commit and the run that wrote it.
 ///
-/// It is read and replaced in each transaction, so that a server that lost something is noticed at once.
+/// Every transaction reads and replaces the stamp, so that data loss on the server is detected immediately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stamp {
-    /// Counts the runs on this namespace.
+    /// Incremented by each run that takes over the namespace.
     pub generation: u64,
-    /// A random number for each run.
+    /// A random id of the run.
     pub run: u64,
-    /// Counts the commits of a run.
+    /// The number of the commit within the run.
     pub sequence: u64,
 }
 
@@ -37,7 +37,7 @@ impl fmt::Display for Stamp {
 }
 
 impl Stamp {
-    /// Reads what [`fmt::Display`] wrote.
+    /// Parses the format that [`fmt::Display`] writes.
     pub fn parse(text: &str) -> Option<Self> {
         let mut words = text.split(' ');
         let generation = words.next()?.parse().ok()?;
@@ -46,40 +46,40 @@ impl Stamp {
         words.next().is_none().then_some(Self { generation, run, sequence })
     }
 
-    /// Whether it is of another daemon than `ours`, one that began when or after we did: what it wrote is not ours to replace.
+    /// Returns whether this stamp belongs to another daemon that started at the same time as `ours` or later.
+    /// That daemon's data must not be overwritten.
     pub fn is_strange_to(self, ours: Self) -> bool {
         self.generation > ours.generation || self.generation == ours.generation && self.run != ours.run
     }
 
-    /// The same run at another commit.
+    /// Returns the stamp of another commit of the same run.
     #[must_use]
     pub fn at(self, sequence: u64) -> Self {
         Self { sequence, ..self }
     }
 }
 
-/// What the server says.
+/// The metadata as read from the server.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Meta {
-    /// Version of our keys, if there are any.
+    /// The format version, if this program has written to the namespace.
     pub version: Option<String>,
-    /// Name of the file system.
     pub fsname: Option<String>,
-    /// The last commit.
+    /// Stamp of the last commit.
     pub stamp: Option<Stamp>,
-    /// The last commit at a clean stop.
+    /// Stamp of the last commit before a clean shutdown.
     pub clean: Option<Stamp>,
-    /// The server's process at that time.
+    /// The `run_id` of the redis process at that shutdown.
     pub clean_on: Option<String>,
-    /// Whether [`CANARY`] is among C's assignments.
+    /// Whether the shared assignments hash contains [`CANARY`].
     pub canary: bool,
 }
 
 impl Meta {
-    /// Asks the server.
+    /// Reads the metadata from the server.
     ///
     /// # Errors
-    /// Of the connection, or where a key has another type.
+    /// Fails on a connection error or if a key has the wrong type.
     pub fn read(link: &mut Link, names: &Names) -> Result<Self, RedisError> {
         let mut pipe = Pipe::default();
         pipe.cmd("HGETALL").arg(names.meta());
@@ -99,30 +99,33 @@ impl Meta {
         })
     }
 
-    /// The last commit, of a server that has all that came before it. One that was emptied lacks what is written only when a
-    /// run begins, also when a commit came to it afterwards.
+    /// Returns the last stamp, but only if the server also has all earlier commits. A flushed server is
+    /// recognized by the missing version and file system name, which are only written at the start of a run.
+    /// Later commits restore only the stamp.
     pub fn stamp_of_all(&self) -> Option<Stamp> {
         self.stamp.filter(|_| self.version.is_some() && self.fsname.is_some())
     }
 
-    /// Whether we may use the namespace.
+    /// Checks that this daemon may use the namespace.
     ///
     /// # Errors
-    /// Says why not.
+    /// Fails if the namespace has a newer format or belongs to another file system.
     pub fn check(&self, server: &Server, names: &Names, fsname: &str) -> Result<(), StoreError> {
         let no = |reason: String| Err(StoreError::Incompatible { store: server.to_string(), reason });
         if let Some(version) = &self.version
             && version.parse::<u64>().map_or(true, |version| version > VERSION)
         {
             return no(format!(
-                "`{}` has version {version}, this program knows up to {VERSION}: use the newer program",
+                "`{}` has version {version}, but this program supports only versions up to \
+                     {VERSION}; use the newer program",
                 names.meta()
             ));
         }
         match &self.fsname {
             Some(other) if other != fsname => no(format!(
-                "the keys `{}_...` hold requests of the file system `{other}`, not of `{fsname}`: give each its own \
-                 `redis_namespace` (or, if it was renamed, `HDEL {} fsname`)",
+                "the keys `{}_...` hold requests of the file system `{other}`, not of `{fsname}`; \
+                     give each file system its own `redis_namespace` (or, if the file system was \
+                     renamed, run `HDEL {} fsname` in redis)",
                 names.namespace(),
                 names.meta()
             )),
@@ -130,18 +133,21 @@ impl Meta {
         }
     }
 
-    /// Whether the last run was ours and stopped cleanly, and no C version ran since. `process`: the server's, as
-    /// [`process`] says. Another one than then may have lost all that was written since, and with it that a run began.
+    /// Returns whether the last run stopped cleanly, and neither the C coordinatool has run nor redis has
+    /// restarted since.
+    ///
+    /// `process` is the server's current id from [`process`]. A restarted server may have lost later writes,
+    /// including the record that another run started.
     pub fn is_clean(&self, process: Option<&str>) -> bool {
         let same = process.is_some() && self.clean_on.as_deref() == process;
         self.canary && self.clean.is_some() && self.clean == self.stamp && same
     }
 }
 
-/// What the server's process calls itself: a name that each start of a server draws anew. `None` if we may not ask.
+/// Returns the server's `run_id`, which changes at every redis start, or `None` if `INFO` is not permitted.
 ///
 /// # Errors
-/// Of the connection.
+/// Fails on a connection error.
 pub fn process(link: &mut Link) -> Result<Option<String>, RedisError> {
     let info: Option<String> = if_allowed(link.ask(Command::new("INFO").arg("server")))?;
     Ok(info.as_deref().and_then(run_id))
@@ -157,7 +163,7 @@ pub fn read_stamp(names: &Names, pipe: &mut Pipe) {
     pipe.cmd("HGET").arg(names.meta()).arg(FIELD_STAMP);
 }
 
-/// The stamp that the first command of a transaction read.
+/// Returns the stamp from the result of a transaction's first command.
 pub fn stamp_read(results: Vec<Value>) -> Option<Stamp> {
     let text = String::from_value(results.into_iter().next()?).ok()?;
     Stamp::parse(&text)
@@ -171,7 +177,7 @@ pub fn read_stamp_of_all(names: &Names, pipe: &mut Pipe) {
     }
 }
 
-/// What these commands read.
+/// Parses the results of the commands from [`read_stamp_of_all`].
 pub fn stamp_of_all_read(results: Vec<Value>) -> Option<Stamp> {
     let is_there = |value: &Value| matches!(value, Value::Int(1));
     let all = results.get(1..3).is_some_and(|fields| fields.iter().all(is_there));
@@ -183,7 +189,7 @@ pub fn write_stamp(names: &Names, stamp: Stamp, pipe: &mut Pipe) {
     pipe.cmd("HSET").arg(names.meta()).arg(FIELD_STAMP).arg(stamp.to_string());
 }
 
-/// Adds the commands that take the namespace over.
+/// Adds the commands that take over the namespace and clear the clean shutdown markers.
 pub fn write_all(names: &Names, fsname: &str, stamp: Stamp, pipe: &mut Pipe) {
     let set = pipe.cmd("HSET").arg(names.meta());
     set.arg(FIELD_VERSION).arg(VERSION.to_string()).arg(FIELD_FSNAME).arg(fsname);
@@ -192,7 +198,7 @@ pub fn write_all(names: &Names, fsname: &str, stamp: Stamp, pipe: &mut Pipe) {
     pipe.cmd("HDEL").arg(names.hash(Hash::Assigned)).arg(CANARY);
 }
 
-/// Adds the commands that note a clean stop, on this process of the server.
+/// Adds the commands that record a clean shutdown, along with the server's `run_id`.
 pub fn write_clean(names: &Names, stamp: Stamp, process: Option<&str>, pipe: &mut Pipe) {
     let set = pipe.cmd("HSET").arg(names.meta()).arg(FIELD_CLEAN).arg(stamp.to_string());
     if let Some(process) = process {
@@ -239,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stamp_on_a_server_that_was_emptied_stands_for_nothing() {
+    fn stamp_on_a_flushed_server_is_ignored() {
         let stamp = Stamp { generation: 1, run: 2, sequence: 3 };
         let version = Some("1".to_owned());
         let fsname = Some("lus".to_owned());
@@ -255,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_is_clean_only_as_long_as_nobody_else_wrote() {
+    fn later_write_invalidates_a_clean_stop() {
         let stamp = Stamp { generation: 1, run: 2, sequence: 3 };
         let process = Some("a1");
         let clean = Meta {
@@ -266,16 +272,22 @@ mod tests {
             ..Meta::default()
         };
         assert!(clean.is_clean(process));
-        assert!(!Meta { canary: false, ..clean.clone() }.is_clean(process), "C removes it when it starts");
+        assert!(
+            !Meta { canary: false, ..clean.clone() }.is_clean(process),
+            "the C coordinatool removes the canary when it starts"
+        );
         assert!(!Meta { stamp: Some(stamp.at(4)), ..clean.clone() }.is_clean(process));
         assert!(!Meta { stamp: None, clean: None, ..clean.clone() }.is_clean(process));
-        // It may have forgotten what was written since.
-        assert!(!clean.is_clean(Some("b2")), "another process of the server");
-        assert!(!clean.is_clean(None) && !Meta { clean_on: None, ..clean }.is_clean(None), "nobody knows");
+        // A restarted server may have lost later writes.
+        assert!(!clean.is_clean(Some("b2")), "redis has restarted");
+        assert!(
+            !clean.is_clean(None) && !Meta { clean_on: None, ..clean }.is_clean(None),
+            "the redis run_id is unknown"
+        );
     }
 
     #[test]
-    fn the_servers_process_is_read_from_what_it_says_of_itself() {
+    fn run_id_is_parsed_from_info() {
         assert_eq!(
             run_id("# Server\r\nredis_version:7.0.15\r\nrun_id:0f3a\r\ntcp_port:1\r\n"),
             Some("0f3a".into())

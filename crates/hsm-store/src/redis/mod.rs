@@ -1,4 +1,5 @@
-//! The store in a redis server: the two hashes of the C version, and keys of our own for what C does not know.
+//! The redis store. It uses the two hashes of the C coordinatool, and separate keys for data that the C
+//! version does not support.
 
 pub mod batch;
 mod catch_up;

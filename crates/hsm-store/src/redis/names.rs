@@ -1,58 +1,59 @@
-//! Names of keys and of the fields in them.
+//! Names of the redis keys and their fields.
 //!
-//! Two hashes are C's (coordinatool C 0.4, `copytool/redis.c`): `coordinatool_requests` and `coordinatool_assigned`, with
-//! the cookie and the data FID of a request as field. Everything that C does not know is in keys that begin with
-//! `coordinatool_rs_`. Another namespace replaces the first word.
+//! Two hashes are shared with the C coordinatool 0.4 (`copytool/redis.c`): `coordinatool_requests` and
+//! `coordinatool_assigned`. Their fields consist of a request's cookie and data FID. Data that the C version
+//! does not support is in keys that start with `coordinatool_rs_`. A configured namespace replaces the prefix
+//! `coordinatool`.
 
 use coordinatool_hsm_protocol::action::RequestKey;
 use lustreapi_sys::Fid;
 
-/// The namespace that C uses.
+/// The namespace that the C coordinatool uses.
 pub const C_NAMESPACE: &str = "coordinatool";
 
-/// A field of C's assignments that belongs to no request. C removes it when it starts, as it does with any assignment
-/// without a request; where it is missing after a clean stop of ours, a C version ran in between.
+/// A dummy field that a clean shutdown writes to the shared assignments hash. The C coordinatool removes it
+/// at startup, like any assignment without a request. If it is missing after a clean shutdown, the C version
+/// has run in between.
 pub const CANARY: &str = "ffffffffffffffffffffffffffffffffffffffffffffffff";
 
 /// The hashes that hold requests, assignments and notes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Hash {
-    /// C's requests: JSON items.
+    /// Requests as JSON, shared with the C coordinatool.
     Requests,
-    /// C's assignments: ids of movers.
+    /// The mover id of each assigned request, shared with the C coordinatool.
     Assigned,
-    /// Requests that C cannot read.
+    /// Requests that the C coordinatool cannot read.
     OwnRequests,
-    /// Assignments that C cannot read.
+    /// Assignments that the C coordinatool cannot read.
     OwnAssigned,
     /// Notes of the coordinator.
     Notes,
 }
 
 impl Hash {
-    /// All of them.
     pub const ALL: [Self; 5] =
         [Self::Requests, Self::Assigned, Self::OwnRequests, Self::OwnAssigned, Self::Notes];
 }
 
-/// The keys of one namespace.
+/// The key names of one namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Names {
     namespace: String,
 }
 
 impl Names {
-    /// The keys of a namespace that [`check_namespace`] found good.
+    /// Creates the key names for a namespace that has passed [`check_namespace`].
     pub fn new(namespace: &str) -> Self {
         Self { namespace: namespace.to_owned() }
     }
 
-    /// The first word of all keys.
+    /// Returns the prefix of all keys.
     pub fn namespace(&self) -> &str {
         &self.namespace
     }
 
-    /// Where a hash is.
+    /// Returns the key of a hash.
     pub fn hash(&self, hash: Hash) -> String {
         let rest = match hash {
             Hash::Requests => "requests",
@@ -64,7 +65,7 @@ impl Names {
         format!("{}_{rest}", self.namespace)
     }
 
-    /// Where a hash is put together before it takes the place of the other one.
+    /// Returns the temporary key in which a hash is rebuilt before it replaces the real one.
     pub fn hash_in_the_making(&self, hash: Hash) -> String {
         let rest = match hash {
             Hash::Requests => "requests",
@@ -76,41 +77,45 @@ impl Names {
         format!("{}_rs_new_{rest}", self.namespace)
     }
 
-    /// Who wrote last, for which file system, and how it ended.
+    /// Returns the key of the metadata: the last writer, the file system and the clean shutdown marker.
     pub fn meta(&self) -> String {
         format!("{}_rs_meta", self.namespace)
     }
 
-    /// What could not be read, set aside.
+    /// Returns the key of the hash to which unreadable values are moved.
     pub fn quarantine(&self) -> String {
         format!("{}_rs_quarantine", self.namespace)
     }
 }
 
-/// Whether a word can be the first of all keys.
+/// Validates a namespace.
 ///
 /// # Errors
-/// Says what is wrong.
+/// Describes why the name is not allowed.
 pub fn check_namespace(name: &str) -> Result<(), String> {
-    const MOST: usize = 64;
+    const MAX_NAMESPACE_BYTES: usize = 64;
     let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.' | ':');
-    if name.is_empty() || name.len() > MOST || !name.chars().all(good) {
+    if name.is_empty() || name.len() > MAX_NAMESPACE_BYTES || !name.chars().all(good) {
         return Err(format!(
-            "`{name}` is not a namespace: 1 to {MOST} letters, digits, `_`, `-`, `.` or `:`; unset is `{C_NAMESPACE}`, \
-             which the C version uses"
+            "`{name}` is not a namespace: expected 1 to {MAX_NAMESPACE_BYTES} letters, digits, `_`, `-`, `.` or \
+                 `:` (the default is `{C_NAMESPACE}`, which the C coordinatool uses)"
         ));
     }
-    // Its requests would be where another namespace keeps what C cannot read.
+    // Its keys would collide with the `_rs_` keys of another namespace.
     if name.ends_with("_rs") || name.contains("_rs_") {
-        return Err(format!("`{name}` is not a namespace: `_rs` is used inside of namespaces"));
+        return Err(format!(
+            "`{name}` is not a namespace: it must not contain `_rs_` or end in `_rs`, which is \
+             reserved for internal keys"
+        ));
     }
     Ok(())
 }
 
-/// Bytes of a field that is named for a request.
+/// Length of a request's field name.
 pub const FIELD_BYTES: usize = 48;
 
-/// A field: cookie and FID in hexadecimal digits, as C writes it (`%016x%016x%08x%08x`).
+/// Formats a field name: the cookie and FID in hexadecimal, as the C coordinatool writes them
+/// (`%016x%016x%08x%08x`).
 pub fn field_bytes(cookie: u64, fid: Fid) -> [u8; FIELD_BYTES] {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let mut text = [0; FIELD_BYTES];
@@ -124,15 +129,15 @@ pub fn field_bytes(cookie: u64, fid: Fid) -> [u8; FIELD_BYTES] {
     text
 }
 
-/// The same as text.
+/// Returns [`field_bytes`] as a string.
 pub fn field(cookie: u64, fid: Fid) -> String {
     field_bytes(cookie, fid).into_iter().map(char::from).collect()
 }
 
-/// What a field says: cookie and FID.
+/// Parses a field name into its cookie and FID.
 pub fn parse_field(field: &[u8]) -> Option<(u64, Fid)> {
     let field: &[u8; FIELD_BYTES] = field.try_into().ok()?;
-    // `from_str_radix` would take signs.
+    // Parse by hand, because `from_str_radix` accepts a sign.
     let number = |digits: &[u8]| {
         let mut value = 0_u64;
         for byte in digits {
@@ -149,7 +154,8 @@ pub fn parse_field(field: &[u8]) -> Option<(u64, Fid)> {
     Some((number(&field[..16])?, Fid::new(number(&field[16..32])?, (tail >> 32) as u32, tail as u32)))
 }
 
-/// The field of a request that C cannot read: its own identity.
+/// Returns the field name of a request that the C coordinatool cannot read. It uses the FID instead of the
+/// data FID.
 pub fn own_field(key: &RequestKey) -> String {
     field(key.cookie, key.fid)
 }
@@ -159,8 +165,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_are_what_c_writes() {
-        // From a real redis, written by C 0.4.
+    fn field_names_match_the_c_version() {
+        // Captured from a real redis, written by the C coordinatool 0.4.
         let fid = Fid::new(0x2_0000_0402, 6, 0);
         let text = "000000006b00d66600000002000004020000000600000000";
         assert_eq!(field(0x6b00_d666, fid), text);

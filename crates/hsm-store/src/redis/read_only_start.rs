@@ -1,5 +1,6 @@
-//! A start with a redis that can be read and takes nothing, as one whose memory is full, while an earlier run left changes for
-//! it: all is known nevertheless, and redis is caught up with when it takes something again.
+//! Startup when a previous run left a spill and redis is readable but rejects writes, for example because its
+//! memory is full. The requests are recovered by merging both in memory, and redis catches up once it accepts
+//! writes.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +12,13 @@ use super::requests::Requests;
 use super::store::RedisStore;
 use crate::{Recovery, StoreError};
 
-/// Requests, and who has them.
+/// The merged requests and their assigned movers.
 #[derive(Debug, Default)]
-struct Known {
+struct MergedRequests {
     requests: BTreeMap<RequestKey, (ActionItem, Option<String>)>,
 }
 
-impl Known {
+impl MergedRequests {
     fn apply(&mut self, op: StoreOp) {
         match op {
             StoreOp::Put(item) => {
@@ -40,7 +41,7 @@ impl Known {
 }
 
 impl RedisStore {
-    /// Hands out what redis holds with the changes that it lacks, and falls behind at once.
+    /// Recovers the requests in redis with the spilled changes applied, and continues to spill.
     pub(super) fn start_read_only(
         &mut self,
         refused: &Refused,
@@ -48,12 +49,12 @@ impl RedisStore {
         found: &mut dyn FnMut(ActionItem, Option<String>),
     ) -> Result<(), StoreError> {
         let Refused { about, numbers, plan, reason } = refused;
-        let mut known = Known::default();
-        if !matches!(plan, Plan::Anew(_)) {
+        let mut merged = MergedRequests::default();
+        if !matches!(plan, Plan::Rebuild(_)) {
             let take =
-                &mut |item: ActionItem, mover, _| drop(known.requests.insert(item.key(), (item, mover)));
-            let handed = self.hand_out(false, recovery, take);
-            handed.map_err(|error| self.error("cannot be read", error))?;
+                &mut |item: ActionItem, mover, _| drop(merged.requests.insert(item.key(), (item, mover)));
+            let handed = self.deliver_requests(false, recovery, take);
+            handed.map_err(|error| self.error("cannot read the stored requests", error))?;
         }
         for number in &numbers[plan.skip()..] {
             let file = self.spill.read(*number).map_err(|error| self.spill_error(error))?;
@@ -61,17 +62,17 @@ impl RedisStore {
                 if let StoreOp::Note { name, value } = &op {
                     self.remember_note(name, value.as_deref());
                 }
-                known.apply(op);
+                merged.apply(op);
             }
         }
         if plan.skip() > 0 {
             self.spill.drop_before(numbers[plan.skip()]);
         }
 
-        recovery.requests = known.requests.len() as u64;
+        recovery.requests = merged.requests.len() as u64;
         let mut movers = BTreeMap::new();
         let mut requests = Requests::default();
-        for (key, (item, mover)) in known.requests {
+        for (key, (item, mover)) in merged.requests {
             requests.push(item);
             movers.extend(mover.map(|mover| (key, mover)));
         }
@@ -79,9 +80,9 @@ impl RedisStore {
             let mover = movers.remove(&item.key());
             found(item, mover);
         }
-        // We go on as the run that left the changes, so that they still follow what redis says.
+        // Continue with the previous run's stamp, so that the spill still matches the stamp in redis.
         (self.confirmed, self.attempted) = (about.confirmed, about.attempted);
-        self.fall_behind_from_the_start(reason, *plan);
+        self.fall_behind_at_startup(reason, *plan);
         Ok(())
     }
 }
@@ -93,14 +94,14 @@ mod tests {
     use crate::samples::{assign, item, put, remove, unassign};
 
     #[test]
-    fn changes_are_applied_to_what_is_known() {
+    fn changes_are_applied_to_the_merged_requests() {
         let other = || ActionItem { archive_id: 7, ..item(1) };
-        let mut known = Known::default();
+        let mut merged = MergedRequests::default();
         let first = [put(1), put(2), put(3), assign(1, "a"), assign(2, "a"), assign(9, "nobody's")];
         for op in first.into_iter().chain([StoreOp::Put(other()), unassign(2), remove(3)]) {
-            known.apply(op);
+            merged.apply(op);
         }
-        let mut left: Vec<_> = known.requests.into_values().collect();
+        let mut left: Vec<_> = merged.requests.into_values().collect();
         left.sort_by_key(|(item, _)| item.cookie);
         assert_eq!(left, [(other(), Some("a".to_owned())), (item(2), None)]);
     }

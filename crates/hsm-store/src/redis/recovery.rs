@@ -1,4 +1,4 @@
-//! What is found at start.
+//! Recovers requests, assignments and notes from redis at startup.
 
 use std::collections::HashMap;
 
@@ -18,24 +18,24 @@ use super::values::Place;
 use crate::redis::values;
 use crate::{Recovery, StoreError};
 
-/// Fields that are taken out of a hash at a time.
-const SCAN: usize = 2000;
-/// Bad values that are logged one by one.
-const LOGGED: u64 = 100;
+/// Maximum number of fields removed from a hash in one batch.
+const DELETE_BATCH_SIZE: usize = 2000;
+/// Maximum number of invalid values that are logged individually.
+const MAX_LOGGED_VALUES: u64 = 100;
 
-/// Where hashes are read from.
+/// The connection for scanning hashes, and the recovery summary to update.
 struct Source<'a> {
     scanner: Reader<Socket>,
     recovery: &'a mut Recovery,
 }
 
 impl RedisStore {
-    /// Reads everything and takes the namespace over. `found` is told with each request whether all of them are suspect.
+    /// Reads all data and takes over the namespace. The third argument of `found` is [`Recovery::suspect`].
     pub(super) fn recover_all(
         &mut self,
         found: &mut dyn FnMut(ActionItem, Option<String>, bool),
     ) -> Result<Recovery, StoreError> {
-        let read = |error| self.server.error("cannot be read", error);
+        let read = |error| self.server.error("cannot read the metadata", error);
         let link = self.link.as_mut().ok_or_else(not_connected).map_err(read)?;
         let meta = once_loaded(|| Meta::read(link, &self.names)).map_err(read)?;
         meta.check(&self.server, &self.names, &self.fsname)?;
@@ -48,21 +48,28 @@ impl RedisStore {
         }
         let spilled = if let Earlier::Written(generation) = earlier { Some(generation) } else { None };
         recovery.suspect = !meta.is_clean(process.as_deref()) || spilled.is_some();
-        let handed = self.hand_out(true, &mut recovery, found);
-        handed.map_err(|error| self.error("cannot be read", error))?;
+        let handed = self.deliver_requests(true, &mut recovery, found);
+        handed.map_err(|error| self.error("cannot read the stored requests", error))?;
         self.take_over(&meta, spilled)?;
         let store = format!("{} ({}_...)", self.server, self.names.namespace());
-        tracing::info!(store, requests = recovery.requests, suspect = recovery.suspect, "redis read");
+        tracing::info!(
+            store,
+            requests = recovery.requests,
+            suspect = recovery.suspect,
+            "requests recovered from redis"
+        );
         if self.places.own() > 0 {
             tracing::warn!(
-                "{store}: {} requests are of kinds that the C version cannot read; it would not see them",
+                "{store}: {} requests are stored in a form that the C version cannot read; it \
+                     would not recover them after a downgrade",
                 self.places.own()
             );
         }
         Ok(recovery)
     }
 
-    /// Notes in redis that the namespace is ours from now on. A server that takes nothing is caught up with later.
+    /// Marks the namespace as owned by this run. If the server rejects writes, the store starts spilling and
+    /// catches up later.
     fn take_over(&mut self, meta: &Meta, spilled: Option<u64>) -> Result<(), StoreError> {
         let generation = meta.stamp.map_or(0, |stamp| stamp.generation).max(spilled.unwrap_or(0)) + 1;
         let stamp = Stamp { generation, sequence: 0, ..self.confirmed };
@@ -72,27 +79,33 @@ impl RedisStore {
         match self.linked().and_then(|link| link.send(&pipe)) {
             Ok(found) => {
                 (self.confirmed, self.attempted) = (stamp, 0);
-                // A daemon that was killed can have left a transaction on its way.
+                // A transaction from a killed daemon may have been executed during the recovery.
                 if meta::stamp_read(found) != meta.stamp {
-                    self.fall_behind("it was written to while it was read, and is written anew", true);
+                    self.fall_behind(
+                        "the data in redis changed during recovery; rewriting all requests",
+                        true,
+                    );
                 }
             }
             Err(error) if takes_nothing(&error) => {
-                // We go on as the run before, which is what redis says.
+                // Continue with the previous run's stamp, because that is the one in redis.
                 self.confirmed = meta.stamp.unwrap_or(self.confirmed);
                 self.attempted = self.confirmed.sequence;
                 self.fall_behind(&error.to_string(), meta.stamp.is_none());
             }
-            Err(error) => return Err(self.error("cannot be written", error)),
+            Err(error) => return Err(self.error("cannot write the metadata", error)),
         }
         Ok(())
     }
 
-    /// Gives all requests that redis holds, in order, with each whether they are suspect. Assignments of others are dropped if
-    /// they are `ours_alone`: if nothing is known beside redis.
-    pub(super) fn hand_out(
+    /// Passes all requests in redis to `found` in order of arrival, each with its mover and the `suspect`
+    /// flag.
+    ///
+    /// Set `clean_up` only if redis has the complete state. Stale copies and assignments without a request
+    /// are then deleted.
+    pub(super) fn deliver_requests(
         &mut self,
-        ours_alone: bool,
+        clean_up: bool,
         recovery: &mut Recovery,
         found: &mut dyn FnMut(ActionItem, Option<String>, bool),
     ) -> Result<(), RedisError> {
@@ -102,15 +115,15 @@ impl RedisStore {
         let requests = self.read_all_requests(&mut from)?;
         self.read_notes(&mut from)?;
         recovery.suspect |= self.notes.contains_key(SETTLING);
-        // Of two transactions redis can have refused the first, which took a request away from where it was, and taken the
-        // second, which put it elsewhere.
+        // A request can be stored twice, if redis rejected the transaction that removed it from its old place
+        // but executed the one that stored it in the new place.
         let suspect = recovery.suspect;
         let mut stale = Vec::new();
         let mut last = None;
         for item in requests.in_order() {
             let key = item.key();
             let place = values::place_of(&item);
-            // A scan may give the same field twice.
+            // `HSCAN` may return a field more than once.
             if last.replace(key) == Some(key) {
                 if place != self.places.of(&key) {
                     stale.push((key, place));
@@ -121,7 +134,7 @@ impl RedisStore {
             if place != before && suspect {
                 stale.push((key, before));
             }
-            // Most starts find few assignments: no names are put together in vain.
+            // There are usually few assignments, so avoid formatting the field name when none is left.
             let taken = |movers: &mut HashMap<String, String>, place: Place| {
                 if movers.is_empty() { None } else { movers.remove(&place.field(&key)) }
             };
@@ -137,7 +150,7 @@ impl RedisStore {
             found(item, mover, recovery.suspect);
         }
         self.places.confirm(self.places.now());
-        if !ours_alone {
+        if !clean_up {
             return Ok(());
         }
         self.drop_stale(&stale)?;
@@ -145,20 +158,21 @@ impl RedisStore {
         self.drop_orphans(Hash::OwnAssigned, own)
     }
 
-    /// Takes requests away from where they are not, or not any more.
+    /// Deletes stale copies of requests from places where they no longer belong.
     fn drop_stale(&mut self, stale: &[(RequestKey, Place)]) -> Result<(), RedisError> {
-        for part in stale.chunks(SCAN) {
+        for part in stale.chunks(DELETE_BATCH_SIZE) {
             let mut pipe = Pipe::default();
             for (key, place) in part {
                 let (requests, assigned) = place.hashes();
                 pipe.cmd("HDEL").arg(self.names.hash(requests)).arg(place.field(key));
-                // Movers that C could not read are kept where requests are that it could not.
+                // Keep the field in `OwnAssigned`: it may hold the current assignment, if the C coordinatool
+                // cannot read its mover id.
                 if matches!(place, Place::Shared(_)) {
                     pipe.cmd("HDEL").arg(self.names.hash(assigned)).arg(place.field(key));
                 }
             }
             match self.linked()?.send(&pipe) {
-                // They are dropped at the next start.
+                // The next start deletes them.
                 Err(error) if takes_nothing(&error) => return Ok(()),
                 result => drop(result?),
             }
@@ -166,18 +180,18 @@ impl RedisStore {
         Ok(())
     }
 
-    /// Assignments of requests that are not there: as in C 0.4, they are removed.
+    /// Deletes assignments whose request does not exist, as the C coordinatool 0.4 does.
     fn drop_orphans(&mut self, hash: Hash, orphans: HashMap<String, String>) -> Result<(), RedisError> {
         let orphans: Vec<_> = orphans.into_iter().collect();
-        for part in orphans.chunks(SCAN) {
+        for part in orphans.chunks(DELETE_BATCH_SIZE) {
             let mut command = Command::new("HDEL");
             command.arg(self.names.hash(hash));
             for (field, mover) in part {
-                tracing::info!(field, mover, "assignment without a request: removed");
+                tracing::info!(field, mover, "removing an assignment whose request does not exist");
                 command.arg(field);
             }
             match self.linked()?.ask::<()>(&command) {
-                // They are dropped at the next start.
+                // The next start deletes them.
                 Err(error) if takes_nothing(&error) => return Ok(()),
                 result => result?,
             }
@@ -200,7 +214,7 @@ impl RedisStore {
                     movers.insert(name.to_owned(), values::read_mover(value)?.to_owned());
                     Ok(())
                 }
-                _ => Err("the field is not a cookie and a FID".to_owned()),
+                _ => Err("the field name is not a cookie followed by a FID".to_owned()),
             }
         })?;
         Ok(movers)
@@ -216,16 +230,17 @@ impl RedisStore {
         requests.expect(self.linked()?.ask(Command::new("HLEN").arg(key))?);
         self.scan(from, hash, |field, value| {
             let item = values::read_item(hash == Hash::OwnRequests, field, value)?;
-            // Something that an earlier version wrote apart, or C could not have written: it would not be found again.
+            // A request in the wrong hash could never be found for removal. An earlier version may have
+            // stored it there, or it is a value that the C coordinatool could not have written.
             if (values::place_of(&item) == Place::Own) != (hash == Hash::OwnRequests) {
-                return Err("it belongs into the other hash".to_owned());
+                return Err("the request is stored in the wrong hash".to_owned());
             }
             requests.push(item);
             Ok(())
         })
     }
 
-    /// All requests, wherever they are.
+    /// Reads the requests from both request hashes.
     fn read_all_requests(&mut self, from: &mut Source<'_>) -> Result<Requests, RedisError> {
         let mut requests = Requests::default();
         self.read_requests(from, Hash::Requests, &mut requests)?;
@@ -233,7 +248,8 @@ impl RedisStore {
         Ok(requests)
     }
 
-    /// Finds the requests that are not in the usual place: changes of an earlier run do not say where they are.
+    /// Finds the requests that are not in their default place. Replaying a previous run's spill needs this,
+    /// because spilled changes do not record the place.
     pub(super) fn learn_places(&mut self, recovery: &mut Recovery) -> Result<(), RedisError> {
         let mut from = Source { scanner: self.server.scanner()?, recovery };
         let requests = self.read_all_requests(&mut from)?;
@@ -263,7 +279,8 @@ impl RedisStore {
         Ok(())
     }
 
-    /// Walks over a hash. What `take` refuses is moved where neither version looks, so that both can start.
+    /// Passes each field of a hash to `take`. Fields that it rejects are moved to the quarantine hash, so
+    /// that both this daemon and the C coordinatool can start.
     fn scan(
         &mut self,
         from: &mut Source<'_>,
@@ -277,7 +294,7 @@ impl RedisStore {
         scanner.scan(&key, |field, value| {
             let (true, Err(reason)) = (moved.is_ok(), take(field, value)) else { return };
             bad.push((field.to_vec(), value.to_vec(), reason));
-            if bad.len() >= SCAN {
+            if bad.len() >= DELETE_BATCH_SIZE {
                 moved = self.set_aside(&key, std::mem::take(&mut bad), recovery);
             }
         })?;
@@ -299,7 +316,7 @@ impl RedisStore {
             pipe.cmd("HSET").arg(&quarantine).arg(&name).arg(value);
             pipe.cmd("HDEL").arg(key).arg(field);
             self.quarantined += 1;
-            if self.quarantined <= LOGGED {
+            if self.quarantined <= MAX_LOGGED_VALUES {
                 let field: String = String::from_utf8_lossy(field).chars().take(64).collect();
                 recovery.quarantined.push(format!(
                     "`{key}`, field `{}`: {reason}; moved to `{quarantine}`",
@@ -307,11 +324,11 @@ impl RedisStore {
                 ));
             }
         }
-        if self.quarantined > LOGGED {
-            tracing::error!("{}: {} values set aside in `{quarantine}`", self.server, self.quarantined);
+        if self.quarantined > MAX_LOGGED_VALUES {
+            tracing::error!("{}: moved {} invalid values to `{quarantine}`", self.server, self.quarantined);
         }
         match self.linked()?.send(&pipe) {
-            // They stay where they are, and are found again.
+            // The values stay in place, and the next start finds them again.
             Err(error) if takes_nothing(&error) => tracing::error!("{}: {error}", self.server),
             result => drop(result?),
         }

@@ -1,4 +1,4 @@
-//! What an earlier run could not give to redis any more, at the next start.
+//! Replays, at startup, the spill that a previous run could not write to redis.
 
 use coordinatool_hsm_protocol::store_op::StoreOp;
 
@@ -9,54 +9,54 @@ use super::spill::{SpillFile, SpillHead};
 use super::store::{BATCH_BYTES, RedisStore};
 use crate::{Recovery, StoreError};
 
-/// What became of an earlier run's changes.
+/// The result of replaying a previous run's spill.
 #[derive(Debug)]
 pub(super) enum Earlier {
-    /// There were none.
+    /// There was no spill.
     Nothing,
-    /// Redis has them now; the generation of that run.
+    /// Redis now has the changes. The value is the generation of that run.
     Written(u64),
-    /// Redis takes nothing: they stay where they are.
+    /// Redis rejects writes, so the spill is kept.
     Refused(Refused),
 }
 
-/// Changes of an earlier run that redis does not take.
+/// A previous run's spill that redis rejected.
 #[derive(Debug)]
 pub(super) struct Refused {
-    /// What they belong to.
+    /// The header of the spill.
     pub about: SpillHead,
-    /// The files they are in.
+    /// Numbers of the spill files.
     pub numbers: Vec<u32>,
-    /// What was to be done with them.
+    /// How the spill was to be replayed.
     pub plan: Plan,
-    /// What redis says.
+    /// The error from redis.
     pub reason: String,
 }
 
-/// What becomes of an earlier run's changes.
+/// How to replay a previous run's spill.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Plan {
-    /// Redis has them.
+    /// Redis already has the changes.
     Nothing,
-    /// Redis lacks just these.
+    /// Redis lacks exactly these changes.
     Changes,
-    /// They begin, at this file, with all that there is: redis is emptied first.
-    Anew(usize),
-    /// Redis is older than they are: the best that can be done.
+    /// A complete snapshot starts in the file at this index. Redis is cleared before the replay.
+    Rebuild(usize),
+    /// Redis has also lost earlier changes. The spill is replayed as a best effort.
     Incomplete,
-    /// Another run has written since.
+    /// Another run has written to redis since. The spill is merged without its assignments.
     Merge,
 }
 
 impl Plan {
-    /// Files that are of no more use.
+    /// Returns the number of leading spill files that are obsolete.
     pub fn skip(self) -> usize {
-        if let Self::Anew(begin) = self { begin } else { 0 }
+        if let Self::Rebuild(begin) = self { begin } else { 0 }
     }
 }
 
 impl RedisStore {
-    /// Gives redis what an earlier run could not.
+    /// Writes a previous run's spill to redis.
     pub(super) fn replay_earlier(
         &mut self,
         meta: &Meta,
@@ -83,33 +83,37 @@ impl RedisStore {
             return Err(StoreError::Incompatible {
                 store: self.server.to_string(),
                 reason: format!(
-                    "{} has changes for the keys `{}_...` of the file system `{}`: start with these settings once, or \
-                     move it away",
+                    "{} contains buffered changes for the keys `{}_...` of the file system `{}`; \
+                         start once with that namespace and file system, or move the directory away",
                     self.spill.path().display(),
                     about.namespace,
                     about.fsname
                 ),
             });
         }
-        // The last snapshot that is complete.
+        // Find the last complete snapshot.
         let end = files.iter().rposition(|(_, end)| *end);
         let begin = end.and_then(|end| files[..=end].iter().rposition(|(begin, _)| *begin));
         let plan = match (begin, meta.stamp_of_all()) {
-            // Redis went on without us after all.
+            // Redis has later commits from the same run, so the spill is obsolete.
             (_, Some(stamp))
                 if stamp.at(0) == about.confirmed.at(0) && stamp.sequence > about.attempted + 1 =>
             {
-                tracing::warn!("{} holds nothing that redis does not have", self.spill.path().display());
+                tracing::warn!(
+                    "discarding the buffered changes in {}: redis already has them",
+                    self.spill.path().display()
+                );
                 Plan::Nothing
             }
             (_, Some(stamp)) if stamp.generation > about.confirmed.generation => Plan::Merge,
-            (Some(begin), _) => Plan::Anew(begin),
+            (Some(begin), _) => Plan::Rebuild(begin),
             (None, stamp) if about.follows(stamp) => Plan::Changes,
             (None, _) => Plan::Incomplete,
         };
         if matches!(plan, Plan::Merge | Plan::Incomplete) {
             tracing::error!(
-                "{}: not what it was when {} was written: what is there is merged with what it holds",
+                "{}: the data has changed since {} was written; merging the buffered changes into \
+                     the current data",
                 self.server,
                 self.spill.path().display()
             );
@@ -118,12 +122,17 @@ impl RedisStore {
             let written = self.replay_all(&numbers[plan.skip()..], plan, recovery)?;
             self.places.clear();
             match written {
-                Ok(count) => tracing::warn!("{}: {count} changes of an earlier run written", self.server),
-                // What is merged with the changes of another run is not known without redis.
+                Ok(count) => {
+                    tracing::warn!("{}: replayed {count} buffered changes from a previous run", self.server)
+                }
+                // The result of a merge with another run's changes cannot be computed without writing to
+                // redis.
                 Err(error) if takes_nothing(&error) && plan != Plan::Merge => {
                     return Ok(Earlier::Refused(Refused { about, numbers, plan, reason: error.to_string() }));
                 }
-                Err(error) => return Err(self.error("changes of an earlier run cannot be written", error)),
+                Err(error) => {
+                    return Err(self.error("cannot replay the buffered changes of a previous run", error));
+                }
             }
         }
         self.clear_spill();
@@ -137,7 +146,7 @@ impl RedisStore {
         recovery: &mut Recovery,
     ) -> Result<Result<u64, RedisError>, StoreError> {
         let prepared = match plan {
-            Plan::Anew(_) => self.unlink_all(false),
+            Plan::Rebuild(_) => self.unlink_all(false),
             _ => self.learn_places(recovery),
         };
         if let Err(error) = prepared {
@@ -158,7 +167,7 @@ impl RedisStore {
         let mut batch = self.batch(false);
         let mut count = 0;
         for op in file.ops() {
-            // Somebody else knows better who runs what.
+            // The later run has more recent assignments.
             if plan == Plan::Merge && matches!(op, StoreOp::Assign { .. } | StoreOp::Unassign { .. }) {
                 continue;
             }

@@ -1,13 +1,14 @@
-//! Requests as they are found, put in order on the way.
+//! Collects recovered requests and sorts them by arrival.
 
 use coordinatool_hsm_protocol::action::ActionItem;
 
-/// So many are put in order at a time, while redis looks for the next ones.
-const SORTED: usize = 1 << 16;
-/// What there is room for at once; what is too little grows.
-const MOST: usize = 1 << 24;
+/// Requests are sorted in runs of this length while redis prepares the next scan result.
+const SORTED_RUN_LENGTH: usize = 1 << 16;
+/// Maximum capacity to reserve in advance. The vectors still grow beyond it if needed.
+const MAX_RESERVED_REQUESTS: usize = 1 << 24;
 
-/// What the order goes by, and where the request is. C gives all requests of one list the same timestamp; their cookies rise.
+/// The sort key and index of a request. The C coordinatool gives all requests of one action list the same
+/// timestamp, but their cookies increase.
 #[derive(Debug, Clone, Copy)]
 struct Key {
     timestamp: i64,
@@ -15,11 +16,11 @@ struct Key {
     at: u32,
 }
 
-/// All requests, in whatever order they come.
+/// The recovered requests, in scan order.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     items: Vec<ActionItem>,
-    /// Short keys are sorted much faster than requests.
+    /// Sorting small keys is much faster than sorting the requests.
     keys: Vec<Key>,
 }
 
@@ -29,26 +30,26 @@ fn by_age<'a>(items: &'a [ActionItem]) -> impl Fn(&Key, &Key) -> std::cmp::Order
 }
 
 impl Requests {
-    /// So many more will come.
+    /// Reserves capacity for `count` more requests.
     pub fn expect(&mut self, count: usize) {
-        self.items.reserve(count.min(MOST));
-        self.keys.reserve(count.min(MOST));
+        self.items.reserve(count.min(MAX_RESERVED_REQUESTS));
+        self.keys.reserve(count.min(MAX_RESERVED_REQUESTS));
     }
 
-    /// One more.
+    /// Adds a request.
     pub fn push(&mut self, item: ActionItem) {
         let at = u32::try_from(self.items.len()).unwrap_or(u32::MAX);
         self.keys.push(Key { timestamp: item.timestamp, cookie: item.cookie, at });
         self.items.push(item);
-        if self.keys.len().is_multiple_of(SORTED) {
-            let first = self.keys.len() - SORTED;
+        if self.keys.len().is_multiple_of(SORTED_RUN_LENGTH) {
+            let first = self.keys.len() - SORTED_RUN_LENGTH;
             self.keys[first..].sort_unstable_by(by_age(&self.items));
         }
     }
 
-    /// All of them, in the order in which they came to the coordinator first.
+    /// Returns all requests in the order in which the coordinator first received them.
     pub fn in_order(mut self) -> impl Iterator<Item = ActionItem> {
-        // This sort finds what is in order already.
+        // The stable sort takes advantage of the runs that are already sorted.
         self.keys.sort_by(by_age(&self.items));
         let mut items: Vec<_> = self.items.into_iter().map(Some).collect();
         self.keys.into_iter().filter_map(move |key| items.get_mut(key.at as usize)?.take())
@@ -68,15 +69,15 @@ mod tests {
             timestamp,
             ..ActionItem::new(Action::Archive, Fid::new(1, oid, 0), cookie, 1)
         };
-        // More than are put in order at a time, strewn about.
-        let count = SORTED as u64 * 2 + 100;
+        // Add more than one sorted run of requests, in scrambled order.
+        let count = SORTED_RUN_LENGTH as u64 * 2 + 100;
         let mut requests = Requests::default();
         requests.expect(10);
         for number in 0..count {
-            let strewn = number * 7919 % count;
-            requests.push(item((strewn / 1000) as i64, strewn, 5));
+            let scrambled = number * 7919 % count;
+            requests.push(item((scrambled / 1000) as i64, scrambled, 5));
         }
-        // The same cookie at the same time, of two MDTs, and one that comes twice.
+        // Two MDTs use the same cookie at the same time, and one request is returned twice.
         for oid in [9, 3, 9] {
             requests.push(item(0, 0, oid));
         }

@@ -1,4 +1,4 @@
-//! What redis answers (RESP 2), taken apart where it lies.
+//! Parses redis replies (RESP 2) in place in the read buffer.
 
 use std::io::{self, Read};
 use std::ops::Range;
@@ -7,63 +7,65 @@ use std::time::Instant;
 
 use rustix::net::RecvFlags;
 
-use super::link::ANSWER;
+use super::link::REPLY_TIMEOUT;
 use super::message::{RedisError, Value};
 
-/// Bytes that are read at a time.
-const READ: usize = 256 << 10;
-/// The longest string that redis keeps.
-const LONGEST: usize = 512 << 20;
-/// The longest line: a number, or what redis has against a command.
-const LONGEST_LINE: usize = 64 << 10;
-/// The longest answer that is looked at as a whole: all but those to `HSCAN`.
-const LONGEST_ANSWER: usize = 4 << 20;
-/// How deep arrays are in each other: `EXEC` answers with what its commands do.
-const DEEPEST: usize = 8;
+const READ_CHUNK_BYTES: usize = 256 << 10;
+/// The maximum string size of redis.
+const MAX_STRING_BYTES: usize = 512 << 20;
+/// Maximum length of a line, which is a number, a status or an error message.
+const MAX_LINE_BYTES: usize = 64 << 10;
+/// Maximum size of a reply that is parsed as a whole. `HSCAN` replies are streamed and may be larger.
+const MAX_REPLY_BYTES: usize = 4 << 20;
+/// Maximum nesting depth of arrays. The reply to `EXEC` nests the replies of its commands.
+const MAX_DEPTH: usize = 8;
 
-/// An answer that nothing can be made of.
-pub(super) fn odd(what: &[u8]) -> io::Error {
-    let shown: String = String::from_utf8_lossy(what).chars().take(200).collect();
-    io::Error::other(format!("it answers {shown:?}"))
+/// Returns the error for a reply that cannot be parsed.
+pub(super) fn unexpected_reply(reply: &[u8]) -> io::Error {
+    let shown: String = String::from_utf8_lossy(reply).chars().take(200).collect();
+    io::Error::other(format!("unexpected reply from redis: {shown:?}"))
 }
 
-/// There is no answer, or none that comes to an end.
-pub(super) fn too_late() -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, "it does not answer")
+/// Returns the error for a reply that did not arrive completely in time.
+pub(super) fn reply_timeout() -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for a reply from redis")
 }
 
-/// The line at the beginning, without its end, and how long it is with it. `None` when it is not all there.
+/// Returns the first line without its terminator, and its length with the terminator. Returns `None` if the
+/// line is incomplete.
 fn line(bytes: &[u8]) -> io::Result<Option<(&[u8], usize)>> {
-    let bytes = &bytes[..bytes.len().min(LONGEST_LINE)];
+    let bytes = &bytes[..bytes.len().min(MAX_LINE_BYTES)];
     match memchr::memchr(b'\n', bytes) {
         Some(end) => Ok(Some((bytes[..end].strip_suffix(b"\r").unwrap_or(&bytes[..end]), end + 1))),
-        None if bytes.len() == LONGEST_LINE => Err(odd(bytes)),
+        None if bytes.len() == MAX_LINE_BYTES => Err(unexpected_reply(bytes)),
         None => Ok(None),
     }
 }
 
-/// A length, in decimal digits.
+/// Parses a decimal length.
 fn number(text: &[u8]) -> Option<usize> {
-    const MOST_DIGITS: usize = 12;
-    let digits = !text.is_empty() && text.len() <= MOST_DIGITS && text.iter().all(u8::is_ascii_digit);
+    const MAX_DIGITS: usize = 12;
+    let digits = !text.is_empty() && text.len() <= MAX_DIGITS && text.iter().all(u8::is_ascii_digit);
     digits.then(|| text.iter().fold(0, |value, digit| value * 10 + usize::from(digit - b'0')))
 }
 
-/// The string at the beginning: where it is, and where the next thing begins. `None` when it is not all there.
+/// Parses the bulk string at the start of `bytes`. Returns the range of its content and the offset after it,
+/// or `None` if it is incomplete.
 fn string(bytes: &[u8]) -> io::Result<Option<(Range<usize>, usize)>> {
     let Some((head, begin)) = line(bytes)? else { return Ok(None) };
-    let len = head.strip_prefix(b"$").and_then(number).filter(|len| *len <= LONGEST);
-    let end = begin + len.ok_or_else(|| odd(head))?;
+    let len = head.strip_prefix(b"$").and_then(number).filter(|len| *len <= MAX_STRING_BYTES);
+    let end = begin + len.ok_or_else(|| unexpected_reply(head))?;
     if bytes.len() < end + 2 {
         return Ok(None);
     }
     if bytes[end..end + 2] != *b"\r\n" {
-        return Err(odd(&bytes[end..end + 2]));
+        return Err(unexpected_reply(&bytes[end..end + 2]));
     }
     Ok(Some((begin..end, end + 2)))
 }
 
-/// The value at the beginning, in so many arrays, and where the next one begins. `None` when it is not all there.
+/// Parses the value at the start of `bytes`, which is nested in `depth` arrays. Returns the value and the
+/// offset after it, or `None` if it is incomplete.
 fn value(bytes: &[u8], depth: usize) -> io::Result<Option<(Value, usize)>> {
     let Some((head, mut at)) = line(bytes)? else { return Ok(None) };
     let text = |text| String::from_utf8_lossy(text).into_owned();
@@ -71,30 +73,30 @@ fn value(bytes: &[u8], depth: usize) -> io::Result<Option<(Value, usize)>> {
         _ if matches!(head, b"$-1" | b"*-1") => Value::Nil,
         Some((b'+', word)) => Value::Status(text(word)),
         Some((b'-', word)) => Value::Error(text(word)),
-        Some((b':', digits)) => Value::Int(text(digits).parse().map_err(|_| odd(head))?),
+        Some((b':', digits)) => Value::Int(text(digits).parse().map_err(|_| unexpected_reply(head))?),
         Some((b'$', _)) => {
             return Ok(string(bytes)?.map(|(at, next)| (Value::Text(bytes[at].to_vec()), next)));
         }
-        Some((b'*', count)) if depth < DEEPEST => {
+        Some((b'*', count)) if depth < MAX_DEPTH => {
             let mut values = Vec::new();
-            for _ in 0..number(count).ok_or_else(|| odd(head))? {
+            for _ in 0..number(count).ok_or_else(|| unexpected_reply(head))? {
                 let Some((value, used)) = value(&bytes[at..], depth + 1)? else { return Ok(None) };
                 values.push(value);
                 at += used;
             }
             Value::Array(values)
         }
-        _ => return Err(odd(head)),
+        _ => return Err(unexpected_reply(head)),
     };
     Ok(Some((value, at)))
 }
 
-/// What comes from a server.
+/// A buffered reader of redis replies.
 #[derive(Debug)]
 pub(super) struct Reader<S> {
     stream: S,
     bytes: Vec<u8>,
-    /// Where what was read and not looked at begins, and where it ends.
+    /// The unparsed input is `bytes[at..end]`.
     at: usize,
     end: usize,
 }
@@ -108,31 +110,31 @@ impl<S> Reader<S> {
         &mut self.stream
     }
 
-    /// What was read here.
+    /// Returns a range of the buffer, as returned by `string` or `pair`.
     pub(super) fn text(&self, at: Range<usize>) -> &[u8] {
         &self.bytes[at]
     }
 
-    /// Makes room for the next bytes, behind `end`.
-    fn make_room(&mut self) {
+    /// Compacts and grows the buffer, so that another read fits after `end`.
+    fn reserve_space(&mut self) {
         if self.at > 0 {
             self.bytes.copy_within(self.at..self.end, 0);
             (self.at, self.end) = (0, self.end - self.at);
         }
-        if self.bytes.len() < self.end + READ {
-            self.bytes.resize(self.end + READ, 0);
+        if self.bytes.len() < self.end + READ_CHUNK_BYTES {
+            self.bytes.resize(self.end + READ_CHUNK_BYTES, 0);
         }
     }
 
-    /// The next value, if all of it was read.
+    /// Returns the next value if it is completely buffered.
     ///
     /// # Errors
-    /// When it is none.
+    /// Fails if the input is malformed or too large.
     pub(super) fn next(&mut self) -> Result<Option<Value>, RedisError> {
-        let there = &self.bytes[self.at..self.end];
-        let Some((value, len)) = value(there, 0)? else {
-            if there.len() >= LONGEST_ANSWER {
-                return Err(io::Error::other("its answer does not end").into());
+        let buffered = &self.bytes[self.at..self.end];
+        let Some((value, len)) = value(buffered, 0)? else {
+            if buffered.len() >= MAX_REPLY_BYTES {
+                return Err(io::Error::other("the reply from redis exceeds the size limit").into());
             }
             return Ok(None);
         };
@@ -142,17 +144,17 @@ impl<S> Reader<S> {
 }
 
 impl<S: AsFd> Reader<S> {
-    /// What becomes readable when there is more.
+    /// Returns the descriptor to poll for more input.
     pub(super) fn descriptor(&self) -> BorrowedFd<'_> {
         self.stream.as_fd()
     }
 
-    /// Reads what has come, without waiting. Returns whether there was something.
+    /// Buffers the available input without blocking. Returns whether there was any.
     ///
     /// # Errors
-    /// Of the connection; also when it has ended.
-    pub(super) fn fill_with_what_is_there(&mut self) -> io::Result<bool> {
-        self.make_room();
+    /// Fails on a connection error or EOF.
+    pub(super) fn fill_nonblocking(&mut self) -> io::Result<bool> {
+        self.reserve_space();
         let Self { stream, bytes, end, .. } = self;
         match rustix::net::recv(stream.as_fd(), &mut bytes[*end..], RecvFlags::DONTWAIT) {
             Ok((0, _)) => Err(io::ErrorKind::UnexpectedEof.into()),
@@ -167,12 +169,12 @@ impl<S: AsFd> Reader<S> {
 }
 
 impl<S: Read> Reader<S> {
-    /// Waits for more and reads it.
+    /// Blocks until more input has been buffered.
     ///
     /// # Errors
-    /// Of the connection; also when nothing comes.
+    /// Fails on a connection error, EOF or timeout.
     pub(super) fn fill(&mut self) -> io::Result<()> {
-        self.make_room();
+        self.reserve_space();
         loop {
             match self.stream.read(&mut self.bytes[self.end..]) {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
@@ -182,42 +184,42 @@ impl<S: Read> Reader<S> {
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    return Err(too_late());
+                    return Err(reply_timeout());
                 }
                 Err(error) => return Err(error),
             }
         }
     }
 
-    /// Waits for a value.
+    /// Blocks until a value is complete, and returns it. An error reply is returned as a value.
     ///
     /// # Errors
-    /// Of the connection, or when it is no value, or takes too long to come. An error that redis answers is a value.
+    /// Fails on a connection error, malformed input or timeout.
     pub(super) fn value(&mut self) -> Result<Value, RedisError> {
-        let until = Instant::now() + ANSWER;
+        let until = Instant::now() + REPLY_TIMEOUT;
         loop {
             if let Some(value) = self.next()? {
                 return Ok(value);
             }
             if Instant::now() >= until {
-                return Err(too_late().into());
+                return Err(reply_timeout().into());
             }
             self.fill()?;
         }
     }
 
-    /// Waits for the head of an array: how many elements it has.
+    /// Reads an array header and returns the number of elements.
     pub(super) fn count(&mut self) -> io::Result<usize> {
         loop {
             if let Some((head, used)) = line(&self.bytes[self.at..self.end])? {
                 self.at += used;
-                return head.strip_prefix(b"*").and_then(number).ok_or_else(|| odd(head));
+                return head.strip_prefix(b"*").and_then(number).ok_or_else(|| unexpected_reply(head));
             }
             self.fill()?;
         }
     }
 
-    /// Waits for a string: where it is until more is read.
+    /// Reads a bulk string and returns its range in the buffer, which is valid until the next read.
     pub(super) fn string(&mut self) -> io::Result<Range<usize>> {
         loop {
             let from = self.at;
@@ -229,7 +231,7 @@ impl<S: Read> Reader<S> {
         }
     }
 
-    /// Waits for two strings: where they are until more is read.
+    /// Reads two bulk strings and returns their ranges in the buffer, which are valid until the next read.
     pub(super) fn pair(&mut self) -> io::Result<(Range<usize>, Range<usize>)> {
         loop {
             let from = self.at;
@@ -245,7 +247,7 @@ impl<S: Read> Reader<S> {
     }
 }
 
-/// All values that come through a stream, until it ends or something in it is no value. For tests.
+/// Parses all values from a stream until EOF or malformed input. For tests.
 pub fn read_all(stream: impl Read) -> Vec<Value> {
     let mut reader = Reader::new(stream);
     std::iter::from_fn(|| reader.value().ok()).collect()
@@ -255,7 +257,7 @@ pub fn read_all(stream: impl Read) -> Vec<Value> {
 mod tests {
     use super::*;
 
-    /// A stream that gives a few bytes at a time.
+    /// A stream that returns a limited number of bytes per read.
     struct Parts<'a>(&'a [u8], usize);
 
     impl Read for Parts<'_> {
@@ -268,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_found_however_they_come() {
+    fn values_are_parsed_at_any_read_size() {
         let answers = b"+OK\r\n-ERR no\r\n:12\r\n$-1\r\n$3\r\na\r\n\r\n*-1\r\n*0\r\n*3\r\n$0\r\n\r\n*2\r\n:1\r\n:2\r\n+x\r\n+last\r\n";
         for part in [1, 2, 3, 7, 1000] {
             let mut reader = Reader::new(Parts(answers, part));
@@ -292,21 +294,21 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_not_believed() {
-        for nonsense in
+    fn malformed_replies_are_rejected() {
+        for malformed in
             ["x\r\n", "\r\n", "*x\r\n", "$9999999999999\r\n", "$1\r\nabc", "*1\r\n%1\r\n", "$-2\r\n"]
         {
-            let error = Reader::new(Parts(nonsense.as_bytes(), 1000)).value().unwrap_err().to_string();
-            assert!(error.contains("it answers"), "{nonsense:?}: {error}");
+            let error = Reader::new(Parts(malformed.as_bytes(), 1000)).value().unwrap_err().to_string();
+            assert!(error.contains("unexpected reply"), "{malformed:?}: {error}");
         }
     }
 
-    /// A server that never comes to an end, and how much it was asked for.
+    /// A stream that repeats its bytes forever and counts how many were read.
     struct Endless(&'static [u8], usize);
 
     impl Read for Endless {
         fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-            assert!(self.1 < 64 << 20, "it is believed for ever");
+            assert!(self.1 < 64 << 20, "the reader must stop reading an endless reply");
             buffer.iter_mut().enumerate().for_each(|(at, byte)| *byte = self.0[(self.1 + at) % self.0.len()]);
             self.1 += buffer.len();
             Ok(buffer.len())
@@ -314,19 +316,19 @@ mod tests {
     }
 
     #[test]
-    fn what_never_ends_is_given_up_while_it_is_small() {
+    fn endless_replies_are_rejected_with_bounded_memory() {
         let error = Reader::new(Endless(b"+", 0)).value().unwrap_err().to_string();
-        assert!(error.contains("it answers"), "{error}");
-        assert!(Reader::new(Endless(b"*", 0)).count().unwrap_err().to_string().contains("it answers"));
-        assert!(Reader::new(Endless(b"$", 0)).string().unwrap_err().to_string().contains("it answers"));
+        assert!(error.contains("unexpected reply"), "{error}");
+        assert!(Reader::new(Endless(b"*", 0)).count().unwrap_err().to_string().contains("unexpected reply"));
+        assert!(Reader::new(Endless(b"$", 0)).string().unwrap_err().to_string().contains("unexpected reply"));
         let deep = Reader::new(Endless(b"*999999999999\r\n", 0)).value().unwrap_err().to_string();
-        assert!(deep.contains("it answers"), "{deep}");
+        assert!(deep.contains("unexpected reply"), "{deep}");
         let many = b"*999999999999\r\n".chain(Endless(
             b"+a status of some length, since each is read again whenever more has come\r\n",
             0,
         ));
         let mut reader = Reader::new(many);
-        assert!(reader.value().unwrap_err().to_string().contains("does not end"));
-        assert!(reader.bytes.len() < 2 * LONGEST_ANSWER);
+        assert!(reader.value().unwrap_err().to_string().contains("exceeds the size limit"));
+        assert!(reader.bytes.len() < 2 * MAX_REPLY_BYTES);
     }
 }

@@ -1,28 +1,28 @@
-//! A hash read as fast as redis gives it: on a connection of its own, the next part asked for as soon as this one begins to
-//! come, and fields and values looked at where they lie.
+//! Scans a hash at full speed on a dedicated connection. The next `HSCAN` is sent as soon as the cursor
+//! arrives, and fields and values are processed without copying.
 
 use std::io::{self, Read, Write};
 
 use super::resp::Reader;
 use super::transaction::push_command;
 
-/// Fields that are asked for at a time.
-const COUNT: usize = 5000;
+/// The `FIELDS_PER_SCAN` argument of `HSCAN`.
+const FIELDS_PER_SCAN: usize = 5000;
 
 impl<S: Read + Write> Reader<S> {
-    /// Gives every field of a hash and its value to `take`; some may come twice.
+    /// Passes each field of a hash and its value to `take`. A field may be passed more than once.
     ///
     /// # Errors
-    /// Of the connection, or what redis has against it.
+    /// Fails on a connection error or an error reply.
     pub(super) fn scan(&mut self, key: &str, mut take: impl FnMut(&[u8], &[u8])) -> io::Result<()> {
         self.ask(key, b"0")?;
         loop {
             if self.count()? != 2 {
-                return Err(io::Error::other("it answers HSCAN with something else"));
+                return Err(io::Error::other("unexpected reply to HSCAN: expected an array of two elements"));
             }
             let at = self.string()?;
             let cursor = self.text(at).to_vec();
-            // Redis looks for the next ones while we read these.
+            // Request the next page now, so that redis prepares it while this one is parsed.
             let last = cursor == b"0";
             if !last {
                 self.ask(key, &cursor)?;
@@ -40,7 +40,7 @@ impl<S: Read + Write> Reader<S> {
     fn ask(&mut self, key: &str, cursor: &[u8]) -> io::Result<()> {
         let mut command = Vec::new();
         push_command(
-            &[b"HSCAN", key.as_bytes(), cursor, b"COUNT", COUNT.to_string().as_bytes()],
+            &[b"HSCAN", key.as_bytes(), cursor, b"COUNT", FIELDS_PER_SCAN.to_string().as_bytes()],
             &mut command,
         );
         self.stream().write_all(&command)
@@ -51,13 +51,13 @@ impl<S: Read + Write> Reader<S> {
 mod tests {
     use super::*;
 
-    /// A server that was written down: its answers come in parts of some length.
+    /// A mock server that returns scripted replies, `part` bytes per read.
     struct Script {
         answers: Vec<u8>,
         at: usize,
         part: usize,
         asked: Vec<u8>,
-        /// How much was read when each command came.
+        /// The read position at the time of each command.
         read_then: Vec<usize>,
     }
 
@@ -92,7 +92,7 @@ mod tests {
                              *2\r\n$1\r\n0\r\n*2\r\n$1\r\nb\r\n$0\r\n\r\n";
 
     #[test]
-    fn every_pair_is_found_however_it_comes() {
+    fn all_fields_are_found_at_any_read_size() {
         for part in [1, 2, 3, 7, 1000] {
             let mut scanner = script(ANSWERS, part);
             let mut found = Vec::new();
@@ -108,17 +108,17 @@ mod tests {
             );
             assert!(asked.contains("$2\r\n17\r\n"));
             assert_eq!(read_then.len(), 2);
-            // The next part is asked for before this one was read.
+            // The next page is requested before the current one has been read.
             assert!(part > 7 || read_then[1] < 20, "{read_then:?}");
         }
     }
 
     #[test]
-    fn what_redis_has_against_it_is_said_and_nonsense_is_not_believed() {
+    fn error_replies_and_malformed_input_fail_the_scan() {
         for (answers, want) in [
             (&b"-NOAUTH Authentication required.\r\n"[..], "NOAUTH"),
             (b"-ERR", "end of file"),
-            (b"*3\r\n", "something else"),
+            (b"*3\r\n", "unexpected reply to HSCAN"),
             (b"*2\r\n$-1\r\n", "-1"),
             (b"*2\r\n$1\r\n0\r\n*2\r\n$99999999999\r\n", "99999999999"),
             (b"*2\r\n$1\r\n0\r\n*2\r\n$1\r\nabc", "bc"),

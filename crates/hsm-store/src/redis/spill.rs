@@ -1,7 +1,7 @@
-//! What redis could not take: changes in order, in files of the node's own disk, until redis has them.
+//! The spill: files on the local disk that buffer changes, in order, while redis cannot accept them.
 //!
-//! The files have the frames of [`crate::record`]. A file that begins a snapshot holds, between the changes, all
-//! requests there are: once it is complete, the files before it are of no more use, and neither is what redis held.
+//! The files use the frame format of [`crate::record`]. A snapshot contains all requests, interleaved with
+//! new changes. Once it is complete, it supersedes both the earlier files and the data in redis.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -16,33 +16,33 @@ use crate::record::{FrameAt, HeadFound, Kind, SegmentHead};
 use crate::{disk, notes, record};
 
 const PREFIX: &str = "spill-";
-/// A file that has grown to this is followed by another one.
-const FILE_BYTES: u64 = 16 << 20;
-/// Free bytes below which no more requests are taken: what becomes of the known ones needs room as well.
-const RESERVE: u64 = 16 << 20;
+/// A new file is started when the current one reaches this size.
+const MAX_FILE_BYTES: u64 = 16 << 20;
+/// New requests are rejected below this much free disk space, because updates of stored requests also need
+/// space.
+const MIN_FREE_BYTES: u64 = 16 << 20;
 
-/// In the flags of a note: it is gone. Its name must be known to take it out of redis, so it stands here as one that is put.
-const FORGOTTEN: u64 = 1;
+/// Flag that marks a note as deleted. Deleting a note from redis requires its name, so the deletion is
+/// spilled as a `Put` with this flag.
+const NOTE_DELETED_FLAG: u64 = 1;
 
 fn note_as_put(op: &StoreOp) -> Option<StoreOp> {
     let StoreOp::Note { name, value } = op else { return None };
     let mut put = notes::to_op(name, Some(value.as_deref().unwrap_or_default()));
     if let (StoreOp::Put(item), None) = (&mut put, value) {
-        item.flags = FORGOTTEN;
+        item.flags = NOTE_DELETED_FLAG;
     }
     Some(put)
 }
 
-/// What a spill belongs to.
+/// Identifies the redis state that a spill continues from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SpillHead {
-    /// The last commit that redis has confirmed.
+    /// The last commit that redis confirmed.
     pub confirmed: Stamp,
-    /// The last one that it may have got.
+    /// Sequence number of the last commit that redis may have received.
     pub attempted: u64,
-    /// The namespace in redis.
     pub namespace: String,
-    /// Name of the file system.
     pub fsname: String,
 }
 
@@ -61,9 +61,10 @@ impl SpillHead {
         })
     }
 
-    /// Whether a server with this stamp has lost nothing of what it confirmed, and nobody else has written since.
+    /// Returns whether the spill can be replayed on a server with this stamp: the server has all confirmed
+    /// commits, and no other run has written since.
     pub fn follows(&self, stamp: Option<Stamp>) -> bool {
-        // One more: the commit that ended a replay whose files could not be removed.
+        // Allow one extra commit, which ends a replay whose spill files could not be removed.
         stamp.is_some_and(|stamp| {
             stamp.at(0) == self.confirmed.at(0)
                 && (self.confirmed.sequence..=self.attempted.saturating_add(1)).contains(&stamp.sequence)
@@ -71,27 +72,27 @@ impl SpillHead {
     }
 }
 
-/// The files.
+/// The locked directory of spill files.
 #[derive(Debug)]
 pub struct Spill {
     path: PathBuf,
     _lock: File,
-    /// Numbers of the files there are, oldest first. The last one is `current`, if that is there.
+    /// Numbers of the existing files, oldest first. If `current` is set, it is the last one.
     files: VecDeque<u32>,
     current: Option<(SegmentHead, SpillHead, RecordsFile)>,
     next: u32,
-    /// Bytes of the files that are complete.
+    /// Total size of all files except `current`.
     complete_bytes: u64,
-    /// Random bits for checksums.
+    /// Random seed for the checksum nonces.
     seed: u64,
     frames: Vec<u8>,
 }
 
 impl Spill {
-    /// Opens the directory, and makes it if it is missing.
+    /// Opens and locks the directory, creating it if necessary.
     ///
     /// # Errors
-    /// When that is not possible, or another daemon has it open.
+    /// Fails on an I/O error or if another daemon holds the lock.
     pub fn open(path: &Path, seed: u64) -> io::Result<Self> {
         let (_, lock) = disk::open_private(path)?;
         let mut files = Vec::new();
@@ -119,35 +120,35 @@ impl Spill {
         })
     }
 
-    /// Where it is.
+    /// Returns the path of the directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Whether there is nothing.
+    /// Returns whether there is no spill file.
     pub fn is_empty(&self) -> bool {
         self.files.is_empty()
     }
 
-    /// Bytes of all files.
+    /// Returns the total size of all files.
     pub fn bytes(&self) -> u64 {
         self.complete_bytes + self.current.as_ref().map_or(0, |(.., file)| file.length())
     }
 
-    /// Whether there is room for more requests.
+    /// Returns whether the disk has enough free space for new requests.
     pub fn has_room(&self) -> bool {
         rustix::fs::statvfs(&self.path)
-            .is_ok_and(|free| free.f_bavail.saturating_mul(free.f_frsize) > RESERVE)
+            .is_ok_and(|free| free.f_bavail.saturating_mul(free.f_frsize) > MIN_FREE_BYTES)
     }
 
     fn name(&self, number: u32) -> PathBuf {
         self.path.join(format!("{PREFIX}{number:08x}"))
     }
 
-    /// Begins a new file.
+    /// Starts a new file. With `snapshot`, the file is marked as the start of a snapshot.
     ///
     /// # Errors
-    /// When it cannot be made durable; then nothing has changed.
+    /// Fails, without changing anything, if the file cannot be made durable.
     pub fn begin(&mut self, about: &SpillHead, snapshot: bool) -> io::Result<()> {
         let id = self.next;
         let head = SegmentHead { id, nonce: (self.seed ^ u64::from(id)).wrapping_mul(0x9e37_79b9_7f4a_7c15) };
@@ -171,13 +172,13 @@ impl Spill {
         Ok(())
     }
 
-    /// Appends operations, and makes them durable.
+    /// Appends operations and makes them durable.
     ///
     /// # Errors
-    /// When that fails: then none of them was appended.
+    /// After an I/O error, none of the operations is appended.
     pub fn append<'a>(&mut self, ops: impl IntoIterator<Item = &'a StoreOp>) -> io::Result<()> {
         if let Some((_, about, file)) = &self.current
-            && file.length() >= FILE_BYTES
+            && file.length() >= MAX_FILE_BYTES
         {
             self.begin(&about.clone(), false)?;
         }
@@ -191,17 +192,18 @@ impl Spill {
         })
     }
 
-    /// Notes that the snapshot is complete, and removes the files before it.
+    /// Marks the snapshot that started in file `begun` as complete, and removes the earlier files.
     ///
     /// # Errors
-    /// When that cannot be made durable. Files that cannot be removed are only logged.
+    /// Fails if the marker cannot be made durable. A failure to remove a file is only logged.
     pub fn end_snapshot(&mut self, begun: u32) -> io::Result<()> {
         self.append_with(|push| push(Kind::SnapshotEnd, &[]))?;
         self.drop_before(begun);
         Ok(())
     }
 
-    /// Removes the files before this one: it begins a snapshot that is complete. Files that cannot be removed are only logged.
+    /// Removes the files before `begun`, in which a complete snapshot starts. A failure to remove a file is
+    /// only logged.
     pub fn drop_before(&mut self, begun: u32) {
         while self.files.front().is_some_and(|first| *first < begun) {
             let Some(first) = self.files.pop_front() else { break };
@@ -210,14 +212,14 @@ impl Spill {
         self.count_bytes();
     }
 
-    /// The number of the file that is written to.
+    /// Returns the number of the file that is open for appending.
     pub fn current(&self) -> Option<u32> {
         self.current.as_ref().map(|(head, ..)| head.id)
     }
 
     fn append_with(&mut self, write: impl FnOnce(&mut dyn FnMut(Kind, &[u8]))) -> io::Result<()> {
         let Some((head, _, file)) = &mut self.current else {
-            return Err(io::Error::other("no spill was begun"));
+            return Err(io::Error::other("no spill file is open"));
         };
         let start = file.length();
         let frames = &mut self.frames;
@@ -247,27 +249,27 @@ impl Spill {
             complete.filter_map(|number| fs::metadata(self.name(*number)).ok()).map(|meta| meta.len()).sum();
     }
 
-    /// Removes everything, the oldest first. Returns whether nothing is left.
+    /// Removes all files, oldest first. Returns whether the directory was synced afterwards.
     pub fn clear(&mut self) -> bool {
         self.current = None;
         while let Some(first) = self.files.pop_front() {
             self.remove(first);
         }
         self.complete_bytes = 0;
-        // So that a crash of the machine does not bring them back.
+        // Sync the directory, so that the files cannot reappear after a machine crash.
         let synced = File::open(&self.path).and_then(|directory| directory.sync_all());
         synced.is_ok()
     }
 
-    /// The numbers of the files there are, oldest first.
+    /// Returns the numbers of the existing files, oldest first.
     pub fn files(&self) -> Vec<u32> {
         self.files.iter().copied().collect()
     }
 
-    /// Reads a file.
+    /// Reads and parses a file.
     ///
     /// # Errors
-    /// When it cannot be read, or is none of ours.
+    /// Fails if the file cannot be read or has no valid header.
     pub fn read(&self, number: u32) -> io::Result<SpillFile> {
         let path = self.name(number);
         let wrong =
@@ -275,44 +277,44 @@ impl Spill {
         SpillFile::parse(number, fs::read(&path)?).map_err(wrong)
     }
 
-    /// Keeps a file that is damaged under another name, for people to look at.
+    /// Preserves a damaged file under another name for manual inspection.
     pub fn set_aside(&self, number: u32) {
         let name = self.name(number);
         let kept = self.path.join(format!("damaged-{number:08x}"));
         match fs::hard_link(&name, &kept) {
-            Ok(()) => tracing::error!("{} is damaged: kept as {}", name.display(), kept.display()),
-            Err(error) => tracing::error!("{} is damaged and cannot be kept: {error}", name.display()),
+            Ok(()) => tracing::error!("{} is damaged; saved it as {}", name.display(), kept.display()),
+            Err(error) => tracing::error!("{} is damaged, and saving a copy failed: {error}", name.display()),
         }
     }
 }
 
-/// One file, read.
+/// A parsed spill file.
 #[derive(Debug)]
 pub struct SpillFile {
-    /// What it belongs to; `None` if that is damaged.
+    /// The redis state that the file continues from, or `None` if that frame is damaged.
     pub about: Option<SpillHead>,
-    /// Whether a snapshot begins with it.
+    /// Whether a snapshot starts in this file.
     pub snapshot: bool,
-    /// Whether a snapshot ends in it.
+    /// Whether a snapshot ends in this file.
     pub snapshot_end: bool,
-    /// Places that are damaged.
+    /// Corrupt byte ranges.
     pub damaged: Vec<(usize, usize)>,
     frames: Vec<FrameAt>,
     bytes: Vec<u8>,
 }
 
 impl SpillFile {
-    /// Takes the bytes of file `number` apart.
+    /// Parses the content of file `number`.
     ///
     /// # Errors
-    /// When it is none of ours.
+    /// Fails if the header is damaged or has a newer version.
     pub fn parse(number: u32, bytes: Vec<u8>) -> Result<Self, String> {
         let head = match SegmentHead::decode(number, &bytes) {
             HeadFound::Good(head) => head,
             HeadFound::Newer(version) => {
                 return Err(format!("written by a newer program (version {version})"));
             }
-            HeadFound::Bad => return Err("its head is damaged".to_owned()),
+            HeadFound::Bad => return Err("the file header is damaged".to_owned()),
         };
         let scan = record::scan(&head, &bytes);
         let has = |kind| scan.frames.iter().any(|frame| frame.kind == kind);
@@ -327,27 +329,26 @@ impl SpillFile {
         })
     }
 
-    /// All operations, in order.
+    /// Returns all operations in order.
     pub(super) fn ops(&self) -> impl Iterator<Item = StoreOp> {
         (0..self.len()).filter_map(|frame| self.op(frame))
     }
 
-    /// How many frames there are.
+    /// Returns the number of frames.
     pub fn len(&self) -> usize {
         self.frames.len()
     }
 
-    /// Whether there is no frame.
     pub fn is_empty(&self) -> bool {
         self.frames.is_empty()
     }
 
-    /// The operation in a frame, if there is one in it.
+    /// Returns the operation in the frame with this index, if it contains one.
     pub fn op(&self, frame: usize) -> Option<StoreOp> {
         let frame = self.frames.get(frame)?;
         match record::decode(frame.kind, frame.payload_in(&self.bytes)).ok()?.op {
             StoreOp::Put(item) => {
-                let forgotten = item.flags & FORGOTTEN != 0;
+                let forgotten = item.flags & NOTE_DELETED_FLAG != 0;
                 Some(match notes::from_item(item) {
                     Ok((name, value)) => StoreOp::Note { name, value: (!forgotten).then_some(value) },
                     Err(item) => StoreOp::Put(item),
@@ -387,15 +388,15 @@ mod tests {
     }
 
     #[test]
-    fn what_was_appended_is_read_again_in_order() {
+    fn appended_operations_are_read_back_in_order() {
         let directory = tempfile::tempdir().unwrap();
         let mut spill = Spill::open(directory.path(), 1).unwrap();
-        assert!(spill.append(&ops(1)).is_err(), "nothing was begun");
+        assert!(spill.append(&ops(1)).is_err(), "appending must fail before a file is started");
         spill.begin(&about(), false).unwrap();
         spill.append(&ops(1)).unwrap();
         spill.begin(&about(), false).unwrap();
         spill.append(&ops(2)).unwrap();
-        assert!(Spill::open(directory.path(), 1).is_err(), "one daemon only");
+        assert!(Spill::open(directory.path(), 1).is_err(), "the directory must be locked");
         drop(spill);
         let mut spill = Spill::open(directory.path(), 2).unwrap();
         assert_eq!(read(&spill), [ops(1), ops(2)].concat());
@@ -406,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_replaces_what_was_before_it_only_when_it_is_complete() {
+    fn only_a_complete_snapshot_replaces_earlier_files() {
         let directory = tempfile::tempdir().unwrap();
         let mut spill = Spill::open(directory.path(), 1).unwrap();
         spill.begin(&about(), false).unwrap();
@@ -422,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_crash_cut_off_is_left_out_and_damage_is_told() {
+    fn torn_write_is_ignored_and_corruption_is_reported() {
         let directory = tempfile::tempdir().unwrap();
         let mut spill = Spill::open(directory.path(), 1).unwrap();
         spill.begin(&about(), false).unwrap();
@@ -441,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn a_spill_follows_the_server_that_it_was_written_beside() {
+    fn spill_follows_only_matching_stamps() {
         let about = about();
         let at = |sequence| Some(about.confirmed.at(sequence));
         for (stamp, want) in

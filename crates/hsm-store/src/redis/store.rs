@@ -1,4 +1,4 @@
-//! The store itself.
+//! [`RedisStore`] and its implementation of the [`Store`] trait.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,7 +11,7 @@ use coordinatool_hsm_protocol::store_op::StoreOp;
 use super::batch::{Batch, Places};
 use super::catch_up::Behind;
 use super::durability::Durability;
-use super::in_flight::{InFlight, OPERATIONS};
+use super::in_flight::{InFlight, OPS_PER_TRANSACTION};
 use super::link::{Link, Server, not_connected};
 use super::message::{Command, Pipe, RedisError};
 use super::meta::{self, Stamp};
@@ -20,26 +20,24 @@ use super::spill::{Spill, SpillHead};
 use super::transaction::Transaction;
 use crate::{Health, PART, Recovered, Recovery, Snapshot, Store, StoreError, UnderWay, record};
 
-/// Bytes of one transaction; a single request may be longer.
+/// Size at which a transaction is closed and the next one is started. A single large request can exceed it.
 pub(super) const BATCH_BYTES: usize = 1 << 20;
 
-/// How often redis is looked at while there is nothing to store.
-const WATCH: Duration = Duration::from_secs(2);
+/// Interval between checks of the stamp in redis, which also run while the store is idle.
+const STAMP_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// What can be chosen.
+/// Settings of the redis store.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Where the server is.
     pub server: Server,
-    /// First word of all keys.
+    /// Prefix of all keys.
     pub namespace: String,
-    /// Name of the file system.
     pub fsname: String,
-    /// A random number for this run.
+    /// A random id of this run.
     pub run: u64,
 }
 
-/// The store in a redis server.
+/// Stores requests in redis, and buffers changes on the local disk while redis is unavailable.
 #[derive(Debug)]
 pub struct RedisStore {
     pub(super) server: Server,
@@ -48,62 +46,63 @@ pub struct RedisStore {
     pub(super) link: Option<Link>,
     /// The last commit that redis confirmed.
     pub(super) confirmed: Stamp,
-    /// The last one that it was sent.
+    /// Sequence number of the last commit sent to redis.
     pub(super) attempted: u64,
-    /// Appended, not durable.
+    /// Operations that were appended but not sent yet.
     pub(super) pending: Vec<Arc<Vec<StoreOp>>>,
     pub(super) pending_ops: usize,
     pub(super) in_flight: InFlight,
-    /// Memory for what is put together.
-    making: Option<(Batch, Transaction)>,
-    /// Where requests are in redis.
+    /// Buffers that are reused for building transactions.
+    buffers: Option<(Batch, Transaction)>,
+    /// The hash and field in which each request is stored.
     pub(super) places: Places,
-    /// All notes, for snapshots.
+    /// A copy of all notes, for snapshots.
     pub(super) notes: BTreeMap<String, String>,
     pub(super) spill: Spill,
-    /// Set while redis does not have everything.
+    /// Set while redis is out of date.
     pub(super) behind: Option<Behind>,
     pub(super) snapshots: u64,
     pub(super) quarantined: u64,
     pub(super) durability: Durability,
-    /// When redis was last looked at.
+    /// When the stamp in redis was last checked.
     pub(super) watched: Option<Instant>,
-    /// Another daemon that uses our keys since we did. Only a new start ends that.
-    pub(super) stranger: Option<Stamp>,
+    /// The stamp of another daemon that has taken over the keys. Only a restart clears this.
+    pub(super) other_daemon: Option<Stamp>,
 }
 
-/// What a commit found in redis.
-pub(super) enum Found {
-    /// What the one before left.
+/// How the stamp in redis compares with the expected one.
+pub(super) enum StampCheck {
+    /// It is the stamp of the previous commit.
     Intact,
-    /// Something older, or nothing.
-    Other,
-    /// The stamp of another daemon that began later.
-    Stranger,
+    /// It is older or missing, so redis has lost data.
+    DataLost,
+    /// It belongs to another daemon that started later.
+    OtherDaemon,
 }
 
-impl Found {
+impl StampCheck {
     pub(super) fn as_reason(&self) -> &'static str {
         match self {
-            Self::Intact => "it is as it was",
-            Self::Other => "it lost what it had, and is written anew",
-            Self::Stranger => "somebody else has written to it",
+            Self::Intact => "the data in redis is intact",
+            Self::DataLost => "redis has lost stored data; rewriting all requests",
+            Self::OtherDaemon => "another daemon has written to the same redis keys",
         }
     }
 }
 
 impl RedisStore {
-    /// Connects to the server and opens the directory for what it cannot take.
+    /// Connects to the server and opens the spill directory.
     ///
     /// # Errors
-    /// When the server cannot be reached or refuses us; the inner error tells. Otherwise when the directory cannot be used.
+    /// The inner error means that the server is unreachable or rejects the connection. The outer error means
+    /// that the directory cannot be used.
     pub fn open(options: Options, spill: &Path) -> Result<Result<Self, RedisError>, StoreError> {
         let link = match options.server.connect() {
             Ok(link) => link,
             Err(error) => return Ok(Err(error)),
         };
         let store = || format!("spill directory {} of {}", spill.display(), options.server);
-        let failed = |source| StoreError::of_system(store(), "cannot be opened", source);
+        let failed = |source| StoreError::from_io(store(), "cannot open the directory", source);
         let spill = Spill::open(spill, options.run).map_err(failed)?;
         Ok(Ok(Self {
             names: Names::new(&options.namespace),
@@ -114,7 +113,7 @@ impl RedisStore {
             pending: Vec::new(),
             pending_ops: 0,
             in_flight: InFlight::default(),
-            making: None,
+            buffers: None,
             places: Places::default(),
             notes: BTreeMap::new(),
             spill,
@@ -123,7 +122,7 @@ impl RedisStore {
             quarantined: 0,
             durability: Durability::default(),
             watched: None,
-            stranger: None,
+            other_daemon: None,
             server: options.server,
         }))
     }
@@ -133,22 +132,22 @@ impl RedisStore {
     }
 
     pub(super) fn spill_error(&self, source: std::io::Error) -> StoreError {
-        let store = format!("spill of {} in {}", self.server, self.spill.path().display());
-        StoreError::of_system(store, "cannot be written", source)
+        let store = format!("local buffer for {} in {}", self.server, self.spill.path().display());
+        StoreError::from_io(store, "cannot access the spill files", source)
     }
 
     pub(super) fn linked(&mut self) -> Result<&mut Link, RedisError> {
         self.link.as_mut().ok_or_else(not_connected)
     }
 
-    /// Redis has all that the spill holds.
+    /// Deletes the spill after redis has received all of it.
     pub(super) fn clear_spill(&mut self) {
         if !self.spill.clear() {
             tracing::warn!("cannot sync {}", self.spill.path().display());
         }
     }
 
-    /// What files of the spill begin with now.
+    /// Returns the header for a new spill file.
     pub(super) fn spill_head(&self) -> SpillHead {
         SpillHead {
             confirmed: self.confirmed,
@@ -158,29 +157,29 @@ impl RedisStore {
         }
     }
 
-    /// The key of a hash, or of the one that is to take its place.
-    fn key(&self, hash: Hash, anew: bool) -> String {
-        if anew { self.names.hash_in_the_making(hash) } else { self.names.hash(hash) }
+    /// Returns the key of a hash, or its temporary key if `rebuild` is set.
+    fn key(&self, hash: Hash, rebuild: bool) -> String {
+        if rebuild { self.names.hash_in_the_making(hash) } else { self.names.hash(hash) }
     }
 
-    /// What a transaction does, to the hashes or to those that are to take their place.
-    pub(super) fn batch(&self, anew: bool) -> Batch {
-        Batch::new(|hash| self.key(hash, anew))
+    /// Creates a batch for the real hashes, or for the temporary ones if `rebuild` is set.
+    pub(super) fn batch(&self, rebuild: bool) -> Batch {
+        Batch::new(|hash| self.key(hash, rebuild))
     }
 
-    /// Empties the hashes, or those that a snapshot is put together in.
-    pub(super) fn unlink_all(&mut self, anew: bool) -> Result<(), RedisError> {
+    /// Deletes the real hashes, or the temporary ones if `rebuild` is set.
+    pub(super) fn unlink_all(&mut self, rebuild: bool) -> Result<(), RedisError> {
         let mut unlink = Command::new("UNLINK");
         for hash in Hash::ALL {
-            unlink.arg(self.key(hash, anew));
+            unlink.arg(self.key(hash, rebuild));
         }
         self.linked()?.ask(&unlink)
     }
 
-    /// Sends operations in transactions. What they find is answered later.
+    /// Sends operations in one or more transactions, without waiting for the replies.
     fn send(&mut self, ops: &[Arc<Vec<StoreOp>>]) -> Result<(), RedisError> {
         let (mut batch, mut transaction) =
-            self.making.take().unwrap_or_else(|| (self.batch(false), Transaction::default()));
+            self.buffers.take().unwrap_or_else(|| (self.batch(false), Transaction::default()));
         let mut rest = ops.iter().flat_map(|ops| ops.iter()).peekable();
         while rest.peek().is_some() {
             while batch.bytes() < BATCH_BYTES
@@ -202,32 +201,37 @@ impl RedisStore {
             self.in_flight.add(stamp, self.places.now(), transaction.commands());
             self.linked()?.begin(&transaction)?;
         }
-        self.making = Some((batch, transaction));
+        self.buffers = Some((batch, transaction));
         Ok(())
     }
 
-    /// Whether it is time to look at redis, once nothing is on its way.
+    /// Returns whether the periodic stamp check is due. It runs once no transaction is in flight.
     pub(super) fn watch_is_due(&self) -> bool {
-        self.watched.is_none_or(|at| at.elapsed() >= WATCH)
+        self.watched.is_none_or(|at| at.elapsed() >= STAMP_CHECK_INTERVAL)
     }
 
-    /// Looks now and then whether redis is still what it was, also when there is nothing to store.
-    fn watch(&mut self, now: Instant) -> Result<Found, RedisError> {
-        if self.watched.is_some_and(|at| now < at + WATCH) {
-            return Ok(Found::Intact);
+    /// Periodically checks the stamp and the server's settings, so that data loss is also detected while the
+    /// store is idle.
+    fn watch(&mut self, now: Instant) -> Result<StampCheck, RedisError> {
+        if self.watched.is_some_and(|at| now < at + STAMP_CHECK_INTERVAL) {
+            return Ok(StampCheck::Intact);
         }
         self.watched = Some(now);
         let mut pipe = Pipe::default();
         meta::read_stamp(&self.names, &mut pipe);
         let found = meta::stamp_read(self.linked()?.send(&pipe)?);
         if found != Some(self.confirmed) {
-            self.stranger = found.filter(|found| found.is_strange_to(self.confirmed));
-            return Ok(if self.stranger.is_some() { Found::Stranger } else { Found::Other });
+            self.other_daemon = found.filter(|found| found.is_strange_to(self.confirmed));
+            return Ok(if self.other_daemon.is_some() {
+                StampCheck::OtherDaemon
+            } else {
+                StampCheck::DataLost
+            });
         }
         if let Some(link) = &mut self.link {
             self.durability.check(now, &self.server, link)?;
         }
-        Ok(Found::Intact)
+        Ok(StampCheck::Intact)
     }
 
     pub(super) fn remember_note(&mut self, name: &str, value: Option<&str>) {
@@ -282,7 +286,7 @@ impl Store for RedisStore {
             let bytes = record::payload_len(op);
             let key = item.key();
             if bytes > record::MAX_PAYLOAD {
-                let reason = format!("its {bytes} bytes are too many");
+                let reason = format!("its record of {bytes} bytes exceeds the maximum record size");
                 return Err(StoreError::Unstorable { store: self.describe(), key, reason });
             }
         }
@@ -301,7 +305,7 @@ impl Store for RedisStore {
     fn sync(&mut self) -> Result<(), StoreError> {
         self.begin_sync()?;
         while !self.in_flight.is_empty() {
-            self.take_answers(true)?;
+            self.process_replies(true)?;
         }
         Ok(())
     }
@@ -320,14 +324,14 @@ impl Store for RedisStore {
         let begun = self.in_flight.begun();
         match self.send(&ops) {
             Ok(()) => Ok(0),
-            Err(error) => self.give_up(&error.to_string()).map(|()| begun),
+            Err(error) => self.spill_in_flight(&error.to_string()).map(|()| begun),
         }
     }
 
     fn wants_sync(&self, more: bool) -> bool {
-        // Few operations wait for others while there is something on its way.
-        let few = self.pending_ops < OPERATIONS;
-        let waits = more || !self.in_flight.is_empty() || self.gathers().is_some();
+        // A small batch waits for more operations while a transaction is in flight.
+        let few = self.pending_ops < OPS_PER_TRANSACTION;
+        let waits = more || !self.in_flight.is_empty() || self.batching_delay().is_some();
         !(few && waits) && self.may_send()
     }
 
@@ -336,7 +340,7 @@ impl Store for RedisStore {
     }
 
     fn go_on(&mut self) -> Result<usize, StoreError> {
-        self.take_answers(false)
+        self.process_replies(false)
     }
 
     fn has_room(&mut self) -> bool {
@@ -353,12 +357,12 @@ impl Store for RedisStore {
             return Some(self.catch_up(now));
         }
         if !self.in_flight.is_empty() {
-            return Some(WATCH);
+            return Some(STAMP_CHECK_INTERVAL);
         }
         match self.watch(now) {
-            Ok(Found::Intact) => {
-                Some(self.watched.map_or(WATCH, |at| (at + WATCH).saturating_duration_since(now)))
-            }
+            Ok(StampCheck::Intact) => Some(self.watched.map_or(STAMP_CHECK_INTERVAL, |at| {
+                (at + STAMP_CHECK_INTERVAL).saturating_duration_since(now)
+            })),
             Ok(found) => {
                 self.fall_behind(found.as_reason(), true);
                 Some(Duration::ZERO)
@@ -391,7 +395,7 @@ impl Store for RedisStore {
     fn close(&mut self) -> Result<(), StoreError> {
         if self.behind.is_some() {
             tracing::warn!(
-                "{} does not have everything: {} keeps the rest until the next start",
+                "{} is not up to date; the remaining changes stay in {} until the next start",
                 self.server,
                 self.spill.path().display()
             );
@@ -405,8 +409,8 @@ impl Store for RedisStore {
             link.send(&pipe)
         };
         if let Err(error) = note() {
-            // All is there; the next run holds requests back for a moment that it would not have to.
-            tracing::warn!("{}: a clean stop cannot be noted: {error}", self.server);
+            // No data is lost. The next run only delays dispatching briefly, as after a crash.
+            tracing::warn!("{}: cannot record the clean shutdown: {error}", self.server);
         }
         Ok(())
     }

@@ -1,35 +1,35 @@
-//! Commands as they are sent, between `MULTI` and `EXEC`: nothing is copied more often than it has to be.
+//! Encodes `MULTI`/`EXEC` transactions with as little copying as possible.
 
 use coordinatool_base::json::push_int;
 
 use super::batch::Batch;
 use super::message::Pipe;
 
-/// Bytes of memory that are kept for the next one.
-const KEPT: usize = 8 << 20;
+/// Buffer capacity that is kept for the next transaction.
+const RETAINED_CAPACITY_BYTES: usize = 8 << 20;
 
-/// A transaction in the making.
+/// A reusable buffer in which a transaction is encoded.
 #[derive(Debug, Default)]
 pub struct Transaction {
     bytes: Vec<u8>,
     commands: usize,
 }
 
-/// Begins a command of so many words.
+/// Encodes the header of a command with this number of arguments, including its name.
 pub(super) fn push_head(words: usize, out: &mut Vec<u8>) {
     push_number(b'*', words, out);
 }
 
-/// Adds a word to a command.
+/// Encodes one argument.
 pub(super) fn push_word(word: &[u8], out: &mut Vec<u8>) {
     push_number(b'$', word.len(), out);
     out.extend_from_slice(word);
     out.extend_from_slice(b"\r\n");
 }
 
-/// Adds the word that `write` appends to a command.
+/// Encodes one argument whose content `write` appends.
 pub(super) fn push_word_with(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
-    // Most are requests, with three digits for their length: it is filled in when it is known.
+    // Most arguments are requests with a three-digit length. Write a placeholder and fill it in afterwards.
     const HEAD: &[u8] = b"$000\r\n";
     let start = out.len();
     out.extend_from_slice(HEAD);
@@ -50,48 +50,48 @@ pub(super) fn push_word_with(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)
 
 fn push_number(kind: u8, number: usize, out: &mut Vec<u8>) {
     out.push(kind);
-    // Nothing in memory is longer than 63 bits can say.
+    // The length of a buffer always fits into an `i64`.
     push_int(out, number as i64);
     out.extend_from_slice(b"\r\n");
 }
 
-/// Adds a command.
+/// Encodes a complete command.
 pub(super) fn push_command(words: &[&[u8]], out: &mut Vec<u8>) {
     push_head(words.len(), out);
     words.iter().for_each(|word| push_word(word, out));
 }
 
 impl Transaction {
-    /// Begins another one.
+    /// Clears the buffer and starts a new transaction.
     pub fn begin(&mut self) {
         self.bytes.clear();
-        self.bytes.shrink_to(KEPT);
+        self.bytes.shrink_to(RETAINED_CAPACITY_BYTES);
         self.commands = 0;
         push_command(&[b"MULTI"], &mut self.bytes);
     }
 
-    /// Adds commands that were put together elsewhere.
+    /// Adds the commands of a pipeline.
     pub fn add_pipe(&mut self, pipe: &Pipe) {
         pipe.commands().iter().for_each(|command| command.push(&mut self.bytes));
         self.commands += pipe.commands().len();
     }
 
-    /// Adds what a batch does, and empties it.
+    /// Moves the commands of a batch into the transaction.
     pub fn add_batch(&mut self, batch: &mut Batch) {
         self.commands += batch.take(&mut self.bytes);
     }
 
-    /// Ends it.
+    /// Adds the final `EXEC`.
     pub fn end(&mut self) {
         push_command(&[b"EXEC"], &mut self.bytes);
     }
 
-    /// What is to be sent.
+    /// Returns the encoded transaction.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// Commands between the first and the last.
+    /// Returns the number of commands between `MULTI` and `EXEC`.
     pub fn commands(&self) -> usize {
         self.commands
     }
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_whose_length_is_known_late_are_the_same() {
+    fn push_word_with_matches_push_word() {
         for len in [0, 1, 9, 10, 99, 100, 101, 999, 1000, 12_345] {
             let text = vec![b'x'; len];
             let mut early = b"before".to_vec();

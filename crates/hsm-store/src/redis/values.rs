@@ -1,4 +1,4 @@
-//! Values: requests as C keeps them, and which of them C can read.
+//! Encodes requests in the format of the C coordinatool, and decides which of them that version can read.
 
 use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
 use coordinatool_hsm_protocol::wire::item::{Accept, ItemStyle, parse_item, write_item};
@@ -7,22 +7,23 @@ use lustreapi_sys::Fid;
 use super::names::Hash;
 use crate::redis::names;
 
-/// Where a request is kept.
+/// Where a request is stored in redis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
-    /// Among C's, under its cookie and this data FID.
+    /// In the hashes shared with the C coordinatool, under its cookie and this data FID.
     Shared(Fid),
-    /// Apart, under its own identity.
+    /// In the separate hashes, under its cookie and FID.
     Own,
 }
 
 impl Place {
-    /// Where C would look for most requests, and we for all of which nothing else is noted.
+    /// Returns the default place, which applies to a request whose data FID equals its FID and that the C
+    /// coordinatool can read.
     pub fn usual(key: &RequestKey) -> Self {
         Self::Shared(key.fid)
     }
 
-    /// The hashes of requests and of assignments that are kept here.
+    /// Returns the request hash and the assignment hash of this place.
     pub(super) fn hashes(self) -> (Hash, Hash) {
         match self {
             Self::Shared(_) => (Hash::Requests, Hash::Assigned),
@@ -30,7 +31,7 @@ impl Place {
         }
     }
 
-    /// The cookie and the FID in the field of a request that is kept here.
+    /// Returns the cookie and FID that make up a request's field name in this place.
     pub fn field_of(self, key: &RequestKey) -> (u64, Fid) {
         match self {
             Self::Shared(dfid) => (key.cookie, dfid),
@@ -38,47 +39,48 @@ impl Place {
         }
     }
 
-    /// The field of a request that is kept here.
+    /// Returns a request's field name in this place.
     pub fn field(self, key: &RequestKey) -> String {
         let (cookie, fid) = self.field_of(key);
         names::field(cookie, fid)
     }
 }
 
-/// Where this request is to be kept.
+/// Returns where a request must be stored.
 ///
-/// C 0.4 does not start when a request has no archive id (`hai did not contain archive_id`), and its JSON strings hold
-/// UTF-8 only. Every number fits: it reads negative ones as unsigned.
+/// The C coordinatool 0.4 fails to start if a request has no archive id (`hai did not contain archive_id`),
+/// and its JSON strings must be UTF-8. Numbers are never a problem, because it reads negative ones as
+/// unsigned.
 pub fn place_of(item: &ActionItem) -> Place {
-    // Most data is ASCII, which is found out faster.
+    // Most data is ASCII, which is faster to check.
     let text = item.data.is_ascii() || std::str::from_utf8(&item.data).is_ok();
     let readable = item.archive_id != 0 && text;
-    // The field that looks like no request's, [`names::CANARY`], stands for something else.
+    // A request must not use the field name that is reserved for [`names::CANARY`].
     let canary = item.cookie == u64::MAX && item.dfid == Fid::new(u64::MAX, u32::MAX, u32::MAX);
     if readable && !canary { Place::Shared(item.dfid) } else { Place::Own }
 }
 
-/// The text of a request: compact, and with its exact data where that is no text.
+/// Encodes a request as compact JSON. Data that is not text is preserved exactly.
 pub fn item_text(item: &ActionItem) -> Vec<u8> {
     let mut text = Vec::with_capacity(384 + item.data.len() + item.extra.len());
     write_item_text(item, &mut text);
     text
 }
 
-/// Appends the text of a request.
+/// Appends the JSON of a request to `text`.
 pub fn write_item_text(item: &ActionItem, text: &mut Vec<u8>) {
     write_item(item, ItemStyle { binary_data: true, ..ItemStyle::STORED }, text);
 }
 
-/// Whether C reads the id of a mover as we wrote it: it ends strings at a NUL.
+/// Returns whether the C coordinatool can read this mover id. It truncates strings at a NUL byte.
 pub fn mover_is_readable(mover: &str) -> bool {
     !mover.contains('\0')
 }
 
-/// Reads a request and checks that it stands where it belongs.
+/// Parses a request and checks that it is stored under the correct field name.
 ///
 /// # Errors
-/// Says what is wrong with it.
+/// Describes why the value is invalid.
 pub fn read_item(own: bool, field: &[u8], text: &[u8]) -> Result<ActionItem, String> {
     let item = match coordinatool_hsm_protocol::wire::fast_path::item::stored(text) {
         Some(item) => item,
@@ -90,22 +92,27 @@ pub fn read_item(own: bool, field: &[u8], text: &[u8]) -> Result<ActionItem, Str
     };
     let fid = if own { item.fid } else { item.dfid };
     if field != names::field_bytes(item.cookie, fid) {
-        return Err(format!("it belongs under {}", names::field(item.cookie, fid)));
+        return Err(format!(
+            "the field name does not match the request; expected {}",
+            names::field(item.cookie, fid)
+        ));
     }
     Ok(item)
 }
 
-/// Reads the id of a mover.
+/// Parses a mover id.
 ///
 /// # Errors
-/// Says what is wrong with it.
+/// Fails if the id is empty, too long or not UTF-8.
 pub fn read_mover(text: &[u8]) -> Result<&str, String> {
-    const MOST: usize = 1024;
+    const MAX_MOVER_ID_BYTES: usize = 1024;
     match std::str::from_utf8(text) {
-        Ok("") => Err("the id of a mover is empty".to_owned()),
-        Ok(id) if id.len() > MOST => Err(format!("the id of a mover has {} bytes", id.len())),
+        Ok("") => Err("the mover id is empty".to_owned()),
+        Ok(id) if id.len() > MAX_MOVER_ID_BYTES => {
+            Err(format!("the mover id is too long ({} bytes)", id.len()))
+        }
         Ok(id) => Ok(id),
-        Err(_) => Err("the id of a mover is not UTF-8".to_owned()),
+        Err(_) => Err("the mover id is not valid UTF-8".to_owned()),
     }
 }
 
@@ -115,7 +122,7 @@ mod tests {
 
     use super::*;
 
-    /// Written by C 0.4, from a real redis.
+    /// Captured from a real redis, written by the C coordinatool 0.4.
     const FIELD: &str = "000000006b00d66600000002000004020000000600000000";
     const TEXT: &str = concat!(
         r#"{"hai_action":22,"hai_fid":{"f_seq":8589935618,"f_oid":6,"f_ver":0},"#,
@@ -133,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn what_c_wrote_is_read_and_written_back_byte_by_byte() {
+    fn c_value_round_trips_byte_for_byte() {
         let item = read_item(false, FIELD.as_bytes(), TEXT.as_bytes()).unwrap();
         assert_eq!(item, remove());
         assert_eq!(String::from_utf8(item_text(&item)).unwrap(), TEXT);
@@ -142,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn what_c_cannot_read_is_kept_apart_and_comes_back_exactly() {
+    fn requests_unreadable_by_c_are_stored_separately_and_round_trip() {
         let volatile = Fid::new(0x2_0000_0500, 1, 0);
         let canary = Fid::new(u64::MAX, u32::MAX, u32::MAX);
         assert_eq!(names::field(u64::MAX, canary), names::CANARY);
@@ -167,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said() {
+    fn invalid_values_are_explained() {
         let cases = [
             (FIELD, "", "not JSON"),
             (FIELD, "[]", "not an object"),

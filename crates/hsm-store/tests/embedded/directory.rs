@@ -1,4 +1,4 @@
-//! The embedded store in a real directory.
+//! Tests of the embedded store in a real directory.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -35,7 +35,7 @@ fn mode(path: &Path) -> u32 {
 }
 
 #[test]
-fn requests_and_assignments_survive_a_restart_and_nobody_else_may_look() {
+fn data_survives_a_restart_and_files_are_private() {
     let scratch = tempfile::tempdir().unwrap();
     let path = scratch.path().join("state/hsm");
     let mut store = EmbeddedStore::open(&path).unwrap();
@@ -53,7 +53,7 @@ fn requests_and_assignments_survive_a_restart_and_nobody_else_may_look() {
     for entry in std::fs::read_dir(&path).unwrap() {
         assert_eq!(mode(&entry.unwrap().path()), 0o600);
     }
-    // Two daemons never share it.
+    // A second daemon cannot open the same directory.
     let error = EmbeddedStore::open(&path).unwrap_err();
     let holder = format!("in use by process {}", std::process::id());
     assert!(
@@ -80,8 +80,8 @@ fn no_store_keeps_nothing() {
     assert!(read(&mut store).is_empty() && store.has_room());
 }
 
-/// The size of files is limited, which the system reports like a full disk. The limit is one of the process, and comes with
-/// a signal that only a shell can turn off without unsafe code: the test runs itself again under one.
+/// Simulates a full disk with a file size limit. The limit applies to the whole process and raises SIGXFSZ.
+/// To ignore that signal without unsafe code, the test runs itself again under a shell.
 #[test]
 fn a_full_disk_is_reported_as_such_and_nothing_is_half_written() {
     const CHILD: &str = "COORDINATOOL_TEST_FULL_DISK";
@@ -101,13 +101,13 @@ fn a_full_disk_is_reported_as_such_and_nothing_is_half_written() {
     let options = JournalOptions { segment_bytes: 16 << 10, seed: 1 };
     let open = || Journal::new(DirSegments::open(scratch.path()).unwrap(), options);
     let mut journal = open();
-    journal.recover(&mut |_, _| panic!("nothing was stored yet")).unwrap();
+    journal.recover(&mut |_, _| panic!("a new journal must be empty")).unwrap();
     journal.append(&[StoreOp::Put(item(1))]).unwrap();
     journal.sync().unwrap();
 
     let before = getrlimit(Resource::Fsize);
     setrlimit(Resource::Fsize, Rlimit { current: Some(512), maximum: before.maximum }).unwrap();
-    // The room was reserved, but this limit also stops writes into it.
+    // The space is preallocated, but the size limit also rejects writes into it.
     journal.append(&[StoreOp::Put(item(2))]).unwrap();
     let error = journal.sync().unwrap_err();
     assert!(matches!(error, StoreError::Full { .. }), "{error}");

@@ -1,4 +1,4 @@
-//! The embedded store keeps what it promised, wherever a crash, a damaged byte or a full disk hits it.
+//! Tests that the journal keeps synced data across crashes, corruption and a full disk.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use coordinatool_hsm_store::memory_disk::{Crash, MemoryDisk};
 use coordinatool_hsm_store::{Recovery, StoreError};
 use lustreapi_sys::Fid;
 
-/// What is stored, in the order of admission.
+/// The stored requests and their movers, in order of arrival.
 type State = Vec<(ActionItem, Option<String>)>;
 
 fn item(n: u64, data: &str) -> ActionItem {
@@ -25,7 +25,7 @@ fn key(n: u64) -> RequestKey {
     item(n, "").key()
 }
 
-/// What the store should hold after these operations.
+/// Returns the expected store content after these operations.
 fn model(ops: &[StoreOp]) -> State {
     let mut state: State = Vec::new();
     for op in ops {
@@ -46,7 +46,7 @@ fn model(ops: &[StoreOp]) -> State {
                 }
             }
             StoreOp::Remove { key } => state.retain(|(item, _)| item.key() != *key),
-            StoreOp::Note { .. } => unreachable!("there are none in these tests"),
+            StoreOp::Note { .. } => unreachable!("these tests use no notes"),
         }
     }
     state
@@ -57,7 +57,7 @@ fn random(state: &mut u64) -> u64 {
     *state >> 33
 }
 
-/// Operations in batches, with requests that come, move, end and come back.
+/// Generates random batches of operations that add, assign, requeue, remove and re-add requests.
 fn batches(seed: u64, count: usize, keys: u64) -> Vec<Vec<StoreOp>> {
     let mut rng = seed;
     (0..count)
@@ -97,8 +97,8 @@ fn fresh(disk: MemoryDisk) -> Journal<MemoryDisk> {
     journal
 }
 
-/// Runs batches, each followed by a sync, until the power goes. Returns the operations that were certainly durable, and
-/// all that were tried.
+/// Appends and syncs each batch until one fails. Returns the number of operations known to be durable, and
+/// all attempted operations.
 fn run(journal: &mut Journal<MemoryDisk>, batches: &[Vec<StoreOp>]) -> (usize, Vec<StoreOp>) {
     let mut tried: Vec<StoreOp> = Vec::new();
     let mut durable = 0;
@@ -113,7 +113,7 @@ fn run(journal: &mut Journal<MemoryDisk>, batches: &[Vec<StoreOp>]) -> (usize, V
 }
 
 #[test]
-fn what_was_synced_is_read_back_in_order() {
+fn synced_operations_are_recovered_in_order() {
     for seed in 0..20 {
         let mut journal = fresh(MemoryDisk::default());
         let (durable, ops) = run(&mut journal, &batches(seed, 200, 12));
@@ -123,7 +123,7 @@ fn what_was_synced_is_read_back_in_order() {
         let (mut journal, state, recovery) = recover(disk);
         assert_eq!(state, model(&ops), "seed {seed}");
         assert!(recovery.quarantined.is_empty());
-        // A clean stop changes nothing of it, nor does doing it again.
+        // Repeated clean shutdowns do not change the content.
         for _ in 0..8 {
             journal.close().unwrap();
             let (again, state, _) = recover(journal.into_disk());
@@ -154,7 +154,8 @@ fn a_crash_at_any_byte_loses_nothing_that_was_synced() {
             let possible: Vec<State> = (durable..=tried.len()).map(|n| model(&tried[..n])).collect();
             let place = format!("cut at {cut} of {bytes}, {crash:?}");
             if matches!(crash, Crash::Torn(_)) {
-                // An unfinished batch may have come through in part, but each request is as it was at some time.
+                // A torn batch may survive partially, but each request must be in a state that it had at some
+                // point.
                 let all = |key: &RequestKey| {
                     possible
                         .iter()
@@ -169,7 +170,7 @@ fn a_crash_at_any_byte_loses_nothing_that_was_synced() {
                         (None, None) => true,
                         _ => false,
                     });
-                    assert!(item_known, "{place}: {found:?} is none of {known:?}");
+                    assert!(item_known, "{place}: {found:?} is not one of {known:?}");
                     if durable == tried.len() {
                         assert_eq!(found, known[0], "{place}");
                     }
@@ -178,7 +179,7 @@ fn a_crash_at_any_byte_loses_nothing_that_was_synced() {
                 assert!(possible.contains(&state), "{place}: {state:?}");
                 assert!(recovery.quarantined.is_empty(), "{place}: {:?}", recovery.quarantined);
             }
-            // Life goes on, and what is read next time is what was read now and what came since.
+            // The journal stays usable: the next recovery returns the same requests plus the new one.
             let mut journal = journal;
             let more = StoreOp::Put(item(99, "later"));
             journal.append(std::slice::from_ref(&more)).unwrap();
@@ -188,14 +189,14 @@ fn a_crash_at_any_byte_loses_nothing_that_was_synced() {
             let (_, again, _) = recover(disk);
             let mut want = state;
             want.push((item(99, "later"), None));
-            assert_eq!(again, want, "{place}, after going on");
+            assert_eq!(again, want, "{place}, after a further append");
         }
     }
 }
 
-/// A sector that cannot be read costs what was in it, and does not keep the daemon from starting.
+/// An unreadable sector loses only its own records and does not prevent a start.
 #[test]
-fn a_bad_sector_costs_what_was_in_it() {
+fn bad_sector_loses_only_its_records() {
     let options = JournalOptions { segment_bytes: 64 << 10, seed: 1 };
     let mut journal = Journal::new(MemoryDisk::default(), options);
     journal.recover(&mut |_, _| ()).unwrap();
@@ -232,21 +233,27 @@ fn a_damaged_byte_costs_at_most_one_record() {
             let lost = want.iter().filter(|w| !state.contains(w)).count();
             assert!(lost <= 1 && state.len() + lost == want.len(), "{place}: lost {lost}");
             assert!(recovery.quarantined.len() <= 1, "{place}: {:?}", recovery.quarantined);
-            assert!(lost == 0 || recovery.quarantined.len() == 1, "{place}: lost without a word");
+            assert!(
+                lost == 0 || recovery.quarantined.len() == 1,
+                "{place}: a record was lost without a report"
+            );
             let mut order: Vec<u64> = state.iter().map(|(item, _)| item.cookie).collect();
             order.sort_unstable();
-            assert!(state.iter().map(|(item, _)| item.cookie).eq(order), "{place}: order");
+            assert!(
+                state.iter().map(|(item, _)| item.cookie).eq(order),
+                "{place}: the requests are out of order"
+            );
             if let Some(report) = recovery.quarantined.first() {
                 quarantined += 1;
                 assert!(report.starts_with(&format!("segment {id}, bytes ")), "{report}");
                 assert_eq!(journal.disk().quarantined().len(), 1);
-                // It is reported once.
+                // The next recovery does not report the damage again.
                 let (_, again, recovery) = recover(journal.into_disk());
                 assert!(recovery.quarantined.is_empty() && again == state, "{place}");
             }
         }
     }
-    assert!(quarantined > 24 * 100, "only {quarantined} bytes mattered");
+    assert!(quarantined > 24 * 100, "only {quarantined} corrupted bytes were detected");
 }
 
 #[test]
@@ -270,7 +277,7 @@ fn a_segment_without_a_head_is_set_aside_and_the_rest_is_read() {
 fn cleaning_keeps_the_disk_small_and_forgets_nothing() {
     for seed in 0..4 {
         let mut journal = fresh(MemoryDisk::default());
-        // Some requests stay all the time, so that they have to be moved again and again.
+        // Some requests never complete, so cleaning must move them repeatedly.
         let stay: Vec<StoreOp> = (1000..1005).map(|n| StoreOp::Put(item(n, "stays"))).collect();
         let hold = StoreOp::Assign { key: key(1002), mover: "keeper".into() };
         let mut all = vec![stay, vec![hold]];
@@ -291,8 +298,8 @@ fn cleaning_keeps_the_disk_small_and_forgets_nothing() {
             }
         }
         let last = *journal.disk().sizes().keys().last().unwrap();
-        assert!(last > 100, "{last} segments were needed");
-        assert!(most <= 12, "{most} segments at a time");
+        assert!(last > 100, "only {last} segments were created");
+        assert!(most <= 12, "{most} segments existed at the same time");
     }
 }
 
@@ -309,7 +316,7 @@ fn a_full_disk_refuses_new_requests_and_lets_known_ones_end() {
                 ops.push(op);
                 stored += 1;
             }
-            // Cleaning may still find some room in what the ends of batches take.
+            // Cleaning may still reclaim the space of commit frames.
             Err(error) if !journal.has_room() => break error,
             Err(error) => assert!(matches!(error, StoreError::Full { .. }), "{error}"),
         }
@@ -317,18 +324,18 @@ fn a_full_disk_refuses_new_requests_and_lets_known_ones_end() {
         assert!(stored < 1000);
     };
     assert!(matches!(error, StoreError::Full { .. }), "{error}");
-    // What was refused is not there, and what concerns it later is passed over.
+    // The rejected request is not stored, so later operations on it are skipped.
     let refused =
         [StoreOp::Assign { key: key(stored), mover: "m0".into() }, StoreOp::Remove { key: key(stored) }];
     journal.append(&refused).unwrap();
-    // The known ones are assigned and end.
+    // Stored requests can still be assigned and completed.
     for n in 0..stored - 3 {
         let batch = [StoreOp::Assign { key: key(n), mover: "m0".into() }, StoreOp::Remove { key: key(n) }];
         journal.append(&batch).unwrap();
         journal.sync().unwrap();
         ops.extend(batch);
     }
-    assert!(journal.has_room(), "cleaning must have made room");
+    assert!(journal.has_room(), "cleaning must have freed space");
     let op = StoreOp::Put(item(5000, "new"));
     journal.append(std::slice::from_ref(&op)).unwrap();
     journal.sync().unwrap();
@@ -338,7 +345,8 @@ fn a_full_disk_refuses_new_requests_and_lets_known_ones_end() {
     assert_eq!(recover_with(disk, options).1, model(&ops));
 }
 
-/// A disk with room for so many segments, in which so many requests with this much data were stored until it was full.
+/// Fills a disk of `segments` segments with requests that have `data` bytes of data each. Returns the journal
+/// and the number of stored requests.
 fn filled(segments: u64, options: JournalOptions, data: usize) -> (Journal<MemoryDisk>, u64) {
     let disk = MemoryDisk::with_capacity(segments * u64::from(options.segment_bytes));
     let mut journal = recover_with(disk, options).0;
@@ -350,9 +358,9 @@ fn filled(segments: u64, options: JournalOptions, data: usize) -> (Journal<Memor
     (journal, stored)
 }
 
-/// What is dead, or never used, is most of a segment, but less: cleaning everything would free none.
+/// The dead and unused space adds up to slightly less than one segment, so cleaning cannot free any segment.
 #[test]
-fn a_full_disk_is_not_cleaned_in_circles() {
+fn cleaning_does_not_loop_on_a_full_disk() {
     let options = JournalOptions { segment_bytes: 64 << 10, seed: 1 };
     for ended in 0..20 {
         let (mut journal, stored) = filled(4, options, 2000);
@@ -367,18 +375,21 @@ fn a_full_disk_is_not_cleaned_in_circles() {
             journal.sync().unwrap();
         }
         let written = journal.disk().written() - before;
-        assert!(written < 5 * u64::from(options.segment_bytes), "{ended} ended: {written} bytes for nothing");
+        assert!(
+            written < 5 * u64::from(options.segment_bytes),
+            "{ended} completed: cleaning wrote {written} bytes without freeing space"
+        );
         let mut disk = journal.into_disk();
         disk.crash(Crash::Process);
         let state = recover_with(disk, options).1;
-        assert_eq!(state.len() as u64, stored - ended, "{ended} ended");
+        assert_eq!(state.len() as u64, stored - ended, "{ended} completed");
     }
 }
 
-/// Killed in the middle of a write, again and again, without room for another segment: each start goes on in the one that
-/// there is, as long as anything fits into it.
+/// The process repeatedly crashes during a write, with no space for another segment. Each restart must
+/// continue in the existing segment as long as it has space.
 #[test]
-fn on_a_full_disk_a_write_that_was_cut_costs_no_segment() {
+fn torn_write_on_a_full_disk_uses_no_spare_segment() {
     let options = JournalOptions { segment_bytes: 64 << 10, seed: 1 };
     for crash in [Crash::Process, Crash::Torn(1), Crash::Torn(2)] {
         let (journal, stored) = filled(4, options, 2000);
@@ -386,7 +397,7 @@ fn on_a_full_disk_a_write_that_was_cut_costs_no_segment() {
         for n in 0..stored {
             let (mut journal, state, recovery) = recover_with(disk, options);
             assert_eq!(state.len() as u64, stored - n, "{crash:?}, {:?}", recovery.quarantined);
-            // Wiping may be cut as well.
+            // Every third round also interrupts the recovery while it erases the torn write.
             let batch = [
                 StoreOp::Assign { key: key(n), mover: "m".repeat(300) },
                 StoreOp::Unassign { key: key(n) },
@@ -417,7 +428,7 @@ fn on_a_full_disk_a_write_that_was_cut_costs_no_segment() {
 }
 
 #[test]
-fn a_full_disk_gets_larger() {
+fn full_journal_recovers_when_the_disk_grows() {
     let mut journal = fresh(MemoryDisk::with_capacity(3 * 2048));
     let mut n = 0;
     while journal.append(&[StoreOp::Put(item(n, ""))]).is_ok() {
@@ -432,7 +443,7 @@ fn a_full_disk_gets_larger() {
 }
 
 #[test]
-fn a_start_on_a_full_disk_reads_what_is_there() {
+fn recovery_works_on_a_full_disk() {
     let mut journal = fresh(MemoryDisk::default());
     journal.append(&[StoreOp::Put(item(1, ""))]).unwrap();
     journal.sync().unwrap();
@@ -440,7 +451,7 @@ fn a_start_on_a_full_disk_reads_what_is_there() {
     disk.set_capacity(0);
     let (mut journal, state, _) = recover(disk);
     assert_eq!(state.len(), 1);
-    // The room in the last segments is still there.
+    // The preallocated space in the existing segments is still usable.
     journal.append(&[StoreOp::Assign { key: key(1), mover: "m0".into() }]).unwrap();
     journal.sync().unwrap();
     let (mut journal, state, _) = recover(MemoryDisk::with_capacity(0));
@@ -451,7 +462,7 @@ fn a_start_on_a_full_disk_reads_what_is_there() {
     journal.close().unwrap();
 }
 
-/// After a failed fdatasync the system may have dropped what it could not write, and say success next time.
+/// After a failed `fdatasync`, the kernel may drop the dirty pages and report success on the next call.
 #[test]
 fn a_failed_sync_is_written_again() {
     let mut journal = fresh(MemoryDisk::default());
@@ -460,7 +471,7 @@ fn a_failed_sync_is_written_again() {
     assert!(matches!(journal.sync(), Err(StoreError::Io { .. })));
     journal.append(&[StoreOp::Put(item(2, "b"))]).unwrap();
     assert!(journal.sync().is_err());
-    // What was written before is gone from the cache.
+    // Drop the unsynced data from the simulated page cache.
     journal.disk_mut().crash(Crash::Nothing);
     journal.sync().unwrap();
     let mut disk = journal.into_disk();
@@ -479,7 +490,7 @@ fn records_larger_than_a_segment_have_one_of_their_own() {
         journal.append(std::slice::from_ref(op)).unwrap();
         journal.sync().unwrap();
     }
-    // It must also survive being moved.
+    // The large record must also survive being moved by cleaning.
     for n in 0..300 {
         journal.append(&[StoreOp::Put(item(50 + n, "")), StoreOp::Remove { key: key(50 + n) }]).unwrap();
         journal.sync().unwrap();
@@ -490,13 +501,13 @@ fn records_larger_than_a_segment_have_one_of_their_own() {
 }
 
 #[test]
-fn what_something_newer_wrote_is_left_alone() {
+fn newer_format_is_rejected_and_left_unchanged() {
     let mut journal = fresh(MemoryDisk::default());
     journal.append(&[StoreOp::Put(item(1, ""))]).unwrap();
     journal.sync().unwrap();
     let mut disk = journal.into_disk();
     let id = *disk.sizes().keys().next().unwrap();
-    // Only the version and what guards it differ.
+    // Write a valid header with version 2 and a matching checksum.
     let head = coordinatool_hsm_store::record::SegmentHead { id, nonce: 0 }.encode();
     let mut newer = head[..40].to_vec();
     newer[8] = 2;
@@ -509,6 +520,9 @@ fn what_something_newer_wrote_is_left_alone() {
     let before: BTreeMap<u32, usize> = disk.sizes();
     let mut journal = Journal::new(disk, SMALL);
     let error = journal.recover(&mut |_, _| ()).unwrap_err();
-    assert!(error.to_string().contains("has version 2, this program knows up to 1"), "{error}");
+    assert!(
+        error.to_string().contains("has version 2, but this program supports only versions up to 1"),
+        "{error}"
+    );
     assert_eq!(journal.disk().sizes(), before);
 }

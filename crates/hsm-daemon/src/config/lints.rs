@@ -1,19 +1,20 @@
 //! Warnings about lines that are valid, but probably mean something other than their author intended.
 //!
-//! The meaning of a line stays that of the C version. The keys of movers are checked too, because they share the file.
+//! Such lines keep the meaning that they have in the C coordinatool. Mover keys are checked too, because
+//! movers read the same file.
 
 use std::collections::BTreeMap;
 
-/// Keys whose value is split into words as by a shell.
+/// Keys whose value is split into words with shell quoting rules.
 const SHELL_QUOTED: [&str; 2] = ["reconcile_command", "restore_ahead"];
-/// Keys whose lines all count. Their parsers reject contradictions.
+/// Keys for which repeated lines accumulate. Their parsers reject contradictions.
 const CUMULATIVE: [&str; 5] = ["archive_id", "role", "limit_mover", "limit_hint", "limit_user"];
-/// Keys with one value for each first word.
+/// Keys that may be repeated with a different first word in the value.
 const ONE_PER_FIRST_WORD: [&str; 4] =
     ["archive_on_hosts", "archive_on_hosts_ch", "priority_weight", "share_weight"];
-/// Keys whose value is one name, although their parsers accept blanks in it.
+/// Keys whose value is a single name, although their parsers accept spaces in it.
 const ONE_WORD: [&str; 5] = ["client_id", "redis_host", "redis_user", "reporting_hint", "tls_server_name"];
-/// Keys whose value may consist of digits, but is text or always decimal.
+/// Keys whose value is never parsed as octal, because it is text or always decimal.
 const NEVER_OCTAL: [&str; 17] = [
     "host",
     "port",
@@ -35,12 +36,12 @@ const NEVER_OCTAL: [&str; 17] = [
 ];
 const QUOTES: [char; 6] = ['"', '\'', '\u{201c}', '\u{201d}', '\u{2018}', '\u{2019}'];
 
-/// The settings that a file has made so far, with their line numbers and values.
+/// The line number and value of each setting seen so far in the file.
 #[derive(Debug, Default)]
 pub(super) struct EarlierLines(BTreeMap<(&'static str, String), (usize, String)>);
 
 impl EarlierLines {
-    /// Records a line. Returns a warning if it replaces another value of an earlier line.
+    /// Records a line. Returns a warning if it overrides a different value from an earlier line.
     pub(super) fn replaced_by(&mut self, line: usize, key: &'static str, value: &str) -> Option<String> {
         if CUMULATIVE.contains(&key) {
             return None;
@@ -50,14 +51,15 @@ impl EarlierLines {
         let (earlier_line, earlier) = self.0.insert(setting, (line, value.to_owned()))?;
         let advice = match key {
             "host" => format!("; for several hosts write `host {earlier},{value}`"),
-            "archive_on_hosts" | "archive_on_hosts_ch" => "; name all movers of a tag on one line".to_owned(),
+            "archive_on_hosts" | "archive_on_hosts_ch" => "; list all movers of a tag on one line".to_owned(),
             _ => String::new(),
         };
         (earlier != value).then(|| format!("this line replaces `{earlier}` of line {earlier_line}{advice}"))
     }
 }
 
-/// A warning about syntax that other configuration formats interpret and this one does not.
+/// Returns a warning if the value uses syntax that other configuration formats interpret but this one takes
+/// literally.
 pub(super) fn of_value(key: &str, value: &str) -> Option<String> {
     if value.ends_with('\\') {
         return Some("the `\\` is part of the value: a line cannot be continued".to_owned());
@@ -73,18 +75,18 @@ pub(super) fn of_value(key: &str, value: &str) -> Option<String> {
     if value.ends_with(';')
         || words.iter().skip(1).any(|word| word.starts_with(';') || word.starts_with("//"))
     {
-        return Some(format!("all of `{value}` is the value: only `#` after a blank begins a comment"));
+        return Some(format!("all of `{value}` is the value: only a `#` after a space starts a comment"));
     }
     if value.contains('$') || value.starts_with('~') {
         return Some(format!("`{value}` is used literally: variables and `~` are not expanded"));
     }
     if ONE_WORD.contains(&key) && words.len() > 1 {
-        return Some(format!("`{value}` is used as one name, blanks included"));
+        return Some(format!("`{value}` is used as one name, including the spaces"));
     }
     pattern(key, &words).or_else(|| octal(key, &words))
 }
 
-/// Tags and names of movers are compared literally.
+/// Warns about wildcards and trailing colons, because tags and mover names are compared literally.
 fn pattern(key: &str, words: &[&str]) -> Option<String> {
     let names = match key {
         "archive_on_hosts" | "archive_on_hosts_ch" => words,
@@ -100,7 +102,7 @@ fn pattern(key: &str, words: &[&str]) -> Option<String> {
     Some(format!("the `:` is part of `{name}`; remove it"))
 }
 
-/// As in C, `010` is 8.
+/// Warns about numbers with a leading zero. As in C, `010` means 8.
 fn octal(key: &str, words: &[&str]) -> Option<String> {
     let numbers = match key {
         "archive_on_hosts" | "role" | "locator" => return None,

@@ -1,4 +1,4 @@
-//! What changes something. Every answer comes when what was decided is durable.
+//! API handlers for operator commands. Each responds only after the command's effects are durable.
 
 use axum::body::Bytes;
 use axum::extract::{ConnectInfo, Path};
@@ -14,20 +14,20 @@ use serde_json::json;
 
 use super::{Answer, Operator, invalid};
 
-/// Requests that a cancel shows unless told.
-const USUAL_EXAMPLES: usize = 20;
-const MOST_EXAMPLES: usize = 1000;
-/// Longest id of a mover in an order, in bytes.
-const MAX_ID: usize = 255;
+/// Default number of example requests in the response to a cancel command.
+const DEFAULT_EXAMPLES: usize = 20;
+const MAX_EXAMPLES: usize = 1000;
+/// Maximum length of a mover id in a command.
+const MAX_MOVER_ID_BYTES: usize = 255;
 
-/// Gives an order and puts what came of it into an answer.
+/// Executes a command and converts its result to a response.
 async fn order((context, ConnectInfo(caller)): &Operator, order: Order) -> Answer {
     let reply = context.core.order(caller.to_string(), order).await?;
     let now = context.core.look(|_, now| now.wall).await?;
     answer(reply, now)
 }
 
-/// What came of an order, as an answer.
+/// Converts the coordinator's reply to an HTTP response.
 pub(super) fn answer(reply: OperatorReply, now: Wall) -> Answer {
     match reply {
         OperatorReply::Done => Ok(good(StatusCode::OK, ())),
@@ -62,26 +62,27 @@ struct CancelBody {
 pub async fn cancel(operator: Operator, bytes: Bytes) -> Answer {
     let body: CancelBody = body::parse(&bytes)?;
     let select = selection(&body.select, body.preview)?;
-    let examples = body.examples.unwrap_or(USUAL_EXAMPLES).min(MOST_EXAMPLES);
+    let examples = body.examples.unwrap_or(DEFAULT_EXAMPLES).min(MAX_EXAMPLES);
     order(&operator, Order::Cancel { select, preview: body.preview, examples }).await
 }
 
-/// What is meant; everything only where that was said, or nothing is done.
-fn selection(select: &Select, harmless: bool) -> Result<coordinatool_hsm_core::views::Select, Problem> {
+/// Validates and converts a selection. An empty selection matches all requests, so it requires `all` unless
+/// this is a preview.
+fn selection(select: &Select, is_preview: bool) -> Result<coordinatool_hsm_core::views::Select, Problem> {
     if select.all && !select.is_everything() {
-        return Err(invalid("all: cannot be with anything that leaves something out"));
+        return Err(invalid("all: cannot be combined with a filter"));
     }
-    if select.is_everything() && !select.all && !harmless {
-        return Err(invalid("select: nothing is selected; {\"all\": true} means all requests"));
+    if select.is_everything() && !select.all && !is_preview {
+        return Err(invalid("select: no filter was given; use {\"all\": true} to select all requests"));
     }
     select.to_core().map_err(invalid)
 }
 
-/// How much a mover may run at the same time; `null` ends the limit.
+/// A mover's maximum number of concurrent requests. `null` removes the limit.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct LimitBody {
-    // So that it has to be said.
+    // Makes the field required, although it may be `null`.
     #[serde(deserialize_with = "Option::deserialize")]
     max: Option<u32>,
 }
@@ -94,8 +95,8 @@ pub async fn mover(operator: Operator, Path((mover, verb)): Path<(String, String
         body::nothing(&bytes)?;
         None
     };
-    if mover.is_empty() || mover.len() > MAX_ID {
-        return Err(invalid(format!("the id of a mover has 1 to {MAX_ID} bytes")));
+    if mover.is_empty() || mover.len() > MAX_MOVER_ID_BYTES {
+        return Err(invalid(format!("a mover id must be 1 to {MAX_MOVER_ID_BYTES} bytes long")));
     }
     let wanted = match verb.as_str() {
         "drain" => Order::Drain { mover, on: true },
@@ -136,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everything_must_be_said() {
+    fn selecting_all_requests_must_be_explicit() {
         let nothing = Select::default();
         let all = Select { all: true, ..Select::default() };
         let some = Select { archive_id: Some(2), ..Select::default() };
