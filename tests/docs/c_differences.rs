@@ -1,4 +1,4 @@
-//! `docs/c-differences.md` names a test for every difference from the C version; each of them must exist.
+//! `docs/reference/c-differences.md` names a test for every difference from the C version; each of them must exist.
 
 use std::fs;
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::path::Path;
 fn every_difference_names_tests_that_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let text =
-        fs::read_to_string(root.join("docs/c-differences.md")).expect("the table of differences is there");
+        fs::read_to_string(root.join("docs/reference/c-differences.md")).expect("the table of differences is there");
     let mut rows = 0;
     for (number, line) in text.lines().enumerate() {
         if !line.starts_with('|') || line.starts_with("|--") || line.starts_with("| C ") {

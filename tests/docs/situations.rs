@@ -1,4 +1,4 @@
-//! The examples of `docs/admin.md` ("Situations"), with the movers and faults that they need.
+//! The examples of `docs/hsm/operations.md` ("Situations"), with the movers and faults that they need.
 
 use std::cell::RefCell;
 use std::process::{Command, Stdio};
@@ -16,7 +16,7 @@ struct Guide<'bed> {
 
 impl<'bed> Guide<'bed> {
     fn new(bed: &'bed Testbed) -> Self {
-        let lines = Page::read("docs/admin.md").lines().map(normal).collect();
+        let lines = Page::read("docs/hsm/operations.md").lines().map(normal).collect();
         Self { bed, lines, missing: RefCell::default() }
     }
 
@@ -51,7 +51,7 @@ impl<'bed> Guide<'bed> {
 
     fn end(self) {
         let missing = self.missing.into_inner();
-        assert!(missing.is_empty(), "docs/admin.md does not show this:\n{}", missing.join("\n"));
+        assert!(missing.is_empty(), "docs/hsm/operations.md does not show this:\n{}", missing.join("\n"));
     }
 }
 

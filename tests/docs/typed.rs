@@ -142,30 +142,30 @@ fn on_lustre(page: &str, then: impl FnOnce(&Path)) {
 
 #[test]
 fn getting_started() {
-    on_lustre("docs/getting-started.md", |_| ());
+    on_lustre("docs/hsm/install.md", |_| ());
 }
 
 #[test]
 fn day_to_day() {
-    on_lustre("docs/admin.md", |_| ());
+    on_lustre("docs/hsm/operations.md", |_| ());
 }
 
 #[test]
 fn durability() {
-    on_lustre("docs/durability.md", |_| ());
+    on_lustre("docs/hsm/durability.md", |_| ());
 }
 
 #[test]
 fn api() {
-    on_lustre("docs/api.md", |directory| {
+    on_lustre("docs/reference/api.md", |directory| {
         let text = fs::read_to_string(directory.join("api.json")).unwrap();
         let document: harness::Value = serde_json::from_str(&text).unwrap();
-        let page = Page::read("docs/api.md").lines().collect::<Vec<_>>().join("\n");
+        let page = Page::read("docs/reference/api.md").lines().collect::<Vec<_>>().join("\n");
         for path in document["paths"].as_object().unwrap().keys() {
             let last = path.rsplit('/').next().unwrap();
             assert!(
                 page.contains(&format!("`{last}")) || page.contains(&format!("/{last}")),
-                "{path} is not in docs/api.md"
+                "{path} is not in docs/reference/api.md"
             );
         }
     });
@@ -178,7 +178,7 @@ fn embedded_lustre() {
     let mut desk = Desk::new(directory.path());
     let path = std::env::var("PATH").unwrap_or_default();
     desk.variables.insert("PATH", format!("{}:{path}", Programs::find().path("").display()));
-    desk.types("docs/embedded-lustre.md");
+    desk.types("docs/dev/embedded-lustre.md");
 }
 
 /// Certificates and keys need no daemon.
@@ -188,7 +188,7 @@ fn security() {
     let mut desk = Desk::new(directory.path());
     desk.program("coordinatool-client", "", &Programs::find_ha().path("coordinatool-client"));
     desk.places = vec![("/etc/coordinatool", directory.subdirectory("etc").display().to_string())];
-    desk.types("docs/security.md");
+    desk.types("docs/reference/security.md");
 }
 
 /// The servers of the guide: two for OSTs, two for the MDT.
@@ -215,7 +215,7 @@ fn high_availability() {
         ("lustre/Lustre", "test/Service".to_owned()),
     ];
     std::thread::scope(|scope| {
-        let typing = scope.spawn(|| desk.types("docs/ha.md"));
+        let typing = scope.spawn(|| desk.types("docs/ha/install.md"));
         while !typing.is_finished() {
             // Who was powered on boots.
             for host in cluster.host_names() {

@@ -1,5 +1,5 @@
 //! Defects of the C coordinatool (0.4, f6eaffc) that only show in a whole system, each with what was observed there.
-//! `docs/c-differences.md` lists them all, with the tests of those that show in one part.
+//! `docs/reference/c-differences.md` lists them all, with the tests of those that show in one part.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;

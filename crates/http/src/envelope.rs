@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn the_manual_lists_each_kind_with_its_status() {
-        let manual = include_str!("../../../docs/api.md");
+        let manual = include_str!("../../../docs/reference/api.md");
         for kind in ErrorKind::ALL {
             let row = format!("| `{}` | {} |", kind.name(), status(kind).as_u16());
             assert!(manual.contains(&row), "{row}");

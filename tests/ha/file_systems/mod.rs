@@ -1,4 +1,4 @@
-//! File systems as wholes, with real managers and agents on a stand-in site (`docs/embedded-lustre.md`).
+//! File systems as wholes, with real managers and agents on a stand-in site (`docs/dev/embedded-lustre.md`).
 //!
 //! ```ignore
 //! let mut cluster = Cluster::with_site(Shape::hosts(2));          // h0 and h1, and a host `client`

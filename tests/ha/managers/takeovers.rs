@@ -46,7 +46,7 @@ fn the_leader_that_of_etcd_and_a_server_die_together() {
     cluster.link("h2").cut();
     assert!(remote(cluster, &all, "status").contains("Cluster lustre: managed"));
     cluster.wait_placed(&[("g2", "h3")]);
-    // docs/ha-managers.md: two leases, 5 s, and what one manager takes. As much again for a busy machine.
+    // docs/ha/multiple-managers.md: two leases, 5 s, and what one manager takes. As much again for a busy machine.
     println!("g2 runs again after {:?}", died.elapsed());
     assert!(died.elapsed().as_secs() < 2 * (2 * 3 + 5 + 4));
     assert_eq!((cluster.fenced(), acts(cluster)), (vec!["h2 off".to_owned()], before + 2));

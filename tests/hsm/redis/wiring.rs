@@ -67,7 +67,7 @@ fn a_redis_that_is_configured_and_not_there_is_an_error() {
 fn a_password_and_a_unix_socket_are_used() {
     let bed = small_bed("redis-password");
     let redis = Redis::start_with(&bed, 6379, &["--appendonly", "yes"]);
-    // As docs/redis.md has it.
+    // As docs/hsm/redis.md has it.
     let rights = "+@hash +@transaction +exists +rename +del +unlink +ping +info +config|get";
     let mut acl = vec!["ACL", "SETUSER", "coordinatool", "on", ">top secret", "~coordinatool_*"];
     acl.extend(rights.split(' '));
@@ -76,7 +76,7 @@ fn a_password_and_a_unix_socket_are_used() {
         let answer: String = redis.ask(&["ACL", "DRYRUN", "coordinatool", erases]);
         assert!(answer.contains("no permissions"), "{erases}: {answer}");
     }
-    let guide = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/redis.md")).unwrap();
+    let guide = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/hsm/redis.md")).unwrap();
     assert!(guide.contains(&format!("~coordinatool_* {rights}\n")));
     let password = bed.directory().join("password");
     std::fs::write(&password, "top secret\n").unwrap();

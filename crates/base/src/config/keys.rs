@@ -176,7 +176,7 @@ mod tests {
     #[test]
     fn every_key_is_in_the_sample_and_in_the_manual() {
         let sample = include_str!("../../../../conf/coordinatool.conf");
-        let manual = include_str!("../../../../docs/man/coordinatool.conf.5");
+        let manual = include_str!("../../../../docs/reference/man/coordinatool.conf.5");
         let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
         for key in KEYS {
             let in_sample = sample.lines().any(|line| {

@@ -255,7 +255,7 @@ mod tests {
         let document = super::document().await.0;
         let listed =
             document["components"]["schemas"]["Alert"]["properties"]["kind"]["enum"].as_array().unwrap();
-        let manual = include_str!("../../../../docs/api.md");
+        let manual = include_str!("../../../../docs/reference/api.md");
         for kind in super::AlertKind::ALL {
             assert!(listed.contains(&kind.as_str().into()), "{kind:?}");
             assert!(manual.contains(&format!("| `{}` |", kind.as_str())), "{kind:?}");

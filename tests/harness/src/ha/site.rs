@@ -1,4 +1,4 @@
-//! A stand-in site (`docs/embedded-lustre.md`): hosts with shared disks and Lustre's server programs.
+//! A stand-in site (`docs/dev/embedded-lustre.md`): hosts with shared disks and Lustre's server programs.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -15,7 +15,7 @@ Four servers in two pairs, and a manager. Try first:
   coordinatool-client ha events                what was done about it, and why
   coordinatool-client ha power on oss2         it boots
   coordinatool-client ha failback --onto oss2  and has its target back
-`exit` ends it all. More to try: docs/ha.md";
+`exit` ends it all. More to try: docs/ha/install.md";
 
 /// The same for `--disks`.
 const WITH_DISKS: &str = "\
@@ -26,7 +26,7 @@ Two servers with five blank disks, a client, and a manager. Try first:
   on client lfs df
   crash server1                                         soon all targets run on server2
   coordinatool-client fs show demo
-`exit` ends it all. More to try: docs/file-systems.md";
+`exit` ends it all. More to try: docs/ha/file-systems.md";
 
 /// Opens it, and ends with the shell.
 pub fn open() -> ExitCode {

@@ -17,7 +17,7 @@ An embedded Lustre, a daemon, two movers, and users at work. Try first:
   coordinatool-client explain climate/run7  why its reader has to wait
   mover mover3 --archive 2 &                what was missing
   coordinatool-client top                   who keeps the movers busy
-`exit` ends it all. More to try: \"Situations\" in docs/admin.md";
+`exit` ends it all. More to try: \"Situations\" in docs/hsm/operations.md";
 
 /// Opens it, and ends with the shell.
 pub fn open() -> ExitCode {
