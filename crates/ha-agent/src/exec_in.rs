@@ -1,6 +1,9 @@
-//! `coordinatool-agent exec-in FILE PIDFILE PROGRAM ARGUMENT...`: what a child does before it becomes a resource agent. It
-//! puts itself into the cgroup whose `cgroup.procs` FILE is, so that nothing of it ever runs outside (`-PID`: it has none, and
-//! is a child of PID), and says in the file PIDFILE (`-`: none) who it is.
+//! `coordinatool-agent exec-in FILE PIDFILE PROGRAM ARGUMENT...`: prepares a child process and then executes
+//! a resource agent in it.
+//!
+//! FILE is the `cgroup.procs` of the operation's cgroup. The child joins the cgroup first, so that no part of
+//! the operation runs outside it. Without cgroups, FILE is `-PID`, where PID is the agent that must be the
+//! child's parent. The child records its pid and start time in PIDFILE, unless PIDFILE is `-`.
 
 use std::convert::Infallible;
 use std::ffi::{CString, OsString};
@@ -10,48 +13,52 @@ use std::process::ExitCode;
 
 use rustix::fs::Mode;
 
-/// How this ends when the program could not be run, with a line that begins with [`FAILED`] on standard error.
+/// Exit code when the program could not be executed. The cause is on standard error, after [`ERROR_PREFIX`].
 pub const FAILED_CODE: u8 = 125;
-/// See [`FAILED_CODE`].
-pub const FAILED: &str = "coordinatool-agent exec-in: ";
+/// Prefix of the error line that goes with [`FAILED_CODE`].
+pub const ERROR_PREFIX: &str = "coordinatool-agent exec-in: ";
 
-/// Becomes the program.
+/// Replaces this process with the program. Returns only on failure.
 pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
-    match become_program(arguments) {
+    match exec_program(arguments) {
         Ok(never) => match never {},
         Err(error) => {
-            eprintln!("{FAILED}{error}");
+            eprintln!("{ERROR_PREFIX}{error}");
             ExitCode::from(FAILED_CODE)
         }
     }
 }
 
-fn become_program(mut arguments: impl Iterator<Item = OsString>) -> Result<Infallible, String> {
-    let file = arguments.next().ok_or("no cgroup given")?;
+fn exec_program(mut arguments: impl Iterator<Item = OsString>) -> Result<Infallible, String> {
+    let file = arguments.next().ok_or("missing cgroup argument")?;
     if let Some(agent) = file.to_str().and_then(|file| file.strip_prefix('-')) {
-        // An agent that was started meanwhile may have looked for this process before it could be seen.
+        // If the agent was restarted, its scan for leftover processes may have missed this one. Do not run
+        // untracked.
         let parent = rustix::process::getppid().map(|parent| parent.as_raw_nonzero().to_string());
         if parent.as_deref() != Some(agent) {
-            return Err("the agent is gone".to_owned());
+            return Err("the agent exited before the operation started".to_owned());
         }
     } else {
-        // 0 stands for who writes it. The cgroup is not there any more if an agent that was started meanwhile found nobody.
-        std::fs::write(&file, "0").map_err(|error| format!("{}: {error}", Path::new(&file).display()))?;
+        // Writing 0 moves the calling process. This fails if a restarted agent found the cgroup empty and
+        // removed it.
+        std::fs::write(&file, "0")
+            .map_err(|error| format!("cannot join the cgroup {}: {error}", Path::new(&file).display()))?;
     }
-    let pid_file = arguments.next().ok_or("no file for the main process given")?;
+    let pid_file = arguments.next().ok_or("missing pid file argument")?;
     if pid_file != "-" {
-        super::main_processes::write_own(Path::new(&pid_file));
+        super::main_processes::write_pid_file(Path::new(&pid_file));
     }
-    // A group of its own for signals.
-    rustix::process::setsid().map_err(|error| format!("setsid: {error}"))?;
+    // Start a new session, so that the operation has its own process group to signal.
+    rustix::process::setsid().map_err(|error| format!("cannot create a session (setsid): {error}"))?;
     rustix::process::umask(Mode::from_raw_mode(0o022));
-    // The agent is spared by the out-of-memory killer; what it starts is not.
+    // The agent is exempt from the OOM killer, but its children must not be.
     let _ = std::fs::write("/proc/self/oom_score_adj", "0");
     let arguments: Vec<CString> = arguments
         .map(|argument| CString::new(argument.into_vec()).map_err(|error| error.to_string()))
         .collect::<Result<_, _>>()?;
-    let program = arguments.first().ok_or("no program given")?;
-    // Not the standard library's: that would reset SIGPIPE, which this program ignores since it began. A resource must
-    // not die of writing to the agent that started it, when that is restarted.
-    nix::unistd::execv(program, &arguments).map_err(|error| format!("{}: {error}", program.to_string_lossy()))
+    let program = arguments.first().ok_or("missing program argument")?;
+    // The standard library's `exec` would reset SIGPIPE, which Rust ignores at startup. It must stay ignored,
+    // so that a resource survives a write to the agent's pipe after the agent has restarted.
+    nix::unistd::execv(program, &arguments)
+        .map_err(|error| format!("cannot execute {}: {error}", program.to_string_lossy()))
 }

@@ -1,5 +1,7 @@
-//! What this machine itself tells of the storage of a resource. What is mounted or imported here is in use, whatever a resource
-//! agent says: `lustre/Lustre` compares names of devices as text, `heartbeat/ZFS` calls a faulted pool "not running".
+//! Checks directly whether a resource's storage is mounted or imported on this machine.
+//!
+//! The result overrides a resource agent that reports "not running". `lustre/Lustre` compares device names as
+//! text, and `heartbeat/ZFS` reports a faulted pool as "not running".
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,10 +15,10 @@ use super::mounts::Mount;
 use super::root::Root;
 use super::runner::environment;
 
-/// Time for `zpool list`.
-const PATIENCE: Duration = Duration::from_secs(10);
+const ZPOOL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Says that a resource's storage is in use here, and how: `/dev/mapper/ost0 is mounted on /mnt/ost0`.
+/// Describes how a resource's storage is in use here, such as `/dev/mapper/ost0 is mounted on /mnt/ost0`.
+/// Returns `None` if it is not in use.
 pub async fn in_use(root: &Root, resource: &ResourceSpec) -> Option<String> {
     if let Some(pool) = storage::pool(resource)
         && let Some(how) = pool_in_use(pool).await
@@ -27,20 +29,21 @@ pub async fn in_use(root: &Root, resource: &ResourceSpec) -> Option<String> {
     Some(format!("{} is mounted on {}", mount.source, mount.point))
 }
 
-/// The mount of a resource's device, whatever it is called there.
+/// Returns the mount of a resource's device, even if the device is mounted under another name.
 pub async fn mounted(root: &Root, resource: &ResourceSpec) -> Option<Mount> {
     let root = root.clone();
     let device = storage::device(resource)?.to_owned();
     let find = move || find_mount(&root.mountinfo().ok()?, &device, |path| root.device_number(path));
-    // The file system of the devices may hang; heartbeats must not.
+    // Use a blocking thread: a hung file system must not delay heartbeats.
     tokio::task::spawn_blocking(find).await.ok()?
 }
 
-/// Finds a block device by its number, and a dataset by its name. `number` tells that of a file, if it is a block device.
+/// Finds the mount of a block device by its device number, or of a dataset by its name. `number` returns the
+/// device number of a path that is a block device.
 fn find_mount(mounts: &str, device: &str, number: impl Fn(&Path) -> Option<String>) -> Option<Mount> {
     let wanted = number(&path_of(device));
     mounts.lines().filter_map(Mount::parse).find(|mount| match &wanted {
-        // A Lustre target has a device number of its own: its source tells the real one.
+        // A mounted Lustre target has an anonymous device number, so check the mount source too.
         Some(wanted) => {
             mount.device == *wanted
                 || mount.source.starts_with("/dev/")
@@ -50,7 +53,8 @@ fn find_mount(mounts: &str, device: &str, number: impl Fn(&Path) -> Option<Strin
     })
 }
 
-/// Where udev puts a device that is given by a tag, as mount(8) and `heartbeat/Filesystem` take them.
+/// Converts a tag such as `UUID=...`, which mount(8) and `heartbeat/Filesystem` accept, to its udev link.
+/// Returns a plain path unchanged.
 fn path_of(device: &str) -> PathBuf {
     let tags = [
         ("UUID=", "uuid"),
@@ -72,11 +76,11 @@ fn path_of(device: &str) -> PathBuf {
 async fn pool_in_use(pool: &str) -> Option<String> {
     let mut command = program::command("zpool");
     command.args(["list", "-H", "-o", "name,health"]).env_clear().envs(environment());
-    let pools = match program::output(&mut command, PATIENCE).await {
+    let pools = match program::output(&mut command, ZPOOL_TIMEOUT).await {
         Err(RunError::Timeout) => {
-            return Some(format!("whether pool {pool} is imported is unknown: zpool list does not answer"));
+            return Some(format!("cannot check whether pool {pool} is imported: `zpool list` timed out"));
         }
-        // Without the program there are no pools.
+        // If `zpool` cannot be run, assume that there are no pools.
         pools => pools.ok()?,
     };
     let (_, health) =
@@ -97,7 +101,7 @@ mod tests {
 ";
 
     #[test]
-    fn devices_are_found_whatever_their_names() {
+    fn mount_is_found_under_any_device_name() {
         let number = |path: &Path| {
             let number = match path.to_str()? {
                 "/dev/vda" | "/dev/disk/by-uuid/12-34" => "254:0",

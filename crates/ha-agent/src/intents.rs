@@ -1,4 +1,7 @@
-//! The file of intents: a thread appends and syncs, so that a hung disk stops neither heartbeats nor results.
+//! The agent's intent file: a durable record of each state-changing operation, written before the operation
+//! starts.
+//!
+//! A separate thread appends and syncs, so that a hung disk delays neither heartbeats nor results.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,68 +16,70 @@ use coordinatool_system::files::{lock_directory, read_up_to};
 use coordinatool_system::records_file::RecordsFile;
 use tokio::sync::mpsc::UnboundedSender;
 
-/// A file of intents is written anew when it has grown beyond this, in bytes.
-const COMPACT: u64 = 1 << 20;
-/// Larger files are not ours.
-const MAX_FILE: u64 = 1 << 28;
+/// The file is compacted when it grows beyond this size, or beyond twice its size after the last compaction
+/// if that is more.
+const MIN_COMPACTION_BYTES: u64 = 1 << 20;
+/// The agent never writes a file this large.
+const MAX_FILE_BYTES: u64 = 1 << 28;
 
-/// The file, and the lock on its directory.
+/// The open intent file, and the lock on its directory.
 #[derive(Debug)]
 pub struct Intents {
     file: RecordsFile,
     boot: BootId,
-    /// What counts, for the next time that it is written anew.
+    /// The records that the next compaction starts from.
     live: Vec<IntentRecord>,
     compact_at: u64,
     _lock: File,
 }
 
 impl Intents {
-    /// Opens the file in a directory, which is made if it is not there, and returns what counts of it.
+    /// Opens the intent file in `directory`, creating both if needed, and returns the records that are still
+    /// relevant.
     ///
     /// # Errors
-    /// When another agent uses the directory, or a file cannot be read or written.
+    /// Fails if another agent uses the directory, or if the file cannot be read or written.
     pub fn open(directory: &Path, boot: &BootId) -> io::Result<(Self, Vec<IntentRecord>)> {
         let at = |path: &Path, error: io::Error| {
             io::Error::new(error.kind(), format!("{}: {error}", path.display()))
         };
-        let lock = lock_directory(directory, |_| "another agent uses this directory".to_owned())
+        let lock = lock_directory(directory, |_| "another agent is using this directory".to_owned())
             .map_err(|error| at(directory, error))?;
         let path = directory.join("intents");
-        let bytes = match File::open(&path).and_then(|file| read_up_to(file, MAX_FILE)) {
+        let bytes = match File::open(&path).and_then(|file| read_up_to(file, MAX_FILE_BYTES)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             bytes => bytes.map_err(|error| at(&path, error))?,
         };
         let read = records::read::<IntentRecord>(&bytes);
         for place in &read.damaged {
-            tracing::error!("{}: {place}: what it held is lost", path.display());
+            tracing::error!("{} is damaged at {place}; the record on that line is lost", path.display());
         }
         let live = compact(read.records, boot);
         let file = lines(&live).and_then(|bytes| RecordsFile::create(&path, &bytes));
         let file = file.map_err(|error| at(&path, error))?;
-        let compact_at = COMPACT.max(2 * file.length());
+        let compact_at = MIN_COMPACTION_BYTES.max(2 * file.length());
         let intents = Self { file, boot: boot.clone(), live: live.clone(), compact_at, _lock: lock };
         Ok((intents, live))
     }
 
-    /// Appends and syncs. After an error the file is as it was before.
+    /// Appends the records and syncs them. On error, the file is unchanged.
     fn append(&mut self, batch: &[IntentRecord]) -> io::Result<()> {
         self.file.append(&lines(batch)?)?;
         self.live.extend_from_slice(batch);
         if self.file.length() > self.compact_at {
             self.live = compact(std::mem::take(&mut self.live), &self.boot);
             if let Err(error) = lines(&self.live).and_then(|bytes| self.file.replace(&bytes)) {
-                tracing::warn!("{} is not written anew: {error}", self.file.path().display());
+                tracing::warn!("cannot compact {}: {error}", self.file.path().display());
             }
-            self.compact_at = COMPACT.max(2 * self.file.length());
+            self.compact_at = MIN_COMPACTION_BYTES.max(2 * self.file.length());
         }
         Ok(())
     }
 
-    /// Starts the thread that writes. Records are stored one by one, in order.
+    /// Starts the writer thread, which stores records in the order in which they are sent.
     ///
     /// # Errors
-    /// When there can be no thread.
+    /// Fails if the thread cannot be spawned.
     pub fn start(mut self, inputs: UnboundedSender<Event>) -> io::Result<mpsc::Sender<IntentRecord>> {
         let (sender, receiver) = mpsc::channel::<IntentRecord>();
         std::thread::Builder::new().name("intents".to_owned()).spawn(move || {
@@ -84,7 +89,7 @@ impl Intents {
                 count += more as u64;
                 let error = result.err().map(|error| format!("{}: {error}", path.display()));
                 error.iter().for_each(|error| {
-                    tracing::error!("an intent cannot be stored, so nothing is done: {error}")
+                    tracing::error!("cannot store an intent, so its operation will not run: {error}")
                 });
                 let _ = inputs.send(Event::Stored { count, error });
             };
@@ -92,9 +97,10 @@ impl Intents {
                 let batch: Vec<IntentRecord> =
                     std::iter::once(first).chain(receiver.try_iter().take(255)).collect();
                 match self.append(&batch) {
-                    // Only the last of a report can have failed: find out which can be stored.
+                    // A `Stored` event can report an error only for its last record, so retry the records
+                    // individually.
                     Err(why) if batch.len() > 1 => {
-                        tracing::debug!("one by one: {why}");
+                        tracing::debug!("cannot store a batch of intents, retrying them individually: {why}");
                         batch.chunks(1).for_each(|one| report(1, self.append(one)));
                     }
                     result => report(batch.len(), result),
@@ -105,11 +111,12 @@ impl Intents {
     }
 }
 
-/// What still counts: the last seal, and operations of this boot that nobody has told to forget.
+/// Keeps the highest registered epoch (`Sealed`), and the operations of this boot whose results the manager
+/// has not acknowledged.
 fn compact(all: Vec<IntentRecord>, boot: &BootId) -> Vec<IntentRecord> {
     let mut seal: Option<IntentRecord> = None;
     let mut operations: BTreeMap<OrderId, Vec<IntentRecord>> = BTreeMap::new();
-    let mut order_of_orders = Vec::new();
+    let mut arrival_order = Vec::new();
     for record in all {
         match &record {
             IntentRecord::Sealed { epoch, .. } => {
@@ -120,7 +127,7 @@ fn compact(all: Vec<IntentRecord>, boot: &BootId) -> Vec<IntentRecord> {
             }
             IntentRecord::Intent(intent) => {
                 if intent.boot == *boot {
-                    order_of_orders.push(intent.order);
+                    arrival_order.push(intent.order);
                     operations.insert(intent.order, vec![record]);
                 }
             }
@@ -134,7 +141,7 @@ fn compact(all: Vec<IntentRecord>, boot: &BootId) -> Vec<IntentRecord> {
             }
         }
     }
-    let operations = order_of_orders.iter().filter_map(|order| operations.remove(order)).flatten();
+    let operations = arrival_order.iter().filter_map(|order| operations.remove(order)).flatten();
     seal.into_iter().chain(operations).collect::<Vec<_>>()
 }
 
@@ -175,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_counts_is_kept() {
+    fn compaction_keeps_highest_epoch_and_unacknowledged_operations() {
         let over = |number| IntentRecord::Over { order: order(number), outcome: Some(Outcome::Exited(0)) };
         let forgotten = |number| IntentRecord::Forgotten { order: order(number) };
         let all = vec![
@@ -195,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn intents_survive_and_the_directory_has_one_user() {
+    fn intents_survive_reopening_and_the_directory_is_locked() {
         let directory = tempfile::tempdir().unwrap();
         let boot = "now".into();
         let (mut intents, live) = Intents::open(directory.path(), &boot).unwrap();
@@ -217,7 +224,7 @@ mod tests {
         assert_eq!(Intents::open(directory.path(), &boot).unwrap().1, [seal(1), intent(2, "now")]);
     }
 
-    /// A start that is over, and a stop that hung when the agent was killed.
+    /// The sample has a finished start, and a stop that was hanging when the agent was killed.
     #[test]
     fn intents_of_earlier_versions_are_read() {
         let directory = tempfile::tempdir().unwrap();

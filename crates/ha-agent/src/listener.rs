@@ -1,4 +1,5 @@
-//! Managers that connect: who they are is proven before a byte of theirs is looked at.
+//! Accepts connections from managers. No message is parsed before the TLS handshake has authenticated the
+//! peer.
 
 use std::cell::Cell;
 use std::io;
@@ -19,31 +20,30 @@ use tokio::sync::{Semaphore, mpsc};
 
 use super::shell::Input;
 
-/// Connections at the same time.
+/// Maximum number of authenticated connections.
 const MAX_LINKS: usize = 16;
-/// Connections that have not proven who they are.
-const MAX_STRANGERS: usize = 64;
-/// The same from one address: who knocks all the time must not keep managers out.
-const MAX_FROM_ONE: usize = 8;
-/// After this time without a word the other machine is asked whether it is still there.
-const SILENCE: Duration = Duration::from_secs(20);
-/// Time to prove it.
-const HANDSHAKE: Duration = Duration::from_secs(5);
-/// Time for the first message.
-const GREETING: Duration = Duration::from_secs(30);
-/// Messages that wait for a slow manager, before its connection is closed.
-pub const MAX_WAITING: usize = 4096;
+/// Maximum number of connections that have not finished the handshake.
+const MAX_HANDSHAKES: usize = 64;
+/// Limits unfinished handshakes per source address, so that one noisy peer cannot lock managers out.
+const MAX_HANDSHAKES_PER_ADDRESS: usize = 8;
+/// Idle time after which TCP keepalive probes start.
+const KEEPALIVE_IDLE_TIME: Duration = Duration::from_secs(20);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The connection to a slow manager is closed when its send queue exceeds this length.
+pub const MAX_QUEUED_MESSAGES: usize = 4096;
 
-/// Listens; without addresses on all of the machine.
+/// Binds a listening socket to each address, or to all local addresses if `addresses` is empty.
 ///
 /// # Errors
-/// When an address cannot be listened on.
+/// Fails if an address cannot be bound.
 pub fn listen(addresses: &[SocketAddr], port: u16) -> Result<Vec<std::net::TcpListener>, String> {
     let bind = |address: SocketAddr| {
-        bind(address).map_err(|error| format!("cannot listen on {address}: {error} (--listen, --port)"))
+        bind(address)
+            .map_err(|error| format!("cannot listen on {address}: {error}; check --listen and --port"))
     };
     if addresses.is_empty() {
-        // One socket for both families, where there is IPv6 at all.
+        // Try a dual-stack socket first, and fall back to IPv4 if IPv6 is unavailable.
         let both = bind(SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), port));
         return both
             .or_else(|_| bind(SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port)))
@@ -64,13 +64,14 @@ fn bind(address: SocketAddr) -> io::Result<std::net::TcpListener> {
     Ok(socket.into())
 }
 
-/// Accepts connections for as long as the agent runs. Without an endpoint nobody has to prove anything.
+/// Spawns the tasks that accept connections until the agent exits. Without an `endpoint`, peers are not
+/// authenticated.
 pub fn start(
     listeners: Vec<std::net::TcpListener>,
     endpoint: Option<&Endpoint>,
     inputs: &mpsc::Sender<Input>,
 ) -> io::Result<()> {
-    let links = Rc::new(Links { last: Cell::new(0), room: Semaphore::new(MAX_LINKS) });
+    let links = Rc::new(Links { last: Cell::new(0), permits: Semaphore::new(MAX_LINKS) });
     for listener in listeners {
         let listener = TcpListener::from_std(listener)?;
         tokio::task::spawn_local(accept(listener, endpoint.cloned(), Rc::clone(&links), inputs.clone()));
@@ -78,10 +79,10 @@ pub fn start(
     Ok(())
 }
 
-/// The connections of all listeners.
+/// The last connection id and the connection limit, shared by all listeners.
 struct Links {
     last: Cell<u64>,
-    room: Semaphore,
+    permits: Semaphore,
 }
 
 async fn accept(
@@ -90,26 +91,27 @@ async fn accept(
     links: Rc<Links>,
     inputs: mpsc::Sender<Input>,
 ) {
-    let mut incoming = Incoming::new(listener, "cannot accept a connection").max_connections(MAX_STRANGERS);
-    let mut sources = AddressLimit::new(MAX_FROM_ONE);
+    let mut incoming = Incoming::new(listener, "cannot accept a connection").max_connections(MAX_HANDSHAKES);
+    let mut sources = AddressLimit::new(MAX_HANDSHAKES_PER_ADDRESS);
     loop {
-        let (stream, from, stranger) = incoming.accept().await;
+        let (stream, from, handshake_permit) = incoming.accept().await;
         let Some(source) = sources.admit(from.ip()) else {
-            tracing::debug!(%from, "refused: {MAX_FROM_ONE} others from there have not proven who they are");
+            tracing::debug!(%from, "connection refused: this address already has {MAX_HANDSHAKES_PER_ADDRESS} unfinished \
+                 handshakes");
             continue;
         };
-        if let Err(error) = notice_the_end(&stream) {
-            tracing::debug!(%from, "no keepalives: {error}");
+        if let Err(error) = enable_keepalive(&stream) {
+            tracing::debug!(%from, "cannot enable TCP keepalives: {error}");
         }
         let endpoint = endpoint.clone();
         let links = Rc::clone(&links);
         let inputs = inputs.clone();
         tokio::task::spawn_local(async move {
-            let stream = prove(endpoint, stream, from).await;
-            drop((stranger, source));
+            let stream = authenticate(endpoint, stream, from).await;
+            drop((handshake_permit, source));
             let Some(stream) = stream else { return };
-            let Ok(_permit) = links.room.try_acquire() else {
-                tracing::warn!(%from, "refused: {MAX_LINKS} connections are enough");
+            let Ok(_permit) = links.permits.try_acquire() else {
+                tracing::warn!(%from, "connection refused: the limit of {MAX_LINKS} connections is reached");
                 return;
             };
             links.last.set(links.last.get() + 1);
@@ -118,29 +120,37 @@ async fn accept(
     }
 }
 
-/// A manager whose machine is gone ends nothing, and one that has sealed nothing is sent nothing: such connections would
-/// stay for ever.
-fn notice_the_end(stream: &TcpStream) -> io::Result<()> {
+/// Enables TCP keepalives. A manager whose machine has crashed does not close its connection, and the agent
+/// sends nothing to a manager that has not registered its epoch. Without keepalives, such connections would
+/// stay open forever.
+fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
-    let ask = TcpKeepalive::new().with_time(SILENCE).with_interval(SILENCE / 4).with_retries(4);
-    socket.set_tcp_keepalive(&ask)?;
-    socket.set_tcp_user_timeout(Some(SILENCE * 2))
+    let keepalive = TcpKeepalive::new()
+        .with_time(KEEPALIVE_IDLE_TIME)
+        .with_interval(KEEPALIVE_IDLE_TIME / 4)
+        .with_retries(4);
+    socket.set_tcp_keepalive(&keepalive)?;
+    socket.set_tcp_user_timeout(Some(KEEPALIVE_IDLE_TIME * 2))
 }
 
-async fn prove(endpoint: Option<Endpoint>, stream: TcpStream, from: SocketAddr) -> Option<Box<dyn Stream>> {
+async fn authenticate(
+    endpoint: Option<Endpoint>,
+    stream: TcpStream,
+    from: SocketAddr,
+) -> Option<Box<dyn Stream>> {
     let Some(endpoint) = endpoint else { return Some(Box::new(stream)) };
-    match tokio::time::timeout(HANDSHAKE, endpoint.accept(stream)).await {
+    match tokio::time::timeout(HANDSHAKE_TIMEOUT, endpoint.accept(stream)).await {
         Ok(Ok((stream, peer))) => {
-            tracing::debug!(%from, ?peer, "a manager connected");
+            tracing::debug!(%from, ?peer, "manager connected");
             Some(Box::new(stream))
         }
         Ok(Err(error)) => {
-            tracing::warn!(%from, "refused: {error}");
+            tracing::warn!(%from, "connection refused: {error}");
             None
         }
         Err(_) => {
-            tracing::warn!(%from, "refused: no handshake within {HANDSHAKE:?}");
+            tracing::warn!(%from, "connection refused: the TLS handshake timed out after {HANDSHAKE_TIMEOUT:?}");
             None
         }
     }
@@ -148,20 +158,20 @@ async fn prove(endpoint: Option<Endpoint>, stream: TcpStream, from: SocketAddr) 
 
 async fn serve(stream: Box<dyn Stream>, from: SocketAddr, link: LinkId, inputs: mpsc::Sender<Input>) {
     let (reader, writer) = tokio::io::split(stream);
-    let (outgoing, frames) = mpsc::channel(MAX_WAITING);
+    let (outgoing, frames) = mpsc::channel(MAX_QUEUED_MESSAGES);
     let closed = Rc::new(tokio::sync::Notify::new());
     if inputs.send(Input::Connected { link, outgoing, closed: Rc::clone(&closed) }).await.is_err() {
         return;
     }
     let write = framed::write(writer, frames);
-    let heard = Cell::new(false);
+    let has_received = Cell::new(false);
     let read = framed::read(reader, async |message: ToAgent| {
-        heard.set(true);
+        has_received.set(true);
         inputs.send(Input::Event(link, Event::Received { link, message })).await.is_ok()
     });
-    let mute = async {
-        tokio::time::sleep(GREETING).await;
-        if heard.get() {
+    let first_message_timeout = async {
+        tokio::time::sleep(FIRST_MESSAGE_TIMEOUT).await;
+        if has_received.get() {
             std::future::pending::<()>().await;
         }
     };
@@ -169,10 +179,10 @@ async fn serve(stream: Box<dyn Stream>, from: SocketAddr, link: LinkId, inputs: 
     let ended = tokio::select! {
         ended = read => ended,
         ended = &mut write => ended,
-        () = mute => Err(io::ErrorKind::TimedOut.into()),
-        // What was sent before still goes out, but nothing more is listened to.
+        () = first_message_timeout => Err(io::ErrorKind::TimedOut.into()),
+        // Flush the queued messages, but stop reading.
         () = closed.notified() => write.await,
     };
-    tracing::debug!(%from, %link, ?ended, "a connection is gone");
+    tracing::debug!(%from, %link, ?ended, "connection closed");
     let _ = inputs.send(Input::Event(link, Event::Disconnected { link })).await;
 }

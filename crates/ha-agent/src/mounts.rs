@@ -1,23 +1,24 @@
-//! Lines of `/proc/self/mountinfo` (proc(5)).
+//! Parses lines of `/proc/self/mountinfo` (proc(5)).
 
 use coordinatool_ha_model::file_system::device::MountedTarget;
 
 /// A mounted file system.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mount {
-    /// What is mounted, as the kernel calls it.
+    /// The mounted device or dataset, as the kernel names it.
     pub source: String,
-    /// Where.
+    /// The mount point.
     pub point: String,
-    /// `MAJOR:MINOR`. A Lustre target has a number of its own: its source tells the real one.
+    /// `MAJOR:MINOR`. For a Lustre target this is an anonymous number, and only `source` identifies the block
+    /// device.
     pub device: String,
-    /// Its type.
+    /// The file system type.
     pub kind: String,
     options: String,
 }
 
 impl Mount {
-    /// `None` for what is no such line.
+    /// Parses one line. Returns `None` if it is malformed.
     pub fn parse(line: &str) -> Option<Self> {
         let (mount, source) = line.split_once(" - ")?;
         let mut mount = mount.split(' ').skip(2);
@@ -36,7 +37,8 @@ impl Mount {
         })
     }
 
-    /// The Lustre target that it is, without a serial (`server_show_options` in `lustre/target/tgt_mount.c`).
+    /// Returns the Lustre target of this mount, if it is one, with `serial` unset (`server_show_options` in
+    /// `lustre/target/tgt_mount.c`).
     pub fn target(&self) -> Option<MountedTarget> {
         let mut options = self.options.split(',').filter(|_| self.kind.starts_with("lustre"));
         Some(MountedTarget {
@@ -50,7 +52,8 @@ impl Mount {
     }
 }
 
-/// The hosts at the beginning of `a@tcp,a@o2ib:b@tcp,osd=...`. An IPv6 address has colons too, but before its `@`.
+/// Splits the start of `a@tcp,a@o2ib:b@tcp,osd=...` into one NID list per host. Colons separate hosts, except
+/// before an `@`, where they are part of an IPv6 address.
 fn nodes(mut text: &str) -> Vec<String> {
     let mut nodes = vec![Vec::new()];
     while let Some(at) = text.find('@').filter(|at| !text[..*at].contains([',', '='])) {
@@ -62,7 +65,7 @@ fn nodes(mut text: &str) -> Vec<String> {
     nodes.iter().filter(|nids| !nids.is_empty()).map(|nids| nids.join(",")).collect()
 }
 
-/// Blanks and backslashes are there as `\040` and the like.
+/// Decodes the octal escapes, such as `\040`, that the kernel uses for white space and backslashes.
 pub(super) fn unescape(text: &str) -> String {
     let codes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
     codes.iter().fold(text.to_owned(), |text, (code, letter)| text.replace(code, letter))
@@ -73,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_target_tells_its_name_and_its_mgs() {
+    fn target_name_and_mgs_are_parsed_from_mount_options() {
         for (kind, options, expected) in [
             ("lustre", "ro,svname=MGS,nosvc,mgs,osd=osd-ldiskfs", Some("MGS true []")),
             ("lustre", "ro,svname=a-MDT0000,nomgs,mgsnode=1@tcp", Some(r#"a-MDT0000 false ["1@tcp"]"#)),

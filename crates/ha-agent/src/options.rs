@@ -1,4 +1,4 @@
-//! The agent's command line, with HALO's names where HALO has them.
+//! The agent's command line. Options that HALO also has keep HALO's names.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -10,108 +10,113 @@ use clap::{ArgAction, Parser};
 #[command(
     name = "coordinatool-agent",
     args_override_self = true,
-    about = "Starts, stops and monitors resources of this server for coordinatool",
+    about = "Starts, stops and monitors resources on this server for the coordinatool HA manager",
     version = coordinatool_base::VERSION
 )]
 pub struct Options {
-    /// Listen on the first address of this machine inside this network, for instance 192.168.1.0/24
+    /// Listen on this machine's first address in this network, for example 192.168.1.0/24
     #[arg(long, value_name = "CIDR", env = "HALO_NET")]
     pub network: Option<String>,
-    /// Listen on this address (repeatable; wins over --network; default: all addresses)
+    /// Listen on this address (repeatable; overrides --network; default: all addresses)
     #[arg(long, value_name = "ADDRESS")]
     pub listen: Vec<IpAddr>,
-    /// Listen on this port; 0 lets the system choose
+    /// Listen on this port; 0 selects a free port
     #[arg(long, value_name = "PORT", env = "HALO_PORT", default_value_t = 8000)]
     pub port: u16,
-    /// Name of this host in the manager's configuration (default: what `hostname` prints)
+    /// Name of this host in the manager's configuration (default: the output of `hostname`)
     #[arg(long, value_name = "NAME")]
     pub host: Option<String>,
-    /// Directory that holds resource.d
+    /// OCF root directory, which contains the resource agents in resource.d
     #[arg(long, value_name = "DIR", env = "OCF_ROOT", default_value = "/usr/lib/ocf")]
     pub ocf_root: PathBuf,
-    /// Directory of what must survive a restart
+    /// Directory for state that must survive a restart
     #[arg(long, value_name = "DIR", default_value = "/var/lib/coordinatool/agent")]
     pub state_dir: PathBuf,
-    /// Directory of storage plugins
+    /// Directory that contains the storage plugins
     #[arg(long, value_name = "DIR", default_value = coordinatool_system::plugin::FOLDER)]
     pub plugins: PathBuf,
-    /// Directory of ca.crt, NAME.crt and NAME.key
+    /// Directory that contains ca.crt, NAME.crt and NAME.key, where NAME is the host name
     #[arg(long, value_name = "DIR", default_value = "/etc/coordinatool/tls")]
     pub tls_dir: PathBuf,
-    /// Certificate of the authority (default: ca.crt in --tls-dir)
+    /// CA certificate (default: ca.crt in --tls-dir)
     #[arg(long, value_name = "FILE")]
     pub ca: Option<PathBuf>,
     /// Certificate of this host (default: NAME.crt in --tls-dir)
     #[arg(long, value_name = "FILE")]
     pub cert: Option<PathBuf>,
-    /// Its key, readable by root only (default: NAME.key in --tls-dir)
+    /// Private key of this host, readable only by root (default: NAME.key in --tls-dir)
     #[arg(long, value_name = "FILE")]
     pub key: Option<PathBuf>,
-    /// Subject of a manager's certificate that a site's own authority issued (repeatable)
+    /// Accept a manager certificate with this subject name; for certificates from the site's own CA
+    /// (repeatable)
     #[arg(long, value_name = "NAME")]
     pub trust_manager: Vec<String>,
-    /// Only for tests: no certificates. Refused unless every address listened on is loopback
+    /// Disable TLS and authentication, for tests only. All listen addresses must be loopback addresses
     #[arg(long)]
     pub insecure_loopback: bool,
-    /// Accepted for HALO's sake: certificates are always needed
+    /// Ignored; accepted for compatibility with HALO. Certificates are always required
     #[arg(long, hide = true)]
     pub mtls: bool,
-    /// Hardware watchdog to reset this server by when it is cut off, where the manager's configuration asks for it
+    /// Hardware watchdog that resets this server when it loses contact with the manager; used only if the
+    /// host has `self_protection` in the manager's configuration
     #[arg(long, value_name = "DEVICE")]
     pub watchdog: Option<PathBuf>,
-    /// What is known about watchdogs
+    /// Sysfs directory that describes the watchdog devices
     #[arg(long, value_name = "DIR", default_value = "/sys/class/watchdog", hide = true)]
     pub watchdog_class: PathBuf,
-    /// A cgroup hierarchy other than the one that is mounted
+    /// Use this cgroup hierarchy instead of detecting a mounted one
     #[arg(long, value_name = "DIR")]
     pub cgroup_root: Option<PathBuf>,
-    /// Do without cgroups
+    /// Do not use cgroups; track an operation's processes by their environment instead
     #[arg(long)]
     pub no_cgroups: bool,
-    /// HALO_TEST_ID for resource agents of tests
+    /// Value of HALO_TEST_ID to pass to resource agents, for tests
     #[arg(long, value_name = "ID", hide = true)]
     pub test_id: Option<String>,
-    /// Write the address listened on into this file, once it is
+    /// Write the listen addresses to this file once the agent is listening
     #[arg(long, value_name = "FILE", hide = true)]
     pub address_file: Option<PathBuf>,
-    /// What tells boots of this machine apart, where several agents of tests play machines of their own
+    /// File that contains the boot id, for tests in which several agents simulate separate machines
     #[arg(long, value_name = "FILE", default_value = "/proc/sys/kernel/random/boot_id", hide = true)]
     pub boot_id: PathBuf,
-    /// Where agents of tests play machines of their own: the directory of their sys, dev, proc, bin and mount points
+    /// Directory with the sys, dev, proc, bin and mount points of a simulated machine, for tests
     #[arg(long, value_name = "DIR", default_value = "/", hide = true)]
     pub root: PathBuf,
-    /// Log more (repeatable)
+    /// Increase log verbosity (repeatable)
     #[arg(short, long, action = ArgAction::Count)]
     pub verbose: u8,
 }
 
-/// Whether what is given can be understood.
+/// Validates the options that clap does not check.
 ///
 /// # Errors
-/// What is wrong with it.
+/// Fails if `--network` is not in CIDR notation.
 pub fn check(options: &Options) -> Result<(), String> {
     options.network.as_deref().map_or(Ok(()), |network| Network::parse(network).map(drop))
 }
 
-/// Where to listen.
+/// Returns the addresses to listen on. An empty list means all addresses.
 ///
 /// # Errors
-/// When no address of this machine is inside the network yet.
+/// Fails if this machine has no address in `--network` yet.
 pub fn addresses(options: &Options) -> Result<Vec<SocketAddr>, String> {
     let port = options.port;
     if let (Some(network), true) = (&options.network, options.listen.is_empty()) {
         let wanted = Network::parse(network)?;
-        let local = if_addrs::get_if_addrs().map_err(|error| format!("cannot list addresses: {error}"))?;
+        let local = if_addrs::get_if_addrs()
+            .map_err(|error| format!("cannot list the local network addresses: {error}"))?;
         let mut local: Vec<IpAddr> = local.iter().map(if_addrs::Interface::ip).collect();
-        // HALO takes the first.
+        // Use the first matching address, as HALO does.
         local.retain(|address| wanted.contains(*address));
-        let first = local.first().ok_or_else(|| format!("no address of this machine is in {network}"))?;
+        let first = local
+            .first()
+            .ok_or_else(|| format!("this machine has no address in the network {network} (--network)"))?;
         return Ok(vec![SocketAddr::new(*first, port)]);
     }
     Ok(options.listen.iter().map(|address| SocketAddr::new(*address, port)).collect())
 }
 
-/// An address and a number of bits.
+/// A network in CIDR notation: an address and a prefix length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Network {
     address: IpAddr,
@@ -120,12 +125,12 @@ struct Network {
 
 impl Network {
     fn parse(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text:?} is not a network (192.168.1.0/24 would be one)");
+        let wrong = || format!("invalid network {text:?}: expected CIDR notation, such as 192.168.1.0/24");
         let (address, bits) = text.split_once('/').ok_or_else(wrong)?;
         let address: IpAddr = address.parse().map_err(|_| wrong())?;
         let bits: u8 = bits.parse().map_err(|_| wrong())?;
-        let most = if address.is_ipv4() { 32 } else { 128 };
-        if bits > most { Err(wrong()) } else { Ok(Self { address, bits }) }
+        let max_bits = if address.is_ipv4() { 32 } else { 128 };
+        if bits > max_bits { Err(wrong()) } else { Ok(Self { address, bits }) }
     }
 
     fn contains(self, other: IpAddr) -> bool {
@@ -146,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn networks() {
+    fn networks_are_parsed_and_matched() {
         for (network, address, inside) in [
             ("192.168.1.0/24", "192.168.1.77", true),
             ("192.168.1.0/24", "192.168.2.77", false),
@@ -166,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_address_inside_is_used() {
+    fn first_address_in_the_network_is_used() {
         let options = Options::parse_from(["coordinatool-agent", "--network", "127.0.0.0/8", "--port", "7"]);
         assert_eq!(addresses(&options).unwrap(), ["127.0.0.1:7".parse().unwrap()]);
         let options = Options::parse_from(["coordinatool-agent", "--network", "203.0.113.0/24"]);

@@ -1,4 +1,4 @@
-//! Processes that operations left behind: killed or only watched, until none is left.
+//! Kills or watches the processes that operations left behind, until all have exited.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,48 +11,47 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use super::isolation::Isolation;
 use super::main_processes::MainProcesses;
 
-/// How often it is looked.
-const INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What shall happen to an operation's processes.
+/// How to handle the remaining processes of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Wanted {
-    /// Nothing: tell when they are gone, or when the operation's own process is.
+pub enum OrphanAction {
+    /// Leave them running, and report when all of them or the main process have exited.
     Watch,
-    /// Kill them, and tell when they are gone.
+    /// Kill them, and report when all have exited.
     Kill,
 }
 
-/// Looks after orphans for as long as the agent runs.
-pub async fn look_after(
+/// Serves watch and kill requests until the agent exits.
+pub async fn supervise(
     isolation: Isolation,
     main_processes: MainProcesses,
-    mut wanted: UnboundedReceiver<(OrderId, Wanted)>,
+    mut orphan_requests: UnboundedReceiver<(OrderId, OrphanAction)>,
     events: UnboundedSender<Event>,
 ) {
     let orphans = Orphans { isolation, main_processes, events };
-    let mut orders: BTreeMap<OrderId, Wanted> = BTreeMap::new();
-    let mut look = tokio::time::interval(INTERVAL);
-    look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut orders: BTreeMap<OrderId, OrphanAction> = BTreeMap::new();
+    let mut poll = tokio::time::interval(POLL_INTERVAL);
+    poll.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             biased;
-            _ = look.tick(), if !orders.is_empty() => {
-                let looked: Vec<(OrderId, Wanted)> = orders.iter().map(|(order, what)| (*order, *what)).collect();
-                for (order, what) in looked {
-                    if orphans.is_over(order, what).await {
+            _ = poll.tick(), if !orders.is_empty() => {
+                let tracked: Vec<(OrderId, OrphanAction)> = orders.iter().map(|(order, action)| (*order, *action)).collect();
+                for (order, action) in tracked {
+                    if orphans.poll_once(order, action).await {
                         orders.remove(&order);
                     }
                 }
             }
-            next = wanted.recv() => {
-                let Some((order, what)) = next else { return };
-                // A wish to kill is not taken back.
-                let what = if orders.get(&order) == Some(&Wanted::Kill) { Wanted::Kill } else { what };
-                if orphans.is_over(order, what).await {
+            next = orphan_requests.recv() => {
+                let Some((order, action)) = next else { return };
+                // A later watch request does not cancel a kill request.
+                let action = if orders.get(&order) == Some(&OrphanAction::Kill) { OrphanAction::Kill } else { action };
+                if orphans.poll_once(order, action).await {
                     orders.remove(&order);
                 } else {
-                    orders.insert(order, what);
+                    orders.insert(order, action);
                 }
             }
         }
@@ -66,27 +65,27 @@ struct Orphans {
 }
 
 impl Orphans {
-    /// Whether there is nothing more to be done about an order: then that was told. The shell only goes away with the
-    /// process.
-    async fn is_over(&self, order: OrderId, what: Wanted) -> bool {
+    /// Checks an operation's processes once. Returns true if a final event was sent and the operation needs
+    /// no more polling. Send errors are ignored, because the receiver lives as long as this process.
+    async fn poll_once(&self, order: OrderId, action: OrphanAction) -> bool {
         if !self.isolation.is_populated(order).await && self.isolation.remove(order) {
             self.main_processes.forget(order);
             let _ = self.events.send(Event::Emptied { order });
             return true;
         }
-        match what {
-            Wanted::Kill => {
+        match action {
+            OrphanAction::Kill => {
                 self.isolation.kill(order).await;
                 false
             }
-            // Looked again: it may have been the last.
-            Wanted::Watch
+            // Check the process set again: the main process may have been the last one.
+            OrphanAction::Watch
                 if self.main_processes.is_gone(order) && self.isolation.is_populated(order).await =>
             {
                 let _ = self.events.send(Event::Exited {
                     order,
                     outcome: Outcome::Lost,
-                    reason: "the agent was restarted while it ran".to_owned(),
+                    reason: "the agent was restarted while the operation was running".to_owned(),
                     took_ms: 0,
                     left_behind: true,
                     advised_interval_ms: None,
@@ -94,7 +93,7 @@ impl Orphans {
                 });
                 true
             }
-            Wanted::Watch => false,
+            OrphanAction::Watch => false,
         }
     }
 }

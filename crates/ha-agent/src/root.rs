@@ -1,4 +1,5 @@
-//! The files of the server. Where agents of tests play machines of their own, those are below a directory.
+//! Access to the server's files. In tests, each agent simulates a separate machine whose files are in a
+//! subdirectory.
 
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -7,30 +8,32 @@ use std::{fs, io};
 
 use super::runner::PATH;
 
-/// For so many seconds after a boot a device may be yet to come: the agent starts before udev, multipath and iSCSI are done.
-const BOOT: f64 = 180.0;
+/// For this long after boot, a missing device may still appear: the agent starts before udev, multipath and
+/// iSCSI have finished.
+const DEVICE_SETTLE_SECONDS: f64 = 180.0;
 
-/// What the server calls `/`.
+/// The server's root directory: `/`, except for a simulated machine.
 #[derive(Debug, Clone)]
 pub struct Root(pub PathBuf);
 
 impl Root {
-    fn is_played(&self) -> bool {
+    fn is_simulated(&self) -> bool {
         self.0 != Path::new("/")
     }
 
-    /// Where a file of the server is.
+    /// Resolves a path on the server against the root directory.
     pub fn path(&self, path: impl AsRef<Path>) -> PathBuf {
         let path = path.as_ref();
         self.0.join(path.strip_prefix("/").unwrap_or(path))
     }
 
-    /// The directory of a played machine's own programs.
+    /// Returns the program directory of a simulated machine, or `None` on a real one.
     pub fn programs(&self) -> Option<PathBuf> {
-        self.is_played().then(|| self.path("bin"))
+        self.is_simulated().then(|| self.path("bin"))
     }
 
-    /// The file of a program. A played machine has its own only: it must never switch the real one off.
+    /// Finds a program. A simulated machine uses only its own programs, so that it can never power off the
+    /// real one.
     pub fn program(&self, name: &str) -> Result<PathBuf, String> {
         let directories =
             self.programs().map_or_else(|| std::env::split_paths(PATH).collect(), |own| vec![own]);
@@ -38,39 +41,48 @@ impl Root {
         found.ok_or_else(|| format!("{name} is not installed"))
     }
 
-    /// The text of `/proc/self/mountinfo`.
+    /// Reads `/proc/self/mountinfo`.
     pub fn mountinfo(&self) -> io::Result<String> {
         Ok(String::from_utf8_lossy(&fs::read(self.path("/proc/self/mountinfo"))?).into_owned())
     }
 
-    /// `MAJOR:MINOR` of a block device, which is not opened. Those of a played machine are files, told by their inodes.
+    /// Returns `MAJOR:MINOR` of a block device without opening it. The devices of a simulated machine are
+    /// regular files, identified by inode.
     pub fn device_number(&self, path: &Path) -> Option<String> {
         let file = fs::metadata(self.path(path)).ok().filter(|_| path.is_absolute())?;
         if file.file_type().is_block_device() {
             return Some(format!("{}:{}", rustix::fs::major(file.rdev()), rustix::fs::minor(file.rdev())));
         }
-        (self.is_played() && file.is_file()).then(|| format!("inode {}", file.ino()))
+        (self.is_simulated() && file.is_file()).then(|| format!("inode {}", file.ino()))
     }
 
-    /// Blocks while a server that has just booted has no device of this name, at most for `limit`.
+    /// Blocks for up to `limit` until the device exists. Does not wait unless the server has just booted.
     pub fn await_device(&self, path: &str, limit: Duration) {
         let began = Instant::now();
-        let boots = || {
+        let is_booting = || {
             let uptime = fs::read_to_string(self.path("/proc/uptime")).unwrap_or_default();
-            uptime.split(' ').next().and_then(|seconds| seconds.parse().ok()).is_some_and(|up: f64| up < BOOT)
+            uptime
+                .split(' ')
+                .next()
+                .and_then(|seconds| seconds.parse().ok())
+                .is_some_and(|up: f64| up < DEVICE_SETTLE_SECONDS)
         };
-        while path.starts_with("/dev/") && !self.path(path).exists() && began.elapsed() < limit && boots() {
+        while path.starts_with("/dev/")
+            && !self.path(path).exists()
+            && began.elapsed() < limit
+            && is_booting()
+        {
             std::thread::sleep(Duration::from_millis(100));
         }
     }
 
-    /// Makes a directory, if it is not there.
+    /// Creates the mount point if it does not exist.
     pub fn make_mountpoint(&self, mountpoint: &str) -> Result<(), String> {
         if !mountpoint.starts_with('/') {
-            return Err(format!("the mount point {mountpoint} does not begin with /"));
+            return Err(format!("the mount point {mountpoint} is not an absolute path"));
         }
         fs::create_dir_all(self.path(mountpoint))
-            .map_err(|error| format!("the mount point {mountpoint} cannot be made: {error}"))
+            .map_err(|error| format!("cannot create the mount point {mountpoint}: {error}"))
     }
 }
 

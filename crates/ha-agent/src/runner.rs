@@ -1,5 +1,5 @@
-//! Runs operations: one child for each, with a time limit, until it ends; what it leaves behind is another's business
-//! ([`super::orphans`]).
+//! Runs each operation as a child process with a timeout. [`super::orphans`] handles the processes that it
+//! leaves behind.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -24,95 +24,100 @@ use super::exec_in;
 use super::isolation::Isolation;
 use super::main_processes::MainProcesses;
 use super::root::Root;
-use super::script::{Advice, Script};
-use super::task::{Answer, Places};
+use super::script::{MetadataCache, Script};
+use super::task::{Answer, TaskPaths};
 use crate::{in_use, script, task};
 
-/// Time to find out what is to be run, and how long it may take. What comes of it later is not run any more: whoever ordered
-/// it may have given it up.
-const PREPARATION: Duration = Duration::from_secs(15);
-/// Time to end after SIGTERM, before everything is killed.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// Time to end after SIGKILL, before it counts as stuck.
-const LAST_PATIENCE: Duration = Duration::from_secs(1);
-/// As the outcome of what was killed says.
+/// Time limit for locating the resource agent and determining the operation's timeout. After it, the
+/// operation is not run, because the manager may have given up on it.
+const PREPARATION_TIMEOUT: Duration = Duration::from_secs(15);
+/// Time between SIGTERM and SIGKILL.
+const SIGTERM_TIMEOUT: Duration = Duration::from_secs(2);
+/// A process that is still alive this long after SIGKILL is logged as stuck.
+const SIGKILL_TIMEOUT: Duration = Duration::from_secs(1);
+/// The signal number reported for an operation that was cancelled before it started.
 const KILL: i32 = Signal::KILL.as_raw();
-/// How much of standard error is kept, from its end.
-const KEPT: usize = 16 * 1024;
-/// Time for stragglers (`logger &`) to end by themselves.
-const STRAGGLERS: Duration = Duration::from_millis(200);
-/// Where programs are looked for.
+/// Only this many bytes from the end of standard error are kept.
+const MAX_STDERR_BYTES: usize = 16 * 1024;
+/// Time for short-lived background children, such as `logger &`, to exit before they count as left behind.
+const CHILD_EXIT_TIMEOUT: Duration = Duration::from_millis(200);
+/// The search path for programs.
 pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-/// Below the OCF root: what instances of clones find in place of Pacemaker's tools (`conf/ocf/attrd_updater`).
+/// Directory under the OCF root with replacements for Pacemaker's tools (`conf/ocf/attrd_updater`). It is
+/// added to the `PATH` of clone instances.
 const CLONE_TOOLS: &str = "lib/coordinatool";
 
 /// Runs operations.
 #[derive(Debug)]
 pub struct Runner {
-    /// Below which `resource.d` is.
+    /// The directory that contains `resource.d`.
     pub ocf_root: PathBuf,
-    /// Where tasks find and keep things.
-    pub places: Places,
-    /// The directory of [`super::process`].
+    /// The directories that tasks use.
+    pub paths: TaskPaths,
+    /// The state directory of [`super::process`].
     pub processes: PathBuf,
-    /// Where it runs.
+    /// The name of this host.
     pub host: HostId,
-    /// How operations are kept apart.
+    /// Tracks the processes of each operation.
     pub isolation: Isolation,
-    /// Who operations' own processes are.
+    /// The pid files of the operations' main processes.
     pub main_processes: MainProcesses,
-    /// What resource agents advise.
-    pub advice: Advice,
-    /// Operations that do not run yet, and whether they are to be killed.
+    /// Cached metadata of resource agents.
+    pub metadata: MetadataCache,
+    /// Operations that have not started yet. The value is true if the operation was cancelled.
     pub prepared: RefCell<HashMap<OrderId, bool>>,
     /// `HALO_TEST_ID` for resource agents of HALO's tests.
     pub test_id: Option<String>,
 }
 
-/// What every program of ours finds in its environment, whatever is in the agent's.
+/// Returns the base environment of child processes. Only `HOME` is inherited from the agent.
 pub fn environment() -> impl Iterator<Item = (&'static str, OsString)> {
     let home = std::env::var_os("HOME").unwrap_or_else(|| "/".into());
     [("PATH", OsStr::new(PATH).to_owned()), ("LC_ALL", "C".into()), ("HOME", home)].into_iter()
 }
 
 impl Runner {
-    /// An operation will be run: from now on it can be forestalled.
-    pub fn expect(&self, order: OrderId) {
+    /// Registers an operation that is about to run, so that [`Self::cancel_pending`] can cancel it.
+    pub fn register(&self, order: OrderId) {
         self.prepared.borrow_mut().insert(order, false);
     }
 
-    /// An operation that does not run yet never will; false if it does.
-    pub fn forestall(&self, order: OrderId) -> bool {
-        self.prepared.borrow_mut().get_mut(&order).map(|unwanted| *unwanted = true).is_some()
+    /// Cancels an operation that has not started yet. Returns false if it has already started.
+    pub fn cancel_pending(&self, order: OrderId) -> bool {
+        self.prepared.borrow_mut().get_mut(&order).map(|is_cancelled| *is_cancelled = true).is_some()
     }
 
-    /// Runs an operation to its end.
+    /// Runs an operation and returns its `Exited` event.
     pub async fn run(self: Rc<Self>, order: OrderId, operation: Operation) -> Event {
         let start = Instant::now();
-        let prepared = tokio::time::timeout(PREPARATION, self.prepare(&operation)).await;
-        let unwanted = self.prepared.borrow_mut().remove(&order).unwrap_or_default();
+        let prepared = tokio::time::timeout(PREPARATION_TIMEOUT, self.prepare(&operation)).await;
+        let is_cancelled = self.prepared.borrow_mut().remove(&order).unwrap_or_default();
         let mut unique = Vec::new();
-        let (outcome, reason, advised) = match prepared.unwrap_or_else(|_| Err(slow(&operation))) {
-            // From here to its beginning nothing else happens.
-            _ if unwanted => (Outcome::Signaled(KILL), "killed before it began".to_owned(), None),
+        let (outcome, reason, advised) = match prepared
+            .unwrap_or_else(|_| Err(preparation_timeout_message(&operation)))
+        {
+            // This is the last point at which a cancellation prevents the start.
+            _ if is_cancelled => (Outcome::Signaled(KILL), "cancelled before it started".to_owned(), None),
             Ok((script, timeout, advised)) => {
-                let called = as_the_kernel_calls_it(&self.places, &operation).await;
-                let called = called.as_ref().unwrap_or(&operation);
-                let (outcome, reason) = self.execute(order, called, &script, timeout).await;
-                let (outcome, reason) = contradict(&self.places.root, &operation, outcome, reason).await;
-                unique = self.advice.unique(&script, &operation).await;
+                let adjusted = with_kernel_device_name(&self.paths, &operation).await;
+                let adjusted = adjusted.as_ref().unwrap_or(&operation);
+                let (outcome, reason) = self.execute(order, adjusted, &script, timeout).await;
+                let (outcome, reason) =
+                    override_if_storage_in_use(&self.paths.root, &operation, outcome, reason).await;
+                unique = self.metadata.unique(&script, &operation).await;
                 (outcome, reason, advised)
             }
             Err(why) => (Outcome::NotRun(why.clone()), why, None),
         };
-        let resource_itself = operation.action == Action::Start && outcome.succeeded();
+        let is_successful_start = operation.action == Action::Start && outcome.succeeded();
         let mut left_behind = self.isolation.is_populated(order).await;
-        let patience = Instant::now() + STRAGGLERS;
-        while left_behind && !resource_itself && outcome != Outcome::TimedOut && Instant::now() < patience {
-            tokio::time::sleep(STRAGGLERS / 10).await;
+        let deadline = Instant::now() + CHILD_EXIT_TIMEOUT;
+        while left_behind && !is_successful_start && outcome != Outcome::TimedOut && Instant::now() < deadline
+        {
+            tokio::time::sleep(CHILD_EXIT_TIMEOUT / 10).await;
             left_behind = self.isolation.is_populated(order).await;
         }
-        // What enters it at this moment keeps it from being removed.
+        // Removing the cgroup fails if a process has just joined it.
         left_behind = left_behind || !self.isolation.remove(order);
         if !left_behind {
             self.main_processes.forget(order);
@@ -124,23 +129,23 @@ impl Runner {
             tracing::warn!("{:?} of {} failed: {outcome}: {reason}", operation.action, operation.resource.id);
         }
         let is_answer = operation.action == Action::Query && outcome.succeeded();
-        let told = if is_answer { "" } else { reason.as_str() };
-        tracing::info!(%order, resource = %operation.resource.id, action = ?operation.action, %outcome, took_ms, reason = told);
+        let logged_reason = if is_answer { "" } else { reason.as_str() };
+        tracing::info!(%order, resource = %operation.resource.id, action = ?operation.action, %outcome, took_ms, reason = logged_reason);
         Event::Exited { order, outcome, reason, took_ms, left_behind, advised_interval_ms, unique }
     }
 
     async fn prepare(&self, operation: &Operation) -> Result<(Script, Duration, Option<Duration>), String> {
         let root = self.ocf_root.clone();
         let resource = operation.resource.clone();
-        let starts_on = (operation.action == Action::Start).then(|| self.places.root.clone());
+        let starts_on = (operation.action == Action::Start).then(|| self.paths.root.clone());
         let find = move || {
             starts_on.map_or(Ok(()), |machine| prepare_target(&machine, &resource))?;
             script::find(&root, &resource)
         };
-        // The file system may hang; heartbeats must not.
+        // Use a blocking thread: a hung file system must not delay heartbeats.
         let found = tokio::task::spawn_blocking(find).await;
         let script = found.map_err(|error| error.to_string())??;
-        let (timeout, advised) = self.advice.of(&script, operation).await;
+        let (timeout, advised) = self.metadata.timeout_and_interval(&script, operation).await;
         Ok((script, timeout, advised))
     }
 
@@ -155,12 +160,12 @@ impl Runner {
             Ok(spawned) => spawned,
             Err(error) => return (Outcome::NotRun(error.to_string()), error.to_string()),
         };
-        let mut tail = Output::new(Keep::Last(KEPT));
+        let mut tail = Output::new(Keep::Last(MAX_STDERR_BYTES));
         let deadline = tokio::time::Instant::now() + timeout;
         let ended = tokio::time::timeout_at(deadline, async {
             tokio::select! {
                 status = child.wait() => return status,
-                // Standard error may end long before the process does.
+                // Standard error may be closed long before the process exits.
                 () = read_all(&errors, &mut tail) => {}
             }
             child.wait().await
@@ -175,16 +180,16 @@ impl Runner {
             }
         };
         read_available(&errors, &mut tail);
-        let said = tail.text();
+        let stderr = tail.text();
         if outcome == Outcome::Exited(i32::from(exec_in::FAILED_CODE))
-            && let Some(why) = said.lines().last().and_then(|line| line.strip_prefix(exec_in::FAILED))
+            && let Some(why) = stderr.lines().last().and_then(|line| line.strip_prefix(exec_in::ERROR_PREFIX))
         {
             return (Outcome::NotRun(why.to_owned()), why.to_owned());
         }
         match answer.filter(|_| outcome.succeeded()).map(Answer::read) {
             Some(Ok(answer)) => (outcome, answer),
-            Some(Err(error)) => (Outcome::Exited(1), format!("its answer cannot be read: {error}")),
-            None => (outcome, ocf::exit_reason(&said)),
+            Some(Err(error)) => (Outcome::Exited(1), format!("cannot read the result of the query: {error}")),
+            None => (outcome, ocf::exit_reason(&stderr)),
         }
     }
 
@@ -204,99 +209,110 @@ impl Runner {
         command.env_clear().envs(environment()).stdin(Stdio::null()).stdout(Stdio::null());
         let mut answer = None;
         if operation.resource.kind == jobs::task::KIND {
-            answer = task::hand_over(&mut command, &self.places, order, operation)?;
+            answer = task::configure_command(&mut command, &self.paths, order, operation)?;
         } else {
             if operation.resource.kind == process::KIND {
-                command.arg(super::process::ROLE).arg(&self.processes);
+                command.arg(super::process::SUBCOMMAND).arg(&self.processes);
             }
             let timeout = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
             command.envs(ocf::variables(&self.ocf_root, &self.host, operation, timeout));
         }
         command.arg(ocf::argument(operation.action)).envs(self.isolation.variables(order));
         let tools = Resource::is_instance(&operation.resource).then(|| self.ocf_root.join(CLONE_TOOLS));
-        let first = self.places.root.programs().into_iter().chain(tools);
+        let first = self.paths.root.programs().into_iter().chain(tools);
         command
             .env("PATH", first.rfold(PATH.to_owned(), |path, first| format!("{}:{path}", first.display())));
         if let Some(id) = &self.test_id {
             command.env("HALO_TEST_ID", id);
         }
         command.current_dir("/").stderr(Stdio::from(writer));
-        // A restart of this agent harms nothing that it started.
+        // Children must survive a restart of the agent.
         command.kill_on_drop(false);
         let child = command.spawn()?;
         Ok((child, pipe::Receiver::from_owned_fd(reader)?, answer))
     }
 
-    /// Its time is over.
+    /// Terminates an operation that has timed out: SIGTERM first, then SIGKILL.
     async fn stop(&self, order: OrderId, child: &mut Child) {
         let pid = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
         if let Some(pid) = pid {
-            // Its own session's group: `exec-in` made one.
+            // `exec-in` made the child the leader of its own process group.
             let _ = kill_process_group(pid, Signal::TERM);
         }
-        if tokio::time::timeout(PATIENCE, child.wait()).await.is_ok() {
+        if tokio::time::timeout(SIGTERM_TIMEOUT, child.wait()).await.is_ok() {
             return;
         }
         self.isolation.kill(order).await;
         let _ = child.start_kill();
-        if tokio::time::timeout(LAST_PATIENCE, child.wait()).await.is_err() {
-            tracing::warn!(%order, "does not die of SIGKILL: it hangs in the kernel");
+        if tokio::time::timeout(SIGKILL_TIMEOUT, child.wait()).await.is_err() {
+            tracing::warn!(%order, "the operation's process is still alive after SIGKILL; it is stuck in the kernel");
         }
     }
 }
 
-/// A target of a file system is mounted on hosts where nobody has prepared anything, and that may have just booted.
+/// Waits for a target's device and creates its mount point, if `make_mountpoint` is set. The host may have
+/// just booted, and may never have mounted this target.
 fn prepare_target(root: &Root, resource: &ResourceSpec) -> Result<(), String> {
     let is_wanted = resource.parameters.get("make_mountpoint").is_some_and(|value| value == "true");
     let mountpoint = resource.parameters.get("mountpoint").filter(|_| is_wanted);
     if let Some(device) = resource.parameters.get("target").filter(|_| is_wanted) {
-        root.await_device(device, PREPARATION * 2 / 3);
+        root.await_device(device, PREPARATION_TIMEOUT * 2 / 3);
     }
     mountpoint.map_or(Ok(()), |mountpoint| root.make_mountpoint(mountpoint))
 }
 
-/// `lustre/Lustre` compares names of devices as text, with what the kernel shows (`lustre_is_mounted` in
-/// `lustre/conf/resource/Lustre`): under another name a mounted target would be neither found nor unmounted.
-async fn as_the_kernel_calls_it(places: &Places, operation: &Operation) -> Option<Operation> {
+/// Returns the operation with `target` replaced by the device name in the mount table, if the target is
+/// mounted.
+///
+/// `lustre/Lustre` compares device names as text (`lustre_is_mounted` in `lustre/conf/resource/Lustre`), so
+/// it would neither find nor unmount a target that is mounted under another name.
+async fn with_kernel_device_name(paths: &TaskPaths, operation: &Operation) -> Option<Operation> {
     if operation.resource.kind != "lustre/Lustre" || operation.action == Action::Start {
         return None;
     }
-    let mount = in_use::mounted(&places.root, &operation.resource).await?;
-    let mut called = operation.clone();
-    called.resource.parameters.insert("target".to_owned(), mount.source);
-    // What a killed step has left mounted is found, and so is stopped. For a monitor it is not the target at work.
-    let places = places.clone();
+    let mount = in_use::mounted(&paths.root, &operation.resource).await?;
+    let mut adjusted = operation.clone();
+    adjusted.resource.parameters.insert("target".to_owned(), mount.source);
+    // A killed job step can leave the target on a temporary mount point. Probes and stops must find that
+    // mount, but a monitor must not report it as a running target.
+    let paths = paths.clone();
     let point = mount.point.clone();
     if matches!(operation.action, Action::Probe | Action::Stop)
-        && tokio::task::spawn_blocking(move || task::has_left_mounted(&places, &point)).await.unwrap_or(false)
+        && tokio::task::spawn_blocking(move || task::has_left_mounted(&paths, &point)).await.unwrap_or(false)
     {
-        called.resource.parameters.insert("mountpoint".to_owned(), mount.point);
+        adjusted.resource.parameters.insert("mountpoint".to_owned(), mount.point);
     }
-    Some(called)
+    Some(adjusted)
 }
 
-/// "Not running" (7) and "not installed" (5) are believed only if this machine does not see the resource's storage in use.
-async fn contradict(
+/// Turns "not running" and "not installed" into a failure if the resource's storage is in use on this
+/// machine.
+async fn override_if_storage_in_use(
     root: &Root,
     operation: &Operation,
     outcome: Outcome,
     reason: String,
 ) -> (Outcome, String) {
-    let looks = matches!(operation.action, Action::Probe | Action::Monitor { .. });
-    if !looks || !matches!(outcome, Outcome::Exited(5 | 7)) {
+    const OCF_ERR_INSTALLED: i32 = 5;
+    const OCF_NOT_RUNNING: i32 = 7;
+    let is_check = matches!(operation.action, Action::Probe | Action::Monitor { .. });
+    if !is_check || !matches!(outcome, Outcome::Exited(OCF_ERR_INSTALLED | OCF_NOT_RUNNING)) {
         return (outcome, reason);
     }
     match in_use::in_use(root, &operation.resource).await {
         Some(how) => {
-            let reason = format!("{} says {outcome}, but {how}", operation.resource.kind);
+            let reason = format!("{} reports {outcome}, but {how}", operation.resource.kind);
             (Outcome::Exited(1), reason)
         }
         None => (outcome, reason),
     }
 }
 
-fn slow(operation: &Operation) -> String {
-    format!("the file of {} could not be looked at within {PREPARATION:?}", operation.resource.kind)
+fn preparation_timeout_message(operation: &Operation) -> String {
+    format!(
+        "timed out after {PREPARATION_TIMEOUT:?} while preparing to run the resource agent {}",
+        operation.resource.kind
+    )
 }
 
 fn outcome(status: ExitStatus) -> Outcome {
@@ -304,22 +320,22 @@ fn outcome(status: ExitStatus) -> Outcome {
     match (status.code(), status.signal()) {
         (Some(code), _) => Outcome::Exited(code),
         (None, Some(signal)) => Outcome::Signaled(signal),
-        (None, None) => Outcome::NotRun(format!("unknown status {status}")),
+        (None, None) => Outcome::NotRun(format!("unknown exit status {status}")),
     }
 }
 
-/// Reads until nobody can write any more.
+/// Reads until all writers have closed the pipe.
 async fn read_all(from: &pipe::Receiver, into: &mut Output) {
     while from.readable().await.is_ok() && !read_available(from, into) {
-        // Who writes without end is not the only one who wants to run.
+        // Yield, so that a child that writes continuously cannot starve other tasks.
         tokio::task::yield_now().await;
     }
 }
 
-/// Takes what is there now, without waiting for those who still could write; true at the end.
+/// Reads the buffered data without blocking. Returns true at end of file or on an error.
 fn read_available(from: &pipe::Receiver, into: &mut Output) -> bool {
-    let mut bytes = [0; KEPT];
-    // More than this at once would be somebody who writes without end.
+    let mut bytes = [0; MAX_STDERR_BYTES];
+    // Bound the loop, because a child may write continuously.
     for _ in 0..64 {
         match from.try_read(&mut bytes) {
             Ok(0) => return true,

@@ -1,4 +1,4 @@
-//! Which file a resource agent is, and what its meta-data advise.
+//! Locates resource agents and caches their metadata.
 
 use std::collections::HashMap;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -17,28 +17,29 @@ use tokio::sync::OnceCell;
 
 use super::runner::environment;
 
-/// Time for `meta-data` (what the agents themselves advise for it).
-const METADATA_TIME: Duration = Duration::from_secs(5);
-/// Where an agent advises nothing.
+/// Timeout of the `meta-data` action. Resource agents recommend this value themselves.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout of an operation if neither the configuration nor the metadata has one.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
-/// Mounting a target waits for recovery (`lustre/conf/resource/Lustre` advises this as well).
+/// Mounting a target waits for recovery. `lustre/conf/resource/Lustre` recommends this value too.
 const LUSTRE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// A resource agent that may be run.
+/// A resource agent that has passed the checks of [`find`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Script {
-    /// Without symbolic links.
+    /// The path with symbolic links resolved.
     pub path: PathBuf,
     changed: Option<SystemTime>,
 }
 
-/// Finds the file of a resource agent.
+/// Finds the executable of a resource agent. Blocks on file system access.
 ///
 /// # Errors
-/// When it is not below `resource.d` of the root, is no program, or others than root and this user may change it. Blocks.
+/// Fails if the file is outside `resource.d`, is not executable, is world-writable, or is owned by neither
+/// root nor the current user.
 pub fn find(root: &Path, resource: &ResourceSpec) -> Result<Script, String> {
     let built_in = || Ok(Script { path: "/proc/self/exe".into(), changed: None });
-    // Its parameters need not fit into an environment.
+    // A task gets its parameters on standard input, so the limits on environment variables do not apply.
     if resource.kind == task::KIND {
         return built_in();
     }
@@ -47,32 +48,43 @@ pub fn find(root: &Path, resource: &ResourceSpec) -> Result<Script, String> {
         return built_in();
     }
     let shown = path.display();
-    let inside =
-        root.join("resource.d").canonicalize().map_err(|error| format!("{}: {error}", root.display()))?;
-    let real = path.canonicalize().map_err(|error| format!("{shown}: {error}"))?;
+    let inside = root
+        .join("resource.d")
+        .canonicalize()
+        .map_err(|error| format!("cannot open resource.d in the OCF root {}: {error}", root.display()))?;
+    let real =
+        path.canonicalize().map_err(|error| format!("cannot find the resource agent {shown}: {error}"))?;
     if !real.starts_with(&inside) {
-        return Err(format!("{shown} leads out of {}", inside.display()));
+        return Err(format!("resource agent {shown} links to a file outside {}", inside.display()));
     }
-    let file = real.metadata().map_err(|error| format!("{shown}: {error}"))?;
+    let file =
+        real.metadata().map_err(|error| format!("cannot access the resource agent {shown}: {error}"))?;
     if !file.is_file() || file.permissions().mode() & 0o111 == 0 {
-        return Err(format!("{shown} is not a program"));
+        return Err(format!("resource agent {shown} is not an executable file"));
     }
     let own = rustix::process::geteuid().as_raw();
     if (file.uid() != 0 && file.uid() != own) || file.permissions().mode() & 0o002 != 0 {
-        return Err(format!("{shown} can be changed by other users: it is not run"));
+        return Err(format!(
+            "refusing to run the resource agent {shown}: other users can modify it; check its owner \
+             and mode"
+        ));
     }
     Ok(Script { path: real, changed: file.modified().ok() })
 }
 
-/// Advice of resource agents, asked for once for each state of their files.
+/// Metadata of resource agents, fetched once per file and modification time.
 #[derive(Debug, Default)]
-pub struct Advice {
+pub struct MetadataCache {
     known: std::cell::RefCell<HashMap<Script, Rc<OnceCell<Metadata>>>>,
 }
 
-impl Advice {
-    /// How long an operation may take, and how often a monitor is advised to run.
-    pub async fn of(&self, script: &Script, operation: &Operation) -> (Duration, Option<Duration>) {
+impl MetadataCache {
+    /// Returns the operation's timeout and, for a monitor, the interval that the metadata recommends.
+    pub async fn timeout_and_interval(
+        &self,
+        script: &Script,
+        operation: &Operation,
+    ) -> (Duration, Option<Duration>) {
         let monitor = matches!(operation.action, Action::Monitor { .. });
         let given = operation.timeout_ms.filter(|ms| *ms > 0).map(Duration::from_millis);
         if let (Some(given), Action::Start | Action::Stop) = (given, operation.action) {
@@ -85,7 +97,8 @@ impl Advice {
         (given.or_else(advised).unwrap_or(fallback), metadata.interval().filter(|_| monitor))
     }
 
-    /// For a probe: the parameters that are marked unique. After [`Self::of`] that takes no time.
+    /// For a probe, returns the parameters that the metadata marks as unique. [`Self::timeout_and_interval`]
+    /// has already cached the metadata.
     pub async fn unique(&self, script: &Script, operation: &Operation) -> Vec<String> {
         if operation.action != Action::Probe {
             return Vec::new();
@@ -99,16 +112,21 @@ impl Advice {
         }
         let cell = Rc::clone(self.known.borrow_mut().entry(script.clone()).or_default());
         let metadata = cell.get_or_init(|| async {
-            let metadata = ask(script, operation).await;
+            let metadata = fetch_metadata(script, operation).await;
             metadata
-                .inspect_err(|error| tracing::warn!("{} meta-data: {error}", script.path.display()))
+                .inspect_err(|error| {
+                    tracing::warn!(
+                        "cannot read the metadata of the resource agent {}: {error}",
+                        script.path.display()
+                    )
+                })
                 .unwrap_or_default()
         });
         metadata.await.clone()
     }
 }
 
-async fn ask(script: &Script, operation: &Operation) -> Result<Metadata, String> {
+async fn fetch_metadata(script: &Script, operation: &Operation) -> Result<Metadata, String> {
     let mut command = program::command(&script.path);
     command.arg("meta-data").env_clear().envs(environment()).current_dir("/").process_group(0);
     if let Some(root) = script.path.ancestors().nth(3) {
@@ -117,7 +135,7 @@ async fn ask(script: &Script, operation: &Operation) -> Result<Metadata, String>
     command.env("OCF_RA_VERSION_MAJOR", "1").env("OCF_RA_VERSION_MINOR", "1");
     command.env("OCF_RESOURCE_INSTANCE", operation.resource.id.as_str());
     command.stderr(std::process::Stdio::null());
-    let run = program::run(&mut command, b"", Keep::First(MAX_METADATA), METADATA_TIME).await;
+    let run = program::run(&mut command, b"", Keep::First(MAX_METADATA), METADATA_TIMEOUT).await;
     let run = run.map_err(|error| error.to_string())?;
     if !run.status.success() {
         return Err(run.status.to_string());
@@ -155,9 +173,9 @@ mod tests {
         assert!(find(&root, &spec("test/good")).is_ok());
         assert_eq!(find(&root, &spec("test/same")), find(&root, &spec("test/good")));
         for (name, error) in [
-            ("text", "is not a program"),
+            ("text", "is not an executable file"),
             ("open", "other users"),
-            ("link", "leads out"),
+            ("link", "links to a file outside"),
             ("none", "No such file"),
         ] {
             let found = find(&root, &spec(&format!("test/{name}")));

@@ -1,4 +1,5 @@
-//! The loop around [`coordinatool_ha_core::agent::Agent`]: events in, effects out, nothing that blocks.
+//! The event loop around [`coordinatool_ha_core::agent::Agent`]: feeds it events and executes its effects
+//! without blocking.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -13,64 +14,63 @@ use coordinatool_system::logging::NOTICE;
 use tokio::sync::mpsc::{Receiver, UnboundedReceiver, UnboundedSender};
 use tokio::sync::{Notify, mpsc};
 
-use super::orphans::Wanted;
+use super::orphans::OrphanAction;
 use super::runner::Runner;
 use super::watchdog::Watchdog;
 
-/// What happens to connections.
+/// Input from the connections to managers.
 #[derive(Debug)]
 pub enum Input {
     /// A manager connected.
     Connected {
-        /// Its number.
         link: LinkId,
-        /// Frames for it; dropped to close the connection.
+        /// Queue of frames to send. Dropping it closes the connection.
         outgoing: mpsc::Sender<Vec<u8>>,
-        /// Notified when nothing of it is to be heard any more.
+        /// Notified when the connection must stop reading.
         closed: Rc<Notify>,
     },
-    /// A manager said something, or its connection is gone.
+    /// A message arrived from a manager, or its connection was closed.
     Event(LinkId, Event),
 }
 
-/// Carries out what the machine says.
+/// Drives the agent's state machine and executes its effects.
 pub struct Shell {
     agent: Agent,
     clock: Clock,
     links: HashMap<LinkId, (mpsc::Sender<Vec<u8>>, Rc<Notify>)>,
-    /// Connections that could not take any more: to be told after the present event.
+    /// Connections that were closed because a send failed. The state machine is notified after the current
+    /// event.
     lost: Vec<LinkId>,
     out: Outputs,
-    /// Nobody needs this agent any more.
-    over: bool,
+    /// The state machine has requested an exit.
+    should_exit: bool,
 }
 
-/// Where a shell sends what it has others do.
+/// The components to which the shell delegates effects.
 pub struct Outputs {
-    /// Runs operations.
     pub runner: Rc<Runner>,
-    /// Back to the loop.
+    /// Sends results back to the event loop.
     pub events: UnboundedSender<Event>,
-    /// Looks after orphans.
-    pub orphans: UnboundedSender<(OrderId, Wanted)>,
-    /// Stores intents.
+    /// Requests to watch or kill leftover processes.
+    pub orphans: UnboundedSender<(OrderId, OrphanAction)>,
+    /// Queue of the thread that stores intents.
     pub intents: std::sync::mpsc::Sender<IntentRecord>,
-    /// Fed, if there is one.
     pub watchdog: Option<Watchdog>,
 }
 
 impl Shell {
-    /// Around a machine that learns first what was before it.
+    /// Creates the shell, and passes the stored records and the surviving operations to the state machine.
     pub fn new(agent: Agent, outputs: Outputs, records: Vec<IntentRecord>, alive: Vec<OrderId>) -> Self {
         let links = HashMap::new();
         let lost = Vec::new();
         let clock = Clock::new();
-        let mut shell = Self { agent, clock, links, lost, out: outputs, over: false };
+        let mut shell = Self { agent, clock, links, lost, out: outputs, should_exit: false };
         shell.handle(Event::Recovered { records, alive });
         shell
     }
 
-    /// Runs until it is told to stop. Whatever it has started goes on.
+    /// Runs until a stop signal arrives. During a machine shutdown, it keeps running until the state machine
+    /// requests an exit. Child processes are left running.
     pub async fn run(
         &mut self,
         mut messages: Receiver<Input>,
@@ -79,34 +79,34 @@ impl Shell {
     ) {
         tokio::pin!(stop);
         let mut stopped = false;
-        while !self.over {
+        while !self.should_exit {
             let watchdog = self.out.watchdog.as_ref().map_or(Mono::MAX, Watchdog::next);
             let wait = self.clock.sleep_until(self.agent.next_deadline().min(watchdog));
             tokio::select! {
                 biased;
                 signal = &mut stop, if !stopped => {
-                    if !super::host::goes_down().await {
-                        tracing::info!("got {signal}, exiting; what runs goes on");
+                    if !super::host::is_shutting_down().await {
+                        tracing::info!("received {signal}, exiting; resources and operations keep running");
                         return;
                     }
-                    tracing::info!(target: NOTICE, "this machine is being shut down: the manager stops what runs here");
+                    tracing::info!(target: NOTICE, "this machine is shutting down; waiting for the manager to stop its resources");
                     stopped = true;
                     self.handle(Event::Leave);
                 }
                 () = wait => self.handle(Event::Tick),
                 Some(event) = events.recv() => self.handle(event),
-                Some(input) = messages.recv() => self.take(input),
+                Some(input) = messages.recv() => self.handle_input(input),
             }
         }
     }
 
-    fn take(&mut self, input: Input) {
+    fn handle_input(&mut self, input: Input) {
         match input {
             Input::Connected { link, outgoing, closed } => {
                 self.links.insert(link, (outgoing, closed));
                 self.handle(Event::Connected { link });
             }
-            // Nothing is heard any more of a connection that is to be closed.
+            // Ignore input from a connection that is being closed.
             Input::Event(link, _) if !self.links.contains_key(&link) => {}
             Input::Event(link, event) => {
                 if matches!(event, Event::Disconnected { .. }) {
@@ -125,7 +125,7 @@ impl Shell {
         {
             self.agent.handle(now, event, &mut effects);
             for effect in effects.drain(..) {
-                self.carry_out(now, effect);
+                self.execute(now, effect);
             }
         }
         if let Some(watchdog) = &mut self.out.watchdog {
@@ -133,10 +133,10 @@ impl Shell {
         }
     }
 
-    fn carry_out(&mut self, now: Now, effect: Effect) {
+    fn execute(&mut self, now: Now, effect: Effect) {
         match effect {
             Effect::Store(record) => {
-                // The thread only ends with the process.
+                // The send cannot fail: the thread lives as long as the process.
                 let _ = self.out.intents.send(record);
             }
             Effect::Send { link, message } => self.send(link, &message),
@@ -144,27 +144,27 @@ impl Shell {
             Effect::Run { order, operation } => {
                 let runner = Rc::clone(&self.out.runner);
                 let events = self.out.events.clone();
-                // It counts as begun from now on.
-                runner.expect(order);
+                // Register before spawning, so that an immediate `Kill` finds the operation.
+                runner.register(order);
                 tokio::task::spawn_local(async move {
                     let _ = events.send(runner.run(order, operation).await);
                 });
             }
-            Effect::Kill { order } if self.out.runner.forestall(order) => {}
+            Effect::Kill { order } if self.out.runner.cancel_pending(order) => {}
             Effect::Kill { order } => {
-                let _ = self.out.orphans.send((order, Wanted::Kill));
+                let _ = self.out.orphans.send((order, OrphanAction::Kill));
             }
             Effect::Watch { order } => {
-                let _ = self.out.orphans.send((order, Wanted::Watch));
+                let _ = self.out.orphans.send((order, OrphanAction::Watch));
             }
             Effect::FeedWatchdogUntil(until) => {
                 if let Some(watchdog) = &mut self.out.watchdog
                     && let Err(error) = watchdog.feed_until(now, until)
                 {
-                    tracing::error!("the watchdog cannot be armed: {error}");
+                    tracing::error!("cannot arm the watchdog: {error}");
                 }
             }
-            Effect::Exit => self.over = true,
+            Effect::Exit => self.should_exit = true,
             Effect::ReleaseWatchdog => {
                 if let Some(watchdog) = &mut self.out.watchdog {
                     watchdog.release();
@@ -177,7 +177,9 @@ impl Shell {
         let Some((outgoing, _)) = self.links.get(&link) else { return };
         match frame::encode(message).map(|frame| outgoing.try_send(frame)) {
             Ok(Ok(())) => return,
-            Ok(Err(_)) => tracing::warn!(%link, "the manager does not read: its connection is closed"),
+            Ok(Err(_)) => {
+                tracing::warn!(%link, "closing the connection: the manager is not reading its messages")
+            }
             Err(error) => tracing::error!(%link, "{error}"),
         }
         self.close(link);
@@ -191,5 +193,5 @@ impl Shell {
     }
 }
 
-/// How often certificates are looked at.
-pub const CERTIFICATES: Duration = Duration::from_secs(24 * 3600);
+/// How often the certificates are reloaded and checked for expiry.
+pub const CERTIFICATE_CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);

@@ -1,8 +1,8 @@
-//! The hardware watchdog: fed while the manager's lease holds, and not a moment longer.
+//! The hardware watchdog, which is fed only while the manager's lease is valid.
 //!
-//! A software watchdog or that of a virtual machine proves nothing to anybody, so it is not used at all. Ending the agent
-//! does not disarm a watchdog that was armed: a manager may already count on it. Only a manager that asks for no lease
-//! releases it.
+//! Software watchdogs and watchdogs of virtual machines cannot guarantee a reset, so they are rejected. An
+//! armed watchdog stays armed when the agent exits, because a manager may already rely on the reset. It is
+//! disarmed only when a manager connects without a lease.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -16,53 +16,59 @@ use coordinatool_base::time::{Mono, Now};
 pub struct Watchdog {
     device: PathBuf,
     timeout: Duration,
-    /// Open while it is armed.
+    /// The open device, while the watchdog is armed.
     armed: Option<File>,
     until: Mono,
     next: Mono,
 }
 
 impl Watchdog {
-    /// Finds out about a watchdog, without arming it. `class` is `/sys/class/watchdog`.
+    /// Checks a watchdog device and reads its timeout, without arming it. `class` is normally
+    /// `/sys/class/watchdog`.
     ///
     /// # Errors
-    /// When it is not there, or proves nothing.
+    /// Fails if the watchdog does not exist or cannot guarantee a reset.
     pub fn find(device: &Path, class: &Path, is_virtual: bool) -> Result<Self, String> {
         let shown = device.display();
-        let Facts { identity, timeout } = Facts::of(device, class)?;
+        let DriverInfo { identity, timeout } = DriverInfo::of(device, class)?;
         let lower = identity.to_ascii_lowercase();
         if lower.contains("software") || lower.contains("softdog") {
             return Err(format!(
-                "{shown} is a software watchdog ({identity}): it dies with the kernel it should reset"
+                "cannot use {shown}: it is a software watchdog ({identity}), which cannot reset a \
+                     hung kernel"
             ));
         }
         if is_virtual {
-            return Err(format!("{shown} ({identity}) is in a virtual machine, which may be paused with it"));
+            return Err(format!(
+                "cannot use the watchdog {shown} ({identity}): this is a virtual machine, and pausing \
+                 the machine also pauses the watchdog"
+            ));
         }
-        let seconds: u64 =
-            timeout.parse().map_err(|_| format!("{shown}: timeout {timeout:?} is not a number"))?;
+        let seconds: u64 = timeout.parse().map_err(|_| {
+            format!("cannot use the watchdog {shown}: its timeout {timeout:?} is not a number")
+        })?;
         if seconds == 0 {
-            return Err(format!("{shown} has no timeout"));
+            return Err(format!("cannot use the watchdog {shown}: its timeout is 0"));
         }
         let timeout = Duration::from_secs(seconds);
         Ok(Self { device: device.to_owned(), timeout, armed: None, until: Mono(0), next: Mono(0) })
     }
 
-    /// The time after which it resets the machine.
+    /// Returns the time from the last feed until the reset.
     pub fn timeout(&self) -> Duration {
         self.timeout
     }
 
-    /// It may be fed until then. Arms it.
+    /// Arms the watchdog if needed, and extends the lease to `until`.
     ///
     /// # Errors
-    /// When the device cannot be opened.
+    /// Fails if the device cannot be opened.
     pub fn feed_until(&mut self, now: Now, until: Mono) -> io::Result<()> {
         self.until = self.until.max(until);
         if self.armed.is_none() {
             self.armed = Some(OpenOptions::new().write(true).open(&self.device)?);
             tracing::warn!(
-                "{} is armed: without its manager this machine resets itself",
+                "watchdog {} is armed: this machine will reset if it loses contact with the manager",
                 self.device.display()
             );
         }
@@ -73,56 +79,61 @@ impl Watchdog {
         Ok(())
     }
 
-    /// Feeds it if it is due and allowed.
+    /// Feeds the watchdog if a feed is due and the lease is valid.
     pub fn tick(&mut self, now: Now) {
         let Some(file) = &mut self.armed else { return };
         if now.mono < self.next {
             return;
         }
         if now.mono >= self.until {
-            tracing::error!("the lease is over: {} is not fed any more", self.device.display());
+            tracing::error!(
+                "the manager's lease has expired: no longer feeding the watchdog {}, so this machine \
+                 will reset",
+                self.device.display()
+            );
             self.next = Mono::MAX;
             return;
         }
         if let Err(error) = file.write_all(b"\0") {
-            tracing::error!("{}: {error}", self.device.display());
+            tracing::error!("cannot feed the watchdog {}: {error}", self.device.display());
         }
         self.next = now.mono + self.timeout / 4;
     }
 
-    /// When [`Watchdog::tick`] is due.
+    /// Returns when [`Watchdog::tick`] must be called next.
     pub fn next(&self) -> Mono {
         if self.armed.is_some() { self.next } else { Mono::MAX }
     }
 
-    /// Nobody counts on it any more.
+    /// Disarms the watchdog. Call this only when no manager relies on the reset.
     pub fn release(&mut self) {
         let Some(mut file) = self.armed.take() else { return };
-        // The magic close of the kernel's watchdog interface.
+        // Writing `V` before closing disarms the watchdog (the kernel's "magic close").
         match file.write_all(b"V") {
-            Ok(()) => tracing::info!("{} is released", self.device.display()),
-            Err(error) => tracing::error!("{}: {error}", self.device.display()),
+            Ok(()) => tracing::info!("watchdog {} is disarmed", self.device.display()),
+            Err(error) => tracing::error!("cannot disarm the watchdog {}: {error}", self.device.display()),
         }
         self.until = Mono(0);
         self.next = Mono(0);
     }
 }
 
-/// What a driver says of a watchdog.
-struct Facts {
+/// Properties of a watchdog, read from sysfs.
+struct DriverInfo {
     identity: String,
     /// In seconds.
     timeout: String,
 }
 
-impl Facts {
+impl DriverInfo {
     fn of(device: &Path, class: &Path) -> Result<Self, String> {
         let name = device.file_name().unwrap_or_default();
         let is_first = name == "watchdog" || name == "watchdog0";
         let about = class.join(if is_first { "watchdog0".as_ref() } else { name });
         if is_first && !about.exists() {
-            // A driver that registers /dev/watchdog by itself has no entry there (`ipmi_wdog_miscdev` of the kernel's
-            // drivers/char/ipmi/ipmi_watchdog.c), but parameters: /sys/module is beside /sys/class.
+            // The IPMI driver registers /dev/watchdog itself and has no class entry (`ipmi_wdog_miscdev` in
+            // the kernel's drivers/char/ipmi/ipmi_watchdog.c). Read its module parameters instead;
+            // /sys/module is next to /sys/class.
             let module =
                 class.parent().and_then(Path::parent).map(|sys| sys.join("module/ipmi_watchdog/parameters"));
             if let Some(module) = module.filter(|module| module.exists()) {
@@ -137,16 +148,18 @@ impl Facts {
         if !matches!(action.as_str(), "reset" | "power_cycle" | "power_off") {
             let shown = module.display();
             return Err(format!(
-                "the IPMI watchdog does nothing when it is due ({shown}/action is {action:?}, not reset)"
+                "cannot use the IPMI watchdog: it does not reset the machine on expiry \
+                     ({shown}/action is {action:?}); set the action to reset"
             ));
         }
         Ok(Self { identity: "IPMI".to_owned(), timeout: read(module, "timeout")? })
     }
 }
 
-fn read(directory: &Path, what: &str) -> Result<String, String> {
-    let path = directory.join(what);
-    let text = fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+fn read(directory: &Path, name: &str) -> Result<String, String> {
+    let path = directory.join(name);
+    let text = fs::read_to_string(&path)
+        .map_err(|error| format!("cannot read the watchdog property {}: {error}", path.display()))?;
     Ok(text.trim().to_owned())
 }
 
@@ -160,7 +173,7 @@ mod tests {
         Now { mono: Mono(seconds * 1_000_000_000), wall: Wall(0) }
     }
 
-    fn place(identity: &str) -> (tempfile::TempDir, PathBuf) {
+    fn mock_watchdog(identity: &str) -> (tempfile::TempDir, PathBuf) {
         let directory = tempfile::tempdir().unwrap();
         let about = directory.path().join("watchdog0");
         fs::create_dir(&about).unwrap();
@@ -172,20 +185,20 @@ mod tests {
     }
 
     #[test]
-    fn only_hardware_counts() {
-        let (directory, device) = place("iTCO_wdt");
+    fn only_hardware_watchdogs_are_accepted() {
+        let (directory, device) = mock_watchdog("iTCO_wdt");
         assert!(Watchdog::find(&device, directory.path(), true).unwrap_err().contains("virtual"));
         assert_eq!(
             Watchdog::find(&device, directory.path(), false).unwrap().timeout(),
             Duration::from_secs(60)
         );
-        let (directory, device) = place("Software Watchdog");
+        let (directory, device) = mock_watchdog("Software Watchdog");
         assert!(Watchdog::find(&device, directory.path(), false).unwrap_err().contains("software"));
         assert!(Watchdog::find(Path::new("/dev/watchdog9"), directory.path(), false).is_err());
     }
 
     #[test]
-    fn ipmi_watchdogs_have_parameters_instead_of_an_entry() {
+    fn ipmi_watchdog_is_read_from_module_parameters() {
         let directory = tempfile::tempdir().unwrap();
         let class = directory.path().join("class/watchdog");
         let module = directory.path().join("module/ipmi_watchdog/parameters");
@@ -195,27 +208,27 @@ mod tests {
         fs::write(module.join("timeout"), "10\n").unwrap();
         fs::write(module.join("action"), "reset\n").unwrap();
         assert_eq!(find("/dev/watchdog").unwrap().timeout(), Duration::from_secs(10));
-        assert!(find("/dev/watchdog1").is_err(), "that is another one");
+        assert!(find("/dev/watchdog1").is_err(), "the IPMI parameters apply only to the first watchdog");
         fs::write(module.join("action"), "none\n").unwrap();
-        assert!(find("/dev/watchdog").unwrap_err().contains("does nothing"));
+        assert!(find("/dev/watchdog").unwrap_err().contains("does not reset"));
     }
 
     #[test]
-    fn it_is_fed_only_while_the_lease_holds() {
-        let (directory, device) = place("iTCO_wdt");
+    fn watchdog_is_fed_only_while_the_lease_is_valid() {
+        let (directory, device) = mock_watchdog("iTCO_wdt");
         let mut watchdog = Watchdog::find(&device, directory.path(), false).unwrap();
         let fed = || fs::read(&device).unwrap();
         watchdog.tick(at(1));
-        assert_eq!(fed(), b"", "nobody asked yet");
+        assert_eq!(fed(), b"", "the watchdog is not armed yet");
         watchdog.feed_until(at(1), at(20).mono).unwrap();
         assert_eq!(fed(), b"\0");
         watchdog.tick(at(2));
-        assert_eq!(fed(), b"\0", "not due");
+        assert_eq!(fed(), b"\0", "the next feed is not due yet");
         watchdog.tick(at(16));
         assert_eq!(fed(), b"\0\0");
         watchdog.tick(at(31));
         watchdog.tick(at(32));
-        assert_eq!(fed(), b"\0\0", "the lease ended at 20");
+        assert_eq!(fed(), b"\0\0", "the lease expired at 20 s");
         watchdog.release();
         assert_eq!(fed(), b"\0\0V");
     }

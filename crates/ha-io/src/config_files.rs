@@ -1,4 +1,4 @@
-//! The directory `ha.d` beside the configuration of high availability: a file `NAME.yaml` for each file system.
+//! Reads the directory `ha.d` next to the HA configuration file. It has one `NAME.yaml` per file system.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,39 +7,40 @@ use coordinatool_ha_model::config;
 use coordinatool_ha_model::config::{File, Loaded, Problem};
 use coordinatool_system::files::read_whole;
 
-/// The most files that are read.
+/// Maximum number of files in `ha.d`.
 const MAX_FILES: usize = 256;
-/// The longest of them, in bytes: some 20,000 targets.
-const MAX_TEXT: u64 = 4 << 20;
+/// Maximum size of one file. This is enough for about 20,000 targets.
+const MAX_FILE_BYTES: u64 = 4 << 20;
 
-/// The directory that belongs to a configuration file.
+/// Returns the `ha.d` directory of a configuration file.
 pub fn directory(config: &Path) -> PathBuf {
     config.with_file_name("ha.d")
 }
 
-/// The file of a file system.
+/// Returns the path of a file system's file in `ha.d`.
 pub fn file_of(config: &Path, name: &str) -> PathBuf {
     directory(config).join(format!("{name}.yaml"))
 }
 
-/// Reads the configuration whose file `config` holds `text`, with its directory.
+/// Loads the configuration from `text`, the content of the file `config`, and from the files in `ha.d`.
 ///
 /// # Errors
-/// Everything that is wrong.
+/// Returns all errors found in the configuration.
 pub fn load(text: &str, config: &Path) -> Result<Loaded, Vec<Problem>> {
     let files = further(config).map_err(|problem| vec![problem])?;
     let mut loaded = config::load_with(text, &config.display().to_string(), &files)?;
     for path in list(config, "yml").unwrap_or_default() {
-        let message = "this file is passed over: only NAME.yaml is read";
+        let message = "this file is ignored because its name ends in .yml; rename it to NAME.yaml";
         loaded.warnings.push(Problem::of_file(&path.display().to_string(), message));
     }
     Ok(loaded)
 }
 
-/// The files of the directory, by their names. It need not be there.
+/// Reads the files in `ha.d`, sorted by name. A missing directory counts as empty.
 ///
 /// # Errors
-/// The first that cannot be read: without it, its targets would look as if they had been taken out.
+/// Fails on the first unreadable file. Skipping it would make its targets appear to be removed from the
+/// configuration.
 pub fn further(config: &Path) -> Result<Vec<File>, Problem> {
     let problem =
         |path: &Path, error: io::Error| Problem::of_file(&path.display().to_string(), error.to_string());
@@ -50,8 +51,9 @@ pub fn further(config: &Path) -> Result<Vec<File>, Problem> {
     paths.iter().map(file).collect()
 }
 
-/// Editors and package managers change the ending of what they leave (`~`, `.swp`, `.rpmsave`), or hide it (`.#NAME.yaml`).
-fn list(config: &Path, ending: &str) -> io::Result<Vec<PathBuf>> {
+/// Lists the visible files with the given extension. This skips the leftovers of editors and package
+/// managers, which have another suffix (`~`, `.swp`, `.rpmsave`) or are hidden (`.#NAME.yaml`).
+fn list(config: &Path, suffix: &str) -> io::Result<Vec<PathBuf>> {
     let entries = match std::fs::read_dir(directory(config)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
@@ -61,23 +63,24 @@ fn list(config: &Path, ending: &str) -> io::Result<Vec<PathBuf>> {
         let entry = entry?;
         let is_hidden = entry.file_name().as_encoded_bytes().starts_with(b".");
         paths.extend(
-            Some(entry.path()).filter(|path| !is_hidden && path.extension() == Some(ending.as_ref())),
+            Some(entry.path()).filter(|path| !is_hidden && path.extension() == Some(suffix.as_ref())),
         );
     }
     if paths.len() > MAX_FILES {
-        return Err(io::Error::other(format!("more than {MAX_FILES} files")));
+        return Err(io::Error::other(format!("the directory has more than {MAX_FILES} configuration files")));
     }
     paths.sort();
     Ok(paths)
 }
 
 fn text(path: &Path) -> io::Result<String> {
-    // Opening a pipe would wait for ever.
+    // Opening a FIFO would block forever.
     if !std::fs::metadata(path)?.is_file() {
         return Err(io::Error::other("not a regular file"));
     }
-    String::from_utf8(read_whole(path, MAX_TEXT)?)
-        .map_err(|error| io::Error::other(format!("not UTF-8 at byte {}", error.utf8_error().valid_up_to())))
+    String::from_utf8(read_whole(path, MAX_FILE_BYTES)?).map_err(|error| {
+        io::Error::other(format!("invalid UTF-8 at byte {}", error.utf8_error().valid_up_to()))
+    })
 }
 
 #[cfg(test)]
@@ -85,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn leftovers_are_passed_over_and_what_cannot_be_read_is_not() {
+    fn editor_leftovers_are_ignored_and_unreadable_files_are_errors() {
         let dir = tempfile::tempdir().unwrap();
         let config = dir.path().join("ha.yaml");
         let hosts = "hosts: [{hostname: a}]";

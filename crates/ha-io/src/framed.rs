@@ -1,4 +1,4 @@
-//! Frames ([`coordinatool_ha_model::protocol::frame`]) over a connection.
+//! Reads and writes protocol frames ([`coordinatool_ha_model::protocol::frame`]) on a connection.
 
 use std::io;
 use std::time::Duration;
@@ -8,29 +8,28 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 
-/// A connection, with TLS or without.
+/// A connection, with or without TLS.
 pub trait Stream: AsyncRead + AsyncWrite + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
 
-/// How much is read at once, in bytes.
-const READ: usize = 1536;
-/// How long one write may take before the other side counts as gone.
-const WRITE_TIME: Duration = Duration::from_secs(10);
+const READ_BUFFER_BYTES: usize = 1536;
+/// The peer counts as disconnected if one write takes longer than this.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Reads messages and gives them to `take`, until the other side ends or says something that is not of this protocol.
-/// `take` returning false ends it as well.
+/// Reads messages and passes each to `on_message`, until the peer closes the connection or `on_message`
+/// returns false.
 ///
 /// # Errors
-/// When the connection breaks ([`io::ErrorKind::UnexpectedEof`] for an end in the middle of a message), or with
-/// [`io::ErrorKind::InvalidData`] for what is not of this protocol.
+/// Fails if the connection breaks, with [`io::ErrorKind::UnexpectedEof`] if it is closed in the middle of a
+/// message, and with [`io::ErrorKind::InvalidData`] for a malformed frame.
 pub async fn read<M: DeserializeOwned>(
     mut from: impl AsyncRead + Unpin,
-    mut take: impl AsyncFnMut(M) -> bool,
+    mut on_message: impl AsyncFnMut(M) -> bool,
 ) -> io::Result<()> {
     let mut decoder = Decoder::default();
-    // A manager has one for each of many servers, and most messages are short.
-    let mut bytes = vec![0; READ];
+    // The buffer is small, because a manager has one per server and most messages are short.
+    let mut bytes = vec![0; READ_BUFFER_BYTES];
     let mut partial = false;
     loop {
         let read = from.read(&mut bytes).await?;
@@ -38,9 +37,9 @@ pub async fn read<M: DeserializeOwned>(
             return if partial { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) };
         }
         decoder.push(&bytes[..read]);
-        let wrong = |error| io::Error::new(io::ErrorKind::InvalidData, error);
-        while let Some(message) = decoder.pop().map_err(wrong)? {
-            if !take(message).await {
+        let invalid_data = |error| io::Error::new(io::ErrorKind::InvalidData, error);
+        while let Some(message) = decoder.pop().map_err(invalid_data)? {
+            if !on_message(message).await {
                 return Ok(());
             }
         }
@@ -48,10 +47,10 @@ pub async fn read<M: DeserializeOwned>(
     }
 }
 
-/// Writes frames as they come, until there will be no more, and then ends the connection in an orderly way.
+/// Writes frames from the channel until the channel is closed, and then shuts the connection down.
 ///
 /// # Errors
-/// When the connection breaks, or the other side does not take anything for 10 s.
+/// Fails if the connection breaks, or if a write does not finish within 10 s.
 pub async fn write(mut to: impl AsyncWrite + Unpin, mut frames: mpsc::Receiver<Vec<u8>>) -> io::Result<()> {
     let mut batch = Vec::new();
     while frames.recv_many(&mut batch, 64).await > 0 {
@@ -61,7 +60,7 @@ pub async fn write(mut to: impl AsyncWrite + Unpin, mut frames: mpsc::Receiver<V
             to.write_all(&bytes).await?;
             to.flush().await
         };
-        tokio::time::timeout(WRITE_TIME, written).await.map_err(|_| io::ErrorKind::TimedOut)??;
+        tokio::time::timeout(WRITE_TIMEOUT, written).await.map_err(|_| io::ErrorKind::TimedOut)??;
     }
-    tokio::time::timeout(WRITE_TIME, to.shutdown()).await.map_err(|_| io::ErrorKind::TimedOut)?
+    tokio::time::timeout(WRITE_TIMEOUT, to.shutdown()).await.map_err(|_| io::ErrorKind::TimedOut)?
 }

@@ -1,9 +1,10 @@
-//! Cgroups: version 2, alone or beside version 1 ("hybrid"), else a hierarchy of version 1.
+//! One cgroup per operation. Version 2 is used if it is mounted, alone or next to version 1 ("hybrid");
+//! otherwise a version 1 hierarchy is used.
 //!
-//! Of version 1, `freezer` is preferred because systemd does not manage it. In the hierarchies that it manages, such as `pids`, a
-//! `daemon-reload` moves every process of a unit without `Delegate=` back into the unit's cgroup (systemd 239 of RHEL 8.10:
-//! `unit_deserialize` in `src/core/unit.c`, `unit_create_cgroup` in `src/core/cgroup.c`, `cg_migrate_everywhere` and
-//! `cgroup_controller_table` in `src/basic/cgroup-util.c`).
+//! In version 1, `freezer` is preferred because systemd does not manage it. In the hierarchies that systemd
+//! manages, such as `pids`, a `daemon-reload` moves every process of a unit without `Delegate=` back into the
+//! unit's cgroup (systemd 239 of RHEL 8.10: `unit_deserialize` in `src/core/unit.c`, `unit_create_cgroup` in
+//! `src/core/cgroup.c`, `cg_migrate_everywhere` and `cgroup_controller_table` in `src/basic/cgroup-util.c`).
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -11,8 +12,8 @@ use std::{fs, io};
 use coordinatool_ha_model::ids::OrderId;
 use rustix::process::{Pid, Signal, kill_process};
 
-/// Deepest nesting of cgroups below an operation's that is looked at: agents may make some of their own.
-const DEPTH: usize = 16;
+/// Maximum depth searched below an operation's cgroup. Resource agents may create nested cgroups.
+const MAX_DEPTH: usize = 16;
 
 /// A directory with a cgroup for each operation.
 #[derive(Debug, Clone)]
@@ -27,7 +28,7 @@ pub struct Cgroups {
 #[derive(Debug, Clone)]
 struct Base {
     directory: PathBuf,
-    /// Version 2 knows of itself whether it is populated, and can be killed as a whole.
+    /// True for version 2, which has `cgroup.events` and `cgroup.kill` to check and kill a whole subtree.
     unified: bool,
 }
 
@@ -38,10 +39,11 @@ impl Base {
 }
 
 impl Cgroups {
-    /// Finds the hierarchy and makes a directory in it; `root` is a hierarchy to use instead of what is mounted.
+    /// Selects a hierarchy and creates the agent's directory in it. `root` overrides the detection of mounted
+    /// hierarchies.
     ///
     /// # Errors
-    /// When none is there that can be written to.
+    /// Fails if no hierarchy is writable.
     pub fn open(agent: &str, root: Option<&Path>) -> io::Result<Self> {
         let mounts = match root {
             Some(root) => vec![(root.to_owned(), root.join("cgroup.controllers").exists())],
@@ -69,13 +71,13 @@ impl Cgroups {
         Err(failed)
     }
 
-    /// Where.
+    /// Returns the directory and the cgroup version, for the log.
     pub fn describe(&self) -> String {
         let version = if self.base.unified { 2 } else { 1 };
         format!("{} (version {version})", self.base.directory.display())
     }
 
-    /// Whether new operations get cgroups of version 2.
+    /// Returns whether new operations get version 2 cgroups.
     pub fn is_unified(&self) -> bool {
         self.base.unified
     }
@@ -84,21 +86,22 @@ impl Cgroups {
         std::iter::once(&self.base).chain(&self.earlier)
     }
 
-    /// A cgroup for an operation: the file that a process writes itself into.
+    /// Creates an operation's cgroup and returns the path of its `cgroup.procs`.
     ///
     /// # Errors
-    /// When it cannot be made.
+    /// Fails if the directory cannot be created.
     pub fn create(&self, order: OrderId) -> io::Result<PathBuf> {
         let path = self.base.path(order);
         create(&path).map(|()| path.join("cgroup.procs"))
     }
 
-    /// Whether any process is in it, or below it. What cannot be read counts as populated.
+    /// Returns whether the operation's cgroup or a nested one has a process. An unreadable cgroup counts as
+    /// populated.
     pub fn is_populated(&self, order: OrderId) -> bool {
         self.bases().any(|base| populated(&base.path(order), base.unified, 0))
     }
 
-    /// Kills everything in it.
+    /// Kills all processes in the operation's cgroup.
     pub fn kill(&self, order: OrderId) {
         for base in self.bases() {
             let path = base.path(order);
@@ -108,8 +111,8 @@ impl Cgroups {
         }
     }
 
-    /// Removes it, with those below it, so that nothing can enter it any more. False when it is still there, since something
-    /// entered it meanwhile.
+    /// Removes the operation's cgroup and nested ones, so that no process can join. Returns false if the
+    /// cgroup still exists because a process has just joined it.
     pub fn remove(&self, order: OrderId) -> bool {
         self.bases().all(|base| {
             let path = base.path(order);
@@ -117,14 +120,14 @@ impl Cgroups {
             match fs::symlink_metadata(&path) {
                 Err(error) => error.kind() == io::ErrorKind::NotFound,
                 Ok(_) => {
-                    tracing::debug!("{} is still there", path.display());
+                    tracing::debug!("cgroup {} still exists after an attempt to remove it", path.display());
                     false
                 }
             }
         })
     }
 
-    /// Operations whose cgroups are populated. Others are removed.
+    /// Returns the operations whose cgroups are populated, and removes the empty cgroups.
     pub fn populated(&self) -> Vec<OrderId> {
         let mut found = Vec::new();
         for path in self.bases().flat_map(|base| directories(&base.directory)) {
@@ -138,7 +141,7 @@ impl Cgroups {
     }
 }
 
-/// Hierarchies of `/proc/self/mounts`, best first, with whether they are version 2.
+/// Lists the hierarchies in `/proc/self/mounts` in order of preference. The flag is true for version 2.
 fn mounted(mounts: &str) -> Vec<(PathBuf, bool)> {
     let mut found: Vec<(u8, PathBuf, bool)> = Vec::new();
     for line in mounts.lines() {
@@ -158,11 +161,11 @@ fn mounted(mounts: &str) -> Vec<(PathBuf, bool)> {
     found.into_iter().map(|(_, path, unified)| (path, unified)).collect()
 }
 
-/// Makes a cgroup, unless it is there.
+/// Creates a cgroup unless it exists.
 fn create(path: &Path) -> io::Result<()> {
     match fs::create_dir(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-            Err(io::Error::new(error.kind(), format!("{}: {error}", path.display())))
+            Err(io::Error::new(error.kind(), format!("cannot create the cgroup {}: {error}", path.display())))
         }
         _ => Ok(()),
     }
@@ -183,26 +186,27 @@ fn populated(path: &Path, unified: bool, depth: usize) -> bool {
     }
     match fs::read(path.join("cgroup.procs")) {
         Ok(processes) if processes.is_empty() => {
-            depth < DEPTH && directories(path).iter().any(|below| populated(below, unified, depth + 1))
+            depth < MAX_DEPTH && directories(path).iter().any(|below| populated(below, unified, depth + 1))
         }
         Ok(_) => true,
         Err(error) => error.kind() != io::ErrorKind::NotFound,
     }
 }
 
-/// For kernels without `cgroup.kill`: whatever is there when it looks. Who forks meanwhile is met the next time.
+/// Kills the currently listed processes, for kernels without `cgroup.kill`. A process that is forked
+/// meanwhile is killed by the next call.
 fn kill(path: &Path, depth: usize) {
     let text = fs::read_to_string(path.join("cgroup.procs")).unwrap_or_default();
     for pid in text.lines().filter_map(|line| line.parse().ok()).filter_map(Pid::from_raw) {
         let _ = kill_process(pid, Signal::KILL);
     }
-    if depth < DEPTH {
+    if depth < MAX_DEPTH {
         directories(path).iter().for_each(|below| kill(below, depth + 1));
     }
 }
 
 fn remove(path: &Path, depth: usize) {
-    if depth < DEPTH {
+    if depth < MAX_DEPTH {
         directories(path).iter().for_each(|below| remove(below, depth + 1));
     }
     let _ = fs::remove_dir(path);
@@ -229,14 +233,14 @@ mod tests {
     }
 
     #[test]
-    fn what_something_entered_meanwhile_is_not_gone() {
+    fn cgroup_that_a_process_just_joined_is_not_removed() {
         let directory = tempfile::tempdir().unwrap();
         let cgroups = Cgroups::open_in("a", vec![(directory.path().to_owned(), true)]).unwrap();
         let order: OrderId = "1-0000000000000001-1".parse().unwrap();
-        assert!(cgroups.remove(order), "there is none");
+        assert!(cgroups.remove(order), "a missing cgroup counts as removed");
         let file = cgroups.create(order).unwrap();
         fs::write(cgroups.base.path(order).join("cgroup.events"), "populated 0\n").unwrap();
-        // As a cgroup with a process in it, this directory cannot be removed.
+        // The file makes `rmdir` fail, as it does for a cgroup that has a process.
         fs::write(&file, "17\n").unwrap();
         assert!(!cgroups.is_populated(order));
         assert!(!cgroups.remove(order));
@@ -259,16 +263,16 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_populated() {
+    fn unreadable_cgroup_counts_as_populated() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
-        assert!(!populated(path, true, 0), "no cgroup at all");
+        assert!(!populated(path, true, 0), "a missing cgroup is not populated");
         fs::create_dir(path.join("cgroup.events")).unwrap();
         assert!(populated(path, true, 0));
         fs::write(path.join("cgroup.procs"), "").unwrap();
         assert!(!populated(path, false, 0));
         fs::create_dir(path.join("below")).unwrap();
         fs::write(path.join("below/cgroup.procs"), "17\n").unwrap();
-        assert!(populated(path, false, 0), "one below counts");
+        assert!(populated(path, false, 0), "a process in a nested cgroup counts");
     }
 }

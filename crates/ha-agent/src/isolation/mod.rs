@@ -1,5 +1,5 @@
-//! How all processes of an operation are found again, whatever they did to hide: a cgroup for each ([`cgroup`]), else what
-//! is written in their environments ([`scan`]).
+//! Tracks all processes of an operation, including those that detach from their parent. It uses one cgroup
+//! per operation ([`cgroup`]), or else variables in the processes' environments ([`scan`]).
 
 mod cgroup;
 mod scan;
@@ -16,46 +16,47 @@ use self::scan::Scan;
 use self::strays::Strays;
 use super::main_processes::MainProcesses;
 
-/// The variable that names the order in the environment of its processes.
+/// Environment variable with the id of the operation that a process belongs to.
 pub const ORDER: &str = "COORDINATOOL_ORDER";
-/// The variable that names the agent.
+/// Environment variable that identifies the agent that started a process.
 pub const AGENT: &str = "COORDINATOOL_AGENT";
 
-/// Keeps operations apart.
+/// The method by which processes are assigned to operations.
 #[derive(Debug, Clone)]
 pub enum Isolation {
     /// A cgroup for each operation, and a search for processes that were moved out of it.
     Cgroups(cgroup::Cgroups, Strays),
-    /// By their environment.
+    /// A search of the environments of all processes.
     Scan(Scan),
 }
 
 impl Isolation {
-    /// Cgroups where they can be had, else a scan. `agent` tells the agents of one machine apart.
+    /// Uses cgroups if they are available, and an environment scan otherwise. `agent` distinguishes agents on
+    /// the same machine.
     pub fn new(agent: &str, root: Option<&Path>, main_processes: MainProcesses) -> Self {
         match cgroup::Cgroups::open(agent, root) {
             Ok(cgroups) => {
-                tracing::info!("each operation gets a cgroup of its own below {}", cgroups.describe());
+                tracing::info!("each operation runs in its own cgroup under {}", cgroups.describe());
                 let scan = Scan { agent: agent.to_owned() };
                 let strays = Strays { scan, main_processes, own_session_only: cgroups.is_unified() };
                 Self::Cgroups(cgroups, strays)
             }
             Err(error) => {
                 tracing::warn!(
-                    "no cgroups ({error}): processes of operations are found by their environment, which they can \
-                     change to escape"
+                    "cannot use cgroups: {error}; tracking the processes of operations by their \
+                         environment instead, which misses a process that changes its environment"
                 );
                 Self::scan(agent)
             }
         }
     }
 
-    /// Only a scan.
+    /// Uses only the environment scan.
     pub fn scan(agent: &str) -> Self {
         Self::Scan(Scan { agent: agent.to_owned() })
     }
 
-    /// As managers are told.
+    /// Returns the method as it is reported to managers.
     pub fn kind(&self) -> protocol::Isolation {
         match self {
             Self::Cgroups(..) => protocol::Isolation::Cgroup,
@@ -63,10 +64,10 @@ impl Isolation {
         }
     }
 
-    /// Prepares for an operation: what `exec-in` gets as its first argument.
+    /// Creates the operation's cgroup, if cgroups are in use, and returns the first argument for `exec-in`.
     ///
     /// # Errors
-    /// When there can be no cgroup for it.
+    /// Fails if the cgroup cannot be created.
     pub fn prepare(&self, order: OrderId) -> io::Result<OsString> {
         match self {
             Self::Cgroups(cgroups, _) => cgroups.create(order).map(OsString::from),
@@ -74,7 +75,7 @@ impl Isolation {
         }
     }
 
-    /// The variables by which its processes can be told.
+    /// Returns the environment variables that mark the operation's processes.
     pub fn variables(&self, order: OrderId) -> [(&'static str, String); 2] {
         let agent = match self {
             Self::Cgroups(_, Strays { scan, .. }) | Self::Scan(scan) => &scan.agent,
@@ -82,34 +83,34 @@ impl Isolation {
         [(ORDER, order.to_string()), (AGENT, agent.to_owned())]
     }
 
-    /// Whether any process of an operation is there. In doubt there is.
+    /// Returns whether the operation has any process left. Returns true if the check fails.
     pub async fn is_populated(&self, order: OrderId) -> bool {
         match self {
             Self::Cgroups(cgroups, strays) => {
                 cgroups.is_populated(order)
                     || (strays.tracks(order)
-                        && in_a_thread(strays, order, Strays::exist).await.unwrap_or(true))
+                        && run_blocking(strays, order, Strays::exist).await.unwrap_or(true))
             }
-            Self::Scan(scan) => in_a_thread(scan, order, Scan::is_populated).await.unwrap_or(true),
+            Self::Scan(scan) => run_blocking(scan, order, Scan::is_populated).await.unwrap_or(true),
         }
     }
 
-    /// Sends SIGKILL to every process of an operation. They may be there for some time yet, and may have left others: see
-    /// [`Isolation::is_populated`], and call again.
+    /// Sends SIGKILL to every process of an operation. Processes may take time to exit or may have forked, so
+    /// repeat the call while [`Isolation::is_populated`] returns true.
     pub async fn kill(&self, order: OrderId) {
         match self {
             Self::Cgroups(cgroups, strays) => {
                 cgroups.kill(order);
                 if strays.tracks(order) {
-                    in_a_thread(strays, order, Strays::kill).await.unwrap_or_default();
+                    run_blocking(strays, order, Strays::kill).await.unwrap_or_default();
                 }
             }
-            Self::Scan(scan) => in_a_thread(scan, order, Scan::kill).await.unwrap_or_default(),
+            Self::Scan(scan) => run_blocking(scan, order, Scan::kill).await.unwrap_or_default(),
         }
     }
 
-    /// Cleans up after an operation that has no processes. From then on none can come. False when there is one after all:
-    /// it came after it was looked.
+    /// Removes the cgroup of an operation without processes, after which no process can join it. Returns
+    /// false if a process has joined since the last check.
     #[must_use]
     pub fn remove(&self, order: OrderId) -> bool {
         match self {
@@ -118,7 +119,7 @@ impl Isolation {
         }
     }
 
-    /// All operations that have processes; leftovers of others are removed.
+    /// Returns all operations that have processes, and removes the empty cgroups of other operations.
     pub fn populated(&self) -> Vec<OrderId> {
         match self {
             Self::Cgroups(cgroups, strays) => {
@@ -135,12 +136,13 @@ impl Isolation {
     }
 }
 
-/// A look at all processes takes long where there are many, and for ever at one whose memory the kernel holds locked.
-async fn in_a_thread<F: Clone + Send + 'static, T: Send + 'static>(
+/// Runs a process scan in a blocking thread. A scan is slow with many processes, and blocks indefinitely on a
+/// process whose memory map is locked in the kernel.
+async fn run_blocking<F: Clone + Send + 'static, T: Send + 'static>(
     finder: &F,
     order: OrderId,
-    look: fn(&F, OrderId) -> T,
+    search: fn(&F, OrderId) -> T,
 ) -> Option<T> {
     let finder = finder.clone();
-    tokio::task::spawn_blocking(move || look(&finder, order)).await.ok()
+    tokio::task::spawn_blocking(move || search(&finder, order)).await.ok()
 }

@@ -1,4 +1,4 @@
-//! Without cgroups: all processes that have the order in their environment.
+//! The fallback without cgroups: finds an operation's processes by the operation id in their environment.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,41 +11,40 @@ use super::{AGENT, ORDER};
 /// Finds processes by their environment.
 #[derive(Debug, Clone)]
 pub struct Scan {
-    /// Whose.
+    /// Only processes started by this agent are matched.
     pub agent: String,
 }
 
 impl Scan {
-    /// Whether there are any of an order. One that executes a program at this moment has no environment for an instant, so
-    /// that no process is believed only the second time.
+    /// Returns whether the operation has any process. A process has no environment for a moment during
+    /// `exec`, so an empty result is confirmed by a second scan.
     pub fn is_populated(&self, order: OrderId) -> bool {
         !self.processes(order).is_empty() || !self.processes(order).is_empty()
     }
 
-    /// Those of an order.
     fn processes(&self, order: OrderId) -> Vec<Pid> {
         all().into_iter().filter(|pid| self.order_of(*pid) == Some(order)).collect()
     }
 
-    /// Kills those of an order.
+    /// Kills all processes of an operation.
     pub fn kill(&self, order: OrderId) {
         self.kill_each(order, self.processes(order));
     }
 
-    /// Kills these processes, if they still belong to the order.
+    /// Kills these processes if they still belong to the operation.
     pub(super) fn kill_each(&self, order: OrderId, processes: Vec<Pid>) {
         for pid in processes {
             let Ok(process) = pidfd_open(pid, PidfdFlags::empty()) else { continue };
-            // The number may have gone to another process before it was opened.
+            // Check again, because the pid may have been reused before the pidfd was opened.
             if self.order_of(pid) == Some(order) {
                 let _ = pidfd_send_signal(&process, Signal::KILL);
             }
         }
     }
 
-    /// All orders that have processes.
+    /// Returns all operations that have processes.
     pub fn populated(&self) -> Vec<OrderId> {
-        // Twice: see above.
+        // Scan twice, for the same reason as in `is_populated`.
         let orders: BTreeSet<OrderId> =
             all().into_iter().chain(all()).filter_map(|pid| self.order_of(pid)).collect();
         orders.into_iter().collect()
@@ -79,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_environment_tells_whose_a_process_is() {
+    fn operation_id_is_read_from_the_environment() {
         let environment = b"PATH=/bin\0COORDINATOOL_ORDER=7-00000000000000ff-3\0COORDINATOOL_AGENT=a\0";
         assert_eq!(order_in(environment, "a").unwrap().to_string(), "7-00000000000000ff-3");
         assert_eq!(order_in(environment, "b"), None);

@@ -1,4 +1,5 @@
-//! Processes of a start, stop or job step that were moved out of its cgroup. The operation is not finished while one is alive.
+//! Processes of a start, stop or job step that were moved out of its cgroup. The operation is not finished
+//! while any of them is alive.
 
 use coordinatool_ha_model::ids::OrderId;
 use nix::unistd::getsid;
@@ -9,31 +10,33 @@ use crate::isolation::scan;
 use crate::main_processes;
 use crate::main_processes::{MainProcess, MainProcesses};
 
-/// Finds such processes by the order in their environment.
+/// Finds processes outside the cgroup by the operation id in their environment.
 ///
-/// Only likely candidates are examined, because reading the environment of an unrelated process can block, for example while it
-/// waits for a page of a hung file system.
+/// Only likely candidates are examined, because reading the environment of an unrelated process can block,
+/// for example while it waits for a page of a hung file system.
 #[derive(Debug, Clone)]
 pub struct Strays {
     pub scan: Scan,
     pub main_processes: MainProcesses,
-    /// With cgroup v2 a process leaves its cgroup only on request, as a daemon that is given a systemd scope does. Then only the
-    /// operation's own session is examined. With v1, every process that is younger than the operation is.
+    /// With cgroup v2, a process leaves its cgroup only on request, as when a daemon moves to a systemd
+    /// scope, so only the operation's own session is examined. With v1, every process started after the
+    /// operation is examined.
     pub own_session_only: bool,
 }
 
 impl Strays {
-    /// Whether an operation can have any: probes and monitors change nothing, so they are not tracked.
+    /// Returns whether strays are tracked for an operation. Probes and monitors change nothing, so they are
+    /// not tracked.
     pub fn tracks(&self, order: OrderId) -> bool {
         self.main_processes.path(order).exists()
     }
 
-    /// Whether an operation has any. Checked twice, like [`Scan::is_populated`].
+    /// Returns whether an operation has stray processes. Scans twice, like [`Scan::is_populated`].
     pub fn exist(&self, order: OrderId) -> bool {
         !self.processes(order).is_empty() || !self.processes(order).is_empty()
     }
 
-    /// Sends them SIGKILL.
+    /// Sends SIGKILL to the operation's stray processes.
     pub fn kill(&self, order: OrderId) {
         self.scan.kill_each(order, self.processes(order));
     }

@@ -1,7 +1,9 @@
-//! `coordinatool-agent process DIRECTORY ACTION`: the resource agent of [`coordinatool_ha_model::process`], called as any other is.
+//! `coordinatool-agent process DIRECTORY ACTION`: the built-in resource agent for
+//! [`coordinatool_ha_model::process`]. It is called like any OCF resource agent.
 //!
-//! DIRECTORY is of this boot. `NAME.started` is there from a start to the stop, and says what is wrong, if anything is.
-//! `NAME.pid` is locked by the [`supervisor`] of a process that runs in the background.
+//! DIRECTORY is specific to the current boot. `NAME.started` exists from the start until the stop, and
+//! contains an error message if the process has failed. `NAME.pid` is locked by the [`supervisor`] of a
+//! background process.
 
 mod supervisor;
 
@@ -19,16 +21,16 @@ use coordinatool_ha_model::process::{Check, Mode, Task, is_name};
 use coordinatool_system::program;
 use coordinatool_system::program::Keep;
 
-/// The first argument.
-pub const ROLE: &str = "process";
-/// Where systemd-cat(1) connects to.
-const JOURNAL: &str = "/run/systemd/journal/stdout";
+/// The first command-line argument, which selects this helper.
+pub const SUBCOMMAND: &str = "process";
+/// The socket that systemd-cat(1) connects to.
+const JOURNAL_SOCKET: &str = "/run/systemd/journal/stdout";
 /// Exit codes (OCF RA API 1.1).
 const FAILED: u8 = 1;
 const NOT_RUNNING: u8 = 7;
 const DEGRADED: u8 = 190;
 
-/// The directory for this boot; those of others are removed.
+/// Returns the state directory for this boot, and removes those of earlier boots.
 pub fn directory(state: &Path, boot: &BootId) -> PathBuf {
     let all = state.join("processes");
     let own = all.join(boot.as_str().replace('/', "_"));
@@ -38,12 +40,12 @@ pub fn directory(state: &Path, boot: &BootId) -> PathBuf {
     own
 }
 
-/// The program.
+/// Runs one action and returns its OCF exit code.
 pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let (code, reason) =
-        act(&arguments.collect::<Vec<_>>()).unwrap_or_else(|error| (FAILED, error.to_string()));
+        run_action(&arguments.collect::<Vec<_>>()).unwrap_or_else(|error| (FAILED, error.to_string()));
     if !reason.is_empty() {
-        // The agent may have been restarted meanwhile.
+        // Ignore write errors: the pipe is closed if the agent has restarted.
         let _ = io::Write::write_all(
             &mut io::stderr(),
             format!("ocf-exit-reason:{}\n", reason.replace('\n', " ")).as_bytes(),
@@ -52,13 +54,19 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     code.into()
 }
 
-fn act(arguments: &[OsString]) -> io::Result<(u8, String)> {
+fn run_action(arguments: &[OsString]) -> io::Result<(u8, String)> {
     let parameter = |(name, value): (OsString, OsString)| {
         Some((name.to_str()?.strip_prefix("OCF_RESKEY_")?.to_owned(), value.into_string().ok()?))
     };
     let parameters = std::env::vars_os().filter_map(parameter).collect();
-    let wrong = || io::Error::other("this kind is for `processes` and `test` of a group");
-    let ([directory, action], Some(task)) = (arguments, Task::of(&parameters)) else { return Err(wrong()) };
+    let usage_error = || {
+        io::Error::other(
+            "this resource agent is only for the `processes` and `test` keys of a resource group",
+        )
+    };
+    let ([directory, action], Some(task)) = (arguments, Task::of(&parameters)) else {
+        return Err(usage_error());
+    };
     let name = ["name", "group"].iter().find_map(|key| parameters.get(*key).filter(|name| is_name(name)));
     let process = Process { directory: directory.into(), name: name.map_or("test", String::as_str) };
     match (action.to_str(), task) {
@@ -67,7 +75,7 @@ fn act(arguments: &[OsString]) -> io::Result<(u8, String)> {
         (Some("start"), task) => process.start(&task)?,
         (Some("stop"), task) => process.stop(&task)?,
         (Some(supervisor::ACTION), Task::Process(mode, line)) => supervisor::run(&process, mode, &line)?,
-        _ => return Err(wrong()),
+        _ => return Err(usage_error()),
     }
     Ok((0, String::new()))
 }
@@ -78,8 +86,8 @@ struct Process<'a> {
 }
 
 impl Process<'_> {
-    fn file(&self, ending: &str) -> PathBuf {
-        self.directory.join(format!("{}.{ending}", self.name))
+    fn file(&self, extension: &str) -> PathBuf {
+        self.directory.join(format!("{}.{extension}", self.name))
     }
 
     fn start(&self, task: &Task) -> io::Result<()> {
@@ -87,39 +95,40 @@ impl Process<'_> {
         if self.file("started").try_exists()? {
             return Ok(());
         }
-        let mut wrong = String::new();
+        let mut error_text = String::new();
         match task {
             Task::Process(Mode::Once | Mode::Respawn, _) => return supervisor::start(self),
             Task::Process(mode, line) => {
                 let status = self.command(line)?.status()?;
                 if !status.success() {
-                    let what = if *mode == Mode::Test { "the test has failed" } else { "the command failed" };
-                    wrong = format!("{what} ({status})");
+                    let failure = if *mode == Mode::Test { "the test failed" } else { "the command failed" };
+                    error_text = format!("{failure} ({status})");
                 }
             }
             Task::Root(_) | Task::Eligibility(..) => {}
         }
-        fs::write(self.file("started"), wrong)
+        fs::write(self.file("started"), error_text)
     }
 
     fn monitor(&self, task: &Task) -> io::Result<(u8, String)> {
-        let wrong = match fs::read_to_string(self.file("started")) {
+        let error_text = match fs::read_to_string(self.file("started")) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((NOT_RUNNING, String::new())),
             read => read?,
         };
         if matches!(task, Task::Process(Mode::Respawn, _)) && supervisor::find(self)?.is_none() {
-            return Ok((FAILED, "its supervisor is gone".to_owned()));
+            return Ok((FAILED, "the supervisor of the process has exited".to_owned()));
         }
-        Ok((if wrong.is_empty() { 0 } else { DEGRADED }, wrong))
+        Ok((if error_text.is_empty() { 0 } else { DEGRADED }, error_text))
     }
 
-    /// What is left afterwards is killed by the agent, which knows its cgroup.
+    /// Stops the process. The agent then kills any remaining processes through their cgroup.
     fn stop(&self, task: &Task) -> io::Result<()> {
         if !self.file("started").try_exists()? {
             return Ok(());
         }
         supervisor::stop(self)?;
-        // First, so that a level `stop` that hangs is killed once, and has nobody fenced.
+        // Remove the marker first. If a command of the `stop` level hangs and is killed, the next stop then
+        // succeeds and the host is not fenced.
         fs::remove_file(self.file("started"))?;
         if let Task::Root(lines) = task { self.run_all(lines) } else { Ok(()) }
     }
@@ -128,7 +137,8 @@ impl Process<'_> {
         lines.iter().try_for_each(|line| self.command(line)?.status().map(drop))
     }
 
-    /// The reason of a failure is the last line that the command has written.
+    /// Runs the eligibility checks. If a required check fails, runs `cleanup` and returns the check's last
+    /// output line as the reason.
     fn test(&self, checks: &[Check], cleanup: &[String]) -> io::Result<(u8, String)> {
         fs::create_dir_all(&self.directory)?;
         let runtime = coordinatool_system::runtime()?;
@@ -139,29 +149,29 @@ impl Process<'_> {
             }
             let mut shell = program::command("sh");
             shell.args(["-c", &format!("exec 2>&1\n{command}")]);
-            // The agent keeps the time.
+            // No timeout here: the agent enforces the operation's timeout.
             let run = runtime
                 .block_on(program::run(&mut shell, b"", Keep::Last(200), Duration::MAX))
                 .map_err(io::Error::other)?;
             if !run.status.success() {
                 self.run_all(cleanup)?;
-                let said = run
+                let last_line = run
                     .output
                     .text()
                     .trim()
                     .lines()
                     .last()
                     .map_or_else(|| run.status.to_string(), str::to_owned);
-                return Ok((FAILED, format!("`{command:.100}`: {said}")));
+                return Ok((FAILED, format!("`{command:.100}`: {last_line}")));
             }
         }
         Ok((0, String::new()))
     }
 
-    /// Its output goes to the journal, or to `NAME.log` where there is none.
+    /// Builds a shell command whose output goes to the journal, or to `NAME.log` if journald is not running.
     fn command(&self, line: &str) -> io::Result<Command> {
         let mut command;
-        if UnixStream::connect(JOURNAL).is_ok() {
+        if UnixStream::connect(JOURNAL_SOCKET).is_ok() {
             command = Command::new("systemd-cat");
             command.args(["--identifier", self.name, "sh"]);
         } else {

@@ -1,5 +1,5 @@
-//! The parent of a process that runs in the background. It lives in that process's cgroup, and needs neither the agent nor a
-//! manager to respawn it.
+//! The parent of a background process. It runs in that process's cgroup, and respawns it without the agent or
+//! a manager.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -16,21 +16,28 @@ use rustix::process::{
     Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, set_child_subreaper, waitpgid,
 };
 
-use super::{Process, ROLE};
+use super::{Process, SUBCOMMAND};
 
 pub(super) const ACTION: &str = "supervise";
-/// How often it is looked whether processes have ended that got a signal.
-const LOOK: Duration = Duration::from_millis(20);
+/// How often to check whether signaled processes have exited.
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Returns once the process has been started.
+/// Spawns the supervisor and waits until it has started the process.
 pub(super) fn start(process: &Process<'_>) -> io::Result<()> {
     let mut command = Command::new("/proc/self/exe");
-    command.arg0("coordinatool-agent").arg(ROLE).arg(&process.directory).arg(ACTION).stdout(Stdio::piped());
+    command
+        .arg0("coordinatool-agent")
+        .arg(SUBCOMMAND)
+        .arg(&process.directory)
+        .arg(ACTION)
+        .stdout(Stdio::piped());
     let mut ready = command.spawn()?.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
-    ready.read_exact(&mut [0]).map_err(|_| io::Error::other("its supervisor has ended at once"))
+    ready
+        .read_exact(&mut [0])
+        .map_err(|_| io::Error::other("the supervisor exited before it started the process"))
 }
 
-/// The file that a supervisor holds, if one lives.
+/// Returns the pid file if a running supervisor holds its lock.
 pub(super) fn find(process: &Process<'_>) -> io::Result<Option<File>> {
     match File::open(process.file("pid")) {
         Ok(file) => {
@@ -42,17 +49,17 @@ pub(super) fn find(process: &Process<'_>) -> io::Result<Option<File>> {
     }
 }
 
-/// Returns once the supervisor has ended.
+/// Signals the supervisor and waits until it has exited.
 pub(super) fn stop(process: &Process<'_>) -> io::Result<()> {
     let Some(file) = find(process)? else { return Ok(()) };
     let id =
         io::read_to_string(&file)?.parse().ok().and_then(Pid::from_raw).ok_or(io::ErrorKind::InvalidData)?;
-    // It may end by itself just now.
+    // Ignore the error: the supervisor may have just exited.
     let _ = kill_process(id, Signal::TERM);
     Ok(flock(&file, FlockOperation::LockShared)?)
 }
 
-/// Is the supervisor.
+/// Runs the supervisor in this process.
 pub(super) fn run(process: &Process<'_>, mode: Mode, line: &str) -> io::Result<()> {
     let mut held = File::create(process.file("pid"))?;
     flock(&held, FlockOperation::LockExclusive)?;
@@ -76,7 +83,7 @@ async fn supervise(process: &Process<'_>, mode: Mode, line: &str) -> io::Result<
             child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)).ok_or(io::ErrorKind::NotFound)?;
         let status = tokio::select! {
             status = child.wait() => status?,
-            _ = &mut stop => return end(group).await,
+            _ = &mut stop => return terminate(group).await,
         };
         if mode != Mode::Respawn {
             if !status.success() {
@@ -89,7 +96,7 @@ async fn supervise(process: &Process<'_>, mode: Mode, line: &str) -> io::Result<
         let pause = limit.pause(clock.now().mono);
         if !pause.is_zero() {
             let why = format!("respawning too rapidly ({status}): sleeping {} seconds", pause.as_secs());
-            // Not for a full disk does it give up.
+            // Ignore the error: a full disk must not stop the respawning.
             let _ = fs::write(process.file("started"), why);
         }
         if tokio::time::timeout(pause, &mut stop).await.is_ok() {
@@ -99,15 +106,15 @@ async fn supervise(process: &Process<'_>, mode: Mode, line: &str) -> io::Result<
     }
 }
 
-async fn end(group: Pid) -> io::Result<()> {
-    // The shell may end before the program that it has called.
+async fn terminate(group: Pid) -> io::Result<()> {
+    // The shell may exit before its child does. As a subreaper, this process can still wait for that child.
     set_child_subreaper(Some(getpid()))?;
     for (signal, grace) in [Signal::INT, Signal::TERM].into_iter().zip(GRACE) {
         let _ = kill_process_group(group, signal);
         let ended = async {
             while let Ok(reaped) = waitpgid(group, WaitOptions::NOHANG) {
                 if reaped.is_none() {
-                    tokio::time::sleep(LOOK).await;
+                    tokio::time::sleep(EXIT_POLL_INTERVAL).await;
                 }
             }
         };

@@ -1,4 +1,5 @@
-//! From a blank device to a registered target. What may be done is decided in [`coordinatool_ha_model::file_system::format`].
+//! Turns a blank device into a registered target. [`coordinatool_ha_model::file_system::format`] decides
+//! whether that is safe.
 
 use std::time::Duration;
 
@@ -9,27 +10,27 @@ use coordinatool_ha_model::file_system::format::{
 
 use super::devices::Devices;
 use super::step::Step;
-use super::{Failure, Places, ask};
+use super::{Failure, TaskPaths, capture};
 use crate::root::Root;
 use crate::task::{format_intents, signature};
 
-/// What it takes to make a target.
-const PROGRAMS: [&str; 4] = ["blkid", "mkfs.lustre", "tunefs.lustre", "mount.lustre"];
-/// Time for `tunefs.lustre` to read a device.
-const PATIENCE: Duration = Duration::from_secs(15);
-/// How it ends on a device without Lustre's data (`main` in `lustre/utils/mkfs_lustre.c`).
-const NOT_FORMATTED: i32 = 19;
+/// The programs needed to create a target.
+const REQUIRED_PROGRAMS: [&str; 4] = ["blkid", "mkfs.lustre", "tunefs.lustre", "mount.lustre"];
+const TUNEFS_TIMEOUT: Duration = Duration::from_secs(15);
+/// Exit code of `tunefs.lustre` for a device without Lustre data (`ENODEV`; `main` in
+/// `lustre/utils/mkfs_lustre.c`).
+const NOT_FORMATTED: i32 = libc::ENODEV;
 
-/// How far a target is.
-pub(super) async fn examine(places: &Places, wanted: &Format) -> Condition {
-    match look(places, wanted).await {
+/// Determines how far the creation of a target has progressed.
+pub(super) async fn examine(paths: &TaskPaths, wanted: &Format) -> Condition {
+    match inspect(paths, wanted).await {
         Ok((content, intent)) => format::examine(wanted, &content, intent.as_ref()),
         Err(why) => Condition::Refused(why),
     }
 }
 
-async fn look(places: &Places, wanted: &Format) -> Result<(Content, Option<FormatIntent>), String> {
-    let root = &places.root;
+async fn inspect(paths: &TaskPaths, wanted: &Format) -> Result<(Content, Option<FormatIntent>), String> {
+    let root = &paths.root;
     let path = &wanted.device.path;
     root.await_device(path, Duration::MAX);
     let devices = Devices::read(root)?;
@@ -37,9 +38,9 @@ async fn look(places: &Places, wanted: &Format) -> Result<(Content, Option<Forma
     if block.is_read_only {
         return Err(format!("{path} is read-only"));
     }
-    PROGRAMS.iter().try_for_each(|name| root.program(name).map(drop))?;
-    let intent = format_intents::load(&places.state, &wanted.device.serial)?;
-    let (signature, is_empty) = signature::look(root, path).await?;
+    REQUIRED_PROGRAMS.iter().try_for_each(|name| root.program(name).map(drop))?;
+    let intent = format_intents::load(&paths.state, &wanted.device.serial)?;
+    let (signature, is_empty) = signature::inspect(root, path).await?;
     let in_use = devices.in_use(block);
     let has_unknown_data = signature.is_none() && !is_empty;
     let may_be_ours = signature.is_some() && intent.is_some() && in_use.is_none();
@@ -49,30 +50,31 @@ async fn look(places: &Places, wanted: &Format) -> Result<(Content, Option<Forma
 }
 
 async fn has_mountdata(root: &Root, path: &str) -> Result<bool, String> {
-    let printed = ask(root, "tunefs.lustre", &["--dryrun", path], PATIENCE).await?;
-    // Of a file that was made and not yet written it only complains (`ldiskfs_read_ldd` in `libmount_utils_ldiskfs.c`).
+    let printed = capture(root, "tunefs.lustre", &["--dryrun", path], TUNEFS_TIMEOUT).await?;
+    // If the file was created but not yet written, `tunefs.lustre` only prints an error (`ldiskfs_read_ldd`
+    // in `libmount_utils_ldiskfs.c`).
     match printed.code {
         _ if printed.errors.contains("CONFIGS/mountdata") => Ok(false),
         0 => Ok(true),
         NOT_FORMATTED => Ok(false),
-        // It would be formatted again for an error that passes.
-        code => Err(format!("tunefs.lustre ends with {code}: {}", printed.errors.trim())),
+        // Do not treat other errors as "unformatted": a transient error would cause a reformat.
+        code => Err(format!("tunefs.lustre failed with exit code {code}: {}", printed.errors.trim())),
     }
 }
 
-/// Runs `mkfs.lustre`, if nothing is lost by that.
+/// Runs `mkfs.lustre`, unless that could destroy data.
 pub(super) async fn format(step: &Step<'_>, wanted: &Format) -> Result<(), Failure> {
     let path = &wanted.device.path;
-    let (content, intent) = look(step.places, wanted).await?;
+    let (content, intent) = inspect(step.paths, wanted).await?;
     let reformat = match format::examine(wanted, &content, intent.as_ref()) {
         Condition::Blank => None,
         Condition::Unused => Some("--reformat"),
         Condition::Formatted { .. } => {
-            step.note(&format!("{path} is formatted already"));
+            step.note(&format!("{path} is already formatted"));
             return Ok(());
         }
         Condition::Registered => {
-            return Err(format!("{path} is in service: it is not formatted again").into());
+            return Err(format!("refusing to format {path}: the target is in service").into());
         }
         Condition::Refused(why) => return Err(why.into()),
     };
@@ -83,18 +85,18 @@ pub(super) async fn format(step: &Step<'_>, wanted: &Format) -> Result<(), Failu
     if after == before { Ok(()) } else { store(step, &after.format, after.stage) }
 }
 
-/// Mounts a target that waits for it, so that it registers.
+/// Mounts a newly formatted target for the first time, which registers it with the MGS.
 pub(super) async fn first_mount(step: &Step<'_>, wanted: &Format) -> Result<(), Failure> {
     let path = wanted.device.path.as_str();
     let mountpoint = wanted.mountpoint.as_str();
-    let (content, intent) = look(step.places, wanted).await?;
+    let (content, intent) = inspect(step.paths, wanted).await?;
     let tried = match format::examine(wanted, &content, intent.as_ref()) {
         Condition::Formatted { tried } => tried,
         Condition::Blank | Condition::Unused => return Err(format!("{path} is not formatted yet").into()),
-        Condition::Registered => return Err(format!("{path} has had its first mount").into()),
+        Condition::Registered => return Err(format!("{path} has already had its first mount").into()),
         Condition::Refused(why) => return Err(why.into()),
     };
-    step.places.root.make_mountpoint(mountpoint)?;
+    step.paths.root.make_mountpoint(mountpoint)?;
     store(step, wanted, Stage::Mounting)?;
     let is_taken =
         |result: &Result<(), Failure>| result.as_ref().is_err_and(|it| it.code == Some(INDEX_IN_USE));
@@ -111,9 +113,10 @@ pub(super) async fn first_mount(step: &Step<'_>, wanted: &Format) -> Result<(), 
     };
     let mut result = mount(None).await;
     if tried && is_taken(&result) {
-        // The MGS takes a target that it knows only with this option, and writes its log anew. For MDT0000 it drops all logs
-        // of the file system (`mgs_target_reg` in `lustre/mgs/mgs_handler.c`), which has no other target before that.
-        step.note("the MGS knows this index from an earlier try");
+        // The MGS accepts an index that it already has only with `writeconf`, and then rewrites the target's
+        // log. For MDT0000 it drops all logs of the file system (`mgs_target_reg` in
+        // `lustre/mgs/mgs_handler.c`), which is safe because no other target exists yet.
+        step.note("the MGS already has this index from an earlier attempt; retrying with writeconf");
         result = mount(Some("writeconf")).await;
     }
     let before = intent.map_or(Stage::Formatting, |intent| intent.stage);
@@ -123,5 +126,5 @@ pub(super) async fn first_mount(step: &Step<'_>, wanted: &Format) -> Result<(), 
 }
 
 fn store(step: &Step<'_>, format: &Format, stage: Stage) -> Result<(), Failure> {
-    Ok(format_intents::store(&step.places.state, FormatIntent { format: format.clone(), stage })?)
+    Ok(format_intents::store(&step.paths.state, FormatIntent { format: format.clone(), stage })?)
 }

@@ -1,4 +1,5 @@
-//! A file in `formats/` for each device that this agent has begun to format. They are kept across boots.
+//! Stores one file in `formats/` for each device that this agent has begun to format. The files survive
+//! reboots.
 
 use std::fs::{DirBuilder, File};
 use std::io;
@@ -13,17 +14,17 @@ use serde::{Deserialize, Serialize};
 
 const DIRECTORY: &str = "formats";
 const VERSION: u32 = 1;
-/// Larger files are not ours.
-const MAX_FILE: u64 = 1 << 21;
+/// The agent never writes a file this large.
+const MAX_FILE_BYTES: u64 = 1 << 21;
 
-/// The one record of a file.
+/// The single record in each file.
 #[derive(Serialize, Deserialize)]
 struct Stored {
     version: u32,
     intent: FormatIntent,
 }
 
-/// A name for a file about a device: a serial may be long, and hold anything.
+/// Derives a file name from a device's serial, which may be long and contain any character.
 pub(super) fn file_name(serial: &str) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, serial.as_bytes());
     digest.as_ref().iter().take(16).map(|byte| format!("{byte:02x}")).collect()
@@ -33,21 +34,22 @@ fn path(state: &Path, serial: &str) -> PathBuf {
     state.join(DIRECTORY).join(file_name(serial))
 }
 
-/// That of a device. One that cannot be read is an error: it may have said that the device holds data.
+/// Loads the format intent of a device. An unreadable file is an error, because it may have recorded that the
+/// device contains data.
 pub(super) fn load(state: &Path, serial: &str) -> Result<Option<FormatIntent>, String> {
     let path = path(state, serial);
-    let failed = |why: &str| format!("the record of its format, {}, cannot be read: {why}", path.display());
-    let bytes = match read_whole(&path, MAX_FILE) {
+    let failed = |why: &str| format!("cannot read the device's format record {}: {why}", path.display());
+    let bytes = match read_whole(&path, MAX_FILE_BYTES) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         bytes => bytes.map_err(|error| failed(&error.to_string()))?,
     };
     match records::read(&bytes).records.pop() {
         Some(Stored { version: VERSION, intent }) => Ok(Some(intent)),
-        _ => Err(failed("it is damaged, or of a later version")),
+        _ => Err(failed("the file is damaged or was written by a newer version")),
     }
 }
 
-/// Returns when it is on the disk.
+/// Stores a format intent, and returns once it is durable.
 pub(super) fn store(state: &Path, intent: FormatIntent) -> Result<(), String> {
     let path = path(state, &intent.format.device.serial);
     let write = || {
@@ -55,7 +57,7 @@ pub(super) fn store(state: &Path, intent: FormatIntent) -> Result<(), String> {
         File::open(state)?.sync_all()?;
         RecordsFile::create(&path, &records::line(&Stored { version: VERSION, intent })?)
     };
-    write().map(drop).map_err(|error| format!("{} cannot be stored: {error}", path.display()))
+    write().map(drop).map_err(|error| format!("cannot store the format record {}: {error}", path.display()))
 }
 
 #[cfg(test)]

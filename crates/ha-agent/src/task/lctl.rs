@@ -1,4 +1,4 @@
-//! Runs `lctl` for queries and changes, and works around the faults of some versions.
+//! Runs `lctl` for queries and changes, and works around bugs in some versions.
 
 use std::time::Duration;
 
@@ -6,11 +6,11 @@ use coordinatool_ha_model::file_system::llog;
 use coordinatool_ha_model::jobs::task::Printed;
 
 use super::step::Step;
-use super::{Failure, ask, ask_for_up_to};
+use super::{Failure, capture, capture_up_to};
 use crate::root::Root;
 
-/// Its subcommands that change nothing (`cmdlist` in `lustre/utils/lctl.c`).
-const READING: [&str; 9] = [
+/// The read-only subcommands of `lctl` (`cmdlist` in `lustre/utils/lctl.c`).
+const READ_ONLY_SUBCOMMANDS: [&str; 9] = [
     "get_param",
     "list_param",
     "list_nids",
@@ -21,8 +21,8 @@ const READING: [&str; 9] = [
     "llog_info",
     "llog_print",
 ];
-/// Time for it: less than a query has, so that the error says who did not answer.
-const PATIENCE: Duration = Duration::from_secs(25);
+/// Shorter than the timeout of a query, so that the error names `lctl` as the cause.
+const LCTL_TIMEOUT: Duration = Duration::from_secs(25);
 /// A log has at most 64,767 records, and a raw record takes about 120 bytes.
 const MAX_RAW_LOG_BYTES: usize = 16 << 20;
 /// This many records fit into the buffer of `lctl`, even with values of 1 KiB.
@@ -50,15 +50,18 @@ pub(super) async fn change(step: &Step<'_>, arguments: &[String]) -> Result<(), 
     }
 }
 
-/// Runs it, if it only reads.
+/// Runs a read-only `lctl` command, and rejects any other.
 pub(super) async fn read(root: &Root, arguments: &[String]) -> Result<Printed, String> {
     let subcommand = match arguments {
         [option, _, subcommand, ..] if option == "--device" => subcommand,
         [subcommand, ..] => subcommand,
         [] => "",
     };
-    if !READING.contains(&subcommand) {
-        return Err(format!("`lctl {subcommand}` is no question; these are: {}", READING.join(", ")));
+    if !READ_ONLY_SUBCOMMANDS.contains(&subcommand) {
+        return Err(format!(
+            "`lctl {subcommand}` is not allowed in a query; the read-only subcommands are: {}",
+            READ_ONLY_SUBCOMMANDS.join(", ")
+        ));
     }
     if let [.., log] = arguments
         && arguments == llog::print(log)
@@ -66,7 +69,7 @@ pub(super) async fn read(root: &Root, arguments: &[String]) -> Result<Printed, S
     {
         return print_raw_log(root, log).await;
     }
-    ask(root, "lctl", arguments, PATIENCE).await
+    capture(root, "lctl", arguments, LCTL_TIMEOUT).await
 }
 
 /// In Lustre 2.15.0 to 2.15.3, `llog_print` stops without an error at the first 64 records that are all cancelled (LU-16167).
@@ -91,7 +94,7 @@ async fn print_raw_log(root: &Root, log: &str) -> Result<Printed, String> {
         arguments.extend(
             has_overflowed.then(|| format!("--end={}", start.saturating_add(SHORT_RANGE_RECORDS - 1))),
         );
-        let printed = ask_for_up_to(root, "lctl", &arguments, PATIENCE, MAX_RAW_LOG_BYTES).await?;
+        let printed = capture_up_to(root, "lctl", &arguments, LCTL_TIMEOUT, MAX_RAW_LOG_BYTES).await?;
         raw.push_str(&printed.output);
         match (printed.code, has_overflowed) {
             (0, true) if !printed.output.is_empty() => has_overflowed = false,

@@ -1,6 +1,8 @@
-//! `coordinatool-agent task ROOT STATE PLUGINS ORDER ACTION`: the resource agent of [`coordinatool_ha_model::jobs::task`].
+//! `coordinatool-agent task ROOT STATE PLUGINS ORDER ACTION`: the built-in resource agent for
+//! [`coordinatool_ha_model::jobs::task`], which runs job steps and queries.
 //!
-//! It gets its parameters on standard input, since they may hold secrets, and answers a query on standard output.
+//! It reads its parameters from standard input, because they may contain secrets. It writes a query's result
+//! to standard output.
 
 mod devices;
 mod format;
@@ -36,47 +38,47 @@ pub(super) use self::offline::has_left_mounted;
 use self::step::Step;
 use super::root::Root;
 
-/// The first argument.
-pub(super) const ROLE: &str = "task";
+/// The first command-line argument, which selects this helper.
+pub(super) const SUBCOMMAND: &str = "task";
 
-/// Where tasks find and keep things. All are absolute.
+/// The directories that tasks use. All paths are absolute.
 #[derive(Debug, Clone)]
-pub(super) struct Places {
-    /// The server's files.
+pub(super) struct TaskPaths {
+    /// The server's root directory.
     pub root: Root,
     /// The agent's state directory.
     pub state: PathBuf,
-    /// The folder of storage plugins.
+    /// The directory of the storage plugins.
     pub plugins: PathBuf,
 }
 
-/// What a query has written.
+/// The in-memory file to which a query writes its result.
 #[derive(Debug)]
 pub(super) struct Answer(File);
 
 impl Answer {
-    /// All of it, once the query has ended.
+    /// Reads the whole result. Call this after the query has exited.
     pub fn read(mut self) -> io::Result<String> {
         self.0.rewind()?;
         io::read_to_string(self.0)
     }
 }
 
-/// Gives a command all that a task needs, but for its last argument. Input and answer are kept in memory that has no name:
-/// neither side waits for the other.
-pub(super) fn hand_over(
+/// Adds a task's input and all arguments except the action to `command`. Input and result use anonymous
+/// in-memory files, so that neither process blocks on the other.
+pub(super) fn configure_command(
     command: &mut Command,
-    places: &Places,
+    paths: &TaskPaths,
     order: OrderId,
     operation: &Operation,
 ) -> io::Result<Option<Answer>> {
-    let memory = || memfd_create(ROLE, MemfdFlags::CLOEXEC).map(File::from);
+    let memory = || memfd_create(SUBCOMMAND, MemfdFlags::CLOEXEC).map(File::from);
     let mut input = memory()?;
     input.write_all(&serde_json::to_vec(&operation.resource.parameters)?)?;
     input.rewind()?;
     command
-        .arg(ROLE)
-        .args([&places.root.0, &places.state, &places.plugins])
+        .arg(SUBCOMMAND)
+        .args([&paths.root.0, &paths.state, &paths.plugins])
         .arg(order.to_string())
         .stdin(input);
     if operation.action != Action::Query {
@@ -87,10 +89,10 @@ pub(super) fn hand_over(
     Ok(Some(Answer(answer)))
 }
 
-/// How a task has failed.
+/// The error of a failed task.
 #[derive(Debug)]
 struct Failure {
-    /// The exit code of its program, if it is that which has failed.
+    /// The exit code of the external program, if that program caused the failure.
     code: Option<u8>,
     reason: String,
 }
@@ -101,54 +103,59 @@ impl From<String> for Failure {
     }
 }
 
-/// The program.
+/// Runs one task and returns its exit code.
 pub(super) fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
-    let Err(Failure { code, reason }) = act(&arguments.collect::<Vec<_>>()) else { return ExitCode::SUCCESS };
-    // The agent may have been restarted meanwhile.
+    let Err(Failure { code, reason }) = run_action(&arguments.collect::<Vec<_>>()) else {
+        return ExitCode::SUCCESS;
+    };
+    // Ignore write errors: the pipe is closed if the agent has restarted.
     let _ = io::stderr().write_all(format!("ocf-exit-reason:{}\n", reason.replace('\n', " ")).as_bytes());
     code.map_or(ExitCode::FAILURE, ExitCode::from)
 }
 
-fn act(arguments: &[OsString]) -> Result<(), Failure> {
-    let wrong = || "this kind is for the manager's jobs and queries".to_owned();
-    let [root, state, plugins, order, action] = arguments else { return Err(wrong().into()) };
-    let places = Places { root: Root(root.into()), state: state.into(), plugins: plugins.into() };
-    let order = order.to_str().and_then(|order| order.parse().ok()).ok_or_else(wrong)?;
-    // What serde says of an error may quote a secret.
+fn run_action(arguments: &[OsString]) -> Result<(), Failure> {
+    let usage_error = || "this resource agent is only for the manager's jobs and queries".to_owned();
+    let [root, state, plugins, order, action] = arguments else { return Err(usage_error().into()) };
+    let paths = TaskPaths { root: Root(root.into()), state: state.into(), plugins: plugins.into() };
+    let order = order.to_str().and_then(|order| order.parse().ok()).ok_or_else(usage_error)?;
+    // Discard serde's error message, because it may quote a secret.
     let parameters: BTreeMap<String, String> =
-        serde_json::from_reader(io::stdin().lock()).map_err(|_| wrong())?;
+        serde_json::from_reader(io::stdin().lock()).map_err(|_| usage_error())?;
     let secrets = parameters.get(SECRETS).map_or(Ok(BTreeMap::new()), |text| serde_json::from_str(text));
-    let secrets = secrets.map_err(|_| "its secrets are not names with texts".to_owned())?;
-    let task = parameters.get(TASK).ok_or_else(wrong)?;
+    let secrets = secrets.map_err(|_| "the task's secrets are not a JSON object of strings".to_owned())?;
+    let task = parameters.get(TASK).ok_or_else(usage_error)?;
     let runtime = coordinatool_system::runtime().map_err(|error| error.to_string())?;
     match action.to_str() {
-        Some("query") => Ok(print(&runtime.block_on(answer(&places, parse(task)?))?)?),
+        Some("query") => Ok(print(&runtime.block_on(answer(&paths, parse(task)?))?)?),
         Some("change") => {
-            let step = Step::begin(&places, order, secrets)?;
+            let step = Step::begin(&paths, order, secrets)?;
             step.end(runtime.block_on(change(&step, parse(task)?)))
         }
-        _ => Err(wrong().into()),
+        _ => Err(usage_error().into()),
     }
 }
 
 fn parse<T: DeserializeOwned>(task: &str) -> Result<T, String> {
-    serde_json::from_str(task).map_err(|error| format!("this agent does not know the task: {error}"))
+    serde_json::from_str(task).map_err(|error| format!("this agent does not support the task: {error}"))
 }
 
-async fn answer(places: &Places, query: Query) -> Result<serde_json::Value, String> {
+async fn answer(paths: &TaskPaths, query: Query) -> Result<serde_json::Value, String> {
     Ok(match query {
-        Query::Survey { signatures } => json!(survey::survey(&places.root, signatures).await?),
-        Query::Examine(wanted) => json!(format::examine(places, &wanted).await),
-        Query::Lctl(arguments) => json!(lctl::read(&places.root, &arguments).await?),
-        Query::Output(order) => json!(output::read(&places.state, order)?),
-        Query::Plugin(action) => json!(plugin::plan(&places.plugins, &action).await?),
+        Query::Survey { signatures } => json!(survey::survey(&paths.root, signatures).await?),
+        Query::Examine(wanted) => json!(format::examine(paths, &wanted).await),
+        Query::Lctl(arguments) => json!(lctl::read(&paths.root, &arguments).await?),
+        Query::Output(order) => json!(output::read(&paths.state, order)?),
+        Query::Plugin(action) => json!(plugin::plan(&paths.plugins, &action).await?),
     })
 }
 
 fn print(answer: &serde_json::Value) -> Result<(), String> {
     let text = answer.to_string();
     if text.len() > MAX_ANSWER {
-        return Err(format!("the answer has {} bytes; the limit is {MAX_ANSWER}", text.len()));
+        return Err(format!(
+            "the query result is too large: {} bytes, and the limit is {MAX_ANSWER}",
+            text.len()
+        ));
     }
     let mut output = io::stdout();
     output.write_all(text.as_bytes()).and_then(|()| output.flush()).map_err(|error| error.to_string())
@@ -165,18 +172,18 @@ async fn change(step: &Step<'_>, change: Change) -> Result<(), Failure> {
     }
 }
 
-/// Runs a program of the server that changes nothing.
-async fn ask(
+/// Runs a read-only program on the server and captures its output.
+async fn capture(
     root: &Root,
     name: &str,
     arguments: &[impl AsRef<str>],
     limit: Duration,
 ) -> Result<Printed, String> {
-    ask_for_up_to(root, name, arguments, limit, MAX_ANSWER).await
+    capture_up_to(root, name, arguments, limit, MAX_ANSWER).await
 }
 
-/// As [`ask`], for output that is reduced before it is sent.
-async fn ask_for_up_to(
+/// Like [`capture`], with a custom size limit for output that is filtered before it is sent.
+async fn capture_up_to(
     root: &Root,
     name: &str,
     arguments: &[impl AsRef<str>],
@@ -186,11 +193,11 @@ async fn ask_for_up_to(
     let mut command = program::command(root.program(name)?);
     command.args(arguments.iter().map(AsRef::as_ref));
     let run = program::run(&mut command, b"", Keep::All(max_bytes), limit).await;
-    let run = run.map_err(|error| format!("{name}: {error}"))?;
+    let run = run.map_err(|error| format!("cannot run {name}: {error}"))?;
     Ok(Printed { code: exit_code(run.status).into(), output: run.output.text(), errors: run.errors.text() })
 }
 
-/// As a shell has it.
+/// Converts a status to an exit code as a shell does: 128 plus the signal number for a killed process.
 fn exit_code(status: ExitStatus) -> u8 {
     let code = status.code().or_else(|| Some(128 + status.signal()?));
     code.and_then(|code| code.try_into().ok()).unwrap_or(u8::MAX)

@@ -1,4 +1,4 @@
-//! Work on a target that is mounted nowhere.
+//! Maintenance on a target that is not mounted on any host.
 
 use std::fs::File;
 use std::io;
@@ -11,33 +11,38 @@ use rustix::fs::{FlockOperation, flock};
 
 use super::devices::Devices;
 use super::step::Step;
-use super::{Failure, Places};
+use super::{Failure, TaskPaths};
 use crate::task::{format_intents, signature};
 
-/// In the state directory: where steps mount.
+/// Subdirectory of the state directory for the temporary mount points of job steps.
 const MOUNTS: &str = "mounts";
-/// Exit codes of e2fsck(8): up to this one all errors were corrected; with the next, some are left.
+/// Exit codes of e2fsck(8). Up to `CORRECTED`, all errors were fixed; with `UNCORRECTED`, some remain.
 const CORRECTED: u8 = 3;
 const UNCORRECTED: u8 = 4;
 
-/// Does it, if the device is the target and is not in use here.
+/// Performs `work`, after checking that the device has the expected label and is not in use on this host.
 pub(super) async fn work(
     step: &Step<'_>,
     device: &DeviceName,
     label: &str,
     work: &OfflineWork,
 ) -> Result<(), Failure> {
-    let root = &step.places.root;
+    let root = &step.paths.root;
     let path = device.path.as_str();
     root.await_device(path, Duration::MAX);
     let devices = Devices::read(root)?;
     if let Some(how) = devices.in_use(devices.find(device)?) {
         return Err(format!("{path} is in use: {how}").into());
     }
-    match signature::look(root, path).await?.0 {
+    match signature::inspect(root, path).await?.0 {
         Some(found) if is_label_of(&found.label, label) => {}
-        Some(found) => return Err(format!("{path} holds {found}, not {label}").into()),
-        None => return Err(format!("{path} has no signature: it is not {label}, or that is damaged").into()),
+        Some(found) => return Err(format!("{path} contains {found}, not the target {label}").into()),
+        None => {
+            return Err(format!(
+                "{path} has no file system signature: it is not the target {label}, or the target is damaged"
+            )
+            .into());
+        }
     }
     match work {
         OfflineWork::Tunefs(arguments) => {
@@ -48,7 +53,8 @@ pub(super) async fn work(
     }
 }
 
-/// In place of the `-` a label tells what the next mount is to do (`parse_ldd` in `lustre/utils/mount_lustre.c`).
+/// Returns whether `found` is the label of `target`. Lustre replaces the `-` with another character to flag
+/// an action for the next mount (`parse_ldd` in `lustre/utils/mount_lustre.c`).
 fn is_label_of(found: &str, target: &str) -> bool {
     let Some((system, name)) = target.rsplit_once('-') else { return found == target };
     ['-', '=', ':', '+'].iter().any(|sign| found == format!("{system}{sign}{name}"))
@@ -57,28 +63,29 @@ fn is_label_of(found: &str, target: &str) -> bool {
 async fn check(step: &Step<'_>, path: &str, repair: bool) -> Result<(), Failure> {
     match step.run("e2fsck", &["-f", if repair { "-p" } else { "-n" }, path]).await {
         Err(Failure { code: code @ Some(UNCORRECTED), .. }) => {
-            let which = if repair { " that it does not mend without a question" } else { "" };
-            Err(Failure { code, reason: format!("e2fsck has found errors on {path}{which}") })
+            let which = if repair { " that it cannot repair automatically" } else { "" };
+            Err(Failure { code, reason: format!("e2fsck found errors on {path}{which}") })
         }
         Err(Failure { code: Some(..=CORRECTED), .. }) if repair => Ok(()),
         result => result,
     }
 }
 
-/// Whether a step that is over has left something mounted there. Blocks.
-pub(crate) fn has_left_mounted(places: &Places, point: &str) -> bool {
-    Path::new(point).starts_with(places.state.join(MOUNTS))
-        && lock(places, FlockOperation::NonBlockingLockExclusive).is_ok()
+/// Returns whether `point` is a temporary mount point left behind by a job step that is no longer running.
+/// Blocks on file system access.
+pub(crate) fn has_left_mounted(paths: &TaskPaths, point: &str) -> bool {
+    Path::new(point).starts_with(paths.state.join(MOUNTS))
+        && lock(paths, FlockOperation::NonBlockingLockExclusive).is_ok()
 }
 
-/// Steps share it while they have something mounted.
-fn lock(places: &Places, how: FlockOperation) -> io::Result<File> {
-    let directory = File::open(places.root.path(places.state.join(MOUNTS)))?;
+/// Locks the directory of temporary mount points. A step holds a shared lock while it has a device mounted.
+fn lock(paths: &TaskPaths, how: FlockOperation) -> io::Result<File> {
+    let directory = File::open(paths.root.path(paths.state.join(MOUNTS)))?;
     flock(&directory, how)?;
     Ok(directory)
 }
 
-/// As lctl-replace_nids(8) has it.
+/// Replaces the NIDs of `targets` on the MGS, following lctl-replace_nids(8).
 async fn replace_nids(
     step: &Step<'_>,
     DeviceName { serial, path }: &DeviceName,
@@ -87,18 +94,20 @@ async fn replace_nids(
     if let Some((target, _)) =
         targets.iter().find(|(target, nids)| target.starts_with('-') || nids.starts_with('-'))
     {
-        return Err(format!("{target} or its NIDs would be taken for an option").into());
+        return Err(
+            format!("cannot pass {target} to lctl: its name or NIDs start with `-`, like an option").into()
+        );
     }
-    let mountpoint = step.places.state.join(MOUNTS).join(format_intents::file_name(serial));
+    let mountpoint = step.paths.state.join(MOUNTS).join(format_intents::file_name(serial));
     let mountpoint = &*mountpoint.to_string_lossy();
-    step.places.root.make_mountpoint(mountpoint)?;
-    let _at_work = lock(step.places, FlockOperation::LockShared)
-        .map_err(|error| format!("{mountpoint} cannot be locked: {error}"))?;
+    step.paths.root.make_mountpoint(mountpoint)?;
+    let _mount_lock = lock(step.paths, FlockOperation::LockShared)
+        .map_err(|error| format!("cannot lock {mountpoint}: {error}"))?;
     let mount = async |options| step.run("mount", &["-t", "lustre", "-o", options, path, mountpoint]).await;
-    // The MGS refuses while anybody is connected (`only_mgs_is_running` in `lustre/mgs/mgs_llog.c`). `noclient` keeps them
-    // out, but is new (LU-19746).
+    // The MGS rejects `replace_nids` while any node is connected (`only_mgs_is_running` in
+    // `lustre/mgs/mgs_llog.c`). `noclient` blocks connections, but only recent versions have it (LU-19746).
     if mount("nosvc,noclient").await.is_err() {
-        step.note("this Lustre may not know noclient");
+        step.note("this Lustre version may not support noclient; retrying without it");
         mount("nosvc").await?;
     }
     let replaced = async {
@@ -111,7 +120,8 @@ async fn replace_nids(
     replaced.and(step.run("umount", &[mountpoint]).await)
 }
 
-/// The MGS returns `EINPROGRESS` if it is not the only Lustre device of its host, or if a node is connected to it.
+/// Adds advice to an `EINPROGRESS` failure. The MGS returns this error if its host has other Lustre devices,
+/// or if a node is connected to it.
 fn explain_busy_mgs(mut failure: Failure) -> Failure {
     if failure.reason.contains("in progress") {
         failure.reason += "; unmount all other Lustre targets and clients on this host, and all clients of this MGS, then retry";
@@ -124,7 +134,7 @@ mod tests {
     use super::is_label_of;
 
     #[test]
-    fn a_label_is_that_of_a_target_whatever_its_next_mount_does() {
+    fn label_matches_its_target_with_any_flag_character() {
         for (found, target, expected) in [
             ("a-b-OST0001", "a-b-OST0001", true),
             ("a-b=OST0001", "a-b-OST0001", true),

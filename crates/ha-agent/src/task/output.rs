@@ -1,4 +1,4 @@
-//! A file in `output/` for each change, with the end of what it has printed.
+//! Stores the end of each job step's output in a file in `output/`.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
@@ -9,23 +9,24 @@ use coordinatool_ha_model::ids::OrderId;
 use coordinatool_system::files::read_up_to;
 
 const DIRECTORY: &str = "output";
-/// So many of the last bytes are told: as JSON they fit into an answer, whatever they are. A file holds up to twice as many.
-const KEPT: usize = 64 << 10;
-/// So many files are kept, those that were written last.
-const FILES: usize = 500;
-const CUT: &str = "[the beginning is left out]\n";
+/// Maximum output returned to the manager. This much fits into a query result even if JSON escapes every
+/// byte. A file holds up to twice as much.
+const MAX_RETURNED_BYTES: usize = 64 << 10;
+/// Only this many of the most recently written files are kept.
+const MAX_FILES: usize = 500;
+const TRUNCATION_NOTICE: &str = "[earlier output omitted]\n";
 
-/// The file of a change that runs.
+/// The output file of a running step.
 #[derive(Debug)]
 pub(super) struct OutputFile {
     path: PathBuf,
     file: File,
-    /// What it holds.
+    /// A copy of the file's content.
     bytes: Vec<u8>,
 }
 
 impl OutputFile {
-    /// Makes it, and room for it.
+    /// Creates the file, after removing the oldest files if there are too many.
     pub fn create(state: &Path, order: OrderId) -> Result<Self, String> {
         let directory = state.join(DIRECTORY);
         let path = directory.join(order.to_string());
@@ -33,19 +34,24 @@ impl OutputFile {
             remove_oldest(&directory)?;
             create(&path)
         });
-        let file = made.map_err(|error| format!("{}: {error}", path.display()))?;
+        let file = made
+            .map_err(|error| format!("cannot create the step's output file {}: {error}", path.display()))?;
         Ok(Self { path, file, bytes: Vec::new() })
     }
 
-    /// Appends. A full disk is no reason to leave a format half done, so errors cost the output only.
+    /// Appends output. Write errors are ignored, because a full disk must not leave a format half done.
     pub fn add(&mut self, part: &[u8]) {
         self.bytes.extend(part);
-        let _ = if self.bytes.len() > 2 * KEPT { self.shorten() } else { self.file.write_all(part) };
+        let _ = if self.bytes.len() > 2 * MAX_RETURNED_BYTES {
+            self.shorten()
+        } else {
+            self.file.write_all(part)
+        };
     }
 
     fn shorten(&mut self) -> io::Result<()> {
-        // One more than is told, so that readers know that something is missing.
-        self.bytes.drain(..self.bytes.len() - KEPT - 1);
+        // Keep one byte more than is returned, so that `read` detects the truncation.
+        self.bytes.drain(..self.bytes.len() - MAX_RETURNED_BYTES - 1);
         let new = self.path.with_extension("new");
         let mut file = create(&new)?;
         file.write_all(&self.bytes)?;
@@ -63,25 +69,28 @@ fn remove_oldest(directory: &Path) -> io::Result<()> {
     let dated = |entry: fs::DirEntry| Some((entry.metadata().ok()?.modified().ok()?, entry.path()));
     let mut files: Vec<_> = fs::read_dir(directory)?.flatten().filter_map(dated).collect();
     files.sort();
-    for (_, path) in files.iter().rev().skip(FILES - 1) {
-        // Another change may have been faster.
+    for (_, path) in files.iter().rev().skip(MAX_FILES - 1) {
+        // Ignore the error: a concurrent step may have removed the file.
         let _ = fs::remove_file(path);
     }
     Ok(())
 }
 
-/// What a change has printed so far.
+/// Returns the output that a step has written so far.
 pub(super) fn read(state: &Path, order: OrderId) -> Result<String, String> {
     let path = state.join(DIRECTORY).join(order.to_string());
-    let bytes = File::open(&path).and_then(|file| read_up_to(file, 2 * KEPT as u64));
+    let bytes = File::open(&path).and_then(|file| read_up_to(file, 2 * MAX_RETURNED_BYTES as u64));
     let bytes = bytes.map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => {
-            format!("there is no output of this step: it has not begun, or is not among the last {FILES}")
+            format!(
+                "no output found for this step: it has not started, or it is not among the last \
+                 {MAX_FILES} steps on its host"
+            )
         }
-        _ => format!("{}: {error}", path.display()),
+        _ => format!("cannot read the step's output file {}: {error}", path.display()),
     })?;
-    let (lost, kept) = bytes.split_at(bytes.len().saturating_sub(KEPT));
-    Ok(format!("{}{}", if lost.is_empty() { "" } else { CUT }, String::from_utf8_lossy(kept)))
+    let (lost, kept) = bytes.split_at(bytes.len().saturating_sub(MAX_RETURNED_BYTES));
+    Ok(format!("{}{}", if lost.is_empty() { "" } else { TRUNCATION_NOTICE }, String::from_utf8_lossy(kept)))
 }
 
 #[cfg(test)]
@@ -98,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_is_kept_and_fits_into_an_answer() {
+    fn end_of_output_is_kept_and_fits_into_a_query_result() {
         let state = tempfile::tempdir().unwrap();
         let mut output = OutputFile::create(state.path(), order(1)).unwrap();
         output.add(b"first\n");
@@ -106,22 +115,22 @@ mod tests {
         for round in 0..40 {
             output.add(&[1; 10_000]);
             output.add(format!("round {round}").as_bytes());
-            let told = read(state.path(), order(1)).unwrap();
-            assert!(told.ends_with(&format!("round {round}")));
-            assert_ne!(told.starts_with("first"), told.starts_with(CUT));
-            assert!(serde_json::to_string(&told).unwrap().len() <= MAX_ANSWER);
-            assert!(fs::metadata(&output.path).unwrap().len() <= 2 * KEPT as u64);
+            let returned = read(state.path(), order(1)).unwrap();
+            assert!(returned.ends_with(&format!("round {round}")));
+            assert_ne!(returned.starts_with("first"), returned.starts_with(TRUNCATION_NOTICE));
+            assert!(serde_json::to_string(&returned).unwrap().len() <= MAX_ANSWER);
+            assert!(fs::metadata(&output.path).unwrap().len() <= 2 * MAX_RETURNED_BYTES as u64);
         }
     }
 
     #[test]
-    fn the_oldest_go() {
+    fn oldest_files_are_removed() {
         let state = tempfile::tempdir().unwrap();
-        for number in (0..=FILES as u64).rev() {
+        for number in (0..=MAX_FILES as u64).rev() {
             let output = OutputFile::create(state.path(), order(number)).unwrap();
             output.file.set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(9999 - number)).unwrap();
         }
-        assert_eq!(fs::read_dir(state.path().join(DIRECTORY)).unwrap().count(), FILES);
-        assert!(read(state.path(), order(FILES as u64)).unwrap_err().contains("not among the last 500"));
+        assert_eq!(fs::read_dir(state.path().join(DIRECTORY)).unwrap().count(), MAX_FILES);
+        assert!(read(state.path(), order(MAX_FILES as u64)).unwrap_err().contains("not among the last 500"));
     }
 }

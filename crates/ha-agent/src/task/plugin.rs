@@ -1,4 +1,4 @@
-//! Storage plugins that change something (`docs/storage.md`).
+//! Runs the `plan` and `apply` actions of storage plugins (`docs/web/storage-plugins.md`).
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,10 +14,9 @@ use tokio::process::Command;
 use super::Failure;
 use super::step::Step;
 
-/// Time for a plan: less than a query has, so that the error says who did not answer.
-const PATIENCE: Duration = Duration::from_secs(25);
-/// No plan is longer, in bytes.
-const MAX_PLAN: usize = 64 << 10;
+/// Shorter than the timeout of a query, so that the error names the plugin as the cause.
+const PLAN_TIMEOUT: Duration = Duration::from_secs(25);
+const MAX_PLAN_BYTES: usize = 64 << 10;
 
 #[derive(Deserialize)]
 #[serde(expecting = "an object with `plan`")]
@@ -25,41 +24,42 @@ struct Answer {
     plan: Vec<String>,
 }
 
-/// The sentences of a plan, without what would steer a terminal.
+/// Parses the sentences of a plugin's plan, replacing control characters with spaces.
 ///
 /// # Errors
-/// When it is none, as the answer of a plugin that only lists.
+/// Fails if the reply contains no plan, as with a plugin that can only list components.
 pub fn parse_plan(answer: &str) -> Result<Vec<String>, String> {
     let Answer { plan } = serde_json::from_str(answer.trim_start_matches('\u{feff}'))
-        .map_err(|error| format!("it answers with no plan, so it changes nothing ({error})"))?;
+        .map_err(|error| format!("the plugin returned no plan, so it cannot make changes ({error})"))?;
     Ok(plan.iter().map(|sentence| sentence.replace(char::is_control, " ")).collect())
 }
 
-/// What a plugin would do.
+/// Returns the plugin's description of the change, without applying it.
 pub(super) async fn plan(folder: &Path, action: &PluginAction) -> Result<Vec<String>, String> {
     let mut command = command(folder, &action.plugin)?;
     let request = format!("{}\n", request("plan", action));
-    let sentences = match program::run(&mut command, request.as_bytes(), Keep::All(MAX_PLAN), PATIENCE).await
-    {
-        Ok(run) if run.status.success() => parse_plan(&run.output.text()),
-        Ok(run) => {
-            let said = run.errors.text();
-            Err(said.trim().lines().last().map_or_else(|| run.status.to_string(), str::to_owned))
-        }
-        Err(error @ RunError::Start(_)) => Err(not_started(error)),
-        Err(error) => Err(error.to_string()),
-    };
+    let sentences =
+        match program::run(&mut command, request.as_bytes(), Keep::All(MAX_PLAN_BYTES), PLAN_TIMEOUT).await {
+            Ok(run) if run.status.success() => parse_plan(&run.output.text()),
+            Ok(run) => {
+                let stderr = run.errors.text();
+                Err(stderr.trim().lines().last().map_or_else(|| run.status.to_string(), str::to_owned))
+            }
+            Err(error @ RunError::Start(_)) => Err(not_started(error)),
+            Err(error) => Err(error.to_string()),
+        };
     sentences.map_err(|why| format!("{}: {why}", action.plugin))
 }
 
-/// Has a plugin do it.
+/// Runs the plugin to apply the change.
 pub(super) async fn apply(step: &Step<'_>, action: &PluginAction) -> Result<(), Failure> {
-    // One that only lists may not look at its request, and end as if it had done it.
-    plan(&step.places.plugins, action).await?.iter().for_each(|sentence| step.note(sentence));
+    // Require a plan first. A list-only plugin may ignore the request and exit successfully without changing
+    // anything.
+    plan(&step.paths.plugins, action).await?.iter().for_each(|sentence| step.note(sentence));
     let mut request = request("apply", action);
     request["secrets"] = json!(step.secrets);
     let line = format!("{} {} {}", action.plugin, action.action, action.component);
-    let mut command = command(&step.places.plugins, &action.plugin)?;
+    let mut command = command(&step.paths.plugins, &action.plugin)?;
     step.execute(&line, &mut command, format!("{request}\n").as_bytes()).await
 }
 

@@ -1,4 +1,5 @@
-//! What is written on a device. It is opened for reading and never exclusively, which could make a mount fail.
+//! Detects the content of a device. The device is opened read-only and never exclusively, because an
+//! exclusive open could make a mount fail.
 
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom};
@@ -10,43 +11,45 @@ use coordinatool_ha_model::file_system::device::Signature;
 use coordinatool_system::block::text;
 use rustix::fs::{Advice, fadvise};
 
-use super::ask;
+use super::capture;
 use crate::root::Root;
 
-/// Time for `blkid`.
-const PATIENCE: Duration = Duration::from_secs(10);
+const BLKID_TIMEOUT: Duration = Duration::from_secs(10);
 /// Exit codes of blkid(8).
 const NOTHING_FOUND: i32 = 2;
 const AMBIVALENT: i32 = 8;
-/// So many bytes at each end of a blank device must be readable: signatures are there.
-const ENDS: u64 = 1 << 20;
-const STALE: &str = "a part of a disk whose table has no such partition";
+/// This many bytes at each end of a blank device must be readable, because signatures are stored there.
+const SIGNATURE_AREA_BYTES: u64 = 1 << 20;
+const STALE_PARTITION: &str = "a stale partition that is not in its disk's partition table";
 
-/// What keeps a device from being offered as free. That is also data that `blkid` does not know: a file system that has lost
-/// its first superblock, a volume that is encrypted without a header, the raw device of a database.
+/// Returns the content that prevents a device from being offered as free, or `None` if it is blank. This
+/// includes data that `blkid` does not recognize: a file system without its first superblock, an encrypted
+/// volume without a header, or a database's raw device.
 pub(super) async fn describe(root: &Root, path: &str) -> Option<Signature> {
-    match look(root, path).await {
+    match inspect(root, path).await {
         Ok((found, is_empty)) => found.or_else(|| (!is_empty).then(|| unlabelled(Signature::UNKNOWN))),
         Err(_) => Some(unlabelled("unreadable")),
     }
 }
 
-/// Its signature, and whether its beginning is empty. An error: nobody knows.
-pub(super) async fn look(root: &Root, path: &str) -> Result<(Option<Signature>, bool), String> {
-    let unreadable = |why: String| format!("{path} cannot be read: {}", why.trim());
+/// Returns the device's signature, and whether its first MiB is blank. On error, the content is unknown.
+pub(super) async fn inspect(root: &Root, path: &str) -> Result<(Option<Signature>, bool), String> {
+    let unreadable = |why: String| format!("cannot read {path}: {}", why.trim());
     if let (Some(found), _) = blkid(root, path).await.map_err(unreadable)? {
         return Ok((Some(found), false));
     }
-    // Of a device whose reads fail, `blkid` says only that it has found nothing (`lowprobe_device` in util-linux).
+    // `blkid` reports "nothing found" even if reads fail (`lowprobe_device` in util-linux), so read the
+    // device directly.
     let is_empty = read_ends(&root.path(path)).map_err(|error| unreadable(error.to_string()))?;
-    // The first answer may have come from the cache. That is dropped no sooner: a target that runs here needs its own.
+    // Probe again, because the first result may have come from the page cache that `read_ends` has just
+    // dropped. The cache is not dropped earlier, because a target that runs on this host needs it.
     let (found, is_in_table) = blkid(root, path).await.map_err(unreadable)?;
-    // Linux keeps its partitions when another server gives all of the disk to something else.
+    // Linux keeps stale partition devices after another server has overwritten the whole disk.
     let is_stale = !is_in_table && is_partition(root, path);
-    Ok((found.or_else(|| is_stale.then(|| unlabelled(STALE))), is_empty))
+    Ok((found.or_else(|| is_stale.then(|| unlabelled(STALE_PARTITION))), is_empty))
 }
 
-/// One of the kernel's, or of `kpartx`.
+/// Returns whether the device is a partition created by the kernel or by `kpartx`.
 fn is_partition(root: &Root, path: &str) -> bool {
     root.device_number(Path::new(path)).is_some_and(|number| {
         let directory = root.path("/sys/dev/block").join(number);
@@ -55,14 +58,14 @@ fn is_partition(root: &Root, path: &str) -> bool {
     })
 }
 
-/// What it finds, and whether the device is in a partition table that is on its disk.
+/// Runs `blkid`. Returns the signature, and whether the device has an entry in its disk's partition table.
 async fn blkid(root: &Root, path: &str) -> Result<(Option<Signature>, bool), String> {
-    let printed = ask(root, "blkid", &["-p", "-o", "export", path], PATIENCE).await?;
+    let printed = capture(root, "blkid", &["-p", "-o", "export", path], BLKID_TIMEOUT).await?;
     let found = match printed.code {
         0 => parse(&printed.output),
         NOTHING_FOUND if printed.errors.is_empty() => None,
         AMBIVALENT => Some(unlabelled("several signatures")),
-        code => return Err(format!("blkid ends with {code}: {}", printed.errors)),
+        code => return Err(format!("blkid failed with exit code {code}: {}", printed.errors)),
     };
     Ok((found, printed.output.contains("PART_ENTRY_")))
 }
@@ -71,27 +74,30 @@ fn unlabelled(kind: &str) -> Signature {
     Signature { kind: kind.to_owned(), label: String::new() }
 }
 
-/// What `blkid -p -o export` has printed. Of a blank partition it tells the entry in its disk's table, which is no signature.
+/// Parses the output of `blkid -p -o export`. For a blank partition, `blkid` prints only the partition table
+/// entry, which is not a signature.
 pub fn parse(export: &str) -> Option<Signature> {
     let value = |name| export.lines().find_map(|line| line.strip_prefix(name)).map(unescape);
     let kind = value("TYPE=").or_else(|| value("PTTYPE="))?;
     Some(Signature { kind, label: value("LABEL=").unwrap_or_default() })
 }
 
-/// What means something to a shell has a backslash before it.
+/// Removes the backslashes that `blkid` puts before shell metacharacters.
 fn unescape(text: &str) -> String {
     let mut letters = text.chars();
     std::iter::from_fn(|| letters.next().and_then(|one| if one == '\\' { letters.next() } else { Some(one) }))
         .collect()
 }
 
-/// Reads them from the device itself. True if the first has one byte all over, as that of a new disk.
+/// Reads both ends of the device, bypassing cached data. Returns true if the start consists of one repeated
+/// byte, as on a new disk.
 fn read_ends(path: &Path) -> io::Result<bool> {
     let mut device = File::open(path)?;
-    // While any process has a device open, Linux keeps what was read of it, whatever other servers write.
+    // While any process has the device open, Linux keeps its cached pages, even if another server has written
+    // to it.
     fadvise(&device, 0, None, Advice::DontNeed)?;
     let size = device.seek(SeekFrom::End(0))?;
-    let length = size.min(ENDS);
+    let length = size.min(SIGNATURE_AREA_BYTES);
     let mut bytes = vec![0; length as usize];
     [size - length, 0].into_iter().try_for_each(|offset| device.read_exact_at(&mut bytes, offset))?;
     Ok(bytes.first().is_none_or(|first| bytes == vec![*first; bytes.len()]))
@@ -102,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn file_systems_and_partition_tables_count() {
+    fn file_systems_and_partition_tables_are_signatures() {
         for (export, expected) in [
             ("DEVNAME=/dev/sdb\nLABEL=fs:OST0001\nSEC_TYPE=ext2\nTYPE=ext4\n", Some("fs:OST0001 (ext4)")),
             ("LABEL=my\\ \\\\data\nTYPE=xfs\nPTTYPE=dos\n", Some("my \\data (xfs)")),

@@ -1,4 +1,4 @@
-//! A change while it runs: its programs, what they print, and the secrets that they must not tell.
+//! A running job step: executes its programs and records their output with secrets redacted.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -10,54 +10,54 @@ use coordinatool_system::program::{Keep, Output, RunError, Running, Sink};
 use tokio::process::Command;
 
 use super::output::OutputFile;
-use super::{Failure, Places, exit_code};
+use super::{Failure, TaskPaths, exit_code};
 
-/// Time for the rest of its output once a program has ended: what it has left behind may keep that open.
-const STRAGGLERS: Duration = Duration::from_secs(1);
-/// The reason of a failure is taken from so many of the last bytes, and of the last lines.
+/// How long to keep reading output after a program has exited. A leftover child may hold the pipes open.
+const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+/// The reason for a failure is taken from the end of the output, limited to this many bytes and lines.
 const REASON_BYTES: usize = 2000;
 const REASON_LINES: usize = 3;
-/// What stands for a secret.
-const BLANK: &[u8] = b"***";
+/// The replacement for a secret.
+const REDACTED: &[u8] = b"***";
 
-/// A change that runs.
+/// A running job step.
 pub(super) struct Step<'a> {
-    pub places: &'a Places,
+    pub paths: &'a TaskPaths,
     pub secrets: BTreeMap<String, String>,
     output: RefCell<OutputFile>,
 }
 
 impl<'a> Step<'a> {
     pub fn begin(
-        places: &'a Places,
+        paths: &'a TaskPaths,
         order: OrderId,
         secrets: BTreeMap<String, String>,
     ) -> Result<Self, String> {
-        Ok(Self { places, secrets, output: OutputFile::create(&places.state, order)?.into() })
+        Ok(Self { paths, secrets, output: OutputFile::create(&paths.state, order)?.into() })
     }
 
-    /// Adds the reason of a failure to the output.
+    /// Appends the reason to the output if `result` is a failure, and returns `result`.
     pub fn end(&self, result: Result<(), Failure>) -> Result<(), Failure> {
         result.inspect_err(|failure| self.note(&format!("failed: {}", failure.reason)))
     }
 
-    /// Adds a line of our own to the output.
+    /// Appends a comment line to the output.
     pub fn note(&self, line: &str) {
         self.output.borrow_mut().add(format!("# {line}\n").as_bytes());
     }
 
-    /// Runs a program of the server, for as long as it takes.
+    /// Runs a program on the server, without a timeout.
     pub async fn run(&self, name: &str, arguments: &[impl AsRef<str>]) -> Result<(), Failure> {
         let arguments: Vec<&str> = arguments.iter().map(AsRef::as_ref).collect();
-        let mut command = program::command(self.places.root.program(name)?);
+        let mut command = program::command(self.paths.root.program(name)?);
         self.execute(&format!("{name} {}", arguments.join(" ")), command.args(arguments), b"").await
     }
 
-    /// Runs a [`program::command`], which people know as `line`.
+    /// Runs a [`program::command`]. `line` is the command line to show in the output.
     pub async fn execute(&self, line: &str, command: &mut Command, input: &[u8]) -> Result<(), Failure> {
         self.output.borrow_mut().add(format!("$ {line}\n").as_bytes());
         let name = line.split(' ').next().unwrap_or(line);
-        let failed = |error: RunError| format!("{name}: {error}");
+        let failed = |error: RunError| format!("cannot run {name}: {error}");
         let mut running = Running::start(command, input).map_err(failed)?;
         let mut output = self.stream();
         let mut errors = self.stream();
@@ -66,7 +66,7 @@ impl<'a> Step<'a> {
             tokio::select! {
                 _ = &mut printing => running.wait().await,
                 status = running.wait() => {
-                    let _ = tokio::time::timeout(STRAGGLERS, printing).await;
+                    let _ = tokio::time::timeout(OUTPUT_DRAIN_TIMEOUT, printing).await;
                     status
                 }
             }
@@ -77,32 +77,31 @@ impl<'a> Step<'a> {
         if status.success() {
             return Ok(());
         }
-        let reason =
-            errors.or(output).unwrap_or_else(|| format!("{name} has failed without a word ({status})"));
+        let reason = errors.or(output).unwrap_or_else(|| format!("{name} failed with no output ({status})"));
         Err(Failure { code: Some(exit_code(status)), reason })
     }
 
     fn stream(&self) -> Stream<'_> {
-        let censor = Censor::new(self.secrets.values());
-        Stream { file: &self.output, censor, tail: Output::new(Keep::Last(REASON_BYTES)) }
+        let redactor = Redactor::new(self.secrets.values());
+        Stream { file: &self.output, redactor, tail: Output::new(Keep::Last(REASON_BYTES)) }
     }
 }
 
-/// One of the two outputs of a program.
+/// The standard output or standard error of a program.
 struct Stream<'a> {
     file: &'a RefCell<OutputFile>,
-    censor: Censor,
+    redactor: Redactor,
     tail: Output,
 }
 
 impl Stream<'_> {
     fn add(&mut self, part: &[u8], is_last: bool) {
-        let shown = self.censor.pass(part, is_last);
+        let shown = self.redactor.pass(part, is_last);
         self.file.borrow_mut().add(&shown);
         self.tail.add(&shown);
     }
 
-    /// Ends it.
+    /// Flushes the stream and returns its last non-empty lines, joined into one.
     fn last_lines(mut self) -> Option<String> {
         self.add(b"", true);
         let text = self.tail.text();
@@ -118,15 +117,15 @@ impl Sink for Stream<'_> {
     }
 }
 
-/// Blanks secrets out of bytes that come in parts.
-struct Censor {
-    /// As they are, and as JSON spells them: also in ASCII, as Python writes it.
+/// Redacts secrets in a byte stream, even if a secret is split across chunks.
+struct Redactor {
+    /// Each secret in three forms: raw, JSON-escaped, and JSON-escaped to ASCII as Python writes it.
     secrets: Vec<Vec<u8>>,
-    /// What may be the beginning of one.
+    /// Bytes that are held back because they may be the start of a secret.
     held: Vec<u8>,
 }
 
-impl Censor {
+impl Redactor {
     fn new<'a>(secrets: impl Iterator<Item = &'a String>) -> Self {
         let spellings = |secret: &String| {
             let quoted = serde_json::json!(secret).to_string();
@@ -143,7 +142,7 @@ impl Censor {
         }
     }
 
-    /// What may be shown now.
+    /// Adds a chunk, and returns the redacted bytes that are safe to output now.
     fn pass(&mut self, part: &[u8], is_last: bool) -> Vec<u8> {
         self.held.extend(part);
         let mut shown = Vec::new();
@@ -157,7 +156,7 @@ impl Censor {
             if let Some(length) =
                 self.secrets.iter().filter(|secret| rest.starts_with(secret)).map(Vec::len).max()
             {
-                shown.extend(BLANK);
+                shown.extend(REDACTED);
                 rest = &rest[length..];
             } else {
                 shown.push(*first);
@@ -174,13 +173,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_is_blanked_out_wherever_the_parts_end() {
+    fn secret_is_redacted_across_any_chunk_boundary() {
         let secrets = ["abc", "abcde", "x\"\ny", "", "ü🔑"].map(str::to_owned);
         let text = b"\\u00fc\\ud83d\\udd11 aabc abcde abcd x\"\ny {\"k\": \"x\\\"\\ny\"} ab";
         for length in 1..=text.len() {
-            let mut censor = Censor::new(secrets.iter());
-            let mut shown: Vec<u8> = text.chunks(length).flat_map(|part| censor.pass(part, false)).collect();
-            shown.extend(censor.pass(b"", true));
+            let mut redactor = Redactor::new(secrets.iter());
+            let mut shown: Vec<u8> =
+                text.chunks(length).flat_map(|part| redactor.pass(part, false)).collect();
+            shown.extend(redactor.pass(b"", true));
             assert_eq!(
                 String::from_utf8_lossy(&shown),
                 "*** a*** *** ***d *** {\"k\": \"***\"} ab",

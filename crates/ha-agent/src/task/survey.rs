@@ -1,4 +1,4 @@
-//! What a server tells of its devices and of the Lustre on it.
+//! Collects a server's block devices, mounted targets, NIDs and Lustre version.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,17 +6,15 @@ use std::time::Duration;
 use coordinatool_ha_model::file_system::device::{Device, Survey};
 use tokio::sync::Semaphore;
 
-use super::ask;
+use super::capture;
 use super::devices::Devices;
 use crate::root::Root;
 use crate::task::signature;
 
-/// So many devices are read at once.
-const AT_ONCE: usize = 16;
-/// Time for `lctl`.
-const PATIENCE: Duration = Duration::from_secs(5);
+const MAX_CONCURRENT_READS: usize = 16;
+const LCTL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Opens devices only for their `signatures`.
+/// Surveys this server. Devices are opened only if `signatures` is set.
 pub(super) async fn survey(root: &Root, signatures: bool) -> Result<Survey, String> {
     let all = Devices::read(root)?;
     let mut devices = all.listed();
@@ -26,19 +24,19 @@ pub(super) async fn survey(root: &Root, signatures: bool) -> Result<Survey, Stri
     }
     let (nids, version) =
         tokio::join!(lctl(root, &["list_nids"]), lctl(root, &["get_param", "-n", "version"]));
-    // Before Lustre 2.8 it is `lustre: 2.7.0`, with further lines.
+    // Before Lustre 2.8, the output is `lustre: 2.7.0` followed by more lines.
     let version = version.first().map(|line| line.trim_start_matches("lustre: ").to_owned());
     Ok(Survey { devices, targets: all.targets(), nids, version })
 }
 
 async fn read_signatures(root: &Root, devices: &mut [Device]) -> Result<(), String> {
-    let turns = Arc::new(Semaphore::new(AT_ONCE));
+    let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_READS));
     let begin = |device: &Device| {
         let root = root.clone();
         let path = device.path.clone();
-        let turns = Arc::clone(&turns);
+        let permits = Arc::clone(&permits);
         tokio::spawn(async move {
-            let _turn = turns.acquire().await;
+            let _permit = permits.acquire().await;
             signature::describe(&root, &path).await
         })
     };
@@ -49,8 +47,9 @@ async fn read_signatures(root: &Root, devices: &mut [Device]) -> Result<(), Stri
     Ok(())
 }
 
-/// The lines that it prints; none where Lustre is not installed or not loaded.
+/// Returns the output lines of `lctl`, or no lines if Lustre is not installed or not loaded.
 async fn lctl(root: &Root, arguments: &[&str]) -> Vec<String> {
-    let printed = ask(root, "lctl", arguments, PATIENCE).await.ok().filter(|printed| printed.code == 0);
+    let printed =
+        capture(root, "lctl", arguments, LCTL_TIMEOUT).await.ok().filter(|printed| printed.code == 0);
     printed.iter().flat_map(|printed| printed.output.lines()).map(|line| line.trim().to_owned()).collect()
 }

@@ -1,4 +1,4 @@
-//! The block devices of a server, and who uses them. None of them is opened.
+//! Lists a server's block devices and how they are used, without opening any of them.
 
 mod serial;
 #[cfg(test)]
@@ -15,8 +15,8 @@ use crate::mounts::{Mount, unescape};
 use crate::root::Root;
 
 const BY_ID: &str = "/dev/disk/by-id";
-/// Links there that are made of a world wide id, and so are preferred.
-const WORLD_WIDE: [&str; 3] = ["wwn-", "nvme-eui.", "md-uuid-"];
+/// Prefixes of the `by-id` links that contain a world wide id. These links are preferred.
+const WWID_LINK_PREFIXES: [&str; 3] = ["wwn-", "nvme-eui.", "md-uuid-"];
 
 /// A disk, a partition or a mapped device.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub(super) struct Block {
     name: String,
     /// `MAJOR:MINOR`.
     number: String,
-    /// What [`Root::device_number`] says of its file.
+    /// The result of [`Root::device_number`] for the device file.
     node: Option<String>,
     path: String,
     serial: Option<String>,
@@ -35,26 +35,28 @@ pub(super) struct Block {
     is_multipath: bool,
     /// See [`is_private`].
     is_private: bool,
-    /// The name of the disk that it is a partition of.
+    /// For a partition, the kernel name of its disk.
     disk: Option<String>,
-    /// The names of the devices that are built on it.
+    /// The kernel names of the devices that are stacked on this one.
     holders: Vec<String>,
-    /// What it shows, if it is a loop device.
+    /// For a loop device, its backing file.
     backing_file: Option<String>,
 }
 
 impl Block {
-    /// `links`: names in [`BY_ID`], by the number of their device.
+    /// Reads a device from its sysfs `directory`. `links` maps device numbers to their names in [`BY_ID`].
     fn read(root: &Root, directory: &Path, links: &HashMap<String, Vec<String>>) -> Option<Self> {
         let name = directory.file_name()?.to_str()?.to_owned();
-        // The paths of NVMe's own multipath are hidden.
+        // Skip the hidden path devices of native NVMe multipath.
         let number = text(directory, "dev").filter(|_| text(directory, "hidden").as_deref() != Some("1"))?;
         let sectors: u64 = text(directory, "size")?.parse().ok().filter(|sectors| *sectors > 0)?;
         let file = format!("/dev/{}", name.replace('!', "/"));
         let node = root.device_number(Path::new(&file));
         let links = node.as_ref().and_then(|node| links.get(node)).map_or(&[][..], Vec::as_slice);
-        let link = links.iter().min_by_key(|link| !WORLD_WIDE.iter().any(|kind| link.starts_with(kind)));
-        // `mount.lustre` calls a mapped device so, and `lustre/Lustre` compares that as text.
+        let link =
+            links.iter().min_by_key(|link| !WWID_LINK_PREFIXES.iter().any(|kind| link.starts_with(kind)));
+        // `mount.lustre` uses the `/dev/mapper` name of a mapped device, and `lustre/Lustre` compares names
+        // as text.
         let mapped = text(directory, "dm/name").map(|name| format!("/dev/mapper/{name}"));
         let uuid = text(directory, "dm/uuid").unwrap_or_default();
         let model: Vec<_> =
@@ -81,47 +83,51 @@ impl Block {
     }
 }
 
-/// Whether a mapped device with this UUID is one of LVM's or Stratis's own, as a thin pool. It need not have a holder, and `blkid`
-/// finds nothing on it, whatever is there (`sysfs_devno_is_dm_private` in util-linux).
+/// Returns whether a mapped device with this UUID is internal to LVM or Stratis, such as a thin pool. Such a
+/// device may have no holder, and `blkid` never reports its content (`sysfs_devno_is_dm_private` in
+/// util-linux).
 fn is_private(uuid: &str) -> bool {
     uuid.strip_prefix("LVM-").is_some_and(|id| id.contains('-')) || uuid.starts_with("stratis-1-private")
 }
 
-/// All of them, at one moment.
+/// A snapshot of all block devices and their uses.
 #[derive(Debug)]
 pub(super) struct Devices<'a> {
     root: &'a Root,
     blocks: Vec<Block>,
-    /// Each with the place of its device among the blocks.
+    /// Each mount, with the index of its device in `blocks`.
     mounts: Vec<(Mount, Option<usize>)>,
-    /// Uses that make neither a mount nor a holder, by the same places.
+    /// Uses that are neither a mount nor a holder (swap, loop devices), with the index of the device in
+    /// `blocks`.
     other_uses: Vec<(usize, String)>,
 }
 
 impl<'a> Devices<'a> {
-    /// Fails if it cannot be known what is mounted.
+    /// Takes the snapshot. Fails if the mount table cannot be read.
     pub fn read(root: &'a Root) -> Result<Self, String> {
-        let mountinfo = root.mountinfo().map_err(|error| format!("/proc/self/mountinfo: {error}"))?;
+        let mountinfo =
+            root.mountinfo().map_err(|error| format!("cannot read /proc/self/mountinfo: {error}"))?;
         let mut all = Self { root, blocks: blocks(root), mounts: Vec::new(), other_uses: Vec::new() };
-        // Other sources may be on a server that does not answer.
-        let place = |all: &Self, file: &str| file.starts_with("/dev/").then(|| all.place_of(file)).flatten();
+        // Resolve only paths in /dev. Any other path may be on a hung network file system.
+        let index = |all: &Self, file: &str| file.starts_with("/dev/").then(|| all.index_of(file)).flatten();
         for mount in mountinfo.lines().filter_map(Mount::parse) {
             let by_number = all.blocks.iter().position(|block| block.number == mount.device);
-            let place = by_number.or_else(|| place(&all, &mount.source));
-            all.mounts.push((mount, place));
+            let index = by_number.or_else(|| index(&all, &mount.source));
+            all.mounts.push((mount, index));
         }
         let swaps = fs::read_to_string(root.path("/proc/swaps")).unwrap_or_default();
         let swaps = swaps.lines().filter_map(|line| line.split_whitespace().next());
         let swaps =
-            swaps.filter_map(|file| Some((place(&all, &unescape(file))?, "it is swap space".to_owned())));
+            swaps.filter_map(|file| Some((index(&all, &unescape(file))?, "it is swap space".to_owned())));
         let loops = all.blocks.iter().filter_map(|block| {
-            Some((place(&all, block.backing_file.as_ref()?)?, format!("held by {}", block.name)))
+            Some((index(&all, block.backing_file.as_ref()?)?, format!("held by {}", block.name)))
         });
         all.other_uses = swaps.chain(loops).collect();
         Ok(all)
     }
 
-    /// Without the paths of multipath devices, and their partitions.
+    /// Returns all devices except the individual paths of multipath devices and the partitions of those
+    /// paths.
     pub fn listed(&self) -> Vec<Device> {
         let listed = self.blocks.iter().filter(|block| self.multipath_above(block).is_none());
         let device = |block: &Block| Device {
@@ -135,11 +141,11 @@ impl<'a> Devices<'a> {
         listed.map(device).collect()
     }
 
-    /// Lustre's targets that are mounted.
+    /// Returns the mounted Lustre targets.
     pub fn targets(&self) -> Vec<MountedTarget> {
-        let target = |(mount, place): &(Mount, Option<usize>)| {
+        let target = |(mount, index): &(Mount, Option<usize>)| {
             let mut target = mount.target()?;
-            if let Some(block) = place.map(|place| &self.blocks[place]) {
+            if let Some(block) = index.map(|index| &self.blocks[index]) {
                 (target.device, target.serial) = (block.path.clone(), block.serial.clone());
             }
             Some(target)
@@ -147,23 +153,25 @@ impl<'a> Devices<'a> {
         self.mounts.iter().filter_map(target).collect()
     }
 
-    /// The device that an order names, if its path leads to its serial.
+    /// Returns the device at `path`. Fails unless it has the expected `serial`.
     pub fn find(&self, DeviceName { serial, path }: &DeviceName) -> Result<&Block, String> {
-        let found = self.place_of(path).map(|place| &self.blocks[place]);
-        let wrong = match found.map(|block| (block, &block.serial)) {
+        let found = self.index_of(path).map(|index| &self.blocks[index]);
+        let mismatch = match found.map(|block| (block, &block.serial)) {
             Some((block, Some(own))) if own == serial => return Ok(block),
             Some((_, Some(own))) => format!("{path} has the serial {own}, not {serial}"),
-            Some((_, None)) => format!("{path} has no serial, and {serial} is expected"),
+            Some((_, None)) => format!("{path} has no serial, but the serial {serial} is expected"),
             None => format!("there is no block device {path}"),
         };
         let mut listed = self.blocks.iter().filter(|block| self.multipath_above(block).is_none());
         Err(match listed.find(|block| block.serial.as_ref() == Some(serial)) {
-            Some(block) => format!("{wrong}; {serial} is {} here", block.path),
-            None => wrong,
+            Some(block) => {
+                format!("{mismatch}; on this host, the device with the serial {serial} is {}", block.path)
+            }
+            None => mismatch,
         })
     }
 
-    /// How a device is used, under whatever name.
+    /// Describes how a device is in use, under any of its names. Returns `None` if it is unused.
     pub fn in_use(&self, block: &Block) -> Option<String> {
         let partitions = || {
             let mut disks = self.blocks.iter().filter_map(|other| self.named(other.disk.as_ref()?));
@@ -173,11 +181,11 @@ impl<'a> Devices<'a> {
             || Some(format!("its disk is in use ({})", self.use_of(self.named(block.disk.as_ref()?)?)?));
         let path =
             || Some(format!("it belongs to the multipath device {}", self.multipath_above(block)?.path));
-        let private = || block.is_private.then(|| "its volume manager keeps other volumes in it".to_owned());
+        let private = || block.is_private.then(|| "it is an internal volume of LVM or Stratis".to_owned());
         self.use_of(block).or_else(partitions).or_else(of_disk).or_else(path).or_else(private)
     }
 
-    /// Whether a device is mounted there, under whatever name.
+    /// Returns whether the device is mounted on `point`, under any of its names.
     pub fn is_mounted_on(&self, block: &Block, point: &str) -> bool {
         let real = |point| self.root.path(point).canonicalize().ok();
         self.mounts_of(block).any(|mount| {
@@ -185,10 +193,10 @@ impl<'a> Devices<'a> {
         })
     }
 
-    /// A use of all of a device, other than by its multipath device and its partitions.
+    /// Describes a use of the whole device, ignoring its multipath device and its partitions.
     fn use_of(&self, block: &Block) -> Option<String> {
         let mounted = self.mounts_of(block).next().map(|mount| format!("mounted on {}", mount.point));
-        let other = || self.other_uses.iter().find(|(place, _)| self.blocks[*place].is_same(block));
+        let other = || self.other_uses.iter().find(|(index, _)| self.blocks[*index].is_same(block));
         let held = || {
             let mut holders =
                 self.blocks.iter().filter(|one| one.is_same(block)).flat_map(|one| &one.holders);
@@ -201,28 +209,28 @@ impl<'a> Devices<'a> {
     }
 
     fn mounts_of(&self, block: &Block) -> impl Iterator<Item = &Mount> {
-        let is_of = |place: usize| self.blocks[place].is_same(block);
-        self.mounts.iter().filter(move |(_, place)| place.is_some_and(is_of)).map(|(mount, _)| mount)
+        let is_of = |index: usize| self.blocks[index].is_same(block);
+        self.mounts.iter().filter(move |(_, index)| index.is_some_and(is_of)).map(|(mount, _)| mount)
     }
 
-    /// The multipath device that it is a path of, or its disk is.
+    /// Returns the multipath device of which this device, or this partition's disk, is a path.
     fn multipath_above(&self, block: &Block) -> Option<&Block> {
         let disk = block.disk.as_ref().and_then(|disk| self.named(disk)).unwrap_or(block);
         disk.holders.iter().filter_map(|name| self.named(name)).find(|holder| holder.is_multipath)
     }
 
     fn named(&self, name: &str) -> Option<&Block> {
-        let place = self.blocks.binary_search_by(|block| block.name.as_str().cmp(name)).ok()?;
-        Some(&self.blocks[place])
+        let index = self.blocks.binary_search_by(|block| block.name.as_str().cmp(name)).ok()?;
+        Some(&self.blocks[index])
     }
 
-    fn place_of(&self, path: &str) -> Option<usize> {
+    fn index_of(&self, path: &str) -> Option<usize> {
         let number = self.root.device_number(Path::new(path))?;
         self.blocks.iter().position(|block| block.number == number || block.node.as_ref() == Some(&number))
     }
 }
 
-/// In the order of their names.
+/// Reads all block devices, sorted by name.
 fn blocks(root: &Root) -> Vec<Block> {
     let mut links: HashMap<String, Vec<String>> = HashMap::new();
     for link in entries(&root.path(BY_ID)) {
@@ -239,7 +247,8 @@ fn blocks(root: &Root) -> Vec<Block> {
     let mut blocks = Vec::new();
     for name in entries(&sys) {
         let directory = sys.join(&name);
-        // kpartx makes the partitions of a mapped device, and puts `part1-` before the UUID of that.
+        // kpartx creates the partitions of a mapped device. Their UUID is the parent's UUID with a prefix
+        // such as `part1-`.
         let uuid = text(&directory, "dm/uuid").unwrap_or_default();
         let number = uuid.strip_prefix("part").and_then(|rest| rest.split_once('-'));
         blocks.extend(match (number, &entries(&directory.join("slaves"))[..]) {

@@ -1,4 +1,4 @@
-//! What a block device is on every server that sees it.
+//! Determines the serial of a block device, which is the same on every server that sees the device.
 
 use std::path::Path;
 
@@ -6,17 +6,19 @@ use coordinatool_base::wwid::plain_wwid;
 use coordinatool_ha_model::file_system::names::plain_serial;
 use coordinatool_system::block::{entries, text};
 
-/// That of a device in `/sys/block`. `links`: its names in `/dev/disk/by-id`. A WWID is spelt as the observer does.
+/// Returns the serial of the device in a `/sys/block` directory. `links` are its names in `/dev/disk/by-id`.
+/// A WWID is normalized in the same way as by the observer.
 pub(super) fn of(directory: &Path, links: &[String]) -> Option<String> {
     if let Some(uuid) = text(directory, "dm/uuid") {
-        let Some(id) = uuid.strip_prefix("mpath-") else { return Some(word(&uuid)) };
-        // That of its paths: multipath may take another of a disk's ids than the kernel, whose id a server without it has.
+        let Some(id) = uuid.strip_prefix("mpath-") else { return Some(clean_serial(&uuid)) };
+        // Prefer the serial of the paths. Multipath may choose another of the disk's ids than the kernel
+        // does, and a server without multipath sees only the kernel's id.
         let paths = entries(&directory.join("slaves"));
         let of_paths = paths.iter().find_map(|path| of_disk(&directory.with_file_name(path)));
-        return of_paths.or_else(|| Some(word(id)));
+        return of_paths.or_else(|| Some(clean_serial(id)));
     }
     if directory.join("md").exists() {
-        // Older kernels do not tell it, but udev does.
+        // Older kernels have no `md/uuid`, but udev's link contains the UUID.
         let linked = || links.iter().find_map(|link| Some(link.strip_prefix("md-uuid-")?.to_owned()));
         let uuid = text(directory, "md/uuid").or_else(linked)?;
         return Some(format!("md-{}", plain_wwid(&uuid)?));
@@ -28,17 +30,21 @@ pub(super) fn of(directory: &Path, links: &[String]) -> Option<String> {
     of_disk(directory)
 }
 
-/// SCSI has `device/wwid`, NVMe `wwid`, virtio `serial`.
+/// Returns the serial of a disk: `device/wwid` for SCSI, `wwid` for NVMe, `serial` for virtio.
 fn of_disk(directory: &Path) -> Option<String> {
     let Some(wwid) = text(directory, "device/wwid").or_else(|| text(directory, "wwid")) else {
-        return text(directory, "serial").map(|serial| word(&serial)).filter(|serial| !serial.is_empty());
+        return text(directory, "serial")
+            .map(|serial| clean_serial(&serial))
+            .filter(|serial| !serial.is_empty());
     };
-    // A number that is not plain is all zeros. Other ids are made of vendor, model and serial number.
+    // `plain_wwid` rejects a numeric id only if it is all zeros. Non-numeric ids consist of vendor, model and
+    // serial number.
     let is_number = wwid.starts_with("naa.") || wwid.starts_with("eui.");
-    plain_wwid(&wwid).or_else(|| (!is_number).then(|| word(&wwid)))
+    plain_wwid(&wwid).or_else(|| (!is_number).then(|| clean_serial(&wwid)))
 }
 
-/// Without the blanks and the `\0` that firmware fills its fields with, and as the configuration is read.
-fn word(text: &str) -> String {
+/// Removes the spaces and `\0` with which firmware pads its fields, and normalizes the serial as the
+/// configuration parser does.
+fn clean_serial(text: &str) -> String {
     plain_serial(&text.replace("\\0", " ").split_whitespace().collect::<Vec<_>>().join("_"))
 }

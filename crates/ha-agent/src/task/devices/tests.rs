@@ -1,6 +1,8 @@
+//! Tests of device discovery against a mock sysfs tree.
+
 use super::*;
 
-/// Each line: a directory below `/sys/block`, and its files. Names and ids are as Linux 6.1 has them.
+/// Each line has a directory under `/sys/block` and its files. Names and ids are in the format of Linux 6.1.
 const SERVER: &str = "\
 sda device/wwid=naa.5000c500a1b2c3d1 device/vendor=SEAGATE device/model=ST8000
 sdb device/wwid=naa.5000c500a1b2c3d2
@@ -75,7 +77,7 @@ fn each_device_has_its_serial_its_best_path_and_its_use() {
             "/dev/mapper/mpathb | t10.ATA_QEMU_HARDDISK_QM1 | it has partitions",
             "/dev/mapper/mpathb1 | t10.ATA_QEMU_HARDDISK_QM1-part1 | free",
             "/dev/mapper/vg-mdt0 | LVM-H2Wz | free",
-            "/dev/mapper/vg-thin | LVM-H2Wy-pool | its volume manager keeps other volumes in it",
+            "/dev/mapper/vg-thin | LVM-H2Wy-pool | it is an internal volume of LVM or Stratis",
             "/dev/mapper/by-wwn | 600a098000f63a1b000012ab5e4f0c11 | free",
             "/dev/loop0 | loop:/dev/vdb+512 | free",
             "/dev/md0 | md-0a1b2c3d000011112222333344445555 | held by /dev/mapper/vg-mdt0",
@@ -100,7 +102,7 @@ fn each_device_has_its_serial_its_best_path_and_its_use() {
 }
 
 #[test]
-fn a_path_must_lead_to_the_serial() {
+fn device_at_the_path_must_have_the_expected_serial() {
     let (_directory, root) = server();
     let devices = Devices::read(&root).unwrap();
     for (path, serial, expected) in [
@@ -109,7 +111,8 @@ fn a_path_must_lead_to_the_serial() {
         (
             "/dev/sda",
             "33333330000007d0",
-            "c3d1, not 33333330000007d0; 33333330000007d0 is /dev/mapper/mpatha here",
+            "c3d1, not 33333330000007d0; on this host, the device with the serial 33333330000007d0 \
+                 is /dev/mapper/mpatha",
         ),
         ("/dev/vdb", "x", "/dev/vdb has no serial"),
         ("/dev/sdz", "x", "there is no block device /dev/sdz"),
@@ -122,7 +125,7 @@ fn a_path_must_lead_to_the_serial() {
 }
 
 #[test]
-fn nothing_is_called_free_when_the_mounts_are_unknown() {
+fn unreadable_mount_table_is_an_error() {
     let (_directory, root) = server();
     fs::remove_file(root.path("/proc/self/mountinfo")).unwrap();
     assert!(Devices::read(&root).unwrap_err().contains("mountinfo"));
