@@ -9,11 +9,12 @@ macro_rules! alert_kinds {
     ($($(#[$doc:meta])* $variant:ident = $name:literal, $severity:ident;)*) => {
         /// The cause of an alert. Programs match on the kind, because the text can change in any version.
         ///
-        /// The names are part of the API (`docs/api.md`): add new ones, but never rename or reuse one.
+        /// The names are part of the API (`docs/reference/api.md`): add new ones, but never rename or reuse
+        /// one.
         #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         pub enum AlertKind {
             $($(#[$doc])* #[serde(rename = $name)] $variant,)*
-            /// An older manager sent no kind, or a newer one sent a kind that this version does not have.
+            /// An older manager sent no kind, or a newer manager sent a kind that this version does not have.
             #[default]
             #[serde(other, rename = "unknown")]
             Unknown,
@@ -23,7 +24,7 @@ macro_rules! alert_kinds {
             /// Every kind that this version raises.
             pub const ALL: &[Self] = &[$(Self::$variant),*];
 
-            /// The name in JSON.
+            /// Returns the name used in JSON.
             pub fn as_str(self) -> &'static str {
                 match self {
                     $(Self::$variant => $name,)*
@@ -31,7 +32,7 @@ macro_rules! alert_kinds {
                 }
             }
 
-            /// The severity with which this version raises alerts of this kind.
+            /// Returns the severity with which this version raises alerts of this kind.
             pub fn severity(self) -> Severity {
                 match self {
                     $(Self::$variant => Severity::$severity,)*
@@ -43,7 +44,7 @@ macro_rules! alert_kinds {
 }
 
 alert_kinds! {
-    /// Another manager has taken over; this one only observes.
+    /// Another manager has taken over, and this manager only observes.
     Superseded = "superseded", Critical;
     /// etcd has lost records; the manager does not act until an operator confirms.
     EtcdWentBack = "etcd_went_back", Critical;
@@ -53,19 +54,19 @@ alert_kinds! {
     EtcdWarning = "etcd_warning", Warning;
     /// No standby manager is running.
     NoStandby = "no_standby", Warning;
-    /// A part of the stored state could not be read.
+    /// Part of the stored state could not be read.
     StateDamaged = "state_damaged", Warning;
     /// The state cannot be written, so the manager does not act.
     StateNotStored = "state_not_stored", Critical;
     /// A certificate of the manager needs attention, for example because it expires soon.
     Certificate = "certificate", Warning;
-    /// The host has not answered within the detection time.
+    /// The host has not responded within the detection time.
     HostLost = "host_lost", Critical;
-    /// The agent answers, but cannot be used.
+    /// The agent responds, but cannot be used.
     HostRefused = "host_refused", Critical;
     /// The agent is registered with another manager.
     HostHasOtherManager = "host_has_other_manager", Critical;
-    /// A resource cannot be stopped on the host, or an operation does not end.
+    /// A resource cannot be stopped on the host, or an operation does not finish.
     HostMustBeFenced = "host_must_be_fenced", Critical;
     /// The host was fenced and has not been reset.
     HostFenced = "host_fenced", Warning;
@@ -73,7 +74,7 @@ alert_kinds! {
     FencingFailed = "fencing_failed", Warning;
     /// Unfencing the host failed, so no resource is started there.
     UnfencingFailed = "unfencing_failed", Critical;
-    /// The kernel answers, but no agent listens.
+    /// The host's kernel responds, but its agent is not listening.
     AgentDown = "agent_down", Warning;
     /// The host has no fence device.
     NoFenceDevice = "no_fence_device", Warning;
@@ -87,9 +88,9 @@ alert_kinds! {
     NoWatchdog = "no_watchdog", Warning;
     /// Groups on the host have no other host that could run them.
     NoFailoverHost = "no_failover_host", Warning;
-    /// The host is configured for targets that clients would not find there.
+    /// The host is configured to run targets that clients could not reach there.
     NotServiceNode = "not_service_node", Warning;
-    /// The group may be active on more than one host, so the manager leaves it alone.
+    /// The group may be active on more than one host, so the manager does not act on it.
     GroupFrozen = "group_frozen", Critical;
     /// A resource of the group failed too often.
     GroupFailed = "group_failed", Critical;

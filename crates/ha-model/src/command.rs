@@ -1,4 +1,4 @@
-//! What an operator can ask of the engine.
+//! Commands that an operator can give to the HA engine, and their results.
 
 use std::time::Duration;
 
@@ -8,228 +8,170 @@ use super::config::Config;
 use super::ids::{CommandId, GroupId, HostId, ReplyToken, ResourceId};
 use super::jobs::order::{JobOrder, Steering};
 
-/// One command.
+/// An operator's command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
-    /// Manage a group again: look at it anew, then act.
-    Manage {
-        /// Which.
-        group: GroupId,
-    },
-    /// Leave a group alone: only look at it.
-    Unmanage {
-        /// Which.
-        group: GroupId,
-    },
-    /// A host may run groups again.
-    Activate {
-        /// Which.
-        host: HostId,
-    },
-    /// Move everything off a host and keep it free.
+    /// Resume managing a group: probe it again, then act on it.
+    Manage { group: GroupId },
+    /// Stop acting on a group, but keep monitoring it.
+    Unmanage { group: GroupId },
+    /// Allow a host to run groups again.
+    Activate { host: HostId },
+    /// Move all groups off a host and keep them off.
     Deactivate {
-        /// Which.
         host: HostId,
-        /// Although its groups then have nowhere to run.
+        /// Proceed even if some groups have no other host to run on.
         force: bool,
     },
-    /// Stop everything on a host, also what has nowhere else to run, until it is activated.
-    Leave {
-        /// Which.
-        host: HostId,
-    },
-    /// Bring the groups whose home this is back to it.
-    Failback {
-        /// Where to.
-        host: HostId,
-    },
-    /// Move one group.
+    /// Stop all resources on a host, including those with no other host, until the host is activated.
+    Leave { host: HostId },
+    /// Move the groups whose home host is `host` back to it.
+    Failback { host: HostId },
+    /// Move one group to another host.
     Move {
-        /// Which.
         group: GroupId,
-        /// Where to. `None`: the best other host.
+        /// The destination. `None` selects the best other host.
         to: Option<HostId>,
     },
-    /// Start a group, or one resource with what it depends on.
+    /// Start a group, or one resource and its dependencies.
     Start {
         /// A group or resource.
         target: String,
     },
-    /// Stop a group, or one resource with what depends on it, and keep it stopped.
+    /// Stop a group, or one resource and its dependents, and keep it stopped.
     Stop {
         /// A group or resource.
         target: String,
     },
-    /// Forget the failures of a resource, group or host, and try again.
+    /// Clear the recorded failures of a resource, group or host, and try again.
     Clear {
-        /// A resource, group or host. `None`: all.
+        /// A resource, group or host. `None` clears all failures.
         target: Option<String>,
     },
-    /// Leave a group, a host's groups or everything alone for some time.
+    /// Suspend management of a group, a host's groups or the whole cluster for a limited time.
     Maintenance {
-        /// A group or host. `None`: the cluster.
+        /// A group or host. `None` means the whole cluster.
         target: Option<String>,
-        /// For how long; zero ends it.
+        /// The duration of the maintenance. Zero ends it.
         time: Duration,
     },
     /// Power a host off, and start its groups elsewhere.
     Fence {
-        /// Which.
         host: HostId,
-        /// Although it was fenced already, or its groups then have nowhere to run.
+        /// Proceed even if the host was already fenced, or its groups have no other host to run on.
         force: bool,
     },
-    /// A host may be fenced automatically again.
-    Reset {
-        /// Which.
-        host: HostId,
-    },
-    /// Power a host on, off, or ask its devices.
-    Power {
-        /// Which.
-        host: HostId,
-        /// What.
-        action: PowerCommand,
-    },
-    /// The operator has seen that a host is off, and answers for it.
-    ConfirmOff {
-        /// Which.
-        host: HostId,
-    },
-    /// This manager replaces whichever the agents obeyed until now.
+    /// Allow automatic fencing of a host again.
+    Reset { host: HostId },
+    /// Power a host on or off, or query its power state.
+    Power { host: HostId, action: PowerCommand },
+    /// The operator confirms that a host is off. This counts as proof in place of fencing.
+    ConfirmOff { host: HostId },
+    /// Replace the manager that the agents are registered with by this manager.
     Takeover,
-    /// Use another configuration.
-    Reload {
-        /// That one.
-        config: Box<Config>,
-    },
-    /// Begin the list of events anew.
+    /// Switch to a new configuration.
+    Reload { config: Box<Config> },
+    /// Hide all earlier events from the event list.
     ClearEvents,
-    /// Something that takes jobs.
+    /// A command that runs as jobs.
     Jobs {
-        /// What.
         order: Box<JobOrder>,
-        /// The configuration that is used from now on, where the order rests on a new one.
+        /// A new configuration to apply together with the command, if the command depends on one.
         config: Option<Box<Config>>,
     },
     /// Pause, resume, cancel or retry a command that has jobs.
-    Steer {
-        /// Which.
-        command: CommandId,
-        /// What.
-        steering: Steering,
-    },
+    Steer { command: CommandId, steering: Steering },
 }
 
-/// What to do with a host's power.
+/// An action on a host's power.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PowerCommand {
-    /// On.
     On,
-    /// Off. Nothing is started elsewhere for it, but its groups may be once it is proven.
+    /// Power off. This does not itself start a failover, but the host's groups may start elsewhere once the
+    /// host is proven off.
     Off,
-    /// Only look.
+    /// Only query the power state.
     Status,
 }
 
-/// A command and who gives it.
+/// A command together with its origin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
-    /// Where the answer goes.
+    /// Identifies the caller to which the reply is sent.
     pub token: ReplyToken,
-    /// What.
     pub command: Command,
-    /// Who, for the history: `root (uid 0)`, `cn=alice`.
+    /// The operator, for the history: `root (uid 0)`, `cn=alice`.
     pub by: String,
-    /// Why.
+    /// The reason that the operator gave.
     pub reason: Option<String>,
-    /// Only say what would happen.
+    /// Only report the consequences, without executing the command.
     pub dry_run: bool,
 }
 
-/// The answer to a request.
+/// The reply to an accepted request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Accepted {
-    /// Under which number it goes on; `None` for a dry run.
+    /// The id of the new command, or `None` for a dry run.
     pub command: Option<CommandId>,
-    /// What will happen, in order, in words.
+    /// Descriptions of the actions that the command will cause, in order.
     pub consequences: Vec<String>,
 }
 
-/// Why a request was refused.
+/// The error for a rejected request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Denied {
-    /// Of what kind.
     pub kind: DeniedKind,
-    /// For the operator.
+    /// The explanation for the operator.
     pub message: String,
 }
 
-/// Kinds of refusals, as HTTP knows them.
+/// Classes of rejected requests, which map to HTTP status codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DeniedKind {
-    /// There is no such thing (404).
+    /// The named object does not exist (404).
     NotFound,
-    /// Not now, or not without `force` (409).
+    /// The request is not possible in the current state, or needs `force` (409).
     Conflict,
-    /// Never (400).
+    /// The request is invalid in any state (400).
     Invalid,
 }
 
-/// How far a command is.
+/// The progress of a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "state", rename_all = "snake_case")]
 pub enum Progress {
-    /// It goes on.
     Running {
-        /// What it is doing or waiting for.
+        /// The command's current activity, or the condition that it is waiting for.
         doing: String,
     },
-    /// It ended well.
+    /// The command succeeded.
     Done {
-        /// What came of it.
+        /// A description of the result.
         result: String,
     },
-    /// It did not.
     Failed {
-        /// Why.
         reason: String,
     },
 }
 
-/// What a command waits for.
+/// The condition that completes a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Goal {
-    /// Nothing: it is done.
+    /// The command completes immediately.
     Instant,
-    /// Groups run on a host.
-    On {
-        /// Which.
-        groups: Vec<GroupId>,
-        /// Where.
-        host: HostId,
-    },
+    /// All `groups` are running on `host`.
+    On { groups: Vec<GroupId>, host: HostId },
     /// No managed group is on the host.
     Empty(HostId),
-    /// A resource runs.
-    Up {
-        /// Its group.
-        group: GroupId,
-        /// Which.
-        resource: ResourceId,
-    },
-    /// A resource, and what depends on it, is stopped.
-    Down {
-        /// Its group.
-        group: GroupId,
-        /// Which.
-        resource: ResourceId,
-    },
-    /// The change of the host's power is over: it reports itself.
+    /// The resource is running.
+    Up { group: GroupId, resource: ResourceId },
+    /// The resource and its dependents are stopped.
+    Down { group: GroupId, resource: ResourceId },
+    /// The change of the host's power has finished. The power change itself reports the result.
     Power(HostId),
-    /// Each of these.
+    /// All of these goals are reached.
     All(Vec<Goal>),
 }

@@ -1,4 +1,4 @@
-//! Names and numbers that identify things, each of a type of its own so that they cannot be mixed up.
+//! Identifiers. Each kind has its own type, so that they cannot be mixed up.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ macro_rules! name {
         pub struct $name(Arc<str>);
 
         impl $name {
-            /// The name as written in the configuration.
+            /// Returns the name as a string.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -52,11 +52,11 @@ macro_rules! name {
 }
 
 name! {
-    /// A server that an agent runs on: its `hostname` in the configuration without the port.
+    /// A server that runs an agent, named by its `hostname` in the configuration without the port.
     HostId
 }
 name! {
-    /// A resource: its `name` in the configuration.
+    /// A resource, named by its `name` in the configuration.
     ResourceId
 }
 name! {
@@ -64,12 +64,13 @@ name! {
     GroupId
 }
 name! {
-    /// What a resource *is*, whatever it is called: its kind and the parameters that make it unique (see
-    /// [`crate::config::Resource::identity`]). Two names with one identity are the same device.
+    /// Identifies a resource independently of its name, by its kind and the parameters that make it unique
+    /// (see [`crate::config::Resource::identity`]). Two names with the same identity are the same device.
     Identity
 }
 name! {
-    /// The storage behind a resource as its hosts name it, whatever the resource's kind: `pool tank`, `device /dev/sdb`.
+    /// The storage behind a resource as its hosts name it, independent of the resource's kind: `pool tank`,
+    /// `device /dev/sdb`.
     StorageName
 }
 name! {
@@ -78,14 +79,14 @@ name! {
 }
 
 impl ResourceId {
-    /// The name that this resource of a clone has on a host.
+    /// Returns the name of this clone resource's instance on `host`.
     pub fn on(&self, host: &HostId) -> Self {
         format!("{self}@{host}").into()
     }
 }
 
 impl GroupId {
-    /// The name of this clone's instance on a host.
+    /// Returns the name of this clone's instance on `host`.
     pub fn on(&self, host: &HostId) -> Self {
         format!("{self}@{host}").into()
     }
@@ -107,50 +108,53 @@ macro_rules! number {
 }
 
 number! {
-    /// A leadership epoch of a manager. An agent sealed with an epoch refuses orders of lower ones.
+    /// A manager's leadership epoch. Once an epoch is registered with an agent, the agent rejects operations
+    /// from lower epochs.
     Epoch
 }
 number! {
-    /// A manager's identity: drawn once, kept in its state. An agent obeys one until a takeover is confirmed.
+    /// A manager's identity, generated once and kept in its state. An agent accepts only one manager until an
+    /// operator confirms a takeover.
     ManagerId
 }
 number! {
-    /// One run of a manager process, drawn at its start.
+    /// Identifies one run of a manager process. Generated randomly at startup.
     ManagerRun
 }
 number! {
-    /// One run of an agent process, drawn at its start.
+    /// Identifies one run of an agent process. Generated randomly at startup.
     AgentRun
 }
 number! {
-    /// One connection from a manager to an agent, numbered by the manager, never used again.
+    /// Identifies one connection between a manager and an agent. A process never reuses a number.
     LinkId
 }
 number! {
-    /// A command of an operator, numbered by the manager across restarts.
+    /// Identifies an operator's command. The numbering continues across manager restarts.
     CommandId
 }
 number! {
-    /// One attempt to change a host's power, numbered by the manager across restarts.
+    /// Identifies one attempt to change a host's power. The numbering continues across manager restarts.
     FenceId
 }
 number! {
-    /// Which call of a fence agent a result belongs to.
+    /// Matches a result to a call of a fence agent.
     CallId
 }
 number! {
-    /// Who asked: the shell's name for a pending reply.
+    /// The shell's handle for a caller that is waiting for a reply.
     ReplyToken
 }
 
-/// An order: unique across managers, runs and time, and usable as the name of a cgroup.
+/// Identifies one operation sent to an agent. It is unique across managers and restarts, and its text form is
+/// a valid cgroup name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct OrderId {
-    /// The epoch under which it was given.
+    /// The epoch in which the operation was sent.
     pub epoch: Epoch,
-    /// The process that gave it.
+    /// The manager process that sent the operation.
     pub run: ManagerRun,
-    /// Its number there.
+    /// A sequence number within that process.
     pub number: u64,
 }
 
@@ -164,15 +168,15 @@ impl std::str::FromStr for OrderId {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text:?} is not an order's name (EPOCH-RUN-NUMBER)");
+        let invalid = || format!("invalid operation id {text:?}: expected EPOCH-RUN-NUMBER");
         let mut parts = text.splitn(3, '-');
         let (Some(epoch), Some(run), Some(number)) = (parts.next(), parts.next(), parts.next()) else {
-            return Err(wrong());
+            return Err(invalid());
         };
         Ok(Self {
-            epoch: Epoch(epoch.parse().map_err(|_| wrong())?),
-            run: ManagerRun(u64::from_str_radix(run, 16).map_err(|_| wrong())?),
-            number: number.parse().map_err(|_| wrong())?,
+            epoch: Epoch(epoch.parse().map_err(|_| invalid())?),
+            run: ManagerRun(u64::from_str_radix(run, 16).map_err(|_| invalid())?),
+            number: number.parse().map_err(|_| invalid())?,
         })
     }
 }
@@ -182,12 +186,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_orders_name_can_be_read_back() {
+    fn order_id_round_trips_through_text() {
         let order = OrderId { epoch: Epoch(7), run: ManagerRun(0xfeed), number: 12 };
         assert_eq!(order.to_string(), "7-000000000000feed-12");
         assert_eq!(order.to_string().parse(), Ok(order));
-        for wrong in ["", "7", "7-x-1", "a-0-1", "7-0-", "7-0-1-2"] {
-            assert!(wrong.parse::<OrderId>().is_err(), "{wrong}");
+        for invalid in ["", "7", "7-x-1", "a-0-1", "7-0-", "7-0-1-2"] {
+            assert!(invalid.parse::<OrderId>().is_err(), "{invalid}");
         }
     }
 }

@@ -1,8 +1,9 @@
 //! The data model of high availability: configuration, the agent protocol, persistent state, jobs and status.
-//! Pure: no I/O, clocks, threads or randomness. The state machines that use it are in `coordinatool-ha-core`.
+//! It is pure: it uses no I/O, clocks, threads or randomness. The state machines that use it are in
+//! `coordinatool-ha-core`.
 //!
-//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
-//! stable names.
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
+//! has the stable names.
 
 mod alert_kind;
 pub mod command;

@@ -1,7 +1,8 @@
-//! What one receiver is told, and when: the difference between what it knows and what is, never more often than it likes.
+//! Decides which notifications to send to one receiver, and when. A message contains the changes since the
+//! last delivered message, and messages are rate-limited.
 //!
-//! The caller shows it the status again and again, delivers the message that it gets, and says whether that worked. What was not
-//! delivered stays to be told.
+//! The caller periodically passes in the current status, delivers any message that it gets back, and reports
+//! whether the delivery succeeded. Undelivered content is sent again later.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -14,41 +15,42 @@ use super::ids::{GroupId, HostId};
 use super::state::Event;
 use super::status::{Alert, Severity, Status};
 
-/// Troubles seldom come alone: so long the first one waits for others. One that is over by then is not told.
-const GATHER: Duration = Duration::from_secs(5);
-/// So many messages may follow each other at once.
-const BURST: u32 = 5;
-/// How many happenings a message holds; of more only the number is told.
-const MOST: usize = 100;
-/// Pauses before a delivery is tried again.
-const FIRST_PAUSE: Duration = Duration::from_secs(10);
-const LAST_PAUSE: Duration = Duration::from_secs(600);
+/// Delay before a message is sent, so that related problems share one message. An alert that clears within
+/// this time is not sent.
+const BATCH_DELAY: Duration = Duration::from_secs(5);
+/// Number of messages that can be sent in a row before the hourly rate applies.
+const MAX_BURST_MESSAGES: u32 = 5;
+/// Maximum number of happenings in one message. Further ones are only counted.
+const MAX_HAPPENINGS: usize = 100;
+/// Bounds of the exponential backoff after a failed delivery.
+const MIN_RETRY_DELAY: Duration = Duration::from_secs(10);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(600);
 
-/// Something that happened, and does not go on.
+/// A one-time event, as opposed to an alert, which lasts until it clears.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Happening {
-    /// What kind: [`Topic::Failovers`] or [`Topic::Fencing`].
+    /// [`Topic::Failovers`] or [`Topic::Fencing`].
     pub topic: Topic,
     /// The group or host.
     pub object: String,
-    /// What, in words.
+    /// The description for the receiver.
     pub text: String,
-    /// When (wall clock, nanoseconds).
+    /// Wall-clock time in nanoseconds.
     pub at: i64,
 }
 
-/// What a receiver is told at once.
+/// One notification.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Message {
     /// Name of the cluster.
     pub cluster: String,
     /// New alerts, most urgent first.
     pub alerts: Vec<Alert>,
-    /// Alerts that were told and are over.
+    /// Alerts that were sent earlier and have now cleared.
     pub over: Vec<Alert>,
-    /// What happened, oldest first.
+    /// Failovers and fencing events, oldest first.
     pub happened: Vec<Happening>,
-    /// How many more happened.
+    /// The number of further happenings that did not fit into `happened`.
     pub more: usize,
 }
 
@@ -58,7 +60,8 @@ impl Message {
     }
 }
 
-/// What stays the same about an alert while it is there: its text may count seconds.
+/// Identifies an alert over its lifetime. Digits are removed from the text, because it may contain a changing
+/// duration.
 type Key = (Severity, String, String);
 
 fn key(alert: &Alert) -> Key {
@@ -66,51 +69,51 @@ fn key(alert: &Alert) -> Key {
     (alert.severity, alert.object.clone(), text)
 }
 
-/// One receiver.
+/// The notification state of one receiver.
 #[derive(Debug)]
 pub struct Notices {
     wants: Arc<Notify>,
-    told: BTreeMap<Key, Alert>,
+    notified: BTreeMap<Key, Alert>,
     happened: VecDeque<Happening>,
     more: usize,
-    /// Where groups ran last.
-    places: BTreeMap<GroupId, HostId>,
-    /// Since when there is something to tell.
+    /// The host on which each group was last seen running.
+    last_hosts: BTreeMap<GroupId, HostId>,
+    /// The time since which there has been content to send.
     since: Option<Mono>,
-    /// A message is on its way.
+    /// The message whose delivery is in progress.
     sent: Option<Message>,
-    /// What was sent, as if each message took its share of the hour, is over then.
-    paid: Mono,
-    /// Not before.
-    again: Mono,
+    /// Rate limiter: each message advances this time by one hour divided by `per_hour`.
+    budget_used_until: Mono,
+    /// The earliest time for the next attempt after a failed delivery.
+    retry_at: Mono,
     failures: u32,
 }
 
 impl Notices {
-    /// A receiver that knows nothing yet.
+    /// Creates the state of a receiver that has not been notified yet.
     pub fn new(wants: Arc<Notify>) -> Self {
         Self {
             wants,
-            told: BTreeMap::new(),
+            notified: BTreeMap::new(),
             happened: VecDeque::new(),
             more: 0,
-            places: BTreeMap::new(),
+            last_hosts: BTreeMap::new(),
             since: None,
             sent: None,
-            paid: Mono::default(),
-            again: Mono::default(),
+            budget_used_until: Mono::default(),
+            retry_at: Mono::default(),
             failures: 0,
         }
     }
 
-    /// Who it is.
+    /// Returns the receiver's configuration.
     pub fn wants(&self) -> &Arc<Notify> {
         &self.wants
     }
 
-    /// Shows what is, and what happened since the last time. Gives what is to be delivered, if it is time.
+    /// Takes the current status and the events since the last call. Returns a message if one is due.
     pub fn look(&mut self, now: Now, status: &Status, events: &[Event]) -> Option<Message> {
-        self.notice(now, status, events);
+        self.record_happenings(now, status, events);
         if self.sent.is_some() {
             return None;
         }
@@ -121,29 +124,29 @@ impl Notices {
         }
         let since = *self.since.get_or_insert(now.mono);
         let share = Duration::from_secs(3600) / self.wants.per_hour.max(1);
-        let allowed = self.paid <= now.mono + share * (BURST - 1);
-        if now.mono.since(since) < GATHER || !allowed || now.mono < self.again {
+        let allowed = self.budget_used_until <= now.mono + share * (MAX_BURST_MESSAGES - 1);
+        if now.mono.since(since) < BATCH_DELAY || !allowed || now.mono < self.retry_at {
             return None;
         }
-        self.paid = self.paid.max(now.mono) + share;
+        self.budget_used_until = self.budget_used_until.max(now.mono) + share;
         self.sent = Some(message.clone());
         Some(message)
     }
 
-    /// Says whether the last message reached its receiver.
-    pub fn delivered(&mut self, now: Now, well: bool) {
+    /// Records whether the last message was delivered.
+    pub fn delivered(&mut self, now: Now, succeeded: bool) {
         let Some(message) = self.sent.take() else { return };
-        if !well {
-            let pause = FIRST_PAUSE * 2_u32.saturating_pow(self.failures.min(10));
-            self.again = now.mono + pause.min(LAST_PAUSE);
+        if !succeeded {
+            let pause = MIN_RETRY_DELAY * 2_u32.saturating_pow(self.failures.min(10));
+            self.retry_at = now.mono + pause.min(MAX_RETRY_DELAY);
             self.failures += 1;
             return;
         }
         self.failures = 0;
         self.since = None;
-        self.told.extend(message.alerts.into_iter().map(|alert| (key(&alert), alert)));
+        self.notified.extend(message.alerts.into_iter().map(|alert| (key(&alert), alert)));
         for alert in &message.over {
-            self.told.remove(&key(alert));
+            self.notified.remove(&key(alert));
         }
         self.happened.drain(..message.happened.len().min(self.happened.len()));
         self.more -= message.more;
@@ -153,13 +156,13 @@ impl Notices {
         self.wants.about.contains(&topic)
     }
 
-    /// Keeps what happened.
-    fn notice(&mut self, now: Now, status: &Status, events: &[Event]) {
+    /// Queues the fencing events and failovers that the receiver subscribes to.
+    fn record_happenings(&mut self, now: Now, status: &Status, events: &[Event]) {
         let mut found = Vec::new();
         for event in events.iter().filter(|event| matches!(event.event.as_str(), "fence" | "fence_failed")) {
-            let what = if event.event == "fence" { "powered off" } else { "could not be powered off" };
+            let result = if event.event == "fence" { "powered off" } else { "could not be powered off" };
             let comment = event.comment.as_deref().unwrap_or_default();
-            let text = format!("{what}: {comment}");
+            let text = format!("{result}: {comment}");
             found.push(Happening { topic: Topic::Fencing, object: event.object.clone(), text, at: event.at });
         }
         for group in &status.groups {
@@ -168,15 +171,15 @@ impl Notices {
             else {
                 continue;
             };
-            let was = self.places.insert(group.id.clone(), place.clone());
+            let was = self.last_hosts.insert(group.id.clone(), place.clone());
             if let Some(was) = was.filter(|was| was != place) {
-                let text = format!("runs on {place}, and was on {was} before");
+                let text = format!("moved from {was} to {place}");
                 let object = group.id.to_string();
                 found.push(Happening { topic: Topic::Failovers, object, text, at: now.wall.0 });
             }
         }
         for happening in found.into_iter().filter(|happening| self.wants.about.contains(&happening.topic)) {
-            if self.happened.len() < MOST {
+            if self.happened.len() < MAX_HAPPENINGS {
                 self.happened.push_back(happening);
             } else {
                 self.more += 1;
@@ -187,12 +190,12 @@ impl Notices {
     fn message(&self, status: &Status) -> Message {
         let mut present: BTreeMap<Key, &Alert> = BTreeMap::new();
         if self.wants_topic(Topic::Alerts) {
-            // The most urgent have the least severity in this order.
+            // `Critical` sorts before `Warning`, so `<=` means "at least as urgent".
             let urgent = status.alerts.iter().filter(|alert| alert.severity <= self.wants.severity);
             present.extend(urgent.map(|alert| (key(alert), alert)));
         }
-        let new = present.iter().filter(|(key, _)| !self.told.contains_key(*key));
-        let over = self.told.iter().filter(|(key, _)| !present.contains_key(*key));
+        let new = present.iter().filter(|(key, _)| !self.notified.contains_key(*key));
+        let over = self.notified.iter().filter(|(key, _)| !present.contains_key(*key));
         Message {
             cluster: status.cluster.clone(),
             alerts: new.map(|(_, alert)| (*alert).clone()).collect(),
@@ -259,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn an_outage_is_one_message_and_its_end_another() {
+    fn outage_and_recovery_are_one_message_each() {
         let mut notices = receiver(20);
         assert_eq!(notices.look(at(0), &status(&[], "oss1"), &[]), None);
         assert_eq!(notices.look(at(10), &status(&["silent for 8 s"], ""), &[]), None);
@@ -273,9 +276,9 @@ mod tests {
         };
         assert_eq!(notices.look(at(12), &status(&["silent for 10 s"], "oss2"), &[event]), None);
         let message = notices.look(at(15), &status(&["silent for 13 s"], "oss2"), &[]).expect("message");
-        let happened = vec!["powered off: off", "runs on oss2, and was on oss1 before"];
+        let happened = vec!["powered off: off", "moved from oss1 to oss2"];
         assert_eq!(texts(&message), (vec!["silent for 13 s"], happened));
-        // While it is on its way there is no other; once it arrived, only what is new.
+        // No second message is produced during a delivery. Afterwards, only changes are sent.
         assert_eq!(notices.look(at(30), &status(&["silent for 28 s"], "oss2"), &[]), None);
         notices.delivered(at(30), true);
         assert_eq!(notices.look(at(60), &status(&["silent for 58 s"], "oss2"), &[]), None);
@@ -285,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_over_at_once_is_not_told() {
+    fn short_lived_alert_is_not_sent() {
         let mut notices = receiver(20);
         for second in 0..60 {
             let alerts: &[&str] = if second % 4 == 0 { &["flickers"] } else { &[] };
@@ -294,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn what_did_not_arrive_is_told_again_less_and_less_often() {
+    fn failed_delivery_is_retried_with_backoff() {
         let mut notices = receiver(3600);
         let mut tried = Vec::new();
         for second in 0..3600 {
@@ -308,13 +311,13 @@ mod tests {
     }
 
     #[test]
-    fn an_hour_of_trouble_is_no_flood() {
+    fn messages_are_limited_per_hour() {
         let mut notices = receiver(20);
         let mut sent = 0;
         for second in 0..3600 {
             let place = if second / 10 % 2 == 0 { "oss1" } else { "oss2" };
             if let Some(message) = notices.look(at(second), &status(&[], place), &[]) {
-                assert!(message.happened.len() <= MOST);
+                assert!(message.happened.len() <= MAX_HAPPENINGS);
                 sent += 1;
                 notices.delivered(at(second), true);
             }

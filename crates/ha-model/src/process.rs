@@ -1,7 +1,9 @@
-//! Processes as resources, by the rules of Cluster::Init (`Cluster/Init/Process.pm`), which OpenMosix::HA uses.
+//! Processes as resources, following the rules of Cluster::Init (`Cluster/Init/Process.pm`), which
+//! OpenMosix::HA uses.
 //!
-//! A group of them is a chain: a root that runs the level `stop` when it is stopped, then the processes of the present level in
-//! their order. The agent has the resource agent for all of them built in; its parameters are a [`Task`].
+//! A process group is a chain of resources. Its root runs the commands of the `stop` level when it is
+//! stopped. The processes of the current level follow in order. The agent has a built-in resource agent for
+//! all of them, whose parameters encode a [`Task`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,23 +14,23 @@ use serde::{Deserialize, Serialize};
 use super::ids::{GroupId, ResourceId};
 use super::protocol::ResourceSpec;
 
-/// The kind of these resources.
+/// The resource kind of processes.
 pub const KIND: &str = "coordinatool/process";
-/// How long a process has after SIGINT before it gets SIGTERM, and after that before it gets SIGKILL.
+/// The time from SIGINT to SIGTERM, and the time from SIGTERM to SIGKILL.
 pub const GRACE: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(10)];
 
 /// How a process is run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// The next one waits for its end.
+    /// Run in the foreground: the next process starts after this one has exited.
     Wait,
-    /// In the background.
+    /// Run once in the background.
     Once,
-    /// In the background, and again whenever it ends.
+    /// Run in the background, and restart whenever it exits.
     Respawn,
-    /// As `Wait`, and its exit code counts.
+    /// Like `Wait`, but a non-zero exit code fails the test.
     Test,
-    /// Not at all.
+    /// Do not run.
     Off,
 }
 
@@ -52,33 +54,35 @@ impl std::str::FromStr for Mode {
     fn from_str(text: &str) -> Result<Self, String> {
         let found = Self::ALL.iter().find(|(word, _)| *word == text).map(|(_, mode)| *mode);
         found.ok_or_else(|| {
-            format!("{text:?} is not a mode; there are: {}", Self::ALL.map(|(word, _)| word).join(", "))
+            format!("unknown mode {text:?}; valid modes: {}", Self::ALL.map(|(word, _)| word).join(", "))
         })
     }
 }
 
-/// A command that is run to see whether a group can run on a host.
+/// A command that checks whether a group can run on a host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Check {
-    /// A line for `sh`.
+    /// A command line for `sh`.
     pub command: String,
-    /// Whether it must succeed.
+    /// Whether the command must succeed for the host to be eligible.
     pub counts: bool,
 }
 
-/// What a resource of this kind is.
+/// The role of a process resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Task {
-    /// A line for `sh`.
+    /// A process and its command line for `sh`.
     Process(Mode, String),
-    /// The root of a group, with the commands of the level `stop`.
+    /// The root of a group, with the commands of the `stop` level.
     Root(Vec<String>),
-    /// Never started: a look at it makes the checks, and runs the commands if they fail.
+    /// A resource that is never started. Probing it runs the checks, and then the cleanup commands if a check
+    /// fails.
     Eligibility(Vec<Check>, Vec<String>),
 }
 
 impl Task {
-    /// As a resource of a group. Its name is a parameter too: two may have the same command.
+    /// Encodes the task as a resource of `group`. The name is included as a parameter, so that two processes
+    /// with the same command have different identities.
     pub fn spec(&self, id: ResourceId, group: &GroupId) -> ResourceSpec {
         let own = match self {
             Self::Process(mode, command) => {
@@ -98,7 +102,7 @@ impl Task {
         }
     }
 
-    /// From the parameters that [`Self::spec`] has made.
+    /// Decodes the parameters that [`Self::spec`] produced.
     pub fn of(parameters: &BTreeMap<String, String>) -> Option<Self> {
         if let Some(mode) = parameters.get("mode") {
             return Some(Self::Process(mode.parse().ok()?, parameters.get("command")?.clone()));
@@ -111,25 +115,26 @@ impl Task {
     }
 }
 
-/// The group of a resource of this kind, which is also the name of its root.
+/// Returns the group of a process resource, which is also the name of the group's root.
 pub fn group_of(spec: &ResourceSpec) -> Option<&str> {
     spec.parameters.get("group").filter(|_| spec.kind == KIND).map(String::as_str)
 }
 
-/// The resource with whose stop the processes that a start has left are killed. A daemon that `wait` or `once` has put into the
-/// background must live until the level `stop` has had its turn.
+/// Returns the resource whose stop kills the processes that the start of `spec` left behind. Except in
+/// `respawn` mode this is the group's root, because a daemon started by `wait` or `once` must live until the
+/// `stop` level has run.
 pub fn owner(spec: &ResourceSpec) -> ResourceId {
     let respawns = spec.parameters.get("mode").is_some_and(|mode| mode == Mode::Respawn.word());
     group_of(spec).filter(|_| !respawns).map_or_else(|| spec.id.clone(), Into::into)
 }
 
-/// Whether this can name a process or a group of them: it names a file on the host.
+/// Returns whether `name` is valid for a process or a process group. It is used as a file name on the host.
 pub fn is_name(name: &str) -> bool {
     let fits = |letter: char| letter.is_alphanumeric() || "._-".contains(letter);
     (1..=200).contains(&name.len()) && !name.starts_with(['.', '-']) && name.chars().all(fits)
 }
 
-/// Slows down a process that ends again and again.
+/// Throttles a process that keeps exiting.
 #[derive(Debug, Default)]
 pub struct RespawnLimit {
     last: Option<Mono>,
@@ -137,7 +142,7 @@ pub struct RespawnLimit {
 }
 
 impl RespawnLimit {
-    /// How long to wait before one that has ended now is started again.
+    /// Records an exit at `now`, and returns how long to wait before the restart.
     pub fn pause(&mut self, now: Mono) -> Duration {
         let is_fast = self.last.replace(now).is_some_and(|last| now.since(last) < Duration::from_secs(1));
         self.fast = if is_fast { self.fast + 1 } else { self.fast.saturating_sub(1) };

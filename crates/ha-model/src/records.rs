@@ -1,35 +1,36 @@
-//! Lines of records on disk: a checksum (CRC-32, eight hexadecimal digits), a space, JSON, a newline.
+//! The on-disk format of records. Each line is a CRC-32 in eight hexadecimal digits, a space, JSON and a
+//! newline.
 //!
-//! A crash in the middle of an append leaves a torn last line, which is normal: what it held was never promised. A line that
-//! is damaged in the middle is told.
+//! A crash during an append leaves a torn last line. That is harmless, because its record was never
+//! acknowledged as durable. A damaged line anywhere else is reported.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// What a file of records holds.
+/// The result of reading a record file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Read<T> {
     /// The records that could be read, in order.
     pub records: Vec<T>,
-    /// Length of the file up to the end of the last good line, in bytes: what follows may be cut off.
+    /// The offset in bytes of the end of the last valid line. The file can be truncated there.
     pub good: u64,
     /// The last line is torn.
     pub torn: bool,
-    /// Which lines before the last are damaged, and how.
+    /// The line number and error of each damaged line, excluding a torn last line.
     pub damaged: Vec<String>,
 }
 
-/// A record as a line.
+/// Encodes a record as a line.
 ///
 /// # Errors
-/// When it cannot be written as JSON, which no record of ours is.
+/// Fails if the record cannot be serialized as JSON, which does not happen with this crate's record types.
 pub fn line<T: Serialize>(record: &T) -> Result<Vec<u8>, serde_json::Error> {
     let mut line = Vec::new();
     append(&mut line, record)?;
     Ok(line)
 }
 
-/// The same behind other lines, without a copy of what may be megabytes.
+/// Like [`line()`], but appends to `lines`. This avoids copying a record that can be megabytes long.
 pub(super) fn append<T: Serialize>(lines: &mut Vec<u8>, record: &T) -> Result<(), serde_json::Error> {
     let start = lines.len();
     lines.extend(b"00000000 ");
@@ -40,10 +41,10 @@ pub(super) fn append<T: Serialize>(lines: &mut Vec<u8>, record: &T) -> Result<()
     Ok(())
 }
 
-/// Reads what [`line()`] wrote.
+/// Decodes the lines written by [`line()`].
 pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Read<T> {
     let mut found = Read { records: Vec::new(), good: 0, torn: false, damaged: Vec::new() };
-    // A damaged line counts as torn as long as no good one follows it.
+    // An invalid line may be a torn append until a valid line follows it.
     let mut doubtful = Vec::new();
     let mut start = 0;
     for (number, text) in bytes.split_inclusive(|byte| *byte == b'\n').enumerate() {
@@ -58,7 +59,7 @@ pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Read<T> {
         }
     }
     found.torn = !doubtful.is_empty();
-    // A torn append has no newline at its end, and there is only one.
+    // A crash tears at most one line, and that line has no newline. Anything else is damage.
     if doubtful.len() > 1 || bytes.ends_with(b"\n") {
         found.damaged.append(&mut doubtful);
     }
@@ -66,15 +67,15 @@ pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Read<T> {
 }
 
 fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, String> {
-    let text = text.strip_suffix(b"\n").ok_or("no newline at its end")?;
-    let (sum, rest) = text.split_at_checked(8).ok_or("too short")?;
-    let json = rest.strip_prefix(b" ").ok_or("no space after the checksum")?;
+    let text = text.strip_suffix(b"\n").ok_or("missing newline")?;
+    let (sum, rest) = text.split_at_checked(8).ok_or("line is too short")?;
+    let json = rest.strip_prefix(b" ").ok_or("missing space after the checksum")?;
     let sum = std::str::from_utf8(sum)
         .ok()
         .and_then(|sum| u32::from_str_radix(sum, 16).ok())
-        .ok_or("no checksum")?;
+        .ok_or("missing checksum")?;
     if sum != crc32fast::hash(json) {
-        return Err("wrong checksum".to_owned());
+        return Err("checksum mismatch".to_owned());
     }
     serde_json::from_slice(json).map_err(|error| error.to_string())
 }
@@ -88,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn records_come_back() {
+    fn records_round_trip() {
         let read = read::<String>(&file());
         assert_eq!(read.records, ["one", "two", "three"]);
         assert_eq!((read.good, read.torn, read.damaged.len()), (file().len() as u64, false, 0));
@@ -96,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_loses_the_torn_line_only() {
+    fn truncation_loses_only_the_torn_line() {
         let whole = file();
         for cut in 0..whole.len() {
             let lines = whole[..cut].iter().filter(|byte| **byte == b'\n').count();
@@ -116,7 +117,7 @@ mod tests {
                 bytes[at] ^= 1 << bit;
                 let read = read::<String>(&bytes);
                 let right = ["one", "two", "three"];
-                // The case of the checksum's digits is all that may differ unnoticed.
+                // Only a change in the case of a checksum digit can go undetected.
                 let same = bytes[at].eq_ignore_ascii_case(&whole[at]);
                 assert!(read.records.iter().all(|record| right.contains(&record.as_str())));
                 assert!(same || read.torn || !read.damaged.is_empty(), "byte {at} bit {bit}");

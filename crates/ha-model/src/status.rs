@@ -1,4 +1,4 @@
-//! What the engine shows: made for the API, the command line and the web page alike.
+//! The status that the HA engine reports to the API, the command line and the web UI.
 
 use std::collections::BTreeMap;
 
@@ -10,244 +10,226 @@ use super::ids::{CommandId, Epoch, GroupId, HostId, ResourceId};
 use super::ocf::Recovery;
 use super::protocol::Isolation;
 
-/// Everything at one moment. Wall-clock times are nanoseconds since the epoch.
+/// A snapshot of the cluster. Wall-clock times are nanoseconds since the Unix epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
     /// Name of the cluster.
     pub cluster: String,
-    /// Whether it acts or only observes.
+    /// True if the manager acts on resources, false if it only observes.
     pub managed: bool,
     /// The manager's epoch.
     pub epoch: Epoch,
-    /// Another manager has taken over: this one only observes.
+    /// Another manager has taken over, and this manager only observes.
     pub superseded: bool,
-    /// Maintenance of the whole cluster ends then.
+    /// The end of the cluster-wide maintenance, if one is active.
     pub maintenance_until: Option<i64>,
-    /// In the order of the configuration.
+    /// In configuration order.
     pub hosts: Vec<HostStatus>,
-    /// In the order of the configuration.
+    /// In configuration order.
     pub groups: Vec<GroupStatus>,
-    /// What needs an operator, most urgent first.
+    /// Problems that need an operator, most urgent first.
     pub alerts: Vec<Alert>,
-    /// Commands that go on or ended lately, newest first.
+    /// Running and recently finished commands, newest first.
     pub commands: Vec<CommandStatus>,
-    /// With etcd: all managers that run, the leader first.
+    /// With etcd, all running managers, starting with the leader.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub managers: Vec<ManagerStatus>,
 }
 
-/// One of several managers.
+/// The status of one manager in a cluster with several.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManagerStatus {
-    /// The name of its machine.
+    /// The name of the manager's machine.
     pub host: String,
-    /// Where others reach its API.
+    /// The address of the manager's API.
     pub address: Option<String>,
-    /// It leads; else it is a standby.
+    /// True for the leader, false for a standby.
     pub leads: bool,
 }
 
-/// A host.
+/// The status of a host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostStatus {
-    /// Its name.
     pub id: HostId,
-    /// `address:port` of its agent.
+    /// `address:port` of the host's agent.
     pub address: String,
-    /// How it looks from here.
     pub state: HostState,
-    /// Why it is in that state, and since when.
+    /// A description of why the host is in `state`, and since when.
     pub detail: String,
-    /// Since when it is in that state.
+    /// When the host entered `state`.
     pub since: i64,
-    /// It may run groups (not deactivated).
+    /// The host may run groups: it is not deactivated.
     pub active: bool,
-    /// It was fenced and not reset since.
+    /// The host was fenced and has not been reset since.
     pub fenced: bool,
-    /// What its fence devices said last, and when.
+    /// The last power state that the host's fence devices reported.
     pub power: Option<PowerStatus>,
-    /// Maintenance ends then.
+    /// The end of the host's maintenance, if one is active.
     pub maintenance_until: Option<i64>,
-    /// Version of its agent.
     pub agent_version: Option<String>,
-    /// How its agent keeps operations apart.
+    /// How the agent tracks the processes of operations.
     pub isolation: Option<Isolation>,
-    /// Whether it can be fenced, in words: devices, or why not.
+    /// The host's fence devices, or the reason why it cannot be fenced.
     pub fencing: String,
-    /// Whether a hardware watchdog resets it when it is cut off.
+    /// Whether a hardware watchdog resets the host when it loses contact with the manager.
     pub self_protected: bool,
 }
 
-/// How a host looks.
+/// The state of a host, as the manager sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
 #[serde(rename_all = "snake_case")]
 pub enum HostState {
-    /// This manager has not seen it yet.
+    /// This manager has not reached the host yet.
     #[default]
     Unseen,
-    /// Sealed, and its heartbeats arrive.
+    /// The manager's epoch is registered with the agent, and heartbeats arrive.
     Connected,
-    /// Silent, but not for long.
+    /// Heartbeats are missing, but the detection time has not passed yet.
     Suspect,
-    /// Its agent is gone, its kernel answers: in its grace.
+    /// The agent is down, but the kernel responds and the grace period has not expired.
     AgentDown,
-    /// Lost: it may be fenced.
+    /// The host is unresponsive and may be fenced.
     Lost,
-    /// Being powered off.
+    /// The host is being powered off.
     Fencing,
-    /// Its fence device says that it is off.
+    /// A fence device reports that the host is off.
     Off,
-    /// Reached, but it must not be used: see the detail.
+    /// The host is reachable but must not be used. [`HostStatus::detail`] has the reason.
     Refused,
 }
 
-/// What fence devices said.
+/// A power state reported by fence devices.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PowerStatus {
-    /// `on`, `off`, or an error.
+    /// `on`, `off`, or an error message.
     pub said: String,
-    /// When.
+    /// The time of the report.
     pub at: i64,
 }
 
-/// A group.
+/// The status of a resource group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupStatus {
-    /// Its name.
     pub id: GroupId,
-    /// Whether it is managed.
+    /// Whether the manager acts on this group.
     pub managed: bool,
-    /// Where it stands.
     pub phase: Phase,
-    /// What it waits for, or why it is frozen or failed, in words with the command that helps. Empty: nothing.
+    /// Reasons why the group is waiting, frozen or failed, each with the command that fixes it.
     pub waits_for: Vec<String>,
-    /// Where it belongs. One with `hosts` is at home wherever it is.
+    /// The home host. For a group with `hosts`, this is its current host.
     pub home: HostId,
-    /// Where else it may run.
+    /// The other hosts on which the group may run.
     pub failover: Vec<HostId>,
-    /// Where it is, if anything of it runs.
+    /// The current host, if any resource of the group is running.
     pub location: Option<HostId>,
-    /// An operator stopped it.
     pub stopped_by_operator: bool,
-    /// Maintenance ends then.
+    /// The end of the group's maintenance, if one is active.
     pub maintenance_until: Option<i64>,
-    /// Its resources: each parent before its children.
+    /// The group's resources, each parent before its children.
     pub resources: Vec<ResourceStatus>,
-    /// For a group with `hosts`, `test`, `processes` or a tie to another.
+    /// Set for a group with `hosts`, `test`, `processes`, `apart_from` or `together_with`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub init: Option<InitStatus>,
 }
 
-/// Where a group stands with its levels and tests.
+/// The run level and the eligibility tests of a group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InitStatus {
-    /// The level that it is to run in, if it has processes.
+    /// The configured level, if the group has processes.
     pub level: Option<String>,
-    /// Where it is, or is about to be started.
+    /// The host on which the group is running or about to start.
     pub planned: Option<HostId>,
-    /// Its test runs there.
+    /// The group's test is running on the planned host.
     pub testing: bool,
-    /// Hosts where its test fails, and why.
+    /// Hosts on which the group's test failed, with the reasons.
     pub passed_over: BTreeMap<HostId, String>,
 }
 
-/// Phases of a group.
+/// The life-cycle phase of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
-    /// Nobody knows where it runs.
+    /// The group's location is unknown.
     Unknown,
-    /// It runs nowhere.
+    /// The group is not running on any host.
     Stopped,
-    /// A host was chosen, proofs are being gathered.
+    /// A host was chosen, and the manager is collecting proof that the group is inactive elsewhere.
     Planned,
-    /// Being started.
     Starting,
-    /// All of it runs.
+    /// All resources are running.
     Running,
-    /// A part of it runs, and it is not for the manager to change that.
+    /// Some resources are running, and the manager is not allowed to change that.
     Partial,
-    /// Being stopped.
     Stopping,
-    /// It failed, and is left alone until cleared.
+    /// The group has failed, and is not restarted until an operator clears its failures.
     Failed,
-    /// In doubt, so nothing is done.
+    /// The group may be active on several hosts, so the manager does not act on it.
     Frozen,
 }
 
-/// A resource.
+/// The status of a resource.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResourceStatus {
-    /// Its name.
     pub id: ResourceId,
-    /// `provider/type`.
+    /// The resource agent, as `provider/type`.
     pub kind: String,
-    /// Its parameters.
     pub parameters: BTreeMap<String, String>,
-    /// The resource it depends on.
+    /// The resource that this one depends on.
     pub parent: Option<ResourceId>,
-    /// How deep it is in the tree; the root is 0.
+    /// The depth in the group's tree; the root has 0.
     pub depth: usize,
-    /// What is known of it on each candidate host.
+    /// The known state on each host where the resource may be active.
     pub on: BTreeMap<HostId, Seen>,
-    /// Failures that still count.
+    /// Failures that have not expired or been cleared.
     pub failures: Vec<Failure>,
-    /// An operator stopped it.
     pub stopped_by_operator: bool,
 }
 
-/// What is known of a resource on a host.
+/// The known state of a resource on one host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seen {
-    /// What.
     pub state: SeenState,
-    /// The reason that its agent gave, or why nothing is known.
+    /// The resource agent's explanation, or the reason why the state is unknown.
     pub comment: Option<String>,
-    /// Since when.
+    /// When the resource entered `state`.
     pub since: i64,
 }
 
-/// States of a resource on a host.
+/// The state of a resource on one host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SeenState {
-    /// It runs.
     Running,
-    /// It runs, but its agent warns.
+    /// Running, but the resource agent reports a problem.
     Degraded,
-    /// It is being started.
     Starting,
-    /// It is being stopped.
     Stopping,
-    /// It is stopped.
     Stopped,
-    /// Its agent reports an error; it may be active.
+    /// The resource agent reports an error. The resource may be active.
     Error,
-    /// Nobody knows.
     Unknown,
 }
 
 /// A failure of a resource.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    /// When.
     pub at: i64,
-    /// Where.
     pub host: HostId,
     /// `start`, `stop` or `monitor`.
     pub action: String,
-    /// What happened.
+    /// A description of the failure.
     pub what: String,
-    /// What that means for this host and others.
+    /// Whether to retry on this host, on another host, or not at all.
     #[serde(default = "soft")]
     pub recovery: Recovery,
-    /// Nanoseconds since `at` that do not count for its age: no manager ran, or the clock was set.
+    /// Nanoseconds since `at` that do not count toward the failure's age, because no manager was running or
+    /// the clock was set.
     #[serde(default)]
     pub shift: i64,
 }
 
 impl Failure {
-    /// When it happened, as far as its window is concerned.
+    /// Returns the time from which the failure's age is measured for the failure window.
     pub fn counts_from(&self) -> i64 {
         self.at.saturating_add(self.shift)
     }
@@ -257,18 +239,17 @@ fn soft() -> Recovery {
     Recovery::Soft
 }
 
-/// Something that needs an operator.
+/// A problem that needs an operator.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Alert {
-    /// How urgent: `critical` or `warning`.
     pub severity: Severity,
-    /// A host, group or resource, or the cluster.
+    /// The affected host, group or resource, or the cluster.
     pub object: String,
-    /// What is wrong.
+    /// A description of the problem.
     pub text: String,
-    /// The exact command that helps, if one does.
+    /// The command line that fixes the problem, if there is one.
     pub command: Option<String>,
-    /// Since when.
+    /// When the problem began.
     pub since: i64,
     /// The cause, for programs. This is the last field, so that alerts sort by severity, object and text.
     #[serde(default)]
@@ -276,7 +257,7 @@ pub struct Alert {
 }
 
 impl Alert {
-    /// An alert with the severity of its kind, and without a command.
+    /// Creates an alert with the severity of its kind and no command.
     pub fn new(kind: AlertKind, object: &str, text: impl Into<String>, since: i64) -> Self {
         Self {
             severity: kind.severity(),
@@ -288,7 +269,7 @@ impl Alert {
         }
     }
 
-    /// Sets the command that helps.
+    /// Sets the command line that fixes the problem.
     #[must_use]
     pub fn with_command(self, command: impl Into<Option<String>>) -> Self {
         Self { command: command.into(), ..self }
@@ -299,25 +280,23 @@ impl Alert {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
-    /// Something is down or in doubt.
+    /// A service is down, or its state is unknown.
     Critical,
-    /// Something will hurt later.
+    /// A problem that may cause an outage later.
     Warning,
 }
 
-/// A command of an operator.
+/// The status of an operator's command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommandStatus {
-    /// Its number.
     pub id: CommandId,
-    /// What, in words.
+    /// A description of the command.
     pub what: String,
-    /// Who gave it.
+    /// The operator who gave the command.
     pub by: String,
-    /// Why.
+    /// The reason that the operator gave.
     pub reason: Option<String>,
-    /// When it was given.
+    /// When the command was given.
     pub at: i64,
-    /// How far it is.
     pub progress: Progress,
 }

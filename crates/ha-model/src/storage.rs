@@ -1,26 +1,30 @@
-//! Which storage the parameters of a resource name. That is what a resource is, whatever its name and its other parameters:
-//! it must never be in use on two servers.
+//! Derives from a resource's parameters which storage it uses. The storage identifies the resource regardless
+//! of its name and other parameters, and must never be in use on two servers.
 
 use std::collections::BTreeMap;
 
 use super::protocol::ResourceSpec;
 
-/// Parameters that name a device in any agent: `lustre/Lustre` and `site/...` (`target`), LLNL's `lustre` (`dataset`),
-/// `heartbeat/Filesystem` (`device`).
-const DEVICES: [&str; 3] = ["target", "dataset", "device"];
-/// What names a part of a `pool`, as `name` in `ceph/rbd`: then the pool alone is not what is used.
-const PARTS: [&str; 3] = ["name", "image", "volume"];
-/// Agents of resource-agents 4.12 that use a device together with others, or call something else so.
-const SHARING: [&str; 3] = ["heartbeat/sfex", "heartbeat/ICP", "heartbeat/symlink"];
-/// File systems of other machines, which any number of hosts may mount (`CLUSTERSAFE` in `heartbeat/Filesystem` 4.12).
-const REMOTE: [&str; 9] = ["nfs", "nfs4", "efs", "smbfs", "cifs", "glusterfs", "ceph", "cvfs", "lustre"];
+/// Parameters that name a device in any resource agent: `lustre/Lustre` and `site/...` (`target`), LLNL's
+/// `lustre` (`dataset`), `heartbeat/Filesystem` (`device`).
+const DEVICE_PARAMETERS: [&str; 3] = ["target", "dataset", "device"];
+/// Parameters that select a part of a `pool`, such as `name` in `ceph/rbd`. A resource with one of them does
+/// not use the whole pool.
+const POOL_PART_PARAMETERS: [&str; 3] = ["name", "image", "volume"];
+/// Resource agents (resource-agents 4.12) that share their device with other resources, or whose `device` or
+/// `target` is not storage.
+const SHARED_DEVICE_KINDS: [&str; 3] = ["heartbeat/sfex", "heartbeat/ICP", "heartbeat/symlink"];
+/// Network file systems, which any number of hosts may mount (`CLUSTERSAFE` in `heartbeat/Filesystem` 4.12).
+const NETWORK_FILE_SYSTEMS: [&str; 9] =
+    ["nfs", "nfs4", "efs", "smbfs", "cifs", "glusterfs", "ceph", "cvfs", "lustre"];
 
-/// The device that a resource uses: a block device (`/dev/mapper/ost0`, `UUID=...`) or a ZFS dataset (`tank/ost0`).
+/// Returns the device that a resource uses: a block device (`/dev/mapper/ost0`, `UUID=...`) or a ZFS dataset
+/// (`tank/ost0`).
 pub fn device(spec: &ResourceSpec) -> Option<&str> {
     device_parameter(&spec.kind, &spec.parameters).map(|(_, value)| value)
 }
 
-/// Where a resource mounts its device.
+/// Returns the directory on which a resource mounts its device.
 pub fn mountpoint(spec: &ResourceSpec) -> Option<&str> {
     ["mountpoint", "directory"]
         .iter()
@@ -28,34 +32,35 @@ pub fn mountpoint(spec: &ResourceSpec) -> Option<&str> {
         .map(|path| path.trim_end_matches('/'))
 }
 
-/// The ZFS pool that a resource imports.
+/// Returns the ZFS pool that a resource imports.
 pub fn pool(spec: &ResourceSpec) -> Option<&str> {
     pool_parameter(&spec.parameters)
 }
 
-/// Whether a resource is a file system of another machine, which may be mounted on many hosts.
+/// Returns whether a resource mounts a network file system, which many hosts may do at the same time.
 pub fn is_remote(spec: &ResourceSpec) -> bool {
     let parameters = &spec.parameters;
-    let kind = parameters.get("fstype").is_some_and(|kind| REMOTE.contains(&kind.trim()));
-    // A Lustre target has a device, a client has `NID:/FSNAME`.
-    let named = DEVICES.iter().filter_map(|name| parameters.get(*name)).any(|value| names_server(value));
+    let kind = parameters.get("fstype").is_some_and(|kind| NETWORK_FILE_SYSTEMS.contains(&kind.trim()));
+    // A Lustre target mounts a device, whereas a client mounts `NID:/FSNAME`.
+    let named =
+        DEVICE_PARAMETERS.iter().filter_map(|name| parameters.get(*name)).any(|value| names_server(value));
     let local = device(spec).is_some_and(|device| device.starts_with("/dev/"));
     spec.kind != "lustre/Lustre" && !local && (kind || named)
 }
 
-/// Whether a resource mounts a target of Lustre.
+/// Returns whether a resource mounts a Lustre target.
 pub fn is_target(spec: &ResourceSpec) -> bool {
     let mounts = spec.parameters.get("fstype").is_some_and(|kind| kind.trim() == "lustre");
     (mounts || spec.kind.to_ascii_lowercase().ends_with("/lustre")) && !is_remote(spec)
 }
 
-/// Whether resources of this kind use their device together with other resources.
+/// Returns whether resources of this kind share their device with other resources.
 pub(super) fn is_used_jointly(kind: &str) -> bool {
-    SHARING.contains(&kind)
+    SHARED_DEVICE_KINDS.contains(&kind)
 }
 
-/// Names of the parameters that say which storage a resource uses. Empty: they do not say it.
-pub(super) fn naming(kind: &str, parameters: &BTreeMap<String, String>) -> Vec<&'static str> {
+/// Returns the names of the parameters that identify a resource's storage. The list is empty if none does.
+pub(super) fn identifying_parameters(kind: &str, parameters: &BTreeMap<String, String>) -> Vec<&'static str> {
     let device = device_parameter(kind, parameters).map(|(name, _)| name);
     device.into_iter().chain(pool_parameter(parameters).map(|_| "pool")).collect()
 }
@@ -67,7 +72,7 @@ fn device_parameter<'a>(
     if is_used_jointly(kind) {
         return None;
     }
-    DEVICES.iter().find_map(|name| {
+    DEVICE_PARAMETERS.iter().find_map(|name| {
         let value = parameters.get(*name)?.trim().trim_end_matches('/');
         let fits = if *name == "dataset" { !value.is_empty() } else { is_device(value) };
         fits.then_some((*name, value))
@@ -75,11 +80,12 @@ fn device_parameter<'a>(
 }
 
 fn pool_parameter(parameters: &BTreeMap<String, String>) -> Option<&str> {
-    let whole = !PARTS.iter().any(|part| parameters.contains_key(*part));
+    let whole = !POOL_PART_PARAMETERS.iter().any(|part| parameters.contains_key(*part));
     parameters.get("pool").map(|pool| pool.trim()).filter(|pool| whole && !pool.is_empty())
 }
 
-/// `/dev/sda`, `UUID=...`, `-L ost0`, `tank/ost0`; not `eth0`, `/srv/www`, `iqn...` or `server:/home`.
+/// Accepts `/dev/sda`, `UUID=...`, `-L ost0` and `tank/ost0`. Rejects `eth0`, `/srv/www`, `iqn...` and
+/// `server:/home`.
 fn is_device(value: &str) -> bool {
     let tagged = ["UUID=", "LABEL=", "PARTUUID=", "PARTLABEL=", "-U", "-L"];
     let dataset = || {
@@ -93,7 +99,7 @@ fn is_device(value: &str) -> bool {
         || (!names_server(value) && dataset())
 }
 
-/// `server:/home`, `10.1.0.1@tcp:/lustre`, `//server/share`, `http://...`.
+/// Matches remote sources: `server:/home`, `10.1.0.1@tcp:/lustre`, `//server/share`, `http://...`.
 fn names_server(value: &str) -> bool {
     value.starts_with("//") || value.contains(":/")
 }
@@ -112,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn what_parameters_name() {
+    fn storage_is_derived_from_parameters() {
         let check = |kind, parameters, named: (Option<&str>, Option<&str>, bool)| {
             let spec = spec(kind, parameters);
             assert_eq!((device(&spec), pool(&spec), is_remote(&spec)), named, "{kind} {parameters}");

@@ -1,39 +1,40 @@
-//! What can only be seen when the whole configuration is there.
+//! Checks that need the complete configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::model::{Config, FenceLevel, Resource};
-use super::read::{At, Reader, show};
+use super::read::{Location, Reader, format_duration};
 use super::{fencing, on_server};
 use crate::ids::{HostId, Identity, ResourceId, StorageName};
 
-/// Where resources and hosts are written.
-pub(super) struct Places {
-    pub hosts: BTreeMap<HostId, At>,
-    pub resources: BTreeMap<ResourceId, At>,
-    /// Resources that are written as targets of file systems.
+/// The source locations of hosts and resources.
+pub(super) struct Locations {
+    pub hosts: BTreeMap<HostId, Location>,
+    pub resources: BTreeMap<ResourceId, Location>,
+    /// Resources that were generated from the targets of file systems.
     pub derived: BTreeSet<ResourceId>,
 }
 
-impl Places {
-    /// Of the resource that is written `at`: its `parameters`, or the key that a target has for one of them.
-    fn parameter(&self, id: &ResourceId, at: &At, of_target: &str) -> At {
+impl Locations {
+    /// Returns the location of a resource's `parameters`. For a resource generated from a target, returns
+    /// that of the target's key `of_target`.
+    fn parameter(&self, id: &ResourceId, at: &Location, of_target: &str) -> Location {
         at.key(if self.derived.contains(id) { of_target } else { "parameters" })
     }
 }
 
-/// Kinds that need their device for themselves.
+/// Resource kinds that need exclusive use of their device.
 const EXCLUSIVE_KINDS: [&str; 3] = ["lustre/Lustre", "heartbeat/Filesystem", "heartbeat/Raid1"];
-/// Parameters that name a directory that something is mounted on.
+/// The parameter that holds the mount point, by resource kind.
 const MOUNT_POINTS: &[(&str, &str)] =
     &[("lustre/Lustre", "mountpoint"), ("heartbeat/Filesystem", "directory")];
 
-/// Looks at everything together.
-pub(super) fn check(reader: &mut Reader, config: &Config, places: &Places) {
-    unfenced(reader, config, places);
-    leases(reader, config, places);
-    twins(reader, config, places);
-    mount_points(reader, config, places);
+/// Runs all checks that involve several parts of the configuration.
+pub(super) fn check(reader: &mut Reader, config: &Config, places: &Locations) {
+    check_fencing(reader, config, places);
+    check_leases(reader, config, places);
+    check_duplicate_resources(reader, config, places);
+    check_mount_points(reader, config, places);
     pools(reader, config, places);
 }
 
@@ -42,8 +43,9 @@ fn parameter<'a>(resource: &'a Resource, known: &[(&str, &str)]) -> Option<&'a s
     on_server::parameter(resource, name)
 }
 
-/// Hosts whose groups could move if only the host could be proven off.
-fn unfenced(reader: &mut Reader, config: &Config, places: &Places) {
+/// Warns about hosts whose groups have failover hosts but cannot fail over, because the host cannot be proven
+/// off.
+fn check_fencing(reader: &mut Reader, config: &Config, places: &Locations) {
     let mut movable: BTreeMap<&HostId, &str> = BTreeMap::new();
     for group in config.groups.values().filter(|group| !group.failover.is_empty()) {
         for host in group.hosts() {
@@ -53,58 +55,67 @@ fn unfenced(reader: &mut Reader, config: &Config, places: &Places) {
     for (id, group) in movable {
         let (Some(host), Some(at)) = (config.hosts.get(id), places.hosts.get(id)) else { continue };
         let devices = || host.fencing.iter().flat_map(|level| &level.devices);
-        for (agent, why) in fencing::WEAK {
+        for (agent, why) in fencing::AGENT_WARNINGS {
             if devices().any(|device| device.agent == *agent) {
                 reader.warn(&at.key("fencing"), format!("{agent} {why}"), None);
             }
         }
-        let blind = |level: &FenceLevel| level.devices.iter().all(|device| fencing::is_blind(&device.agent));
-        if !host.fencing.is_empty() && host.fencing.iter().all(blind) && host.self_protection.is_none() {
-            let message = format!("none of the fence devices of host {id} can say that it is off");
-            let hint = "add a level with a device that switches its power, as fence_ipmilan".to_owned();
+        let cannot_confirm_off = |level: &FenceLevel| {
+            level.devices.iter().all(|device| fencing::has_no_status_action(&device.agent))
+        };
+        if !host.fencing.is_empty()
+            && host.fencing.iter().all(cannot_confirm_off)
+            && host.self_protection.is_none()
+        {
+            let message = format!("no fence device of host {id} can confirm that the host is off");
+            let hint =
+                "add a fencing level with a device that switches the power, such as fence_ipmilan".to_owned();
             reader.warn(&at.key("fencing"), message, hint);
         }
         if host.fencing.is_empty() && host.self_protection.is_none() {
             let message = format!(
-                "host {id} cannot be fenced: if it fails while it runs group {group}, nothing takes over before \
-                 an operator has confirmed that it is off"
+                "host {id} cannot be fenced: if it fails while running group {group}, the group \
+                     does not fail over until an operator confirms that the host is off"
             );
-            reader.warn(at, message, "add `fencing`".to_owned());
+            reader.warn(at, message, "add `fencing` to the host".to_owned());
         }
     }
 }
 
-fn leases(reader: &mut Reader, config: &Config, places: &Places) {
+fn check_leases(reader: &mut Reader, config: &Config, places: &Locations) {
     let settings = &config.settings;
     for (id, host) in &config.hosts {
         let (Some(lease), Some(at)) = (host.self_protection, places.hosts.get(id)) else { continue };
         let at = at.key("self_protection");
         if lease <= settings.heartbeat_interval * 2 {
             let message = format!(
-                "host {id} would reset itself when two heartbeats ({} each) are late",
-                show(settings.heartbeat_interval)
+                "self_protection is too short: host {id} would reset itself when only two \
+                     heartbeats (one every {}) are late",
+                format_duration(settings.heartbeat_interval)
             );
-            let hint = format!("more than {} is needed", show(settings.heartbeat_interval * 2));
+            let hint = format!("set it to more than {}", format_duration(settings.heartbeat_interval * 2));
             reader.error_with_hint(&at, message, hint);
         } else if lease < settings.detection_time {
             let message = format!(
-                "host {id} resets itself after {}, before it counts as lost ({})",
-                show(lease),
-                show(settings.detection_time)
+                "host {id} resets itself after {} without contact, before the manager considers it \
+                     lost (detection_time {})",
+                format_duration(lease),
+                format_duration(settings.detection_time)
             );
-            let hint = "a short disturbance of the network then costs a reboot".to_owned();
+            let hint = "a short network outage would cause a reboot".to_owned();
             reader.warn(&at, message, hint);
         }
     }
 }
 
-/// Two resources that are one. A host-local name, such as a pool's, means two devices if the resources share no host.
-fn twins(reader: &mut Reader, config: &Config, places: &Places) {
+/// Reports resources that are the same device. A host-local name, such as a pool name, refers to two devices
+/// if the resources have no host in common.
+fn check_duplicate_resources(reader: &mut Reader, config: &Config, places: &Locations) {
     let mut by_identity: BTreeMap<&Identity, Vec<&Resource>> = BTreeMap::new();
     let mut by_storage: BTreeMap<StorageName, Vec<&Resource>> = BTreeMap::new();
     let mut reused = Vec::new();
-    // In the order of the file, so that the second one is told.
-    let mut order: Vec<(&At, &ResourceId)> = places.resources.iter().map(|(id, at)| (at, id)).collect();
+    // Iterate in file order, so that the error points to the second definition.
+    let mut order: Vec<(&Location, &ResourceId)> = places.resources.iter().map(|(id, at)| (at, id)).collect();
     order.sort();
     for (at, id) in order {
         let Some(resource) = config.resources.get(id) else { continue };
@@ -122,25 +133,30 @@ fn twins(reader: &mut Reader, config: &Config, places: &Places) {
         if let Some(other) = same {
             let other = &other.spec.id;
             let line = places.resources.get(other).map(|first| reader.line(first, at)).unwrap_or_default();
-            let what = storage.as_ref().map_or("kind and the same parameters".to_owned(), |name| {
-                format!("device {}", name.as_written())
-            });
-            let message = format!("resource {id} is the same {what} as {other} in {line}");
+            let shared = storage
+                .as_ref()
+                .map_or("kind and parameters".to_owned(), |name| format!("device {}", name.as_written()));
+            let message = format!("resource {id} has the same {shared} as {other} in {line}");
             let hint = if is_local {
-                "one device belongs to one resource; a name may repeat only in groups without a common host"
+                "a device can belong to only one resource; a device name may repeat only in groups \
+                     that have no host in common"
             } else {
-                "one device belongs to one resource; parameters must tell two apart"
+                "a device can belong to only one resource; remove the duplicate or correct its \
+                     parameters"
             };
             reader.error_with_hint(&place, message, hint.to_owned());
             continue;
         }
         by_identity.entry(&resource.identity).or_default().push(resource);
         let Some(name) = &storage else { continue };
-        // A lock or a check of the device, perhaps: then it belongs into the group.
+        // This may be a lock or a health check of the device. Such a resource belongs in the same group.
         if let Some(other) = users().find(|other| other.group != resource.group && !is_apart(other)) {
             let other = &other.spec.id;
-            let message =
-                format!("{id} uses {} like {other}, and they may be on different hosts", name.as_written());
+            let message = format!(
+                "{id} and {other} both use {}, but are in different groups and may run on \
+                     different hosts",
+                name.as_written()
+            );
             reader.warn(&place, message, None);
         }
         if let Some(other) = users().find(|other| is_apart(other)) {
@@ -148,11 +164,11 @@ fn twins(reader: &mut Reader, config: &Config, places: &Places) {
         }
         by_storage.entry(name.clone()).or_default().push(resource);
     }
-    // One warning for all: a site that names its pools alike does so on every pair.
+    // Emit a single warning, because a site that reuses pool names usually does so on every failover pair.
     if let Some((place, first)) = reused.first() {
         let more = match reused.len() - 1 {
             0 => String::new(),
-            more => format!(" (resources with a repeated name: {more} more)"),
+            more => format!(" ({more} more resources have a repeated name)"),
         };
         let message =
             format!("{first}; they have no host in common, so they count as different devices{more}");
@@ -161,20 +177,22 @@ fn twins(reader: &mut Reader, config: &Config, places: &Places) {
     }
 }
 
-/// Two file systems on one directory of one host.
-fn mount_points(reader: &mut Reader, config: &Config, places: &Places) {
+/// Warns if two resources can be mounted on the same directory of the same host.
+fn check_mount_points(reader: &mut Reader, config: &Config, places: &Locations) {
     let mut used: BTreeMap<(&HostId, &str), &ResourceId> = BTreeMap::new();
-    let mut told: BTreeSet<&ResourceId> = BTreeSet::new();
+    let mut reported: BTreeSet<&ResourceId> = BTreeSet::new();
     for group in config.groups.values() {
         for id in &group.members {
             let Some(resource) = config.resources.get(id) else { continue };
             let Some(directory) = parameter(resource, MOUNT_POINTS) else { continue };
             for host in group.hosts() {
                 let other = *used.entry((host, directory)).or_insert(id);
-                if other != id && told.insert(id) {
+                if other != id && reported.insert(id) {
                     let Some(at) = places.resources.get(id) else { continue };
-                    let message =
-                        format!("{id} is mounted on {directory} like {other}, and both may be on {host}");
+                    let message = format!(
+                        "{id} and {other} have the same mount point {directory}, and both may run \
+                             on {host}"
+                    );
                     reader.warn(&places.parameter(id, at, "mountpoint"), message, None);
                 }
             }
@@ -182,8 +200,8 @@ fn mount_points(reader: &mut Reader, config: &Config, places: &Places) {
     }
 }
 
-/// Datasets that are mounted by a resource which does not wait for their pool.
-fn pools(reader: &mut Reader, config: &Config, places: &Places) {
+/// Warns about a resource that mounts a ZFS dataset but does not depend on the resource of its pool.
+fn pools(reader: &mut Reader, config: &Config, places: &Locations) {
     let mut pools: BTreeMap<&str, Vec<&Resource>> = BTreeMap::new();
     for resource in config.resources.values().filter(|resource| resource.spec.kind == "heartbeat/ZFS") {
         if let Some(pool) = resource.spec.parameters.get("pool") {
@@ -198,7 +216,7 @@ fn pools(reader: &mut Reader, config: &Config, places: &Places) {
             continue;
         };
         let Some(named) = target.split('/').next().and_then(|pool| pools.get(pool)) else { continue };
-        // Other pairs may have a pool of this name too.
+        // Prefer a pool on the same hosts, because other failover pairs may use the same pool name.
         let own = named.iter().find(|pool| config.share_a_host(resource, pool));
         let Some(pool) = own.or(named.first()).map(|pool| &pool.spec.id) else { continue };
         let mut above = resource.parent.as_ref();
@@ -206,8 +224,10 @@ fn pools(reader: &mut Reader, config: &Config, places: &Places) {
             above = config.resources.get(parent).and_then(|resource| resource.parent.as_ref());
         }
         if let (None, Some(at)) = (above, places.resources.get(id)) {
-            let message = format!("{id} is in the pool of {pool}, but does not depend on it");
-            let hint = format!("add {id} to the dependents of {pool}");
+            let message = format!(
+                "{id} uses the pool that resource {pool} imports, but does not depend on that resource"
+            );
+            let hint = format!("add {id} to the `dependents` of {pool}");
             reader.warn(at, message, hint);
         }
     }

@@ -1,5 +1,5 @@
-//! Reading `clones`: resources that run on several hosts at once. Each instance becomes a group of one host, `NAME@HOST`, so
-//! that all that holds for groups holds for it.
+//! Parses `clones`: resources that run on several hosts at the same time. Each instance becomes a single-host
+//! group named `NAME@HOST`, so all rules for groups apply to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,23 +8,23 @@ use super::groups::{Groups, Resources};
 use super::host::Hosts;
 use super::keys;
 use super::model::{Group, INSTANCE_HOST, Resource};
-use super::read::{At, Field, Reader};
-use super::resource::Raw;
+use super::read::{Field, Location, Reader};
+use super::resource::RawResource;
 use super::yaml::Place;
 use crate::config::rules;
 use crate::ids::{GroupId, HostId, ResourceId};
 
-/// The most resources that all instances may have together.
+/// Maximum total number of resources in all clone instances.
 const MAX_INSTANCES: usize = 100_000;
 
-/// A clone as it is written.
+/// A clone as written in the file.
 pub(super) struct RawClone {
-    pub at: At,
+    pub at: Location,
     pub root: ResourceId,
     hosts: BTreeSet<HostId>,
 }
 
-/// Reads the list.
+/// Parses the `clones` list.
 pub(super) fn read(reader: &mut Reader, clones: &Field<'_>, hosts: &Hosts) -> Vec<RawClone> {
     reader.list(clones).into_iter().flatten().filter_map(|item| clone(reader, item, hosts)).collect()
 }
@@ -40,17 +40,21 @@ fn clone(reader: &mut Reader, item: Field<'_>, all: &Hosts) -> Option<RawClone> 
     Some(RawClone { at: fields.at.key("root"), root: root?.into(), hosts })
 }
 
-/// Refuses a member of a clone that must never be on two hosts.
-pub(super) fn check_member(reader: &mut Reader, clone: &RawClone, member: &Raw) {
+/// Reports an error for a clone member that must never be active on two hosts.
+pub(super) fn check_member(reader: &mut Reader, clone: &RawClone, member: &RawResource) {
     let spec = &member.spec;
     if rules::has_device(spec) || spec.kind == "heartbeat/IPaddr2" {
-        let message = format!("{} ({}) must never be active on two hosts at once", spec.id, spec.kind);
-        let hint = "it belongs into resource_groups".to_owned();
+        let message = format!(
+            "{} ({}) cannot be cloned: it must never be active on two hosts at the same time",
+            spec.id, spec.kind
+        );
+        let hint = "move it to `resource_groups`".to_owned();
         reader.error_with_hint(&clone.at, message, hint);
     }
 }
 
-/// Puts instances in the place of the resources that clones were written with. `members` has those, each parent first.
+/// Replaces the resources of each clone with one instance per host. Each clone comes with its members,
+/// parents first.
 pub(super) fn instantiate(
     reader: &mut Reader,
     clones: &[(RawClone, Vec<ResourceId>)],
@@ -59,15 +63,20 @@ pub(super) fn instantiate(
 ) {
     if clones.iter().map(|(clone, members)| clone.hosts.len() * members.len()).sum::<usize>() > MAX_INSTANCES
     {
-        return reader
-            .error(&At::new(Place::default(), "clones"), format!("more than {MAX_INSTANCES} instances"));
+        return reader.error(
+            &Location::new(Place::default(), "clones"),
+            format!("the clones have more than {MAX_INSTANCES} resource instances in total"),
+        );
     }
     for (clone, members) in clones {
         let written: BTreeMap<_, _> = members.iter().filter_map(|id| resources.remove_entry(id)).collect();
         for host in &clone.hosts {
             for instance in written.values().map(|resource| instance(resource, host)) {
                 if let Some(other) = resources.insert(instance.spec.id.clone(), Arc::new(instance)) {
-                    let message = format!("there is a resource {} already", other.spec.id);
+                    let message = format!(
+                        "the name of the clone instance {} is already used by another resource",
+                        other.spec.id
+                    );
                     reader.error(&clone.at, message);
                 }
             }
@@ -136,19 +145,26 @@ clones:
     }
 
     #[test]
-    fn mistakes_are_named() {
-        for (right, wrong, said) in [
-            ("'m@tcp:/l'", "/dev/b", "client (heartbeat/Filesystem) must never be active on two hosts"),
-            ("{command: lhsmtool_posix /l}", "{pool: tank}", "mover (coordinatool/exec) must never"),
-            ("{root: net}", "{root: ost}", "is the root of the group in line 9"),
+    fn invalid_clones_are_reported() {
+        for (right, wrong, expected_text) in [
+            (
+                "'m@tcp:/l'",
+                "/dev/b",
+                "client (heartbeat/Filesystem) cannot be cloned: it must never be active on two hosts",
+            ),
+            ("{command: lhsmtool_posix /l}", "{pool: tank}", "mover (coordinatool/exec) cannot be cloned"),
+            ("{root: net}", "{root: ost}", "is already the root of the group in line 9"),
             ("{root: net}", "{root: mover}", "cannot be a root"),
             ("oss[2-3]", "oss[2-4]", "oss4"),
             ("prefers: [net]", "prefers: [nett]", "there is no clone \"nett\""),
-            ("{name: ost,", "{name: ost, after: [net],", "net is of a clone"),
-            ("ost,", "net@oss1,", "there is a resource net@oss1 already"),
+            ("{name: ost,", "{name: ost, after: [net],", "net belongs to a clone"),
+            ("ost,", "net@oss1,", "clone instance net@oss1 is already used"),
         ] {
             let problems = load(&FILE.replace(right, wrong), "f").unwrap_err();
-            assert!(problems.iter().any(|problem| problem.message.contains(said)), "{wrong}: {problems:?}");
+            assert!(
+                problems.iter().any(|problem| problem.message.contains(expected_text)),
+                "{wrong}: {problems:?}"
+            );
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a reload would change, for people.
+//! Describes for the operator how a reload would change the configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -9,11 +9,11 @@ use super::fencing::is_secret;
 use super::model::{
     Config, FenceAttempts, FenceDevice, FenceLevel, Group, Host, Parameter, Resource, Settings,
 };
-use super::read::show;
+use super::read::format_duration;
 use crate::file_system::{FileSystem, Target};
 
-/// Lines like `+ host oss3` and `~ group pool1: failover_hosts oss2 -> oss2, oss3`. Of secrets only that they changed.
-/// Nothing: both mean the same.
+/// Returns one line per change, such as `+ host oss3` or `~ group pool1: failover_hosts oss2 -> oss2, oss3`.
+/// The values of secrets are never shown. The list is empty if the configurations are equivalent.
 pub fn difference(old: &Config, new: &Config) -> Vec<String> {
     let mut lines = Vec::new();
     let changed = settings(&old.settings, &new.settings);
@@ -29,27 +29,29 @@ pub fn difference(old: &Config, new: &Config) -> Vec<String> {
         format!(" ({} targets, MGS on {})", system.targets.len(), system.mgs.name)
     });
     if old.notify != new.notify {
-        lines.push("~ notify: other receivers, or other wishes of theirs".to_owned());
+        lines.push("~ notify: receivers or their settings changed".to_owned());
     }
     lines
 }
 
 fn parts<K: Ord + Display, V: PartialEq>(
     lines: &mut Vec<String>,
-    what: &str,
+    object_type: &str,
     old: &BTreeMap<K, Arc<V>>,
     new: &BTreeMap<K, Arc<V>>,
     changes: impl Fn(&V, &V) -> Vec<String>,
     about: impl Fn(&V) -> String,
 ) {
     for id in old.keys().filter(|id| !new.contains_key(id)) {
-        lines.push(format!("- {what} {id}"));
+        lines.push(format!("- {object_type} {id}"));
     }
     for (id, new) in new {
         match old.get(id) {
-            None => lines.push(format!("+ {what} {id}{}", about(new))),
+            None => lines.push(format!("+ {object_type} {id}{}", about(new))),
             Some(old) => {
-                lines.extend(changes(old, new).into_iter().map(|change| format!("~ {what} {id}: {change}")));
+                lines.extend(
+                    changes(old, new).into_iter().map(|change| format!("~ {object_type} {id}: {change}")),
+                );
             }
         }
     }
@@ -65,7 +67,7 @@ fn change(changes: &mut Vec<String>, name: &str, old: impl Display, new: impl Di
 }
 
 fn time(time: Option<Duration>) -> String {
-    time.map_or("(default)".to_owned(), show)
+    time.map_or("(default)".to_owned(), format_duration)
 }
 
 fn settings(old: &Settings, new: &Settings) -> Vec<String> {
@@ -99,37 +101,52 @@ fn settings(old: &Settings, new: &Settings) -> Vec<String> {
         |manage: Option<bool>| manage.map_or("(command line)".to_owned(), |manage| manage.to_string());
     let attempts = |attempts: FenceAttempts| match attempts {
         FenceAttempts::OnceUntilReset => "once".to_owned(),
-        FenceAttempts::Within { count, window } => format!("{count} in {}", show(window)),
+        FenceAttempts::Within { count, window } => format!("{count} in {}", format_duration(window)),
     };
     change(&mut all, "name", cluster, &new.cluster);
     change(&mut all, "manage", manages(*manage), manages(new.manage));
-    change(&mut all, "heartbeat_interval", show(*heartbeat_interval), show(new.heartbeat_interval));
-    change(&mut all, "detection_time", show(*detection_time), show(new.detection_time));
-    change(&mut all, "fresh_time", show(*fresh_time), show(new.fresh_time));
-    change(&mut all, "agent_grace", show(*agent_grace), show(new.agent_grace));
+    change(
+        &mut all,
+        "heartbeat_interval",
+        format_duration(*heartbeat_interval),
+        format_duration(new.heartbeat_interval),
+    );
+    change(&mut all, "detection_time", format_duration(*detection_time), format_duration(new.detection_time));
+    change(&mut all, "fresh_time", format_duration(*fresh_time), format_duration(new.fresh_time));
+    change(&mut all, "agent_grace", format_duration(*agent_grace), format_duration(new.agent_grace));
     change(&mut all, "startup_fencing", startup_fencing, new.startup_fencing);
     change(&mut all, "fence_attempts", attempts(*fence_attempts), attempts(new.fence_attempts));
     change(&mut all, "power_on_after_fence", power_on_after_fence, new.power_on_after_fence);
     change(
         &mut all,
         "fence_monitor_interval",
-        show(*fence_monitor_interval),
-        show(new.fence_monitor_interval),
+        format_duration(*fence_monitor_interval),
+        format_duration(new.fence_monitor_interval),
     );
-    change(&mut all, "monitor_interval", show(*monitor_interval), show(new.monitor_interval));
-    change(&mut all, "unfinished_limit", show(*unfinished_limit), show(new.unfinished_limit));
-    change(&mut all, "proof_age", show(*proof_age), show(new.proof_age));
+    change(
+        &mut all,
+        "monitor_interval",
+        format_duration(*monitor_interval),
+        format_duration(new.monitor_interval),
+    );
+    change(
+        &mut all,
+        "unfinished_limit",
+        format_duration(*unfinished_limit),
+        format_duration(new.unfinished_limit),
+    );
+    change(&mut all, "proof_age", format_duration(*proof_age), format_duration(new.proof_age));
     change(&mut all, "monitor failures", monitor_failures, new.monitor_failures);
-    change(&mut all, "shutdown_wait", show(*shutdown_wait), show(new.shutdown_wait));
+    change(&mut all, "shutdown_wait", format_duration(*shutdown_wait), format_duration(new.shutdown_wait));
     change(&mut all, "lustre_order", lustre_order, new.lustre_order);
     change(&mut all, "check_service_nodes", check_service_nodes, new.check_service_nodes);
-    change(&mut all, "failback_after", show(*failback_after), show(new.failback_after));
-    change(&mut all, "leave_after", show(*leave_after), show(new.leave_after));
+    change(&mut all, "failback_after", format_duration(*failback_after), format_duration(new.failback_after));
+    change(&mut all, "leave_after", format_duration(*leave_after), format_duration(new.leave_after));
     change(&mut all, "blast_radius", blast_radius_percent, new.blast_radius_percent);
     change(&mut all, "web", web, new.web);
     change(&mut all, "barred", list(barred), list(&new.barred));
     if *etcd != new.etcd {
-        all.push("other keys for etcd".to_owned());
+        all.push("etcd settings changed".to_owned());
     }
     all
 }
@@ -159,8 +176,8 @@ fn host(old: &Host, new: &Host) -> Vec<String> {
     };
     for (old, new) in devices(old).iter().zip(&devices(new)) {
         let name = |key: &str| format!("{} {key}", new.name);
-        change(&mut all, &name("timeout"), show(old.timeout), show(new.timeout));
-        change(&mut all, &name("delay"), show(old.delay), show(new.delay));
+        change(&mut all, &name("timeout"), format_duration(old.timeout), format_duration(new.timeout));
+        change(&mut all, &name("delay"), format_duration(old.delay), format_duration(new.delay));
         change(&mut all, &name("attempts"), old.attempts, new.attempts);
         let shown = |parameter: &Parameter| match parameter {
             Parameter::Plain(text) => format!("{text:?}"),
@@ -172,7 +189,8 @@ fn host(old: &Host, new: &Host) -> Vec<String> {
     all
 }
 
-/// Changes of values by name. Two that differ but look the same are secrets.
+/// Appends the changes between two maps. Values that differ but are displayed the same are secrets, and are
+/// reported only as "changed".
 fn values<V: PartialEq>(
     changes: &mut Vec<String>,
     of: &str,
@@ -220,7 +238,7 @@ fn resource(old: &Resource, new: &Resource) -> Vec<String> {
         resource.failures.threshold.map_or("never".to_owned(), |threshold| threshold.to_string())
     };
     change(&mut all, "threshold", threshold(old), threshold(new));
-    change(&mut all, "window", show(old.failures.window), show(new.failures.window));
+    change(&mut all, "window", format_duration(old.failures.window), format_duration(new.failures.window));
     all
 }
 
@@ -234,7 +252,7 @@ fn places(group: &Group) -> String {
     } else if group.failover.is_empty() {
         format!("on {}", group.home)
     } else {
-        format!("on {}, else {}", group.home, list(&group.failover))
+        format!("on {}, failover to {}", group.home, list(&group.failover))
     }
 }
 
@@ -244,19 +262,20 @@ fn group(old: &Group, new: &Group) -> Vec<String> {
     change(&mut all, "failover_hosts", list(&old.failover), list(&new.failover));
     change(&mut all, "prefers", list(&old.prefers), list(&new.prefers));
     change(&mut all, "auto_failback", old.auto_failback, new.auto_failback);
-    change(&mut all, "on any of its hosts", old.rules.floats, new.rules.floats);
+    change(&mut all, "runs on any of its hosts", old.rules.floats, new.rules.floats);
     let old = &old.rules;
     let new = &new.rules;
     change(&mut all, "apart_from", list(&old.apart_from), list(&new.apart_from));
     change(&mut all, "together_with", list(&old.together_with), list(&new.together_with));
     change(&mut all, "level", list(&old.level), list(&new.level));
     if old.test != new.test {
-        all.push("another test".to_owned());
+        all.push("test changed".to_owned());
     }
     all
 }
 
-/// Hosts, devices and mount points are told with the resources and groups.
+/// Lists the changes of a file system. Changes of hosts, devices and mount points are listed under the
+/// resources and groups.
 fn file_system(old: &FileSystem, new: &FileSystem) -> Vec<String> {
     let mut all = Vec::new();
     change(&mut all, "MGS on", &old.mgs.name, &new.mgs.name);
@@ -305,7 +324,7 @@ resource_groups: [{root: r, home_host: a, failover_hosts: [b]}]
     }
 
     #[test]
-    fn only_what_changed_and_no_secrets() {
+    fn only_changes_are_listed_and_secrets_are_hidden() {
         assert!(lines(&[]).is_empty());
         let one: &[(&str, &str, &str)] = &[
             ("hosts:", "cluster: {detection_time: 10}\nhosts:", "~ cluster: detection_time 8s -> 10s"),

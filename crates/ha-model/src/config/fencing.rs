@@ -1,4 +1,4 @@
-//! Reading how a host is fenced.
+//! Parses the fencing configuration of a host.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -7,19 +7,20 @@ use std::time::Duration;
 
 use super::keys;
 use super::model::{FenceDevice, FenceLevel, Parameter, Secret};
-use super::problem::shown;
-use super::read::{At, Field, Reader};
+use super::problem::sanitized;
+use super::read::{Field, Location, Reader};
 use super::yaml::Node;
 
-/// As Pacemaker's.
-const TIMEOUT: Duration = Duration::from_secs(60);
-/// As Pacemaker's.
-const ATTEMPTS: u32 = 2;
+/// The same default as in Pacemaker.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
+/// The same default as in Pacemaker.
+const DEFAULT_ATTEMPTS: u32 = 2;
 const MAX_LEVELS: usize = 8;
 const MAX_DEVICES: usize = 16;
 
-/// Parameters of the fence-agents API, and of the agents of its project, whose values are secrets. `-` and `_` are the same.
-const SECRETS: &[&str] = &[
+/// Parameters of the fence-agents API and its agents whose values are secrets. `-` and `_` are equivalent in
+/// names.
+const SECRET_PARAMETERS: &[&str] = &[
     "password",
     "passwd",
     "snmp_priv_passwd",
@@ -32,8 +33,9 @@ const SECRETS: &[&str] = &[
     "client_secret",
 ];
 
-/// Agents of the fence-agents project that a server may need. Others are accepted, with a warning: they may be the site's.
-const AGENTS: &[&str] = &[
+/// Agents of the fence-agents project that are relevant for servers. Other names only cause a warning,
+/// because a site may have its own agents.
+const KNOWN_AGENTS: &[&str] = &[
     "fence_alom",
     "fence_amt",
     "fence_amt_ws",
@@ -115,12 +117,14 @@ const AGENTS: &[&str] = &[
     "fence_zvmip",
 ];
 
-/// Agents that have no `status` and can prove nothing (their meta-data, fence-agents 4.12): `fence_kdump` waits for the message
-/// of a crash kernel, `fence_heuristics_ping` looks whether others answer, `fence_rcd_serial` can only reset.
-const BLIND: [&str; 3] = ["fence_kdump", "fence_heuristics_ping", "fence_rcd_serial"];
+/// Agents that have no `status` action and so cannot prove that a host is off (metadata of fence-agents
+/// 4.12). `fence_kdump` waits for a message from the crash kernel, `fence_heuristics_ping` pings other hosts,
+/// and `fence_rcd_serial` can only reset.
+const AGENTS_WITHOUT_STATUS: [&str; 3] = ["fence_kdump", "fence_heuristics_ping", "fence_rcd_serial"];
 
-/// Agents that do something else than to switch a server's power (`automatic` on their action `on`), and what comes of it.
-pub(super) const WEAK: &[(&str, &str)] = &[
+/// Agents that do not switch a server's power, each with a warning about the consequence. Most of them mark
+/// their `on` action as `automatic`.
+pub(super) const AGENT_WARNINGS: &[(&str, &str)] = &[
     ("fence_ifmib", CUTS_PORT),
     ("fence_brocade", CUTS_PORT),
     ("fence_cisco_mds", CUTS_PORT),
@@ -129,17 +133,18 @@ pub(super) const WEAK: &[(&str, &str)] = &[
     ("fence_mpath", TAKES_RESERVATION),
     ("fence_rcd_serial", "can only reset a server, which does not prove that it is off"),
 ];
-const CUTS_PORT: &str = "cuts a port instead of the power: enough only if the server has no other way to the storage; it \
-                         must be rebooted before it is used again";
-const TAKES_RESERVATION: &str = "takes a reservation of disks away and must be called on the server itself to let it in \
-                                 again, which is not supported: nothing will be started there";
+const CUTS_PORT: &str = "disables a switch port instead of the power, which is safe only if the server has no other path \
+     to the storage; reboot the server before you use it again";
+const TAKES_RESERVATION: &str = "revokes disk reservations, and unfencing must run on the fenced server itself, which is not \
+     supported; no resource will be started on this host";
 
-/// Whether a fence agent cannot say that a server is off.
-pub(super) fn is_blind(agent: &str) -> bool {
-    BLIND.contains(&agent)
+/// Returns whether a fence agent is unable to report that a server is off.
+pub(super) fn has_no_status_action(agent: &str) -> bool {
+    AGENTS_WITHOUT_STATUS.contains(&agent)
 }
 
-/// The levels of a host, and how it is called if its fence agent says that (HALO's `fence_test`).
+/// Parses a host's fencing levels. Also returns the host's name if the fence agent overrides it, as HALO's
+/// `fence_test` does.
 pub(super) fn of_host(
     reader: &mut Reader,
     host: &Field<'_>,
@@ -149,22 +154,27 @@ pub(super) fn of_host(
     let parameters = host.get("fence_parameters");
     if agent.node.is_none() {
         if parameters.node.is_some() {
-            reader.warn(&parameters.at, "these are for nobody: there is no fence_agent", None);
+            reader.warn(
+                &parameters.at,
+                "`fence_parameters` is ignored because the host has no `fence_agent`",
+                None,
+            );
         }
         return (levels(reader, &host.get("fencing")), None);
     }
     let found = if host.has("fencing") {
-        let hint = "make fence_agent the first element of fencing";
-        reader.refuse(&agent.at, "both `fence_agent` and `fencing` are given", Some(hint))
+        let hint = "move the `fence_agent` device to the start of `fencing`";
+        reader.refuse(&agent.at, "`fence_agent` and `fencing` cannot be used together", Some(hint))
     } else {
         halo(reader, &agent, &parameters, name)
     };
     found
-        .map(|(device, called)| (vec![FenceLevel { devices: vec![Arc::new(device)] }], called))
+        .map(|(device, host_name)| (vec![FenceLevel { devices: vec![Arc::new(device)] }], host_name))
         .unwrap_or_default()
 }
 
-/// HALO's `fence_agent` and `fence_parameters`, or any fence agent by its name.
+/// Parses HALO's `fence_agent` and `fence_parameters`. In addition to HALO's values, any fence agent's name
+/// is accepted.
 fn halo(
     reader: &mut Reader,
     field: &Field<'_>,
@@ -192,8 +202,8 @@ fn halo(
     for key in needed {
         if !given.contains_key(*key) {
             reader.error(
-                &parameters.at.told_at(field.at.place),
-                format!("fence agent {agent} needs {key} here"),
+                &parameters.at.reported_at(field.at.place),
+                format!("fence agent {agent} requires the parameter {key}"),
             );
         }
     }
@@ -201,20 +211,21 @@ fn halo(
         "powerman" | "redfish" => format!("fence_{agent}"),
         _ => program(reader, agent, &field.at, &["powerman", "redfish"])?,
     };
-    let called = (agent == "fence_test").then(|| given.get("target").map(|(_, text)| text.clone())).flatten();
-    given.into_iter().for_each(|(name, (at, text))| take(reader, &mut all, name, at, text));
-    Some((with_defaults(program, all), called))
+    let host_name =
+        (agent == "fence_test").then(|| given.get("target").map(|(_, text)| text.clone())).flatten();
+    given.into_iter().for_each(|(name, (at, text))| add_parameter(reader, &mut all, name, at, text));
+    Some((with_defaults(program, all), host_name))
 }
 
-/// The program of a fence agent, if it can be one.
-fn program(reader: &mut Reader, agent: &str, at: &At, short: &[&str]) -> Option<String> {
-    if AGENTS.contains(&agent) {
+/// Validates the name of a fence agent and returns the program to run.
+fn program(reader: &mut Reader, agent: &str, at: &Location, short: &[&str]) -> Option<String> {
+    if KNOWN_AGENTS.contains(&agent) {
         return Some(agent.to_owned());
     }
-    // What all of them begin with must not make two of them alike.
+    // Compare names without the common `fence_` prefix, which would make all of them look similar.
     let bare = |name: &str| name.strip_prefix("fence_").unwrap_or(name).to_owned();
-    let meant = |reader: &mut Reader| {
-        let names = AGENTS.iter().map(|name| name.trim_start_matches("fence_"));
+    let suggestion = |reader: &mut Reader| {
+        let names = KNOWN_AGENTS.iter().map(|name| name.trim_start_matches("fence_"));
         let found = reader.nearest(&bare(agent), names)?;
         let is_short = short.contains(&found) && !agent.starts_with("fence_");
         let name = if is_short { found.to_owned() } else { format!("fence_{found}") };
@@ -222,23 +233,29 @@ fn program(reader: &mut Reader, agent: &str, at: &At, short: &[&str]) -> Option<
     };
     let plain = agent.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
     if agent.starts_with("fence_") && plain {
-        let hint = meant(reader);
-        let message = format!("{} is none of the agents of the fence-agents project", shown(agent));
+        let hint = suggestion(reader);
+        let message = format!("{} is not a known agent of the fence-agents project", sanitized(agent));
         reader.warn(at, message, hint);
         return Some(agent.to_owned());
     }
-    let hint = meant(reader).unwrap_or_else(|| "the name of a fence agent is fence_NAME".to_owned());
-    reader.refuse(at, format!("unknown fence agent {:?}", shown(agent)), Some(&hint))
+    let hint = suggestion(reader).unwrap_or_else(|| "fence agent names have the form fence_NAME".to_owned());
+    reader.refuse(at, format!("unknown fence agent {:?}", sanitized(agent)), Some(&hint))
 }
 
-/// Adds a parameter, which its name may make a secret.
-fn take(reader: &mut Reader, all: &mut BTreeMap<String, Parameter>, name: String, at: At, text: String) {
+/// Validates and adds a parameter. It is stored as a secret if [`is_secret`] matches its name.
+fn add_parameter(
+    reader: &mut Reader,
+    all: &mut BTreeMap<String, Parameter>,
+    name: String,
+    at: Location,
+    text: String,
+) {
     if !is_parameter(&name) {
-        reader.error(&at, "this is not the name of a parameter");
+        reader.error(&at, "invalid parameter name: use only letters, digits, _ and -");
     } else if matches!(name.as_str(), "action" | "nodename") {
-        reader.error(&at, format!("the manager itself says what {name} is"));
+        reader.error(&at, format!("the parameter {name} is set by the manager and cannot be configured"));
     } else if text.contains(['\n', '\r', '\0']) {
-        reader.error(&at, "a parameter is one line");
+        reader.error(&at, "a parameter value cannot contain line breaks or null bytes");
     } else if is_secret(&name) {
         reader.secrets.push(at);
         all.insert(name, Parameter::Secret(Secret(text)));
@@ -247,20 +264,20 @@ fn take(reader: &mut Reader, all: &mut BTreeMap<String, Parameter>, name: String
     }
 }
 
-/// Whether the value of a parameter of this name is a secret.
+/// Returns whether a parameter with this name holds a secret.
 pub fn is_secret(name: &str) -> bool {
-    SECRETS.contains(&name.to_ascii_lowercase().replace('-', "_").as_str())
+    SECRET_PARAMETERS.contains(&name.to_ascii_lowercase().replace('-', "_").as_str())
 }
 
 fn is_parameter(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-')
 }
 
-/// `fencing`: levels, each a device or a list of devices.
+/// Parses `fencing`: a list of levels, each of which is a device or a list of devices.
 fn levels(reader: &mut Reader, fencing: &Field<'_>) -> Vec<FenceLevel> {
     let items = reader.list(fencing).unwrap_or_default();
     if items.len() > MAX_LEVELS {
-        reader.error(&fencing.at, format!("more than {MAX_LEVELS} levels"));
+        reader.error(&fencing.at, format!("a host can have at most {MAX_LEVELS} fencing levels"));
     }
     items.into_iter().take(MAX_LEVELS).filter_map(|item| level(reader, item)).collect()
 }
@@ -270,7 +287,11 @@ fn level(reader: &mut Reader, level: Field<'_>) -> Option<FenceLevel> {
         None => vec![level],
         Some(1..=MAX_DEVICES) => reader.list(&level)?,
         Some(_) => {
-            return reader.refuse(&level.at, format!("a level has one to {MAX_DEVICES} devices"), None);
+            return reader.refuse(
+                &level.at,
+                format!("a fencing level must have 1 to {MAX_DEVICES} devices"),
+                None,
+            );
         }
     };
     let mut devices = Vec::new();
@@ -278,7 +299,7 @@ fn level(reader: &mut Reader, level: Field<'_>) -> Option<FenceLevel> {
         let at = item.at.clone();
         let Some(device) = device(reader, item).map(Arc::new) else { continue };
         if devices.contains(&device) {
-            reader.error(&at, "the same device is in this level already");
+            reader.error(&at, "this device is already in the same fencing level");
         }
         devices.push(device);
     }
@@ -292,40 +313,49 @@ fn device(reader: &mut Reader, item: Field<'_>) -> Option<FenceDevice> {
     let agent = reader.name(&agent).and_then(|name| program(reader, name, &agent.at, &[]));
     let mut parameters = BTreeMap::new();
     for (name, (at, text)) in reader.texts(&fields.get("parameters")) {
-        take(reader, &mut parameters, name, at, text);
+        add_parameter(reader, &mut parameters, name, at, text);
     }
     if let Some(text) = reader.text(&plug) {
         if parameters.contains_key("plug") {
-            reader.error(&plug.at, "`plug` is in `parameters` already");
+            reader.error(&plug.at, "`plug` is already set in `parameters`");
         }
-        take(reader, &mut parameters, "plug".to_owned(), plug.at, text.to_owned());
+        add_parameter(reader, &mut parameters, "plug".to_owned(), plug.at, text.to_owned());
     }
     secrets(reader, &fields.get("secrets"), &mut parameters);
     Some(FenceDevice {
-        timeout: reader.duration(&fields.get("timeout"), Duration::from_millis(100)).unwrap_or(TIMEOUT),
+        timeout: reader
+            .duration(&fields.get("timeout"), Duration::from_millis(100))
+            .unwrap_or(DEFAULT_TIMEOUT),
         delay: reader.duration(&fields.get("delay"), Duration::ZERO).unwrap_or_default(),
-        attempts: reader.whole(&fields.get("attempts"), 1..=100).unwrap_or(ATTEMPTS),
+        attempts: reader.whole(&fields.get("attempts"), 1..=100).unwrap_or(DEFAULT_ATTEMPTS),
         ..with_defaults(agent?, parameters)
     })
 }
 
 fn with_defaults(agent: String, parameters: BTreeMap<String, Parameter>) -> FenceDevice {
     let name = device_name(&agent, &parameters);
-    FenceDevice { name, agent, parameters, timeout: TIMEOUT, delay: Duration::ZERO, attempts: ATTEMPTS }
+    FenceDevice {
+        name,
+        agent,
+        parameters,
+        timeout: DEFAULT_TIMEOUT,
+        delay: Duration::ZERO,
+        attempts: DEFAULT_ATTEMPTS,
+    }
 }
 
-/// `secrets`: parameters that are read from files when they are needed.
+/// Parses `secrets`: parameters whose values are read from files at each call.
 fn secrets(reader: &mut Reader, secrets: &Field<'_>, parameters: &mut BTreeMap<String, Parameter>) {
     for (name, (at, file)) in reader.texts(secrets) {
         if !is_parameter(&name) {
-            reader.error(&at, "this is not the name of a parameter");
+            reader.error(&at, "invalid parameter name: use only letters, digits, _ and -");
         } else if !file.starts_with('/') || file.contains('\0') {
-            let hint = "the secret itself would go into `parameters`; a file is safer".to_owned();
-            reader.error_with_hint(&at, "the path of a file is expected, from /", hint);
+            let hint = "a literal secret goes in `parameters`, but a file is safer".to_owned();
+            reader.error_with_hint(&at, "expected the absolute path of a file", hint);
         } else {
             match parameters.entry(name) {
                 Entry::Occupied(entry) => {
-                    reader.error(&at, format!("`{}` is in `parameters` already", entry.key()))
+                    reader.error(&at, format!("`{}` is already set in `parameters`", entry.key()))
                 }
                 Entry::Vacant(entry) => drop(entry.insert(Parameter::File(file))),
             }
@@ -333,7 +363,7 @@ fn secrets(reader: &mut Reader, secrets: &Field<'_>, parameters: &mut BTreeMap<S
     }
 }
 
-/// `fence_ipmilan(oss1-bmc)`, `fence_powerman(localhost, oss1)`.
+/// Builds a device's display name, such as `fence_ipmilan(oss1-bmc)` or `fence_powerman(localhost, oss1)`.
 fn device_name(agent: &str, parameters: &BTreeMap<String, Parameter>) -> String {
     let first = |names: &[&str]| {
         names.iter().find_map(|name| match parameters.get(*name) {

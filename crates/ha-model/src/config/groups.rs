@@ -1,4 +1,4 @@
-//! Reading `resource_groups`, and making trees of the resources.
+//! Parses `resource_groups` and arranges the resources in dependency trees.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,8 +7,8 @@ use super::clones::{self, RawClone};
 use super::host::Hosts;
 use super::model::{Group, Resource, Rules};
 use super::order::{After, Order, order};
-use super::read::{At, Field, Names, Reader};
-use super::resource::{self, Raw};
+use super::read::{Field, Location, Names, Reader};
+use super::resource::{self, RawResource};
 use super::yaml::Node;
 use super::{keys, processes};
 use crate::config::rules;
@@ -17,25 +17,26 @@ use crate::ids::{GroupId, HostId, ResourceId};
 pub(super) type Groups = BTreeMap<GroupId, Arc<Group>>;
 pub(super) type Resources = BTreeMap<ResourceId, Arc<Resource>>;
 
-/// Which resource each one depends on, and which depend on it.
+/// The parent and the dependents of each resource, by index.
 struct Forest {
     parent: Vec<Option<usize>>,
     children: Vec<Vec<usize>>,
 }
 
-/// Which group or clone each tree of resources belongs to.
+/// Tracks which group or clone owns each resource tree.
 struct Owners<'a> {
-    raw: &'a [Raw],
+    raw: &'a [RawResource],
     index: &'a BTreeMap<ResourceId, usize>,
     forest: &'a Forest,
     owner: Vec<Option<GroupId>>,
-    /// Where each of them is written.
-    places: BTreeMap<GroupId, At>,
+    /// The source location of each group and clone.
+    places: BTreeMap<GroupId, Location>,
 }
 
 impl Owners<'_> {
-    /// Takes a resource and all below it, the root first, or tells why that cannot be.
-    fn claim(&mut self, reader: &mut Reader, name: &ResourceId, at: &At) -> Option<Vec<usize>> {
+    /// Assigns the tree under `name` to a new group and returns its members, root first. Reports an error if
+    /// `name` cannot be a root.
+    fn claim(&mut self, reader: &mut Reader, name: &ResourceId, at: &Location) -> Option<Vec<usize>> {
         let Some(root) = self.index.get(name).copied() else {
             let known = self.index.keys().map(ResourceId::as_str);
             reader.unknown(at, format!("there is no resource {name}"), name.as_str(), known);
@@ -44,7 +45,7 @@ impl Owners<'_> {
         let id = GroupId::from(name.as_str());
         if let Some(first) = self.places.get(&id) {
             let message =
-                format!("resource {id} is the root of the group in {} already", reader.line(first, at));
+                format!("resource {id} is already the root of the group in {}", reader.line(first, at));
             return reader.refuse(at, message, None);
         }
         self.places.insert(id.clone(), at.clone());
@@ -52,10 +53,10 @@ impl Owners<'_> {
             let line = reader.line(&self.raw[parent].at, at);
             let parent = &self.raw[parent].spec.id;
             let message = format!("resource {id} cannot be a root: it is a dependent of {parent} in {line}");
-            let hint = format!("a group takes a resource with its dependents: make {parent} the root");
+            let hint = format!("a group contains its root and all dependents, so make {parent} the root");
             return reader.refuse(at, message, Some(&hint));
         }
-        let members = self.forest.below(root);
+        let members = self.forest.subtree(root);
         for member in &members {
             self.owner[*member] = Some(id.clone());
         }
@@ -66,7 +67,7 @@ impl Owners<'_> {
         members.iter().map(|member| self.raw[*member].spec.id.clone()).collect()
     }
 
-    /// Each clone with its members.
+    /// Claims the tree of each clone, and returns the clones with their members.
     fn claim_clones(
         &mut self,
         reader: &mut Reader,
@@ -81,26 +82,30 @@ impl Owners<'_> {
         let cloned: BTreeSet<&ResourceId> = claimed.iter().flat_map(|(_, members)| members).collect();
         for (at, name) in self.raw.iter().flat_map(|resource| &resource.after) {
             if cloned.contains(&ResourceId::from(name.as_str())) {
-                let hint = "a group waits for a clone that it `prefers`".to_owned();
-                reader.error_with_hint(at, format!("{name} is of a clone"), hint);
+                let hint = "to wait for a clone, list it in the group's `prefers`".to_owned();
+                reader.error_with_hint(
+                    at,
+                    format!("{name} belongs to a clone and cannot be used in `after`"),
+                    hint,
+                );
             }
         }
         claimed
     }
 }
 
-/// Reads the groups, and adds those that are `derived` from targets, and the instances of clones.
+/// Parses the groups, then adds the groups `derived` from targets and the instances of clones.
 pub(super) fn read(
     reader: &mut Reader,
     field: &Field<'_>,
     derived: Vec<RawGroup>,
     clones: Vec<RawClone>,
     hosts: &Hosts,
-    mut raw: Vec<Raw>,
+    mut raw: Vec<RawResource>,
     index: &mut BTreeMap<ResourceId, usize>,
 ) -> (Groups, Resources) {
     let items = reader.list(field).unwrap_or_default();
-    let mut places: Vec<At> = items.iter().map(|item| item.at.clone()).collect();
+    let mut places: Vec<Location> = items.iter().map(|item| item.at.clone()).collect();
     let mut written = Vec::new();
     for (position, item) in items.into_iter().enumerate() {
         let Some((group, processes)) = group(reader, item, hosts) else { continue };
@@ -120,7 +125,7 @@ pub(super) fn read(
     let mut groups_after: Vec<(usize, Names)> = Vec::new();
 
     if places.is_empty() && clones.is_empty() {
-        reader.warn(&field.at, "there are no groups, so nothing is looked after", None);
+        reader.warn(&field.at, "there are no groups, so no resources are managed", None);
     }
     for (position, group) in written {
         let Some(members) = owners.claim(reader, &group.root, &group.at) else {
@@ -145,12 +150,12 @@ pub(super) fn read(
     }
     let clones = owners.claim_clones(reader, clones);
     let owner = owners.owner;
-    unused(reader, &raw, &forest, &owner);
+    warn_about_ungrouped(reader, &raw, &forest, &owner);
     for (root, names) in groups_after {
         for (number, (at, name)) in names.into_iter().enumerate() {
             let at = at.item(number);
             match index.get(name.as_str()).filter(|_| groups.contains_key(name.as_str())) {
-                Some(other) => after[root].push(After { at, resources: forest.below(*other) }),
+                Some(other) => after[root].push(After { at, resources: forest.subtree(*other) }),
                 None => {
                     let known = groups.keys().map(GroupId::as_str);
                     reader.unknown(&at, format!("there is no group {name:?}"), &name, known);
@@ -165,13 +170,13 @@ pub(super) fn read(
     (groups, resources)
 }
 
-/// Whether there are groups, and all have `processes`.
+/// Returns whether the group list is not empty and every group has `processes`.
 pub(super) fn are_processes(node: &Node) -> bool {
     node.items()
         .is_some_and(|all| !all.is_empty() && all.iter().all(|group| group.get("processes").is_some()))
 }
 
-/// The clones that `prefers` names.
+/// Resolves the clone names in `prefers`.
 fn preferred(reader: &mut Reader, names: Names, clones: &[RawClone]) -> Vec<GroupId> {
     let known = || clones.iter().map(|clone| clone.root.as_str());
     for (at, name) in names.iter().filter(|(_, name)| known().all(|clone| clone != name)) {
@@ -180,10 +185,10 @@ fn preferred(reader: &mut Reader, names: Names, clones: &[RawClone]) -> Vec<Grou
     names.into_iter().map(|(_, name)| name.into()).collect()
 }
 
-/// A group as it is written.
+/// A group as written in the file.
 pub(super) struct RawGroup {
-    /// Of its root.
-    at: At,
+    /// The location of the group's root.
+    at: Location,
     root: ResourceId,
     home: Option<HostId>,
     failover: Vec<HostId>,
@@ -194,8 +199,8 @@ pub(super) struct RawGroup {
 }
 
 impl RawGroup {
-    /// One that has nothing but its hosts, home first.
-    pub fn plain(at: At, root: ResourceId, hosts: Vec<HostId>, auto_failback: bool) -> Self {
+    /// Creates a group without placement rules. The first of `hosts` is the home host.
+    pub fn plain(at: Location, root: ResourceId, hosts: Vec<HostId>, auto_failback: bool) -> Self {
         let mut hosts = hosts.into_iter();
         let home = hosts.next();
         let failover = hosts.collect();
@@ -209,8 +214,13 @@ impl RawGroup {
     }
 }
 
-/// The number of the resource that is named here.
-fn find(reader: &mut Reader, index: &BTreeMap<ResourceId, usize>, at: &At, name: &str) -> Option<usize> {
+/// Returns the index of the named resource, or reports that it does not exist.
+fn find(
+    reader: &mut Reader,
+    index: &BTreeMap<ResourceId, usize>,
+    at: &Location,
+    name: &str,
+) -> Option<usize> {
     let found = index.get(name).copied();
     if found.is_none() {
         reader.unknown(
@@ -223,17 +233,17 @@ fn find(reader: &mut Reader, index: &BTreeMap<ResourceId, usize>, at: &At, name:
     found
 }
 
-/// What `after` of a resource means.
-fn after(reader: &mut Reader, resource: &Raw, index: &BTreeMap<ResourceId, usize>) -> Vec<After> {
-    let one = |(number, (at, name)): (usize, &(At, String))| {
+/// Resolves the names in a resource's `after`.
+fn after(reader: &mut Reader, resource: &RawResource, index: &BTreeMap<ResourceId, usize>) -> Vec<After> {
+    let one = |(number, (at, name)): (usize, &(Location, String))| {
         let at = at.item(number);
         Some(After { resources: vec![find(reader, index, &at, name)?], at })
     };
     resource.after.iter().enumerate().filter_map(one).collect()
 }
 
-/// With the resources that its processes are.
-fn group(reader: &mut Reader, item: Field<'_>, hosts: &Hosts) -> Option<(RawGroup, Vec<Raw>)> {
+/// Parses one group. Also returns the resources generated from its `processes`.
+fn group(reader: &mut Reader, item: Field<'_>, hosts: &Hosts) -> Option<(RawGroup, Vec<RawResource>)> {
     let fields = reader.fields(item, &keys::GROUP)?;
     let has = |key| fields.has(key);
     for (one, other) in [
@@ -245,7 +255,7 @@ fn group(reader: &mut Reader, item: Field<'_>, hosts: &Hosts) -> Option<(RawGrou
         ("hosts", "auto_failback"),
     ] {
         if has(one) && has(other) {
-            reader.error(&fields.at.key(other), format!("a group with `{one}` has no such key"));
+            reader.error(&fields.at.key(other), format!("this key cannot be used in a group with `{one}`"));
         }
     }
     let processes = if has("processes") { processes::read(reader, &fields)? } else { Default::default() };
@@ -256,7 +266,7 @@ fn group(reader: &mut Reader, item: Field<'_>, hosts: &Hosts) -> Option<(RawGrou
         let field = fields.get("home_host");
         home = reader.name(&field).and_then(|name| hosts.resolve(reader, &field.at, name));
     } else if home.is_none() {
-        reader.error(&fields.at.key("hosts"), "it has no host to run on");
+        reader.error(&fields.at.key("hosts"), "the group has no host to run on");
     }
     let mut failover: Vec<HostId> = any.into_iter().collect();
     let mut listed = BTreeSet::new();
@@ -265,9 +275,9 @@ fn group(reader: &mut Reader, item: Field<'_>, hosts: &Hosts) -> Option<(RawGrou
             continue;
         };
         if home.as_ref() == Some(&id) {
-            reader.error(&item.at, format!("{id} is the home host, it cannot fail over to itself"));
+            reader.error(&item.at, format!("{id} is the home host and cannot also be a failover host"));
         } else if !listed.insert(id.clone()) {
-            reader.error(&item.at, format!("{id} is in this list already"));
+            reader.error(&item.at, format!("{id} is already in this list"));
         } else {
             failover.push(id);
         }
@@ -286,9 +296,9 @@ fn group(reader: &mut Reader, item: Field<'_>, hosts: &Hosts) -> Option<(RawGrou
     Some((group, processes.resources))
 }
 
-/// Finds who depends on whom. Of a resource that is claimed twice the first claim counts, and what would close a circle
-/// does not.
-fn forest(reader: &mut Reader, raw: &[Raw], index: &BTreeMap<ResourceId, usize>) -> Forest {
+/// Builds the dependency trees. If a resource has two parents, the first is kept. Cycles are reported and
+/// broken.
+fn forest(reader: &mut Reader, raw: &[RawResource], index: &BTreeMap<ResourceId, usize>) -> Forest {
     let mut forest = Forest { parent: vec![None; raw.len()], children: vec![Vec::new(); raw.len()] };
     for (number, resource) in raw.iter().enumerate() {
         for (position, (at, name)) in resource.dependents.iter().enumerate() {
@@ -300,15 +310,15 @@ fn forest(reader: &mut Reader, raw: &[Raw], index: &BTreeMap<ResourceId, usize>)
             }
             match forest.parent[child] {
                 Some(parent) if parent == number => {
-                    reader.error(&at, format!("{name} is in this list already"));
+                    reader.error(&at, format!("{name} is already in this list"));
                 }
                 Some(parent) => {
                     let parent = &raw[parent];
                     let message = format!(
-                        "{name} is shared: it is a dependent of {} in line {} already",
+                        "{name} is already a dependent of {} in line {}",
                         parent.spec.id, parent.at.place.line
                     );
-                    let hint = "a resource belongs to one tree, and to one group".to_owned();
+                    let hint = "a resource can have only one parent and belong to only one group".to_owned();
                     reader.error_with_hint(&at, message, hint);
                 }
                 None => {
@@ -318,13 +328,14 @@ fn forest(reader: &mut Reader, raw: &[Raw], index: &BTreeMap<ResourceId, usize>)
             }
         }
     }
-    break_circles(reader, raw, &mut forest);
+    break_cycles(reader, raw, &mut forest);
     forest
 }
 
-/// Tells of each circle once, and cuts it at its first resource.
-fn break_circles(reader: &mut Reader, raw: &[Raw], forest: &mut Forest) {
-    // Which walk has been at a resource; every one is left by its only parent, so that a walk is a line.
+/// Reports each dependency cycle once, and breaks it at its first resource.
+fn break_cycles(reader: &mut Reader, raw: &[RawResource], forest: &mut Forest) {
+    // Records which walk first visited each resource. Every resource has at most one parent, so a walk never
+    // branches.
     let mut walked: Vec<Option<usize>> = vec![None; raw.len()];
     for start in 0..raw.len() {
         let mut at = start;
@@ -340,20 +351,21 @@ fn break_circles(reader: &mut Reader, raw: &[Raw], forest: &mut Forest) {
             }
         };
         let Some(closes) = closes else { continue };
-        let mut circle = vec![closes];
+        let mut cycle = vec![closes];
         let mut at = closes;
         while let Some(parent) = forest.parent[at].filter(|parent| *parent != closes) {
-            circle.push(parent);
+            cycle.push(parent);
             at = parent;
         }
-        let first = circle.iter().copied().min().unwrap_or(closes);
-        const SHOWN: usize = 8;
-        let mut names: Vec<&str> = circle.iter().take(SHOWN).map(|at| raw[*at].spec.id.as_str()).collect();
-        if circle.len() > SHOWN {
+        let first = cycle.iter().copied().min().unwrap_or(closes);
+        const MAX_NAMES_SHOWN: usize = 8;
+        let mut names: Vec<&str> =
+            cycle.iter().take(MAX_NAMES_SHOWN).map(|at| raw[*at].spec.id.as_str()).collect();
+        if cycle.len() > MAX_NAMES_SHOWN {
             names.push("...");
         }
         names.push(raw[closes].spec.id.as_str());
-        let message = format!("these depend on each other in a circle: {}", names.join(" after "));
+        let message = format!("dependency cycle: {}", names.join(" after "));
         reader.error(&raw[first].at.key("dependents"), message);
         if let Some(parent) = forest.parent[first].take() {
             forest.children[parent].retain(|child| *child != first);
@@ -362,8 +374,8 @@ fn break_circles(reader: &mut Reader, raw: &[Raw], forest: &mut Forest) {
 }
 
 impl Forest {
-    /// A resource and all below it: each parent before its children, children in the order of the file.
-    fn below(&self, root: usize) -> Vec<usize> {
+    /// Returns `root` and all its descendants: each parent before its children, and children in file order.
+    fn subtree(&self, root: usize) -> Vec<usize> {
         let mut all = Vec::new();
         let mut open = vec![root];
         while let Some(next) = open.pop() {
@@ -374,13 +386,18 @@ impl Forest {
     }
 }
 
-fn unused(reader: &mut Reader, raw: &[Raw], forest: &Forest, owner: &[Option<GroupId>]) {
+fn warn_about_ungrouped(
+    reader: &mut Reader,
+    raw: &[RawResource],
+    forest: &Forest,
+    owner: &[Option<GroupId>],
+) {
     for (number, resource) in raw.iter().enumerate() {
         if owner[number].is_none() && forest.parent[number].is_none() {
-            let message = match forest.below(number).len() {
-                1 => format!("resource {} is in no group, so nothing is done with it", resource.spec.id),
+            let message = match forest.subtree(number).len() {
+                1 => format!("resource {} is not in any group, so it is not managed", resource.spec.id),
                 all => format!(
-                    "resource {} with {} below it is in no group, so nothing is done with them",
+                    "resource {} and its {} dependents are not in any group, so they are not managed",
                     resource.spec.id,
                     all - 1
                 ),
@@ -390,7 +407,7 @@ fn unused(reader: &mut Reader, raw: &[Raw], forest: &Forest, owner: &[Option<Gro
     }
 }
 
-fn resources(raw: Vec<Raw>, forest: &Forest, owner: Vec<Option<GroupId>>, order: Order) -> Resources {
+fn resources(raw: Vec<RawResource>, forest: &Forest, owner: Vec<Option<GroupId>>, order: Order) -> Resources {
     let names: Vec<ResourceId> = raw.iter().map(|raw| raw.spec.id.clone()).collect();
     let mut resources = Resources::new();
     let order = order.after.into_iter().zip(order.targets);

@@ -1,15 +1,18 @@
-//! HALO's configuration as it was until July 2026 (its commit 580ea86): resources below their hosts, each with at most one that
-//! it `requires`, and `failover_pairs`. It is made into today's form, with the places where everything was written.
+//! Converts HALO's configuration format from before July 2026 (HALO commit 580ea86) to the current format,
+//! preserving source locations.
+//!
+//! In the old format, resources are nested under their hosts, each `requires` at most one other resource, and
+//! `failover_pairs` lists the partners.
 
 use std::collections::BTreeMap;
 
-use super::problem::shown;
-use super::read::{At, Reader};
+use super::problem::sanitized;
+use super::read::{Location, Reader};
 use super::yaml::{Key, Node, Place, Value};
 
 type Entry = (Key, Node);
 
-/// The same configuration in today's form; any other is left as it is.
+/// Converts a configuration in the old format. Any other configuration is returned unchanged.
 pub(super) fn current(reader: &mut Reader, root: Node) -> Node {
     let Value::Map(entries) = &root.value else { return root };
     let has = |name: &str| root.get(name).is_some();
@@ -18,7 +21,7 @@ pub(super) fn current(reader: &mut Reader, root: Node) -> Node {
         return root;
     }
     let pairs = pairs(reader, list(root.get("failover_pairs")));
-    let mut all = Written::default();
+    let mut all = Collected::default();
     let mut kept: Vec<Entry> = Vec::new();
     for (key, node) in entries {
         match (key.text.as_str(), &node.value) {
@@ -37,15 +40,15 @@ pub(super) fn current(reader: &mut Reader, root: Node) -> Node {
     Node::new(root.place, Value::Map(kept))
 }
 
-/// Hosts as they are spelled, with their partners.
+/// Maps each host, as spelled in the file, to its failover partners.
 type Pairs = BTreeMap<String, Vec<Node>>;
 
 fn pairs(reader: &mut Reader, written: &[Node]) -> Pairs {
     let mut pairs = Pairs::new();
     for (index, node) in written.iter().enumerate() {
         let Some([one, other]) = node.items() else {
-            let at = At::new(node.place, "failover_pairs").item(index);
-            reader.error(&at, format!("two hosts are expected, not {}", node.describe()));
+            let at = Location::new(node.place, "failover_pairs").item(index);
+            reader.error(&at, format!("expected a pair of hosts, found {}", node.describe()));
             continue;
         };
         for (host, partner) in [(one, other), (other, one)] {
@@ -55,15 +58,15 @@ fn pairs(reader: &mut Reader, written: &[Node]) -> Pairs {
     pairs
 }
 
-/// What was found below hosts.
+/// The resources and groups collected from the hosts.
 #[derive(Default)]
-struct Written {
+struct Collected {
     resources: Vec<Node>,
     groups: Vec<Node>,
 }
 
-impl Written {
-    /// Takes the resources of a host, and gives the host without them.
+impl Collected {
+    /// Collects a host's resources, and returns the host without them.
     fn host(&mut self, reader: &mut Reader, index: usize, host: &Node, pairs: &Pairs) -> Node {
         let Value::Map(entries) = &host.value else { return host.clone() };
         let resources = host.get("resources").and_then(Node::entries).unwrap_or_default();
@@ -77,9 +80,9 @@ impl Written {
             match required.text().and_then(|name| dependents.get_mut(name)) {
                 Some(dependents) => dependents.push(Node::new(key.place, text(&key.text))),
                 None => {
-                    let path = format!("hosts[{index}].resources.{}.requires", shown(&key.text));
+                    let path = format!("hosts[{index}].resources.{}.requires", sanitized(&key.text));
                     let message = format!("this host has no resource {}", required.describe());
-                    reader.error(&At { place: required.place, path }, message);
+                    reader.error(&Location { place: required.place, path }, message);
                 }
             }
         }
@@ -97,7 +100,7 @@ impl Written {
     }
 }
 
-/// The group of a root that is written below a host.
+/// Builds the group for a root resource that is nested under `host`.
 fn group(root: &Key, host: &Node, pairs: &Pairs) -> Node {
     let mut entries = vec![entry(root.place, "root", text(&root.text))];
     if let Some(name) = host.get("hostname") {
@@ -150,35 +153,37 @@ resource_groups:
 ";
 
     #[test]
-    fn it_means_the_same_as_todays_form() {
+    fn old_format_is_equivalent_to_the_current_format() {
         let old = load(OLD, "f").expect("old");
         assert_eq!((old.warnings.len(), old.resource_lines["ost_a"]), (0, 6));
         assert_eq!(old.config, load(NEW, "f").expect("new").config);
-        // Without pairs nothing fails over, as in HALO.
+        // Without `failover_pairs`, no group fails over, as in HALO.
         let alone =
             load(&OLD.replace("failover_pairs: [[oss1:8000, oss2]]", ""), "f").expect("no pairs").config;
         assert!(alone.groups.values().all(|group| group.failover.is_empty()) && alone.groups.len() == 2);
     }
 
     #[test]
-    fn what_is_wrong_is_told_where_it_was_written() {
-        for (old, new, line, says) in [
+    fn errors_point_to_the_original_lines() {
+        for (old, new, line, expected_text) in [
             ("requires: pool_a", "requires: pool_b", 6, "no resource \"pool_b\""),
             ("[[oss1:8000, oss2]]", "[[oss1:8000, oss3]]", 12, "no host \"oss3\""),
-            ("[[oss1:8000, oss2]]", "[[oss1:8000]]", 12, "two hosts are expected"),
+            ("[[oss1:8000, oss2]]", "[[oss1:8000]]", 12, "expected a pair of hosts"),
             ("kind: heartbeat/ZFS, parameters: {pool: b}", "knd: x", 11, "unknown key"),
-            ("pool_b:", "pool_a:", 11, "there already, in line 7"),
+            ("pool_b:", "pool_a:", 11, "already defined in line 7"),
         ] {
             let problems = load(&OLD.replace(old, new), "f").expect_err(new);
             assert!(
-                problems.iter().any(|problem| problem.line == line && problem.to_string().contains(says)),
+                problems
+                    .iter()
+                    .any(|problem| problem.line == line && problem.to_string().contains(expected_text)),
                 "{new}: {problems:?}"
             );
         }
     }
 
     #[test]
-    fn toml_is_called_by_its_name() {
+    fn toml_is_recognized_and_conversion_is_suggested() {
         let text = "failover_pairs = [\n  [\"a:1\", \"b:2\"]\n]\n\n[[hosts]]\nhostname = \"a:1\"\n";
         let problems = load(text, "f").expect_err("TOML");
         assert!(problems.len() == 1 && problems[0].to_string().contains("tomllib"), "{problems:?}");

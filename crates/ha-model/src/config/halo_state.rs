@@ -1,27 +1,29 @@
-//! HALO's state file (a0fa0b9): what operators decided there goes on here.
+//! Imports HALO's state file (as of HALO commit a0fa0b9), so that operators' decisions carry over.
 //!
-//! A line is `YYYY-mm-ddTHH:MM:SS.nnnnnnnnn`, the event, its object and a comment, with tabs between them. The time is local
-//! and has no zone, so it is taken as UTC; nothing but the history shows it. The last line about an object counts, in the
-//! order of the file: HALO sorts by time, which an hour set back at the end of summer puts out of order.
+//! Each line has four tab-separated fields: `YYYY-mm-ddTHH:MM:SS.nnnnnnnnn`, the event, its object and a
+//! comment. The time is local but has no zone, so it is read as UTC; only the history displays it. For each
+//! object, the last line in file order wins. HALO sorts by time instead, which gives the wrong order when
+//! daylight saving time ends.
 
 use std::collections::BTreeMap;
 
 use crate::ids::{FenceId, GroupId, HostId};
 use crate::state::record::{EVENTS, Event, GroupFlags, HostFlags, Record};
 
-/// What was found in a state file.
+/// The result of importing a state file.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Imported {
-    /// To be applied to an empty state: they say all that is known of the groups and hosts they name.
+    /// Records to apply to an empty state. They set the complete flags of the groups and hosts that they
+    /// name.
     pub records: Vec<Record>,
-    /// What was damaged, with its line, and what to know.
+    /// Damaged lines and other notes for the operator.
     pub warnings: Vec<String>,
 }
 
-const KINDS: &[&str] = &["manage", "unmanage", "activate", "deactivate", "fence", "reset", "clear"];
-/// Names and comments are not longer.
+const EVENT_KINDS: &[&str] = &["manage", "unmanage", "activate", "deactivate", "fence", "reset", "clear"];
+/// Maximum length of a name or comment.
 const MAX_FIELD: usize = 4096;
-/// Damaged lines that are told one by one.
+/// Maximum number of damaged lines that are reported individually.
 const MAX_WARNINGS: usize = 50;
 
 struct Line<'a> {
@@ -31,7 +33,8 @@ struct Line<'a> {
     comment: String,
 }
 
-/// Reads a state file, whatever its damage. `now` (wall clock, nanoseconds) bounds times from the future.
+/// Imports a state file, skipping damaged records. Times in the future are clamped to `now` (wall clock,
+/// nanoseconds).
 pub fn import(text: &[u8], now: i64) -> Imported {
     let mut imported = Imported::default();
     let text = String::from_utf8_lossy(text);
@@ -39,7 +42,9 @@ pub fn import(text: &[u8], now: i64) -> Imported {
     if lines.is_empty() {
         return imported;
     }
-    imported.warnings.insert(0, "times in HALO's state file have no zone; they are taken as UTC".to_owned());
+    imported
+        .warnings
+        .insert(0, "the times in HALO's state file have no time zone and are read as UTC".to_owned());
     let mut unmanaged: BTreeMap<&str, bool> = BTreeMap::new();
     let mut deactivated: BTreeMap<&str, bool> = BTreeMap::new();
     let mut fenced: BTreeMap<&str, Option<&Line<'_>>> = BTreeMap::new();
@@ -86,7 +91,7 @@ pub fn import(text: &[u8], now: i64) -> Imported {
         let id = FenceId(number);
         let host = HostId::from(host);
         let at = line.at;
-        let reason = format!("HALO fenced it: {}", line.comment);
+        let reason = format!("fenced by HALO: {}", line.comment);
         let reason = reason.trim_end_matches(": ").to_owned();
         imported.records.push(Record::FenceIntent {
             id,
@@ -97,20 +102,20 @@ pub fn import(text: &[u8], now: i64) -> Imported {
             reason,
             at,
         });
-        let result = "as HALO's state file says".to_owned();
+        let result = "imported from HALO's state file".to_owned();
         imported.records.push(Record::FenceResult { id, host, success: true, result, at });
     }
     imported
 }
 
-/// All records of the file that can be understood.
+/// Returns all valid records of the file, and adds warnings for the rest.
 fn lines<'a>(text: &'a str, now: i64, warnings: &mut Vec<String>) -> Vec<Line<'a>> {
     let mut lines: Vec<Line<'a>> = Vec::new();
     let mut damaged = 0_usize;
-    let mut warn = |number: usize, what: &str| {
+    let mut warn = |number: usize, warning: &str| {
         damaged += 1;
         if damaged <= MAX_WARNINGS {
-            warnings.push(format!("line {number}: {what}"));
+            warnings.push(format!("line {number}: {warning}"));
         }
     };
     for (number, text) in (1..).zip(text.split('\n')) {
@@ -119,17 +124,18 @@ fn lines<'a>(text: &'a str, now: i64, warnings: &mut Vec<String>) -> Vec<Line<'a
             continue;
         }
         if rest.contains('\u{fffd}') {
-            warn(number, "bytes that are no UTF-8 are replaced");
+            warn(number, "replaced bytes that are not valid UTF-8");
         }
-        // A record that was cut has the next one on its line.
+        // A truncated record has no newline, so the next record is on the same line.
         loop {
-            let next = (1..rest.len()).find(|at| rest.is_char_boundary(*at) && begins(&rest[*at..]));
+            let next =
+                (1..rest.len()).find(|at| rest.is_char_boundary(*at) && starts_with_record(&rest[*at..]));
             let (one, after) = rest.split_at(next.unwrap_or(rest.len()));
             match record(one, now) {
                 Ok(line) => lines.push(line),
-                // HALO writes a comment as it is, also one of several lines.
-                Err(_) if !lines.is_empty() && time(one).is_none() && !is_cut(one) => {
-                    warn(number, "taken as a part of the comment before it");
+                // HALO does not escape comments, so a comment can span several lines.
+                Err(_) if !lines.is_empty() && time(one).is_none() && !is_truncated_time(one) => {
+                    warn(number, "treated as a continuation of the previous comment");
                     if let Some(last) =
                         lines.last_mut().filter(|last| last.comment.len() + one.len() < MAX_FIELD)
                     {
@@ -140,7 +146,7 @@ fn lines<'a>(text: &'a str, now: i64, warnings: &mut Vec<String>) -> Vec<Line<'a
                 Err(message) => warn(number, &message),
             }
             if next.is_some() {
-                warn(number, "two records are on this line");
+                warn(number, "two records on one line");
             }
             rest = after;
             if rest.is_empty() {
@@ -149,46 +155,47 @@ fn lines<'a>(text: &'a str, now: i64, warnings: &mut Vec<String>) -> Vec<Line<'a
         }
     }
     if damaged > MAX_WARNINGS {
-        warnings.push(format!("and {} more", damaged - MAX_WARNINGS));
+        warnings.push(format!("and {} more warnings", damaged - MAX_WARNINGS));
     }
     lines
 }
 
-/// Whether a record begins here: a time and a known event.
-fn begins(text: &str) -> bool {
-    // Cheap for the many places where none does.
+/// Returns whether `text` starts with a record: a timestamp and a known event.
+fn starts_with_record(text: &str) -> bool {
+    // This cheap test rejects most positions before the timestamp is parsed.
     text.as_bytes().get(4) == Some(&b'-')
         && time(text).is_some_and(|(_, rest)| {
             rest.strip_prefix('\t')
                 .and_then(|rest| rest.split_once('\t'))
-                .is_some_and(|(event, _)| KINDS.contains(&event))
+                .is_some_and(|(event, _)| EVENT_KINDS.contains(&event))
         })
 }
 
 fn record(text: &str, now: i64) -> Result<Line<'_>, String> {
-    if is_cut(text) {
-        return Err("a record that was cut".to_owned());
+    if is_truncated_time(text) {
+        return Err("truncated record".to_owned());
     }
-    let (at, rest) = time(text).ok_or("no record: it does not begin with a time")?;
-    let mut fields = rest.strip_prefix('\t').ok_or("no record: no tab after the time")?.splitn(3, '\t');
+    let (at, rest) = time(text).ok_or("invalid record: the line does not start with a timestamp")?;
+    let mut fields =
+        rest.strip_prefix('\t').ok_or("invalid record: missing tab after the timestamp")?.splitn(3, '\t');
     let event = fields.next().unwrap_or_default();
     let object = fields.next().unwrap_or_default().trim();
-    if !KINDS.contains(&event) {
+    if !EVENT_KINDS.contains(&event) {
         let event: String = event.chars().take(40).collect();
         return Err(format!("unknown event {event:?}"));
     }
     if object.is_empty() || object.len() > MAX_FIELD {
-        return Err(format!("{event} of nothing"));
+        return Err(format!("{event} record without a valid host or group name"));
     }
     let comment = fields.next().unwrap_or_default().trim().chars().take(MAX_FIELD).collect();
     Ok(Line { at: at.min(now), event, object, comment })
 }
 
-const TIME: &str = "0000-00-00T00:00:00";
+const TIME_TEMPLATE: &str = "0000-00-00T00:00:00";
 
-/// Whether a byte may be at this place of a time.
+/// Returns whether `byte` is valid at this position of a timestamp.
 fn fits_time((place, byte): (usize, u8)) -> bool {
-    match TIME.as_bytes().get(place) {
+    match TIME_TEMPLATE.as_bytes().get(place) {
         Some(b'0') => byte.is_ascii_digit(),
         Some(b'T') => byte == b'T' || byte == b' ',
         Some(other) => byte == *other,
@@ -196,15 +203,16 @@ fn fits_time((place, byte): (usize, u8)) -> bool {
     }
 }
 
-/// The first part of a time and nothing more.
-fn is_cut(text: &str) -> bool {
-    text.len() < TIME.len() && text.bytes().enumerate().all(fits_time)
+/// Returns whether `text` is only the first part of a timestamp.
+fn is_truncated_time(text: &str) -> bool {
+    text.len() < TIME_TEMPLATE.len() && text.bytes().enumerate().all(fits_time)
 }
 
-/// A time at the beginning of a text, in nanoseconds since the epoch, and what follows it.
+/// Parses the timestamp at the start of `text`. Returns nanoseconds since the Unix epoch, and the remaining
+/// text.
 fn time(text: &str) -> Option<(i64, &str)> {
-    let date = text.get(..TIME.len())?;
-    let mut rest = text.get(TIME.len()..)?;
+    let date = text.get(..TIME_TEMPLATE.len())?;
+    let mut rest = text.get(TIME_TEMPLATE.len()..)?;
     if !date.bytes().enumerate().all(fits_time) {
         return None;
     }
@@ -228,7 +236,8 @@ fn time(text: &str) -> Option<(i64, &str)> {
     Some((seconds.checked_mul(1_000_000_000)?.checked_add(nanos)?, rest))
 }
 
-/// Days since 1970-01-01 in the Gregorian calendar. The year begins in March here, so that a leap day is its last.
+/// Returns the days since 1970-01-01 in the Gregorian calendar. The calculation starts the year in March, so
+/// that a leap day is the last day.
 fn days(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
     let month = (month + 9) % 12;
@@ -267,11 +276,11 @@ mod tests {
         for (text, at) in table {
             assert_eq!(time(text).map(|(at, _)| at), at, "{text}");
         }
-        assert_eq!(time("9999-12-31T23:59:59"), None, "too late for nanoseconds");
+        assert_eq!(time("9999-12-31T23:59:59"), None, "this time overflows an i64 of nanoseconds");
     }
 
     #[test]
-    fn the_last_decision_counts_in_the_order_of_the_file() {
+    fn last_record_in_file_order_wins() {
         let text = b"2026-10-25T02:30:00.1\tunmanage\tpool1\tmaintenance\n\
             2026-10-25T02:10:00.1\tmanage\tpool1\t\n\
             2026-10-25T02:11:00\tunmanage\tpool2\twith\ttab\n\
@@ -292,20 +301,23 @@ mod tests {
             "{fences:?}"
         );
         assert_eq!(state.events.len(), 9);
-        let said = |number: usize| state.events[number].comment.as_deref();
-        assert_eq!((said(0), said(1), said(2)), (Some("maintenance"), None, Some("with\ttab")));
+        let comment_of = |number: usize| state.events[number].comment.as_deref();
+        assert_eq!(
+            (comment_of(0), comment_of(1), comment_of(2)),
+            (Some("maintenance"), None, Some("with\ttab"))
+        );
     }
 
     #[test]
-    fn damage_costs_only_what_is_damaged() {
+    fn only_damaged_records_are_lost() {
         let good = "2026-11-20T10:00:00\tunmanage\tpool1\tx\n";
         let table: &[(&str, &str, usize)] = &[
             ("2026-11-20T10:00:00\tunmana", "line 2: unknown event", 1),
-            ("2026-11-20T10:00:00", "line 2: no record", 1),
-            ("2026-1", "line 2: a record that was cut", 1),
-            ("20 disks\n", "line 2: taken as a part of the comment", 1),
-            ("\n\n2026-11-20T10:00:00\tfence\n", "line 4: fence of nothing", 1),
-            ("second line of a comment\n", "line 2: taken as a part of the comment", 1),
+            ("2026-11-20T10:00:00", "line 2: invalid record", 1),
+            ("2026-1", "line 2: truncated record", 1),
+            ("20 disks\n", "line 2: treated as a continuation", 1),
+            ("\n\n2026-11-20T10:00:00\tfence\n", "line 4: fence record without", 1),
+            ("second line of a comment\n", "line 2: treated as a continuation", 1),
             ("2026-11-20T10:00:00\texplode\th1\t\n", "line 2: unknown event \"explode\"", 1),
             (
                 "2026-11-20T10:00:00\tfence\th1\tcu2026-11-20T10:00:01\tfence\th2\t\n",
@@ -326,11 +338,11 @@ mod tests {
     }
 
     #[test]
-    fn what_was_cleared_is_not_shown() {
+    fn cleared_events_are_hidden() {
         let text = b"2026-11-20T10:00:00\tfence\ta\t\n2026-11-20T10:00:01\tclear\tevents\t\n";
         let (state, _) = state(text);
         assert_eq!(state.events_cleared, state.events[0].at + 1_000_000_000);
-        // A clock that was ahead must not hide what is to come.
+        // A `clear` with a future timestamp must not hide new events.
         let imported = import(b"2100-01-01T00:00:00\tclear\tevents\t\n", NOW);
         assert_eq!(imported.records, [Record::EventsCleared { at: NOW }]);
     }

@@ -1,4 +1,4 @@
-//! Reading `hosts`.
+//! Parses `hosts`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
@@ -6,41 +6,42 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::model::Host;
-use super::read::{At, Field, Reader};
+use super::read::{Field, Location, Reader};
 use super::{fencing, keys};
 use crate::ids::HostId;
 
-/// Where agents listen unless something else is said; HALO's.
+/// The default port of agents, the same as in HALO.
 pub const DEFAULT_PORT: u16 = 8000;
 
-/// The hosts that were read, and how groups may call them.
+/// The parsed hosts, and the names by which groups can refer to them.
 #[derive(Default)]
 pub(super) struct Hosts {
     pub all: BTreeMap<HostId, Arc<Host>>,
-    /// Where each was written.
-    pub places: BTreeMap<HostId, At>,
+    /// The source location of each host.
+    pub places: BTreeMap<HostId, Location>,
     spelled: BTreeMap<String, HostId>,
-    /// By the name without the port.
+    /// Hosts by their name without the port.
     short: BTreeMap<String, Vec<HostId>>,
-    /// Names of hosts with which something is wrong, which was told already.
+    /// Names of invalid hosts whose errors were already reported.
     refused: BTreeSet<String>,
 }
 
 impl Hosts {
-    /// All names by which a host can be called.
+    /// Returns all names that refer to a host.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.spelled.keys().chain(self.short.keys()).map(String::as_str)
     }
 
-    /// As [`Self::find`], and what is wrong is told.
-    pub fn resolve(&self, reader: &mut Reader, at: &At, name: &str) -> Option<HostId> {
+    /// Like [`Self::find`], but reports the error to `reader`.
+    pub fn resolve(&self, reader: &mut Reader, at: &Location, name: &str) -> Option<HostId> {
         self.find(name).map_err(|message| reader.unknown(at, message, name, self.names())).ok()?.cloned()
     }
 
-    /// The host that is called so: as in `hosts`, or without the port. `None`: it is there, but wrong.
+    /// Looks up a host by its `hostname`, with or without the port. Returns `None` for a host whose
+    /// definition is invalid.
     ///
     /// # Errors
-    /// What is wrong with the name.
+    /// Fails if the name is unknown or ambiguous.
     pub fn find(&self, name: &str) -> Result<Option<&HostId>, String> {
         if self.refused.contains(name) {
             return Ok(None);
@@ -50,20 +51,20 @@ impl Hosts {
         }
         match self.short.get(name).map(Vec::as_slice) {
             Some([id]) => Ok(Some(id)),
-            Some(several) => Err(format!("{} hosts are called {name:?}; add the port", several.len())),
-            None => Err(format!("there is no host {name:?} in hosts")),
+            Some(several) => Err(format!("{} hosts have the name {name:?}; add the port", several.len())),
+            None => Err(format!("there is no host {name:?} in `hosts`")),
         }
     }
 }
 
-/// Reads all hosts.
+/// Parses all hosts.
 pub(super) fn read(reader: &mut Reader, field: &Field<'_>) -> Hosts {
     let mut hosts = Hosts::default();
-    // An agent obeys one manager as one host.
+    // An agent serves exactly one host, so each address and port may appear only once.
     let mut listeners: BTreeMap<(String, u16), (HostId, usize)> = BTreeMap::new();
     let items = reader.list(field).unwrap_or_default();
     if items.is_empty() && field.node.is_some() {
-        reader.error(&field.at, "there are no hosts");
+        reader.error(&field.at, "at least one host is required");
     }
     for (position, item) in items.into_iter().enumerate() {
         let Some(fields) = reader.fields(item, &keys::HOST) else { continue };
@@ -76,11 +77,13 @@ pub(super) fn read(reader: &mut Reader, field: &Field<'_>) -> Hosts {
         };
         let id = host.id.clone();
         if let Some(first) = hosts.places.get(&id) {
-            let message = format!("host {id} is there already, in line {}", first.place.line);
+            let message = format!("host {id} is already defined in line {}", first.place.line);
             let mut hint = None;
             if !hosts.spelled.contains_key(&spelled) {
                 hint = Some(
-                    "the port does not tell hosts apart: use two names, with the same `address`".to_owned(),
+                    "a different port does not make a different host; use two names with the same \
+                         `address`"
+                        .to_owned(),
                 );
                 hosts.refused.insert(spelled);
             }
@@ -90,7 +93,7 @@ pub(super) fn read(reader: &mut Reader, field: &Field<'_>) -> Hosts {
         let listener = (host.address.clone(), host.port);
         if let Some((other, line)) = listeners.get(&listener) {
             let message = format!(
-                "the agent at {} port {} is that of host {other} already, in line {line}",
+                "address {} port {} is already used by host {other} in line {line}",
                 host.address, host.port
             );
             reader.error(&fields.at, message);
@@ -104,7 +107,7 @@ pub(super) fn read(reader: &mut Reader, field: &Field<'_>) -> Hosts {
     hosts
 }
 
-/// A host whose name is `spelled` so, with that name without the port.
+/// Parses the host whose `hostname` is `spelled`. Also returns that name without the port.
 fn host(
     reader: &mut Reader,
     fields: &Field<'_>,
@@ -116,9 +119,9 @@ fn host(
     let (name, in_name) = parts.unwrap_or_default();
     let address = address(reader, &fields.get("address")).unwrap_or(name).to_owned();
     let port = port(reader, &fields.get("port"), in_name);
-    let (fencing, called) = fencing::of_host(reader, fields, name);
+    let (fencing, host_name) = fencing::of_host(reader, fields, name);
     let self_protection = reader.duration(&fields.get("self_protection"), Duration::from_secs(1));
-    let id = HostId::from(called.as_deref().unwrap_or(name));
+    let id = HostId::from(host_name.as_deref().unwrap_or(name));
     parts.map(|_| (Host { id, address, port, fencing, self_protection, position }, name.to_owned()))
 }
 
@@ -126,7 +129,7 @@ fn address<'a>(reader: &mut Reader, field: &Field<'a>) -> Option<&'a str> {
     match split(reader.optional_name(field)?) {
         Ok((name, None)) => Some(name),
         Ok((_, Some(_))) => {
-            reader.refuse(&field.at, "an address has no port", Some("the key `port` says it"))
+            reader.refuse(&field.at, "`address` cannot contain a port", Some("use the key `port`"))
         }
         Err(message) => reader.refuse(&field.at, message, None),
     }
@@ -137,22 +140,22 @@ fn port(reader: &mut Reader, field: &Field<'_>, in_name: Option<u16>) -> u16 {
     if let (Some(port), Some(in_name)) = (port, in_name)
         && port != in_name
     {
-        reader.error(&field.at, format!("the port is {in_name} in `hostname` and {port} here"));
+        reader.error(&field.at, format!("conflicting ports: {in_name} in `hostname` and {port} in `port`"));
     }
     port.or(in_name).unwrap_or(DEFAULT_PORT)
 }
 
-/// `name`, `name:port`, `[::1]:port`, `::1`.
+/// Splits `name`, `name:port`, `[::1]:port` or `::1` into name and port.
 fn split(text: &str) -> Result<(&str, Option<u16>), String> {
     let (name, port) = if let Some(rest) = text.strip_prefix('[') {
-        let (name, rest) = rest.split_once(']').ok_or("[ without ]")?;
+        let (name, rest) = rest.split_once(']').ok_or("missing ] after the IPv6 address")?;
         if name.parse::<Ipv6Addr>().is_err() {
             return Err(format!("{name:?} is not an IPv6 address"));
         }
         match rest.strip_prefix(':') {
             Some(port) => (name, Some(port)),
             None if rest.is_empty() => (name, None),
-            None => return Err(format!("{rest:?} after the address is not :PORT")),
+            None => return Err(format!("expected :PORT after the address, found {rest:?}")),
         }
     } else if text.parse::<Ipv6Addr>().is_ok() {
         (text, None)
@@ -166,12 +169,12 @@ fn split(text: &str) -> Result<(&str, Option<u16>), String> {
     };
     let fine = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | ':' | '%');
     if name.is_empty() || name.starts_with(['-', '.']) || !name.chars().all(fine) {
-        return Err(format!("{name:?} is not a host name"));
+        return Err(format!("{name:?} is not a valid host name"));
     }
     let port = match port {
         None => None,
         Some(port) => match port.parse() {
-            Ok(0) | Err(_) => return Err(format!("{port:?} is not a port; it is a number from 1 to 65535")),
+            Ok(0) | Err(_) => return Err(format!("{port:?} is not a port; use a number from 1 to 65535")),
             Ok(port) => Some(port),
         },
     };
@@ -196,7 +199,7 @@ mod tests {
             ("oss1:65536", Err("port")),
             ("oss1:0", Err("port")),
             ("a:b:c", Err("IPv6")),
-            ("[::1", Err("[ without ]")),
+            ("[::1", Err("missing ]")),
             ("[oss1]:8000", Err("IPv6")),
             ("[::1]8000", Err("PORT")),
             (":8000", Err("host name")),
@@ -206,7 +209,9 @@ mod tests {
         for (text, expected) in table {
             match (split(text), expected) {
                 (Ok(found), Ok(expected)) => assert_eq!(found, expected, "{text}"),
-                (Err(message), Err(says)) => assert!(message.contains(says), "{text}: {message}"),
+                (Err(message), Err(expected_text)) => {
+                    assert!(message.contains(expected_text), "{text}: {message}")
+                }
                 (found, _) => panic!("{text}: {found:?}"),
             }
         }

@@ -1,14 +1,14 @@
-//! Every key that a configuration may hold. What is marked `HALO` is HALO's (a0fa0b9) and means here what it means there.
+//! All configuration keys. Keys marked `HALO` come from HALO (commit a0fa0b9) and have the same meaning.
 //!
-//! Durations are `500ms`, `30s`, `2m`, `1h`, `1d`; a plain number counts seconds. Keys that begin with `x-` are skipped
-//! wherever they are: they are the place for what is only there to be referred to by a YAML alias.
+//! Durations are written as `500ms`, `30s`, `2m`, `1h` or `1d`; a plain number means seconds. Keys that start
+//! with `x-` are ignored everywhere. Use them to define YAML anchors for aliases.
 
-/// A mapping of the configuration.
+/// One YAML mapping in the configuration.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Section {
-    /// Where it is, with `[]` for any element of a list.
+    /// The path of the mapping, with `[]` for any list element.
     pub path: &'static str,
-    /// Its keys and what they mean.
+    /// The mapping's keys and their descriptions.
     pub keys: &'static [(&'static str, &'static str)],
 }
 
@@ -33,104 +33,133 @@ pub const SECTIONS: &[&Section] = &[
     &NOTIFY,
 ];
 
-/// The file.
+/// The top level of the file.
 pub const TOP: Section = Section {
     path: "",
     keys: &[
         ("hosts", "HALO. List of servers."),
         ("resources", "HALO. List of resources."),
         ("resource_groups", "HALO. List of groups."),
-        ("clones", "List of resources that run on several hosts at once."),
-        ("file_systems", "List of Lustre file systems, each as a file of `ha.d` has one."),
-        ("cluster", "What holds for the cluster."),
-        ("notify", "Who is told of alerts, failovers and fencing."),
+        ("clones", "List of resources that run on several hosts at the same time."),
+        ("file_systems", "List of Lustre file systems, each in the format of a file in `ha.d`."),
+        ("cluster", "Cluster-wide settings."),
+        ("notify", "Receivers of notifications about alerts, failovers and fencing."),
     ],
 };
 
-/// Settings of the cluster.
+/// Cluster-wide settings.
 pub const CLUSTER: Section = Section {
     path: "cluster",
     keys: &[
-        ("name", "Name of the cluster; agents of another one refuse orders. Default: lustre."),
-        ("manage", "Whether anything may be done. Default: what the command line says, else only observe."),
-        ("heartbeat_interval", "How often agents show that they are alive. Default: 1s."),
-        ("detection_time", "A host that is silent for so long is lost. Default: 8s."),
+        (
+            "name",
+            "Name of the cluster. Agents that belong to another cluster reject the manager. Default: \
+             lustre.",
+        ),
+        (
+            "manage",
+            "Whether the manager starts, stops and fences. Default: the command-line option, otherwise \
+             observe only.",
+        ),
+        ("heartbeat_interval", "How often agents send a heartbeat. Default: 1s."),
+        ("detection_time", "Time without heartbeats after which a host is considered lost. Default: 8s."),
         (
             "fresh_time",
-            "How old the heartbeat that a start refers to may be, by the agent's clock. Default: 4s.",
+            "An agent rejects a start if the manager's last known heartbeat from it is older than \
+                 this. Default: 4s.",
         ),
         (
             "agent_grace",
-            "How long a host may be without its agent while its kernel still answers. Default: 30s.",
+            "How long a host's agent may be down, while its kernel still responds, before the host \
+                 is considered lost. Default: 30s.",
         ),
         ("startup_fencing", "Fence lost hosts that this manager has never seen alive. Default: false."),
         (
             "fence_attempts",
-            "How often a host is fenced automatically: `once`, then not before `reset` (HALO's rule and the default), or a mapping.",
+            "Limit on automatic fencing per host: a mapping, or `once` until `ctool ha reset` \
+                 (HALO's rule and the default).",
         ),
         ("power_on_after_fence", "Power a fenced host on again. Default: false."),
-        (
-            "fence_monitor_interval",
-            "How often fence devices are asked whether they work; 0: never. Default: 5m.",
-        ),
+        ("fence_monitor_interval", "How often fence devices are checked; 0 disables the check. Default: 5m."),
         (
             "monitor_interval",
-            "How often resources are monitored where neither they nor their agents say. Default: 5s.",
+            "Monitor interval for resources whose configuration and resource agent specify none. \
+                 Default: 5s.",
         ),
-        ("monitor", "What holds for the monitors of all resources."),
+        ("monitor", "Monitor settings for all resources."),
         (
             "shutdown_wait",
-            "Groups of a server that is shut down or rebooted wait so long for it before they start elsewhere. Default: 0.",
+            "How long the groups of a server that shuts down or reboots wait for it before they \
+                 start elsewhere. Default: 0.",
         ),
         (
             "lustre_order",
-            "Start Lustre's targets in its order: MGS, MDT0000, other MDTs, OSTs. Default: true.",
+            "Start Lustre targets in this order: MGS, MDT0000, other MDTs, OSTs. Default: true.",
         ),
         (
             "check_service_nodes",
-            "Start the targets of file systems only on hosts whose NIDs they have registered with the MGS. Default: true.",
+            "Start a target only on hosts whose NIDs it has registered with the MGS. Default: true.",
         ),
         (
             "failback_after",
-            "With `auto_failback`, a group returns home when that has been well for so long. Default: 10m.",
+            "With `auto_failback`, how long the home host must be healthy before a group returns \
+                 to it. Default: 10m.",
         ),
         (
             "leave_after",
-            "A group leaves a host where a clone that it prefers has been down for so long. Default: 30s.",
+            "How long a preferred clone must be down on a host before a group moves away from that \
+                 host. Default: 30s.",
         ),
         (
             "unfinished_limit",
-            "An operation that is unfinished for so long after its timeout has its host fenced. Default: 1m.",
+            "A host is fenced if an operation on it is still running this long after its timeout. \
+                 Default: 1m.",
         ),
         (
             "proof_age",
-            "How old a proof that a resource is stopped, or a host off, may be at a start. Default: 5s.",
+            "Maximum age, at the time of a start, of the proof that a resource is stopped or a \
+                 host is off. Default: 5s.",
         ),
         (
             "blast_radius",
-            "More hosts than this share, per cent, lost at once: nothing is fenced. Default: 25.",
+            "No host is fenced automatically if more than this percentage of the hosts is lost at \
+                 the same time. Default: 25.",
         ),
-        ("web", "The most that a page may ask of the API: `read`, `operate` or `administer`. Default: read."),
-        ("barred", "Names of certificates that the API refuses."),
-        ("etcd", "Members of etcd, as `https://HOST:PORT`: any number of managers share the state there."),
-        ("etcd_certificate", "The managers' NAME.crt for etcd, with NAME.key and ca.crt beside it."),
-        ("etcd_lease", "After so long a standby takes over from a leader that is silent. Default: 5s."),
+        (
+            "web",
+            "Highest API permission granted to the web UI: `read`, `operate` or `administer`. Default: \
+             read.",
+        ),
+        ("barred", "Names of certificates that the API rejects."),
+        (
+            "etcd",
+            "List of etcd members, as `https://HOST:PORT`. Any number of managers can share their \
+             state there.",
+        ),
+        (
+            "etcd_certificate",
+            "Path of the managers' NAME.crt for etcd. NAME.key and ca.crt must be in the same directory.",
+        ),
+        ("etcd_lease", "Time after which a standby takes over from an unresponsive leader. Default: 5s."),
     ],
 };
 
-/// Monitors of all resources.
+/// Monitor settings for all resources.
 pub const MONITORS: Section = Section {
     path: "cluster.monitor",
     keys: &[(
         "failures",
-        "So many looks in a row must find something wrong with what runs before it is stopped. Default: 2.",
+        "Number of consecutive failed monitors after which a running resource is stopped. Default: 2.",
     )],
 };
 
-/// `cluster.fence_attempts`, where it is not `once`.
+/// The mapping form of `cluster.fence_attempts`.
 pub const FENCE_ATTEMPTS: Section = Section {
     path: "cluster.fence_attempts",
-    keys: &[("count", "How often."), ("window", "Within which time.")],
+    keys: &[
+        ("count", "Maximum number of automatic fencings within `window`."),
+        ("window", "The period to which `count` applies."),
+    ],
 };
 
 /// A server.
@@ -139,22 +168,26 @@ pub const HOST: Section = Section {
     keys: &[
         (
             "hostname",
-            "HALO. `name` or `name:port`, unique; the name without the port names the host. `[::1]:8000` for IPv6.",
+            "HALO. `name` or `name:port`, or `[::1]:8000` for IPv6. The name without the port \
+                 identifies the host and must be unique.",
         ),
         (
             "fence_agent",
-            "HALO. `powerman`, `redfish`, `fence_test` or nothing; here also the name of any fence agent.",
+            "HALO. `powerman`, `redfish`, `fence_test` or empty. Unlike HALO, any fence agent's \
+                 name is also accepted.",
         ),
         ("fence_parameters", "HALO. Parameters of `fence_agent`."),
-        ("address", "Where its agent listens, if that is not the host name."),
-        ("port", "At which port. Default: 8000."),
+        ("address", "Address of the host's agent, if it differs from the host name."),
+        ("port", "Port of the host's agent. Default: 8000."),
         (
             "fencing",
-            "Fence devices, best first, in place of `fence_agent`. An element that is a list holds devices that only together power the host off.",
+            "Fence devices in order of preference, instead of `fence_agent`. A nested list holds \
+                 devices that must all be switched to power the host off.",
         ),
         (
             "self_protection",
-            "Its hardware watchdog resets it when it is cut off from the manager for so long. Default: never.",
+            "Time without contact to the manager after which the hardware watchdog resets the \
+                 host. Default: never.",
         ),
     ],
 };
@@ -163,13 +196,16 @@ pub const HOST: Section = Section {
 pub const FENCE_DEVICE: Section = Section {
     path: "hosts[].fencing[]",
     keys: &[
-        ("agent", "The fence agent, for instance `fence_ipmilan`."),
-        ("parameters", "What it is told (fence-agents API), without `action`."),
-        ("secrets", "Parameters whose values are the first lines of files that only root may read."),
-        ("plug", "Short for `plug` in `parameters`: which machine of the device."),
-        ("timeout", "How long one call may take. Default: 60s."),
-        ("delay", "Wait so long before the first `off`. Default: 0."),
-        ("attempts", "How often `off` is tried before the next level. Default: 2."),
+        ("agent", "The fence agent, for example `fence_ipmilan`."),
+        ("parameters", "Parameters of the fence agent (fence-agents API), except `action`."),
+        (
+            "secrets",
+            "Parameters whose values are read from the first line of a file that only root can read.",
+        ),
+        ("plug", "Shorthand for `plug` in `parameters`: the device's name for this host."),
+        ("timeout", "Timeout of one call of the fence agent. Default: 60s."),
+        ("delay", "Delay before the first `off`. Default: 0."),
+        ("attempts", "Number of `off` attempts before the next level is tried. Default: 2."),
     ],
 };
 
@@ -177,80 +213,113 @@ pub const FENCE_DEVICE: Section = Section {
 pub const RESOURCE: Section = Section {
     path: "resources[]",
     keys: &[
-        ("name", "HALO. Unique."),
-        ("kind", "HALO. The OCF resource agent: `provider/type`. Here also `systemd:UNIT`, `exec`, `lnet`."),
-        ("parameters", "HALO. Its parameters."),
+        ("name", "HALO. Unique name of the resource."),
+        (
+            "kind",
+            "HALO. The OCF resource agent, as `provider/type`. Unlike HALO, `systemd:UNIT`, `exec` and \
+             `lnet` are also accepted.",
+        ),
+        ("parameters", "HALO. Parameters of the resource agent."),
         ("dependents", "HALO. Names of resources that are started after this one and stopped before it."),
-        ("after", "Names of resources that must run, on whatever host, before this one is started."),
-        ("operations", "Times of its operations."),
-        ("failures", "How its failures are met."),
+        ("after", "Names of resources that must be running, on any host, before this one is started."),
+        ("operations", "Timeouts and intervals of the resource's operations."),
+        ("failures", "How failures of the resource are handled."),
     ],
 };
 
-/// Times of a resource's operations.
+/// Timeouts and intervals of a resource's operations.
 pub const OPERATIONS: Section = Section {
     path: "resources[].operations",
-    keys: &[("start", "Times of start."), ("stop", "Times of stop."), ("monitor", "Times of monitor.")],
+    keys: &[
+        ("start", "Settings for starts."),
+        ("stop", "Settings for stops."),
+        ("monitor", "Settings for monitors."),
+    ],
 };
 
-/// Start and stop.
+/// Settings of the start and stop operations.
 pub const OPERATION: Section = Section {
     path: "resources[].operations.start",
-    keys: &[("timeout", "How long it may take. Default: what the agent's meta-data advise.")],
+    keys: &[("timeout", "Timeout of the operation. Default: the value in the resource agent's metadata.")],
 };
 
-/// Monitor.
+/// Settings of the monitor operation.
 pub const MONITOR: Section = Section {
     path: "resources[].operations.monitor",
     keys: &[
-        ("timeout", "How long it may take. Default: what the agent's meta-data advise."),
+        ("timeout", "Timeout of the monitor. Default: the value in the resource agent's metadata."),
         (
             "interval",
-            "How often it runs. Default: what the agent's meta-data advise, else `monitor_interval`.",
+            "How often the monitor runs. Default: the value in the resource agent's metadata, \
+                 otherwise `monitor_interval`.",
         ),
         ("depth", "`OCF_CHECK_LEVEL`, 0 to 255. Default: 0."),
         (
             "failures",
-            "So many looks in a row must find something wrong before it is stopped. Default: that of the cluster.",
+            "Number of consecutive failed monitors after which the resource is stopped. Default: \
+                 the cluster's setting.",
         ),
     ],
 };
 
-/// How failures of a resource are met.
+/// How failures of a resource are handled.
 pub const FAILURES: Section = Section {
     path: "resources[].failures",
     keys: &[
-        ("retries", "Restarts in place before it is moved, within `window`. Default: 3."),
+        (
+            "retries",
+            "Number of restarts on the same host within `window` before the resource is moved. \
+             Default: 3.",
+        ),
         (
             "threshold",
-            "Failures on all hosts within `window` after which it stays stopped until it is cleared. Default: never.",
+            "Number of failures on all hosts within `window` after which the resource stays \
+                 stopped until it is cleared. Default: never.",
         ),
-        ("window", "How long a failure counts. Default: 1h."),
+        ("window", "How long a failure is counted. Default: 1h."),
     ],
 };
 
-/// A group.
+/// A resource group.
 pub const GROUP: Section = Section {
     path: "resource_groups[]",
     keys: &[
-        ("root", "HALO. Its root resource, which names the group."),
-        ("home_host", "HALO. Where it belongs."),
-        ("failover_hosts", "HALO (there at most one). Where else it may run, best first."),
-        ("after", "Names of groups that must run, on whatever host, before this one is started."),
-        ("auto_failback", "Return home by itself once home is well again. Default: false."),
-        ("prefers", "Names of clones: it goes to hosts where they run, and leaves those where they do not."),
+        ("root", "HALO. The root resource, which gives the group its name."),
+        ("home_host", "HALO. The host on which the group normally runs."),
+        (
+            "failover_hosts",
+            "HALO (which allows at most one). Other hosts on which the group may run, in order of \
+             preference.",
+        ),
+        ("after", "Names of groups that must be running, on any host, before this one is started."),
+        (
+            "auto_failback",
+            "Move the group back automatically when its home host is healthy again. Default: false.",
+        ),
+        (
+            "prefers",
+            "Names of clones. The group moves to hosts where they run, and away from hosts where they \
+             do not.",
+        ),
         (
             "hosts",
-            "`any`, or hosts and sets as `n[1-99]`, in place of `home_host`: for groups without a device.",
+            "`any`, or a list of hosts and node sets such as `n[1-99]`, instead of `home_host`. \
+                 Only for groups without a device.",
         ),
-        ("apart_from", "Names of groups that it never shares a host with."),
-        ("together_with", "The name of a group: it runs where that does."),
-        ("test", "Lines for sh that must succeed on a host before it is started there, and while it runs."),
-        ("test_interval", "How often they are repeated where it runs; 0: never. Default: 1m."),
-        ("test_timeout", "How long they may take together. Default: 1m."),
-        ("name", "Its name, where it has `processes` in place of a `root`."),
-        ("processes", "List of processes, in the order in which they are started."),
-        ("level", "Which of its processes run; `stop`: none. Default: start."),
+        ("apart_from", "Names of groups that never run on the same host as this one."),
+        ("together_with", "Name of a group on whose host this one runs."),
+        (
+            "test",
+            "Shell commands that must succeed on a host before the group starts there, and while it runs.",
+        ),
+        (
+            "test_interval",
+            "How often the test is repeated while the group runs; 0 disables repetition. Default: 1m.",
+        ),
+        ("test_timeout", "Timeout of all test commands together. Default: 1m."),
+        ("name", "Name of a group that has `processes` instead of a `root`."),
+        ("processes", "List of processes, in start order."),
+        ("level", "The run level, which selects the processes to run; `stop` runs none. Default: start."),
     ],
 };
 
@@ -258,30 +327,38 @@ pub const GROUP: Section = Section {
 pub const PROCESS: Section = Section {
     path: "resource_groups[].processes[]",
     keys: &[
-        ("name", "Unique among processes and resources."),
-        ("command", "A line for sh."),
+        ("name", "Name of the process, unique among processes and resources."),
+        ("command", "Command line for sh."),
         ("mode", "`wait`, `once`, `respawn`, `test` or `off`. Default: respawn."),
-        ("levels", "In which it is run: any names, or `plan`, `test`, `stop`. Default: start."),
-        ("timeout", "How long it is waited for, in the modes and levels that wait. Default: 5m."),
+        (
+            "levels",
+            "Levels in which the process runs: any names, or the special levels `plan`, `test` and \
+             `stop`. Default: start.",
+        ),
+        (
+            "timeout",
+            "How long to wait for the process, in the modes and levels that wait for it to exit. \
+             Default: 5m.",
+        ),
     ],
 };
 
-/// Resources that run on several hosts at once.
+/// Resources that run on several hosts at the same time.
 pub const CLONE: Section = Section {
     path: "clones[]",
     keys: &[
-        ("root", "Its root resource, which names the clone."),
-        ("hosts", "List of hosts, or of sets as `oss[1-4]`. Default: all of them."),
+        ("root", "The root resource, which gives the clone its name."),
+        ("hosts", "List of hosts and node sets such as `oss[1-4]`. Default: all hosts."),
     ],
 };
 
-/// A file system: an element of the list, or a file `ha.d/NAME.yaml`.
+/// A file system: an element of `file_systems`, or a file `ha.d/NAME.yaml`.
 pub const FILE_SYSTEM: Section = Section {
     path: "file_systems[]",
     keys: &[
         ("name", "Lustre's `fsname`."),
-        ("mgs", "The file system whose MGS it uses, if it has none of its own."),
-        ("nids", "For each host its NIDs, as `lctl list_nids` prints them."),
+        ("mgs", "The file system whose MGS this one uses, if it has no MGS of its own."),
+        ("nids", "The NIDs of each host, as `lctl list_nids` prints them."),
         ("targets", "List of targets."),
     ],
 };
@@ -290,38 +367,50 @@ pub const FILE_SYSTEM: Section = Section {
 pub const TARGET: Section = Section {
     path: "file_systems[].targets[]",
     keys: &[
-        ("name", "`MGT`, `MDTxxxx` or `OSTxxxx`, with or without the name of the file system."),
-        ("mgs", "This MDT is the MGS as well. Default: false."),
-        ("hosts", "Where it may run, home first."),
-        ("device", "Its block device, by a path that is the same on all its hosts."),
-        ("serial", "The WWN or serial number of that."),
-        ("mountpoint", "Where it is mounted. Default: its name in /mnt/lustre."),
-        ("mount_options", "Options for `mount -o`, at every start."),
-        ("format", "`fs create` and `fs extend` format it. Default: false."),
-        ("format_options", "Further arguments of mkfs.lustre."),
-        ("resource", "The resource that mounts it, in place of `hosts`, `device` and `mountpoint`."),
-        ("operations", "As of a resource."),
-        ("failures", "As of a resource."),
-        ("auto_failback", "As of a group."),
-        ("prefers", "As of a group."),
+        ("name", "`MGT`, `MDTxxxx` or `OSTxxxx`, optionally prefixed with the file system's name."),
+        ("mgs", "Whether this MDT is also the MGS. Default: false."),
+        ("hosts", "Hosts on which the target may run, starting with its home host."),
+        ("device", "Path of the target's block device. It must be the same on all of the target's hosts."),
+        ("serial", "WWN or serial number of the device."),
+        ("mountpoint", "Mount point. Default: /mnt/lustre/ followed by the target's name."),
+        ("mount_options", "Options for `mount -o`, used at every start."),
+        ("format", "Whether `ctool fs create` and `ctool fs extend` format the target. Default: false."),
+        ("format_options", "Additional arguments for mkfs.lustre."),
+        (
+            "resource",
+            "An existing resource that mounts the target, instead of `hosts`, `device` and `mountpoint`.",
+        ),
+        ("operations", "Same as `operations` of a resource."),
+        ("failures", "Same as `failures` of a resource."),
+        ("auto_failback", "Same as `auto_failback` of a group."),
+        ("prefers", "Same as `prefers` of a group."),
     ],
 };
 
-/// Somebody who is told.
+/// A receiver of notifications.
 pub const NOTIFY: Section = Section {
     path: "notify[]",
     keys: &[
-        ("mail", "An address or a list of them."),
-        ("from", "Who the mail is from. Default: what sendmail makes of it."),
-        ("sendmail", "The program that takes the mail. Default: /usr/sbin/sendmail."),
-        ("webhook", "A URL, which gets what Alertmanager sends to its webhook receivers."),
-        ("secrets", "`webhook` (the URL) or `authorization` (a header), in files that only root may read."),
-        ("program", "A program, or a list with its arguments; it reads the same as a webhook."),
-        ("about", "A list of `alerts`, `failovers`, `fencing`. Default: all of them."),
-        ("severity", "Only alerts that are at least so urgent: `critical` or `warning`. Default: warning."),
+        ("mail", "A mail address or a list of addresses."),
+        ("from", "Sender address of the mail. Default: chosen by sendmail."),
+        ("sendmail", "The program that sends the mail. Default: /usr/sbin/sendmail."),
+        ("webhook", "A URL that receives notifications in Alertmanager's webhook format."),
+        (
+            "secrets",
+            "Files that only root can read, with the value of `webhook` (the URL) or `authorization` \
+             (the HTTP header).",
+        ),
+        (
+            "program",
+            "A program, or a list of the program and its arguments. It reads the webhook payload from \
+             standard input.",
+        ),
+        ("about", "List of topics: `alerts`, `failovers`, `fencing`. Default: all topics."),
+        ("severity", "Minimum severity of alerts: `critical` or `warning`. Default: warning."),
         (
             "per_hour",
-            "How many messages there may be in an hour; then several things share one. Default: 20.",
+            "Maximum number of messages per hour. Above this rate, notifications are combined. \
+                 Default: 20.",
         ),
     ],
 };
@@ -351,7 +440,7 @@ mod tests {
                 };
                 let entries: Vec<&str> = manual.lines().filter(|line| is_entry(line)).collect();
                 assert!(!entries.is_empty(), "{name} of {} is not in the manual", section.path);
-                // Defaults that are one word.
+                // Only one-word defaults can be compared with the manual.
                 let default = about.split_once("Default: ").map(|(_, rest)| rest.trim_end_matches('.'));
                 if let Some(default) = default.filter(|default| !default.contains(' ')) {
                     let shown = entries.iter().any(|line| line.contains(&format!("({default}")));

@@ -1,47 +1,46 @@
-//! From a file's text to a configuration, or to everything that is wrong with it.
+//! Loads a configuration from text, collecting all errors and warnings.
 
 use std::collections::BTreeMap;
 
 use super::file_systems::Systems;
 use super::model::Config;
 use super::problem::Problem;
-use super::read::{At, Field, Reader};
+use super::read::{Field, Location, Reader};
 use super::yaml::{self, Node, Place};
 use super::{check, clones, etcd, groups, halo_pairs, host, keys, notify, resource, settings};
 use crate::ids::{HostId, ResourceId};
 
-/// A configuration, and what there is to say about it.
+/// A valid configuration, with its warnings and source locations.
 #[derive(Debug, Clone)]
 pub struct Loaded {
-    /// The configuration.
     pub config: Config,
-    /// What looks wrong, but can be used. In the order of the file.
+    /// Problems that do not prevent loading, in file order.
     pub warnings: Vec<Problem>,
-    /// The file, as it was named to [`load`].
+    /// The file name that was passed to [`load`].
     pub file: String,
     /// The line of each host.
     pub host_lines: BTreeMap<HostId, usize>,
     /// The line of each resource.
     pub resource_lines: BTreeMap<ResourceId, usize>,
-    /// The file of each resource that is written in another one.
+    /// The file of each resource that is defined outside the main file.
     pub resource_files: BTreeMap<ResourceId, String>,
-    /// Line and key of each secret that is written in the file itself.
+    /// The line and key of each secret that is written inline in the file.
     pub secrets: Vec<(usize, String)>,
 }
 
 impl Loaded {
-    /// File and line of a resource.
+    /// Returns the file and line where a resource is defined.
     pub fn place_of(&self, id: &ResourceId) -> (&str, usize) {
         (self.resource_files.get(id).unwrap_or(&self.file), self.resource_lines.get(id).copied().unwrap_or(0))
     }
 }
 
-/// A file of `ha.d`: one file system.
+/// A file in `ha.d`, which defines one file system.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct File {
-    /// Its path, for messages. If that ends in `NAME.yaml`, the file system must be called so.
+    /// The path, for messages. If it ends in `NAME.yaml`, the file system must be named `NAME`.
     pub name: String,
-    /// What it holds.
+    /// The file's content.
     pub text: String,
 }
 
@@ -51,30 +50,32 @@ impl File {
     }
 }
 
-const TOML: &str = "this is TOML, which HALO read until January 2026";
-/// What it prints is JSON, and so YAML.
-const FROM_TOML: &str = "python3 -c 'import json, sys, tomllib; print(json.dumps(tomllib.load(sys.stdin.buffer), indent=1))' \
-                         < OLD > NEW writes it as this program reads it";
+const TOML_ERROR: &str =
+    "this file is in TOML, the format that HALO used until January 2026; only YAML is supported";
+/// The command prints JSON, which is valid YAML.
+const TOML_HINT: &str = "convert it with: python3 -c 'import json, sys, tomllib; \
+     print(json.dumps(tomllib.load(sys.stdin.buffer), indent=1))' < OLD > NEW";
 
 fn is_toml(text: &str) -> bool {
     text.lines().any(|line| line.trim_end() == "[[hosts]]")
 }
 
-/// Reads a configuration: HALO's YAML (or JSON) with optional keys, see [`keys`], also in its form until July 2026. Files with secrets are not read, and
-/// nothing is looked up; `file` is only for the messages.
+/// Loads a configuration in HALO's YAML (or JSON) format with the optional [`keys`]. HALO's format from
+/// before July 2026 is also accepted. This does no I/O: secret files are not read, names are not resolved,
+/// and `file` is used only in messages.
 ///
 /// # Errors
-/// Everything that is wrong, in the order of the file.
+/// Returns all errors, in file order.
 pub fn load(text: &str, file: &str) -> Result<Loaded, Vec<Problem>> {
     load_with(text, file, &[])
 }
 
-/// As [`load`], with the files of `ha.d`.
+/// Like [`load`], but also loads the files of `ha.d`.
 ///
 /// # Errors
-/// Everything that is wrong, file by file.
-pub fn load_with(text: &str, file: &str, further: &[File]) -> Result<Loaded, Vec<Problem>> {
-    let names = [file].into_iter().chain(further.iter().map(|file| file.name.as_str()));
+/// Returns all errors, grouped by file.
+pub fn load_with(text: &str, file: &str, extra_files: &[File]) -> Result<Loaded, Vec<Problem>> {
+    let names = [file].into_iter().chain(extra_files.iter().map(|file| file.name.as_str()));
     let mut reader = Reader::new(names.map(str::to_owned).collect());
     let mut parse = |text, number| {
         yaml::parse(text, number)
@@ -83,16 +84,16 @@ pub fn load_with(text: &str, file: &str, further: &[File]) -> Result<Loaded, Vec
     };
     let root = parse(text, 0);
     if root.as_ref().and_then(Node::entries).is_none() && is_toml(text) {
-        return Err(vec![Problem::of_file(file, TOML).hint(FROM_TOML)]);
+        return Err(vec![Problem::of_file(file, TOML_ERROR).hint(TOML_HINT)]);
     }
     let roots: Vec<Node> =
-        further.iter().zip(1..).filter_map(|(file, number)| parse(&file.text, number)).collect();
+        extra_files.iter().zip(1..).filter_map(|(file, number)| parse(&file.text, number)).collect();
     let Some(root) = root.filter(|_| reader.errors.is_empty()) else { return Err(reader.errors) };
     let root = halo_pairs::current(&mut reader, root);
     let Some(fields) = reader.fields(Field::new(&root, String::new()), &keys::TOP) else {
         return Err(reader.errors);
     };
-    let (mut config, places) = read(&mut reader, &fields, further.iter().zip(&roots));
+    let (mut config, places) = read(&mut reader, &fields, extra_files.iter().zip(&roots));
     check::check(&mut reader, &config, &places);
     etcd::check(&mut reader, &config, &places);
     config.source = config.settings.etcd.as_ref().map(|_| etcd::source(&root, &roots).into());
@@ -122,23 +123,24 @@ pub fn load_with(text: &str, file: &str, further: &[File]) -> Result<Loaded, Vec
 fn read<'a>(
     reader: &mut Reader,
     fields: &Field<'_>,
-    further: impl Iterator<Item = (&'a File, &'a Node)>,
-) -> (Config, check::Places) {
+    extra_files: impl Iterator<Item = (&'a File, &'a Node)>,
+) -> (Config, check::Locations) {
     let settings = settings::read(reader, fields.get("cluster"));
     let mut config =
         Config { settings, notify: notify::read(reader, &fields.get("notify")), ..Config::default() };
-    // Servers may be empty, or have nothing but file systems. Groups of processes need no resources.
+    // `resources` and `resource_groups` are optional if the servers run nothing yet, or only file systems.
+    // Process groups need no `resources`.
     let groups = fields.get("resource_groups");
-    // Clones can be there only for the targets of file systems, which bring their own groups.
-    let mut further = further.peekable();
-    let has_targets = fields.has("file_systems") || further.peek().is_some();
+    // Clones may exist only to serve targets, which generate their own groups.
+    let mut extra_files = extra_files.peekable();
+    let has_targets = fields.has("file_systems") || extra_files.peek().is_some();
     let needs_groups = if fields.has("clones") { !has_targets } else { fields.has("resources") };
     let needs_resources = groups.node.is_some_and(|groups| !groups::are_processes(groups));
     for (key, is_needed) in
         [("hosts", true), ("resources", needs_resources), ("resource_groups", needs_groups)]
     {
         if is_needed && !fields.has(key) {
-            reader.error(&At::new(Place::default(), key), "this key is missing");
+            reader.error(&Location::new(Place::default(), key), "this required key is missing");
         }
     }
     let hosts = host::read(reader, &fields.get("hosts"));
@@ -147,7 +149,7 @@ fn read<'a>(
     for item in reader.list(&fields.get("file_systems")).unwrap_or_default() {
         systems.read(reader, item, None, &hosts);
     }
-    for (file, root) in further {
+    for (file, root) in extra_files {
         systems.read(reader, Field::new(root, String::new()), file.stem(), &hosts);
     }
     let written = raw.len();
@@ -161,7 +163,7 @@ fn read<'a>(
         config.file_systems = systems.resolve(reader, &config);
     }
     config.hosts = hosts.all;
-    (config, check::Places { hosts: hosts.places, resources, derived })
+    (config, check::Locations { hosts: hosts.places, resources, derived })
 }
 
 #[cfg(test)]

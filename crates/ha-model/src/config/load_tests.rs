@@ -1,3 +1,5 @@
+//! Tests of loading whole configurations, and of their errors and warnings.
+
 use std::time::Duration;
 
 use super::*;
@@ -30,13 +32,13 @@ resource_groups:
   failover_hosts: [oss2]
 ";
 
-fn good(text: &str) -> Loaded {
+fn load_valid(text: &str) -> Loaded {
     load(text, "ha.yaml").unwrap_or_else(|problems| panic!("{problems:#?}"))
 }
 
 #[test]
-fn halos_file_as_it_is() {
-    let Loaded { config, warnings, secrets, .. } = good(HALO);
+fn halo_configuration_loads_unchanged() {
+    let Loaded { config, warnings, secrets, .. } = load_valid(HALO);
     assert_eq!(warnings, []);
     assert_eq!(secrets, [(7, "hosts[1].fence_parameters.password".to_owned())]);
     assert_eq!(config.settings, Settings::default());
@@ -64,8 +66,9 @@ fn halos_file_as_it_is() {
     assert_eq!(config.resources["ost0"].parent, Some("pool1".into()));
 }
 
-/// Replaces parts of a good file, and says what was wrong with the result: line, key, message with hint.
-fn wrong(changes: &[(&str, &str)]) -> Vec<(usize, String, String)> {
+/// Applies replacements to a valid file, and returns the resulting errors as line, key, and message with
+/// hint.
+fn errors_after(changes: &[(&str, &str)]) -> Vec<(usize, String, String)> {
     let mut text = HALO.to_owned();
     for (old, new) in changes {
         assert!(text.contains(old), "{old}");
@@ -73,16 +76,16 @@ fn wrong(changes: &[(&str, &str)]) -> Vec<(usize, String, String)> {
     }
     let problems = load(&text, "ha.yaml").expect_err(&text);
     assert!(problems.iter().all(|problem| problem.file == "ha.yaml"), "{problems:?}");
-    let said =
+    let describe =
         |problem: &Problem| format!("{}; {}", problem.message, problem.hint.as_deref().unwrap_or_default());
-    problems.iter().map(|problem| (problem.line, problem.key.clone(), said(problem))).collect()
+    problems.iter().map(|problem| (problem.line, problem.key.clone(), describe(problem))).collect()
 }
 
 #[test]
-fn every_error_with_its_line_key_and_what_was_meant() {
+fn errors_have_line_key_and_suggestion() {
     type Row = (&'static str, &'static str, usize, &'static str, &'static [&'static str]);
     let table: &[Row] = &[
-        // What HALO takes silently.
+        // Errors that HALO accepts silently.
         (
             "fence_agent: powerman",
             "fence_agnt: powerman",
@@ -98,19 +101,19 @@ fn every_error_with_its_line_key_and_what_was_meant() {
             &["unknown key", "did you mean resource_groups?"],
         ),
         ("dependents: []", "depends: []", 16, "resources[1].depends", &["unknown key"]),
-        ("name: ost1", "name: ost0", 17, "resources[2].name", &["ost0 is there already", "line 13"]),
-        ("oss2:8001", "oss1:8000", 5, "hosts[1].hostname", &["oss1 is there already", "line 2"]),
-        ("oss2:8001", "oss1:8001", 5, "hosts[1].hostname", &["oss1 is there already", "`address`"]),
-        ("[oss2]", "[oss1]", 24, "resource_groups[0].failover_hosts[0]", &["cannot fail over to itself"]),
-        ("[oss2]", "[oss2, oss2]", 24, "resource_groups[0].failover_hosts[1]", &["in this list already"]),
+        ("name: ost1", "name: ost0", 17, "resources[2].name", &["ost0 is already defined", "line 13"]),
+        ("oss2:8001", "oss1:8000", 5, "hosts[1].hostname", &["oss1 is already defined", "line 2"]),
+        ("oss2:8001", "oss1:8001", 5, "hosts[1].hostname", &["oss1 is already defined", "`address`"]),
+        ("[oss2]", "[oss1]", 24, "resource_groups[0].failover_hosts[0]", &["cannot also be a failover host"]),
+        ("[oss2]", "[oss2, oss2]", 24, "resource_groups[0].failover_hosts[1]", &["already in this list"]),
         (
             "pool: pool1, importforce",
             "pool: pool1, pool: pool1, importforce",
             11,
             "resources[0].parameters.pool",
-            &["this key is there already"],
+            &["duplicate key"],
         ),
-        // What makes HALO panic, or crash.
+        // Errors that make HALO panic or crash.
         (
             "home_host: oss1:8000",
             "home_host: oss7",
@@ -153,14 +156,14 @@ fn every_error_with_its_line_key_and_what_was_meant() {
             "hosts[0].fence_agent",
             &["unknown fence agent", "fence_ipmilan"],
         ),
-        (", password: hidden", "", 6, "hosts[1].fence_parameters", &["needs password"]),
+        (", password: hidden", "", 6, "hosts[1].fence_parameters", &["requires the parameter password"]),
         ("oss1:8000", "oss1:eight", 2, "hosts[0].hostname", &["\"eight\" is not a port"]),
         (
             "dependents: []",
             "dependents: [pool1]",
             9,
             "resources[0].dependents",
-            &["in a circle", "pool1 after ost0 after pool1"],
+            &["dependency cycle", "pool1 after ost0 after pool1"],
         ),
         (
             "dependents: []",
@@ -174,7 +177,7 @@ fn every_error_with_its_line_key_and_what_was_meant() {
             "dependents: [ost1]",
             16,
             "resources[1].dependents[0]",
-            &["ost1 is shared", "pool1 in line 9"],
+            &["ost1 is already a dependent", "pool1 in line 9"],
         ),
         (
             "root: pool1",
@@ -183,7 +186,7 @@ fn every_error_with_its_line_key_and_what_was_meant() {
             "resource_groups[0].root",
             &["cannot be a root", "make pool1 the root"],
         ),
-        // What HALO tells well.
+        // Errors that HALO also reports clearly.
         ("- name: pool1\n", "- nam: pool1\n", 9, "resources[0].name", &["missing"]),
         ("root: pool1\n", "x-root: pool1\n", 22, "resource_groups[0].root", &["missing"]),
         (
@@ -191,14 +194,14 @@ fn every_error_with_its_line_key_and_what_was_meant() {
             "kind: Lustre",
             14,
             "resources[1].kind",
-            &["not a resource agent", "did you mean lustre/Lustre?"],
+            &["not a valid resource agent", "did you mean lustre/Lustre?"],
         ),
         (
             "kind: lustre/Lustre",
             "kind: ../../bin/touch",
             14,
             "resources[1].kind",
-            &["not a resource agent", "never leaves resource.d"],
+            &["not a valid resource agent", "must be inside resource.d"],
         ),
         (
             "kind: heartbeat/ZFS",
@@ -207,9 +210,9 @@ fn every_error_with_its_line_key_and_what_was_meant() {
             "resources[0].kind",
             &["did you mean heartbeat/ZFS?"],
         ),
-        ("hosts:\n", "hosts: {}\nnodes:\n", 1, "hosts", &["a list is expected"]),
-        ("index: 7", "in-dex: 7", 15, "resources[1].parameters.in-dex", &["not the name of a parameter"]),
-        ("index: 7", "index: [7]", 15, "resources[1].parameters.index", &["a text is expected, not a list"]),
+        ("hosts:\n", "hosts: {}\nnodes:\n", 1, "hosts", &["expected a list"]),
+        ("index: 7", "in-dex: 7", 15, "resources[1].parameters.in-dex", &["invalid parameter name"]),
+        ("index: 7", "index: [7]", 15, "resources[1].parameters.index", &["expected a string, found a list"]),
         ("index: 7", "index:", 15, "resources[1].parameters.index", &["\"\""]),
         (
             "target: pool1/ost1",
@@ -223,36 +226,37 @@ fn every_error_with_its_line_key_and_what_was_meant() {
             "username: admin, action: on",
             7,
             "hosts[1].fence_parameters.action",
-            &["the manager itself"],
+            &["set by the manager"],
         ),
     ];
-    for (old, new, line, key, says) in table {
-        let found = wrong(&[(old, new)]);
+    for (old, new, line, key, expected_text) in table {
+        let found = errors_after(&[(old, new)]);
         let fits = |(at, path, message): &(usize, String, String)| {
-            at == line && path == key && says.iter().all(|part| message.contains(part))
+            at == line && path == key && expected_text.iter().all(|part| message.contains(part))
         };
-        assert!(found.iter().any(fits), "{new}: {line} {key} {says:?}: {found:#?}");
+        assert!(found.iter().any(fits), "{new}: {line} {key} {expected_text:?}: {found:#?}");
     }
 }
 
 #[test]
-fn all_errors_at_once_in_the_order_of_the_file() {
-    let found = wrong(&[
+fn all_errors_are_reported_in_file_order() {
+    let found = errors_after(&[
         ("fence_agent: powerman", "fence_agnt: x"),
         ("kind: lustre/Lustre", "kind: x"),
         ("[oss2]", "[oss9, oss1]"),
     ]);
     let lines: Vec<usize> = found.iter().map(|(line, ..)| *line).collect();
     assert_eq!(lines, [3, 14, 24, 24], "{found:#?}");
-    // What follows from another error is not told.
+    // Errors that only follow from another error are suppressed.
     for wrong_host in ["oss1:x", "oss1:8001"] {
-        let found = wrong(&[("oss2:8001", wrong_host), ("[oss2]", &format!("['{wrong_host}']"))]);
+        let found = errors_after(&[("oss2:8001", wrong_host), ("[oss2]", &format!("['{wrong_host}']"))]);
         assert!(found.len() == 1 && found[0].0 == 5, "{found:#?}");
     }
 }
 
-/// The hosts a and b, and a group of one resource each: of these kinds and with these parameters.
-fn two(first: (&str, &str), second: (&str, &str)) -> Result<Loaded, Vec<Problem>> {
+/// Loads a configuration with hosts a and b and two single-resource groups. Each argument is a resource's
+/// kind and parameters.
+fn load_two_resources(first: (&str, &str), second: (&str, &str)) -> Result<Loaded, Vec<Problem>> {
     let text = format!(
         "hosts: [{{hostname: a, fence_agent: powerman}}, {{hostname: b, fence_agent: powerman}}]\n\
          resources:\n- {{name: r0, kind: {}, parameters: {{{}}}}}\n- {{name: r1, kind: {}, parameters: {{{}}}}}\n\
@@ -264,18 +268,18 @@ fn two(first: (&str, &str), second: (&str, &str)) -> Result<Loaded, Vec<Problem>
 }
 
 #[test]
-fn one_device_is_one_resource_whatever_else_is_said_of_it() {
+fn same_device_is_a_duplicate_despite_other_parameters() {
     for (kind, one, other) in [
         ("llnl/lustre", "dataset: tank/ost0, mountpoint: /a", "dataset: tank/ost0, mountpoint: /b"),
         ("llnl/zpool", "pool: tank", "pool: tank, import_options: -f"),
         ("site/mount", "device: /dev/sdb, target: /a", "device: /dev/sdb, target: /b"),
         ("site/volume", "target: volume7", "target: volume7, mountpoint: /b"),
     ] {
-        let problems = two((kind, one), (kind, other)).expect_err(one);
-        assert!(problems.len() == 1 && problems[0].message.contains("is the same device"), "{problems:#?}");
+        let problems = load_two_resources((kind, one), (kind, other)).expect_err(one);
+        assert!(problems.len() == 1 && problems[0].message.contains("has the same device"), "{problems:#?}");
     }
     for (kind, one, other) in [
-        // What a server exports may be mounted on both.
+        // A network file system may be mounted on both hosts.
         (
             "heartbeat/Filesystem",
             "device: 's:/home', directory: /h, fstype: nfs",
@@ -286,13 +290,16 @@ fn one_device_is_one_resource_whatever_else_is_said_of_it() {
         ("ceph/rbd", "pool: rbd, name: one", "pool: rbd, name: two"),
         ("heartbeat/iscsi", "target: iqn.2026-01.a, portal: one", "target: iqn.2026-01.a, portal: two"),
     ] {
-        two((kind, one), (kind, other)).unwrap_or_else(|problems| panic!("{kind}: {problems:#?}"));
+        load_two_resources((kind, one), (kind, other))
+            .unwrap_or_else(|problems| panic!("{kind}: {problems:#?}"));
     }
-    let loaded =
-        two(("site/lock", "device: /dev/sdb"), ("lustre/Lustre", "target: /dev/sdb, mountpoint: /a"));
-    let warnings = loaded.expect("a lock may use it as well").warnings;
+    let loaded = load_two_resources(
+        ("site/lock", "device: /dev/sdb"),
+        ("lustre/Lustre", "target: /dev/sdb, mountpoint: /a"),
+    );
+    let warnings = loaded.expect("a lock resource may use the same device").warnings;
     assert!(
-        warnings.iter().any(|warning| warning.message.contains("uses /dev/sdb like r0")),
+        warnings.iter().any(|warning| warning.message.contains("r1 and r0 both use /dev/sdb")),
         "{warnings:#?}"
     );
 }
@@ -334,13 +341,13 @@ fn a_host_local_name_may_repeat_on_pairs_without_a_common_host() {
 }
 
 #[test]
-fn fence_agents_that_prove_nothing_are_told() {
-    for (fencing, says) in [
-        ("[{agent: fence_kdump}]", "none of the fence devices of host a can say that it is off"),
+fn fence_agents_that_cannot_prove_off_cause_warnings() {
+    for (fencing, expected_text) in [
+        ("[{agent: fence_kdump}]", "no fence device of host a can confirm that the host is off"),
         ("[{agent: fence_kdump}, {agent: fence_ipmilan}]", ""),
         ("[[{agent: fence_heuristics_ping}, {agent: fence_ipmilan}]]", ""),
-        ("[{agent: fence_brocade}]", "cuts a port instead of the power"),
-        ("[{agent: fence_scsi}]", "nothing will be started there"),
+        ("[{agent: fence_brocade}]", "disables a switch port instead of the power"),
+        ("[{agent: fence_scsi}]", "no resource will be started on this host"),
         ("[{agent: fence_rcd_serial}]", "can only reset"),
     ] {
         let text = format!(
@@ -348,14 +355,17 @@ fn fence_agents_that_prove_nothing_are_told() {
              resources: [{{name: r, kind: heartbeat/Dummy}}]\n\
              resource_groups: [{{root: r, home_host: a, failover_hosts: [b]}}]\n"
         );
-        let warnings = good(&text).warnings;
-        let told = warnings.iter().any(|warning| warning.message.contains(says));
-        assert!(if says.is_empty() { warnings.is_empty() } else { told }, "{fencing}: {warnings:#?}");
+        let warnings = load_valid(&text).warnings;
+        let is_reported = warnings.iter().any(|warning| warning.message.contains(expected_text));
+        assert!(
+            if expected_text.is_empty() { warnings.is_empty() } else { is_reported },
+            "{fencing}: {warnings:#?}"
+        );
     }
 }
 
 #[test]
-fn settings_that_contradict_each_other() {
+fn contradictory_settings_are_errors() {
     let table: &[(&str, &str, &str)] = &[
         ("heartbeat_interval: 4s", "cluster.heartbeat_interval", "more than 8s"),
         ("detection_time: 2s", "cluster.detection_time", "more than 2s"),
@@ -369,39 +379,44 @@ fn settings_that_contradict_each_other() {
         ("monitor_intervall: 2", "cluster.monitor_intervall", "did you mean monitor_interval?"),
         ("manage: maybe", "cluster.manage", "true or false"),
     ];
-    for (setting, key, says) in table {
-        let found = wrong(&[("hosts:", &format!("cluster: {{{setting}}}\nhosts:"))]);
+    for (setting, key, expected_text) in table {
+        let found = errors_after(&[("hosts:", &format!("cluster: {{{setting}}}\nhosts:"))]);
         let fits = |(line, path, message): &(usize, String, String)| {
-            *line == 1 && path == key && message.contains(says)
+            *line == 1 && path == key && message.contains(expected_text)
         };
         assert!(found.iter().any(fits), "{setting}: {found:#?}");
     }
-    let lease = wrong(&[("fence_parameters: null", "self_protection: 2s")]);
+    let lease = errors_after(&[("fence_parameters: null", "self_protection: 2s")]);
     assert!(lease[0].1 == "hosts[0].self_protection" && lease[0].2.contains("more than 2s"), "{lease:?}");
 }
 
 #[test]
-fn what_looks_wrong_is_told_but_loads() {
+fn suspicious_configuration_loads_with_warnings() {
     let table: &[(&str, &str, usize, &str)] = &[
         ("  fence_agent: powerman\n", "", 2, "oss1 cannot be fenced"),
-        ("[ost1, ost0]", "[ost1]", 13, "ost0 is in no group"),
+        ("[ost1, ost0]", "[ost1]", 13, "ost0 is not in any group"),
         ("fence_agent: powerman", "fence_agent: fence_powrman", 3, "did you mean fence_powerman?"),
-        ("mountpoint: /mnt/ost1", "mountpoint: /mnt/ost0/", 13, "like ost1, and both may be on oss1"),
+        (
+            "mountpoint: /mnt/ost1",
+            "mountpoint: /mnt/ost0/",
+            13,
+            "and ost1 have the same mount point /mnt/ost0, and both may run on oss1",
+        ),
         ("target: pool1/ost0, ", "taget: pool1/ost0, ", 15, "did you mean target?"),
-        ("fence_parameters: null", "self_protection: 5s", 2, "before it counts as lost"),
+        ("fence_parameters: null", "self_protection: 5s", 2, "before the manager considers it lost"),
     ];
-    for (old, new, line, says) in table {
+    for (old, new, line, expected_text) in table {
         let text = HALO.replacen(old, new, 1);
-        let warnings = good(&text).warnings;
-        let fits = |warning: &Problem| warning.line == *line && warning.to_string().contains(says);
+        let warnings = load_valid(&text).warnings;
+        let fits = |warning: &Problem| warning.line == *line && warning.to_string().contains(expected_text);
         assert!(warnings.iter().any(fits), "{new}: {warnings:#?}");
     }
     let none = "hosts: [{hostname: a}]\nresources: []\nresource_groups: []\n";
-    assert!(good(none).warnings[0].message.contains("no groups"));
+    assert!(load_valid(none).warnings[0].message.contains("no groups"));
 }
 
 #[test]
-fn hosts_at_one_address_and_rings() {
+fn hosts_can_share_an_address_and_fail_over_in_a_ring() {
     let text = "\
 hosts:
 - {hostname: 'localhost:8001', fence_agent: fence_test, fence_parameters: {target: h1, test_id: t}}
@@ -417,7 +432,7 @@ resource_groups:
 - {root: b, home_host: h2, failover_hosts: [h3, '::1']}
 - {root: c, home_host: h3, failover_hosts: ['[::1]:8004', h1], auto_failback: true}
 ";
-    let Loaded { config, warnings, .. } = good(text);
+    let Loaded { config, warnings, .. } = load_valid(text);
     assert_eq!(warnings, []);
     let listens = |host: &str| (config.hosts[host].address.as_str(), config.hosts[host].port);
     assert_eq!(listens("h1"), ("localhost", 8001));
@@ -425,15 +440,16 @@ resource_groups:
     assert_eq!(listens("::1"), ("::1", 8004));
     assert_eq!(config.groups["b"].failover, ["h3".into(), "::1".into()]);
     assert!(config.groups["c"].auto_failback);
-    let twice = load(&text.replacen("8002", "8001", 1), "f").expect_err("one listener");
-    assert!(twice[0].message.contains("port 8001 is that of host h1"), "{twice:?}");
+    let twice = load(&text.replacen("8002", "8001", 1), "f")
+        .expect_err("two hosts cannot have the same address and port");
+    assert!(twice[0].message.contains("port 8001 is already used by host h1"), "{twice:?}");
     let short =
         load(&text.replacen("home_host: 'localhost:8001'", "home_host: localhost", 1), "f").expect_err("two");
-    assert!(short[0].message.contains("2 hosts are called"), "{short:?}");
+    assert!(short[0].message.contains("2 hosts have the name"), "{short:?}");
 }
 
 #[test]
-fn a_hundred_thousand_deep_and_back() {
+fn very_long_chains_and_cycles_do_not_overflow_the_stack() {
     let chain = |count: usize, last: &str| {
         let mut text = "hosts: [{hostname: a}]\nresources:\n".to_owned();
         for n in 0..count {
@@ -443,16 +459,16 @@ fn a_hundred_thousand_deep_and_back() {
         text += &format!("- {{name: r{count}, kind: x/y, parameters: {{}}, dependents: [{last}]}}\n");
         text + "resource_groups: [{root: r0, home_host: a, failover_hosts: []}]\n"
     };
-    let config = good(&chain(100_000, "")).config;
+    let config = load_valid(&chain(100_000, "")).config;
     assert_eq!(config.groups["r0"].members.len(), 100_001);
-    let circle = load(&chain(10_000, "r0"), "f").expect_err("circle");
-    assert!(circle[0].message.contains("in a circle"), "{:?}", circle[0]);
+    let cycle = load(&chain(10_000, "r0"), "f").expect_err("circle");
+    assert!(cycle[0].message.contains("dependency cycle"), "{:?}", cycle[0]);
 }
 
 #[test]
-fn the_sample_has_every_key_and_the_defaults_that_it_names() {
+fn sample_has_every_key_and_shows_the_real_defaults() {
     let text = include_str!("../../../../conf/ha.yaml");
-    let Loaded { config, warnings, secrets, .. } = good(text);
+    let Loaded { config, warnings, secrets, .. } = load_valid(text);
     assert_eq!((warnings, secrets), (vec![], vec![]));
     for section in keys::SECTIONS {
         let of_file_system = include_str!("../../../../conf/ha.d/scratch.yaml.sample");
@@ -479,24 +495,24 @@ fn the_sample_has_every_key_and_the_defaults_that_it_names() {
 }
 
 #[test]
-fn a_unit_of_systemd_is_a_resource() {
+fn systemd_unit_is_a_resource_kind() {
     let with = |kind: &str| {
         format!(
             "hosts: [{{hostname: a}}]\nresources:\n- {{name: r, kind: {kind}}}\nresource_groups: [{{root: r, home_host: a}}]\n"
         )
     };
-    let spec = good(&with("'systemd:nfs-ganesha@1.service'")).config.resources["r"].spec.clone();
+    let spec = load_valid(&with("'systemd:nfs-ganesha@1.service'")).config.resources["r"].spec.clone();
     assert_eq!(
         (spec.kind.as_str(), spec.parameters["unit"].as_str()),
         ("coordinatool/systemd", "nfs-ganesha@1.service")
     );
-    for wrong in [
+    for kind in [
         "'systemd:'",
         "'systemd:-H'",
         "'systemd:a b'",
         "'systemd:../x'",
         "'systemd:a', parameters: {unit: b}",
     ] {
-        assert!(load(&with(wrong), "f").is_err(), "{wrong}");
+        assert!(load(&with(kind), "f").is_err(), "{kind}");
     }
 }

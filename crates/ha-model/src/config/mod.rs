@@ -1,4 +1,4 @@
-//! The configuration of high availability: HALO's YAML as it is, and optional keys.
+//! The HA configuration: HALO's YAML format unchanged, extended by optional keys.
 
 mod check;
 mod clones;

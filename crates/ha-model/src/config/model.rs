@@ -1,4 +1,5 @@
-//! The configuration as the machines use it: complete, checked, every reference resolved.
+//! The validated configuration that the state machines use, with all defaults applied and all references
+//! resolved.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,133 +14,135 @@ use crate::protocol::ResourceSpec;
 use crate::status::Severity;
 use crate::storage;
 
-/// The parameter that makes a resource an instance of a clone, and names its host.
+/// The parameter that marks a resource as a clone instance. Its value is the instance's host.
 pub(super) const INSTANCE_HOST: &str = "CRM_meta_clone_host";
 
-/// A whole configuration. Only [`super`]'s checks make one, so what is named here exists here.
+/// A complete configuration. It is built only by the validation in [`super`], so every name in it refers to
+/// an existing object.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Config {
-    /// What holds for the cluster.
     pub settings: Settings,
-    /// All servers.
     pub hosts: BTreeMap<HostId, Arc<Host>>,
     /// All resources that are in a group.
     pub resources: BTreeMap<ResourceId, Arc<Resource>>,
-    /// All groups.
     pub groups: BTreeMap<GroupId, Arc<Group>>,
-    /// File systems, by their names. Their targets are among the resources.
+    /// File systems by name. Their targets are also in `resources`.
     pub file_systems: BTreeMap<String, Arc<FileSystem>>,
-    /// Who is told what happens.
+    /// The receivers of notifications.
     pub notify: Vec<Arc<Notify>>,
-    /// Where it names etcd: all of it as JSON that [`super::load()`] reads, without comments and keys `x-`, for successors.
+    /// Set if etcd is configured: the whole configuration as JSON, without comments and `x-` keys. The next
+    /// leader loads it with [`super::load()`].
     pub source: Option<Arc<str>>,
 }
 
-/// Somebody who is told what happens.
+/// A receiver of notifications.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notify {
-    /// How.
+    /// The delivery method.
     pub way: NotifyWay,
-    /// Of what.
+    /// The subscribed topics.
     pub about: Vec<Topic>,
-    /// Of alerts that are at least so urgent.
+    /// The minimum severity of alerts.
     pub severity: Severity,
-    /// How many messages there may be in an hour.
+    /// The maximum number of messages per hour.
     pub per_hour: u32,
 }
 
-/// How somebody is told.
+/// How notifications are delivered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NotifyWay {
-    /// By mail.
     Mail {
-        /// Addresses.
+        /// The recipients' addresses.
         to: Vec<String>,
-        /// Its sender.
+        /// The sender's address.
         from: Option<String>,
-        /// The program that takes it.
+        /// The program that sends the mail.
         sendmail: String,
     },
-    /// By a request to a web server.
+    /// An HTTP request.
     Webhook {
-        /// Where.
         url: Parameter,
-        /// The value of the header `Authorization`.
+        /// The value of the `Authorization` header.
         authorization: Option<Parameter>,
     },
-    /// By a program.
+    /// A local program.
     Program {
-        /// Its path and arguments.
+        /// The program's path and arguments.
         words: Vec<String>,
     },
 }
 
-/// What somebody may be told of.
+/// A category of notifications.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Topic {
-    /// What needs an operator, and that it does so no longer.
+    /// Alerts that are raised or cleared.
     Alerts,
-    /// Groups that run on another host than before.
+    /// Groups that have moved to another host.
     Failovers,
-    /// Hosts that were powered off, or should have been.
+    /// Successful and failed attempts to fence a host.
     Fencing,
 }
 
 impl Topic {
-    /// All of them, as they are written.
+    /// All topics, with their names in the configuration.
     pub const ALL: [(&'static str, Topic); 3] =
         [("alerts", Topic::Alerts), ("failovers", Topic::Failovers), ("fencing", Topic::Fencing)];
 }
 
-/// Settings of the cluster, with their defaults in [`Settings::default`].
+/// Cluster-wide settings. [`Settings::default`] has the defaults.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// The cluster's name: agents of another cluster refuse.
+    /// The cluster's name. Agents that belong to another cluster reject the manager.
     pub cluster: String,
-    /// Whether anything may be done. `None` leaves it to the command line; the default there is to observe.
+    /// Whether the manager starts, stops and fences. With `None` the command line decides, and its default is
+    /// to only observe.
     pub manage: Option<bool>,
-    /// How often agents show that they are alive.
+    /// How often agents send a heartbeat.
     pub heartbeat_interval: Duration,
-    /// A host that was silent for this long is lost.
+    /// Time without heartbeats after which a host is considered lost.
     pub detection_time: Duration,
-    /// How old the heartbeat that a start quotes may be, by the agent's clock.
+    /// Maximum age, by the agent's clock, of the heartbeat that a start operation refers to.
     pub fresh_time: Duration,
-    /// How long a host may be without its agent while its kernel still answers, before it counts as lost.
+    /// How long a host's agent may be down, while its kernel still responds, before the host is considered
+    /// lost.
     pub agent_grace: Duration,
-    /// A lost host may be fenced although this manager has never seen it alive.
+    /// Allows fencing a lost host that this manager has never seen alive.
     pub startup_fencing: bool,
     /// How often a host may be fenced automatically.
     pub fence_attempts: FenceAttempts,
-    /// Power a host on again that was fenced without an operator, once its groups run elsewhere.
+    /// Power an automatically fenced host on again once its groups run elsewhere.
     pub power_on_after_fence: bool,
-    /// How often fence devices are asked whether they work. Zero: never.
+    /// How often fence devices are checked. Zero disables the check.
     pub fence_monitor_interval: Duration,
-    /// Interval of monitors where neither the resource nor its agent's meta-data say one. HALO's cycle is 5 s.
+    /// The monitor interval if neither the resource nor its agent's metadata specifies one. HALO monitors
+    /// every 5 s.
     pub monitor_interval: Duration,
-    /// After so many looks in a row that found something wrong a resource that runs has failed.
+    /// Number of consecutive failed monitors after which a running resource counts as failed.
     pub monitor_failures: u32,
-    /// Groups of a server that is shut down wait so long for it before they are started elsewhere.
+    /// How long the groups of a server that shuts down wait for it before they start elsewhere.
     pub shutdown_wait: Duration,
-    /// Start Lustre's targets in Lustre's order.
+    /// Start targets in the order MGS, MDT0000, other MDTs, OSTs.
     pub lustre_order: bool,
-    /// Start the targets of file systems only on hosts on which clients look for them.
+    /// Start a target only on hosts where clients can reach it.
     pub check_service_nodes: bool,
-    /// With `auto_failback`, a group returns to a host that has been well for so long.
+    /// With `auto_failback`, how long the home host must be healthy before a group returns to it.
     pub failback_after: Duration,
-    /// A group leaves a host where a clone that it prefers has been down for so long.
+    /// How long a preferred clone must be down on a host before a group moves away from that host.
     pub leave_after: Duration,
     /// How long an operation that is past its timeout may stay unfinished before its host is fenced.
     pub unfinished_limit: Duration,
-    /// How old a stopped-proof or off-proof may be at a start, by the manager's clock.
+    /// Maximum age, by the manager's clock at the time of a start, of the proof that a resource is stopped or
+    /// a host is off.
     pub proof_age: Duration,
-    /// A larger share of the hosts than this (per cent), and more than one host, lost within one detection time: nothing
-    /// is fenced.
+    /// No host is fenced automatically if more than this percentage of the hosts, and more than one host, is
+    /// lost within one detection time.
     pub blast_radius_percent: u8,
-    /// The most that a page may ask of the API.
+    /// The highest API permission granted to the web UI.
     pub web: Permission,
-    /// Names of certificates that the API refuses, in lower case.
+    /// Names of certificates that the API rejects, in lower case.
     pub barred: Vec<String>,
-    /// Where several managers share the state. `None`: there is one, with a file.
+    /// The etcd cluster in which several managers share their state. With `None`, a single manager stores it
+    /// in a file.
     pub etcd: Option<Etcd>,
 }
 
@@ -148,9 +151,9 @@ pub struct Settings {
 pub struct Etcd {
     /// Host and port of each member.
     pub members: Vec<(String, u16)>,
-    /// `NAME.crt`, with `NAME.key` and `ca.crt` beside it. `None`: without TLS.
+    /// The path of `NAME.crt`; `NAME.key` and `ca.crt` are in the same directory. `None` disables TLS.
     pub certificate: Option<String>,
-    /// How long a leader that is silent stays the leader, in whole seconds.
+    /// How long an unresponsive leader keeps its leadership, in whole seconds.
     pub lease: Duration,
 }
 
@@ -184,39 +187,33 @@ impl Default for Settings {
     }
 }
 
-/// How often a host may be fenced without an operator.
+/// The limit on automatic fencing of a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FenceAttempts {
-    /// Once, then not before `reset` (HALO's rule).
+    /// Once, and then not again until an operator resets the host (HALO's rule).
     OnceUntilReset,
     /// At most `count` times within `window`.
-    Within {
-        /// How often.
-        count: u32,
-        /// In which time.
-        window: Duration,
-    },
+    Within { count: u32, window: Duration },
 }
 
 /// A server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Host {
-    /// Its name.
     pub id: HostId,
-    /// Where its agent listens: a name or an address.
+    /// The host name or IP address of the agent.
     pub address: String,
-    /// At which port.
     pub port: u16,
-    /// How to power it off, best way first. Empty: it cannot be fenced.
+    /// The ways to power the host off, in order of preference. If empty, the host cannot be fenced.
     pub fencing: Vec<FenceLevel>,
-    /// It resets itself by a hardware watchdog when it is cut off from its manager for this long (the lease).
+    /// The watchdog lease: a hardware watchdog resets the host after this long without contact to the
+    /// manager.
     pub self_protection: Option<Duration>,
-    /// Its place in the configuration file, for display.
+    /// The index in the configuration file, for display order.
     pub position: usize,
 }
 
 impl Host {
-    /// `address:port` of its agent.
+    /// Returns the agent's `address:port`.
     pub fn listens(&self) -> String {
         let Self { address, port, .. } = self;
         if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") }
@@ -226,39 +223,40 @@ impl Host {
 /// Devices that together power a host off.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FenceLevel {
-    /// All of these must say that it is off.
+    /// All of these devices must report that the host is off.
     pub devices: Vec<Arc<FenceDevice>>,
 }
 
 /// One fence device, for one host.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FenceDevice {
-    /// For people: `fence_ipmilan(oss1-bmc)`.
+    /// The display name, such as `fence_ipmilan(oss1-bmc)`.
     pub name: String,
-    /// The program, for instance `fence_ipmilan`.
+    /// The program, such as `fence_ipmilan`.
     pub agent: String,
-    /// Parameters for its standard input, without `action`.
+    /// The parameters for the program's standard input, except `action`.
     pub parameters: BTreeMap<String, Parameter>,
-    /// How long one call may take.
+    /// The timeout of one call.
     pub timeout: Duration,
-    /// Wait this long before the first `off`, so that of two nodes that fence each other one wins.
+    /// Delay before the first `off`, so that one side wins when two nodes try to fence each other.
     pub delay: Duration,
-    /// How often `off` is tried on this device before the next level.
+    /// Number of `off` attempts on this device before the next level is tried.
     pub attempts: u32,
 }
 
 /// A parameter of a fence device.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Parameter {
-    /// As written.
+    /// A literal value.
     Plain(String),
-    /// As written, but a secret: never shown.
+    /// A literal value that is never displayed.
     Secret(Secret),
-    /// The first line of this file, which only root may read. Read anew for each call.
+    /// The path of a file that only root can read. Its first line is the value, and is read again for each
+    /// call.
     File(String),
 }
 
-/// A text that `Debug` does not show.
+/// A string that `Debug` hides.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Secret(pub String);
 
@@ -271,42 +269,40 @@ impl std::fmt::Debug for Secret {
 /// A resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Resource {
-    /// What an agent must know.
+    /// The part of the definition that is sent to agents.
     pub spec: ResourceSpec,
-    /// What it is, whatever its name: see [`Resource::identity`].
+    /// Identifies the resource independently of its name; see [`Resource::identity_of`].
     pub identity: Identity,
-    /// Its group.
     pub group: GroupId,
-    /// It is started after this one and stopped before it. `None`: the root.
+    /// The resource that starts before this one and stops after it. `None` for the root.
     pub parent: Option<ResourceId>,
-    /// Its dependents, in the order of the file.
+    /// The dependents, in file order.
     pub children: Vec<ResourceId>,
-    /// It is started after these, wherever they run.
+    /// Resources that must be running, on any host, before this one starts.
     pub after: Vec<ResourceId>,
-    /// Targets that Lustre wants to be started before this one.
+    /// Targets that come before this one in Lustre's start order.
     pub targets_before: Arc<[ResourceId]>,
-    /// Timeout of each operation. `None`: what the meta-data advises.
+    /// `None` uses the timeout in the resource agent's metadata.
     pub start_timeout: Option<Duration>,
     /// See [`Resource::start_timeout`].
     pub stop_timeout: Option<Duration>,
     /// See [`Resource::start_timeout`].
     pub monitor_timeout: Option<Duration>,
-    /// How often it is monitored. `None`: what the meta-data advises, else [`Settings::monitor_interval`].
+    /// `None` uses the interval in the resource agent's metadata, or else [`Settings::monitor_interval`].
     pub monitor_interval: Option<Duration>,
     /// `OCF_CHECK_LEVEL` of the monitor.
     pub monitor_depth: u8,
-    /// `None`: [`Settings::monitor_failures`].
+    /// `None` uses [`Settings::monitor_failures`].
     pub monitor_failures: Option<u32>,
-    /// How failures are met.
     pub failures: FailurePolicy,
 }
 
 impl Resource {
-    /// What a resource is, whatever its name: its kind and the parameters that name its device ([`storage`]). Some kinds
-    /// have their own (`heartbeat/LVM-activate` vgname and lvname, `heartbeat/IPaddr2` ip). Where no parameter names it, all
-    /// of them count.
+    /// Computes a resource's identity from its kind and the parameters that name its device ([`storage`]).
+    /// Some kinds have their own identifying parameters: `vgname` and `lvname` for `heartbeat/LVM-activate`,
+    /// `ip` for `heartbeat/IPaddr2`. If no parameter identifies the resource, all parameters are used.
     pub fn identity_of(kind: &str, parameters: &BTreeMap<String, String>) -> Identity {
-        let own = Self::naming(kind, parameters);
+        let own = Self::identifying_parameters(kind, parameters);
         let named = own.iter().any(|own| parameters.contains_key(*own));
         let mut text = kind.to_owned();
         for (name, value) in parameters.iter().filter(|(name, _)| !named || own.contains(&name.as_str())) {
@@ -318,31 +314,32 @@ impl Resource {
         text.into()
     }
 
-    fn naming(kind: &str, parameters: &BTreeMap<String, String>) -> Vec<&'static str> {
+    fn identifying_parameters(kind: &str, parameters: &BTreeMap<String, String>) -> Vec<&'static str> {
         match kind {
             "lustre/Lustre" => vec!["target"],
             "heartbeat/ZFS" => vec!["pool"],
             "heartbeat/Filesystem" => vec!["device"],
             "heartbeat/LVM-activate" => vec!["vgname", "lvname"],
             "heartbeat/IPaddr2" => vec!["ip"],
-            _ => storage::naming(kind, parameters),
+            _ => storage::identifying_parameters(kind, parameters),
         }
     }
 
-    /// Whether a resource is an instance of a clone.
+    /// Returns whether a resource is an instance of a clone.
     pub fn is_instance(spec: &ResourceSpec) -> bool {
         spec.parameters.contains_key(INSTANCE_HOST)
     }
 
-    /// Whether a resource belongs on one host, and only its agent's meta-data can tell which parameters name it.
+    /// Returns whether a resource must run on only one host but has no known identifying parameters, so that
+    /// only its agent's metadata can name them.
     pub fn is_unnamed(spec: &ResourceSpec) -> bool {
-        Self::naming(&spec.kind, &spec.parameters).is_empty()
+        Self::identifying_parameters(&spec.kind, &spec.parameters).is_empty()
             && !Self::is_instance(spec)
             && !storage::is_remote(spec)
     }
 
-    /// As [`Self::identity_of`], but instances of clones and file systems of other machines are as many resources as they have
-    /// names: several hosts may have them.
+    /// Like [`Self::identity_of`], but clone instances and network file systems get one identity per name,
+    /// because several hosts may run them.
     pub fn identify(spec: &ResourceSpec) -> Identity {
         let identity = Self::identity_of(&spec.kind, &spec.parameters);
         let many = storage::is_remote(spec) || Self::is_instance(spec);
@@ -350,15 +347,15 @@ impl Resource {
     }
 }
 
-/// How failures of a resource are met.
+/// How failures of a resource are handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FailurePolicy {
-    /// Restarts in place before it is moved, within `window`.
+    /// Number of restarts on the same host within `window` before the resource is moved.
     pub retries: u32,
-    /// Failures on all hosts within `window` after which it stays stopped until an operator clears it. `None`: it is tried for
-    /// ever.
+    /// Number of failures on all hosts within `window` after which the resource stays stopped until an
+    /// operator clears it. `None` retries forever.
     pub threshold: Option<u32>,
-    /// How long a failure counts.
+    /// How long a failure is counted.
     pub window: Duration,
 }
 
@@ -371,65 +368,65 @@ impl Default for FailurePolicy {
 /// A group: a tree of resources that run on one host together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Group {
-    /// Its name, the root's.
+    /// The same as the name of the root.
     pub id: GroupId,
-    /// The root of the tree.
     pub root: ResourceId,
-    /// All its resources: each parent before its children, children in the order of the file.
+    /// All resources of the group: each parent before its children, and children in file order.
     pub members: Vec<ResourceId>,
-    /// Where it belongs.
+    /// The host on which the group normally runs.
     pub home: HostId,
-    /// Where else it may run, best first.
+    /// The other hosts on which the group may run, in order of preference.
     pub failover: Vec<HostId>,
-    /// Return home by itself when home is well again.
+    /// Move back automatically when the home host is healthy again.
     pub auto_failback: bool,
-    /// The clone of which it is the instance on [`Group::home`].
+    /// Set if this group is a clone's instance on [`Group::home`].
     pub clone_of: Option<GroupId>,
-    /// Clones: it goes to hosts where these run, and leaves those where they do not.
+    /// Clones that the group follows: it moves to hosts where they run, and away from hosts where they do
+    /// not.
     pub prefers: Vec<GroupId>,
-    /// What else decides where it runs.
     pub rules: Rules,
-    /// Its place in the configuration file, for display.
+    /// The index in the configuration file, for display order.
     pub position: usize,
 }
 
-/// What decides where a group runs, beside the order of its hosts.
+/// Placement rules of a group, in addition to the order of its hosts.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Rules {
-    /// It has `hosts`: it goes to the one with the fewest groups, and is looked for only where it was.
+    /// The group uses `hosts`. It starts on the host with the fewest groups, and is probed only on hosts
+    /// where it has run.
     pub floats: bool,
-    /// Groups that it shares no host with, whichever of the two says so.
+    /// Groups that never run on the same host as this one. The relation is symmetric.
     pub apart_from: BTreeSet<GroupId>,
-    /// The group that it follows.
+    /// The group on whose host this one runs.
     pub together_with: Option<GroupId>,
-    /// What a host must pass.
+    /// The test that a host must pass to run the group.
     pub test: Option<Test>,
-    /// The level of its processes, if it is made of such.
+    /// The run level, for a group of processes.
     pub level: Option<String>,
 }
 
 impl Rules {
-    /// Whether the configuration keeps it stopped.
+    /// Returns whether the configuration keeps the group stopped.
     pub fn is_stopped(&self) -> bool {
         self.level.as_deref() == Some("stop")
     }
 }
 
-/// How it is found out whether a group can run on a host.
+/// A test of whether a group can run on a host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Test {
-    /// In order.
+    /// The commands, in execution order.
     pub checks: Vec<Check>,
-    /// The commands of the level `stop`, which follow a test that has failed before a start.
+    /// The commands of the `stop` level, which run if the test fails before a start.
     pub cleanup: Vec<String>,
-    /// How often it is repeated where the group runs. Zero: never.
+    /// How often the test is repeated while the group runs. Zero disables repetition.
     pub interval: Duration,
-    /// For all of it.
+    /// The timeout of the whole test.
     pub timeout: Duration,
 }
 
 impl Group {
-    /// Every host it may run on, home first.
+    /// Returns all hosts on which the group may run, starting with the home host.
     pub fn hosts(&self) -> impl Iterator<Item = &HostId> {
         std::iter::once(&self.home).chain(&self.failover)
     }

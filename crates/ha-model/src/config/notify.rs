@@ -1,4 +1,4 @@
-//! Reading `notify`.
+//! Parses `notify`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,17 +9,17 @@ use super::read::{Field, Reader};
 use super::yaml::Node;
 use crate::status::Severity;
 
-/// Program that takes mail, on every Unix.
-const SENDMAIL: &str = "/usr/sbin/sendmail";
-const PER_HOUR: u32 = 20;
+/// The conventional path of the mail submission program on Unix.
+const DEFAULT_SENDMAIL: &str = "/usr/sbin/sendmail";
+const DEFAULT_MESSAGES_PER_HOUR: u32 = 20;
 const MAX_RECEIVERS: usize = 16;
 const MAX_WORDS: usize = 64;
 
-/// Reads who is told.
+/// Parses the list of receivers.
 pub(super) fn read(reader: &mut Reader, notify: &Field<'_>) -> Vec<Arc<Notify>> {
     let items = reader.list(notify).unwrap_or_default();
     if items.len() > MAX_RECEIVERS {
-        reader.error(&notify.at, format!("more than {MAX_RECEIVERS} receivers"));
+        reader.error(&notify.at, format!("at most {MAX_RECEIVERS} receivers are allowed"));
     }
     items.into_iter().take(MAX_RECEIVERS).filter_map(|item| receiver(reader, item)).map(Arc::new).collect()
 }
@@ -30,18 +30,22 @@ fn receiver(reader: &mut Reader, item: Field<'_>) -> Option<Notify> {
     let given = |way: &&str| fields.has(way) || secrets.contains_key(*way);
     let ways: Vec<&str> = ["mail", "webhook", "program"].into_iter().filter(given).collect();
     let &[way] = ways.as_slice() else {
-        return reader.refuse(&fields.at, "exactly one of `mail`, `webhook` and `program` says how", None);
+        return reader.refuse(
+            &fields.at,
+            "a receiver needs exactly one of `mail`, `webhook` and `program`",
+            None,
+        );
     };
     for (name, wanted) in [("from", "mail"), ("sendmail", "mail"), ("secrets", "webhook")] {
         if fields.has(name) && way != wanted {
-            reader.error(&fields.get(name).at, format!("this belongs to `{wanted}`"));
+            reader.error(&fields.get(name).at, format!("this key can be used only with `{wanted}`"));
         }
     }
     let way = match way {
         "mail" => NotifyWay::Mail {
             to: words(reader, &fields, "mail")?,
             from: words(reader, &fields, "from").and_then(|from| from.into_iter().next()),
-            sendmail: file(reader, &fields.get("sendmail")).unwrap_or(SENDMAIL).to_owned(),
+            sendmail: file(reader, &fields.get("sendmail")).unwrap_or(DEFAULT_SENDMAIL).to_owned(),
         },
         "webhook" => NotifyWay::Webhook {
             url: secrets.remove("webhook").or_else(|| url(reader, &fields.get("webhook")))?,
@@ -50,10 +54,10 @@ fn receiver(reader: &mut Reader, item: Field<'_>) -> Option<Notify> {
         _ => {
             let words = words(reader, &fields, "program")?;
             if !words.first().is_some_and(|program| program.starts_with('/')) {
-                let hint = Some("a list holds its arguments as well");
+                let hint = Some("to pass arguments, write a list");
                 return reader.refuse(
                     &fields.at.key("program"),
-                    "the path of a program is expected, from /",
+                    "expected the absolute path of a program",
                     hint,
                 );
             }
@@ -63,37 +67,44 @@ fn receiver(reader: &mut Reader, item: Field<'_>) -> Option<Notify> {
     Some(Notify {
         way,
         severity: severity(reader, &fields.get("severity")).unwrap_or(Severity::Warning),
-        per_hour: reader.whole(&fields.get("per_hour"), 1..=3600).unwrap_or(PER_HOUR),
+        per_hour: reader.whole(&fields.get("per_hour"), 1..=3600).unwrap_or(DEFAULT_MESSAGES_PER_HOUR),
         about: about(reader, &fields.get("about"))
             .unwrap_or_else(|| Topic::ALL.map(|(_, topic)| topic).into()),
     })
 }
 
-/// A text or a list of them; none may be empty, begin with `-` (which would be an option) or hold a line break.
+/// Parses a string or a list of strings. None may be empty or contain a control character. Except under
+/// `program`, none may start with `-`, because it would be read as an option.
 fn words(reader: &mut Reader, fields: &Field<'_>, key: &str) -> Option<Vec<String>> {
     let Field { at, node } = fields.get(key);
     let items = node?.items().unwrap_or(std::slice::from_ref(node?));
     if !(1..=MAX_WORDS).contains(&items.len()) {
-        return reader.refuse(&at, format!("one to {MAX_WORDS} texts are expected"), None);
+        return reader.refuse(&at, format!("expected 1 to {MAX_WORDS} strings"), None);
     }
     let fits = |text: &str| {
         let is_option = text.starts_with('-') && key != "program";
         !text.is_empty() && !is_option && !text.contains(char::is_control)
     };
-    let word = |node| reader.text_that(&Field::new(node, at.path.clone()), "cannot be used here", fits);
+    let word = |node| {
+        reader.text_matching(
+            &Field::new(node, at.path.clone()),
+            "cannot be used here: it is empty, starts with - or contains a control character",
+            fits,
+        )
+    };
     items.iter().map(word).map(|word| word.map(str::to_owned)).collect()
 }
 
 fn file<'a>(reader: &mut Reader, field: &Field<'a>) -> Option<&'a str> {
     let text = reader.text(field)?;
     if !text.starts_with('/') || text.contains(char::is_control) {
-        return reader.refuse(&field.at, "the path of a file is expected, from /", None);
+        return reader.refuse(&field.at, "expected the absolute path of a file", None);
     }
     Some(text)
 }
 
 fn url(reader: &mut Reader, field: &Field<'_>) -> Option<Parameter> {
-    let url = reader.text_that(field, "is not the URL of a web page", |text| {
+    let url = reader.text_matching(field, "is not a valid http or https URL", |text| {
         let scheme = ["http://", "https://"].iter().any(|scheme| text.starts_with(scheme));
         scheme && !text.contains(|c: char| c.is_control() || c.is_whitespace())
     })?;
@@ -104,10 +115,10 @@ fn secrets(reader: &mut Reader, field: &Field<'_>) -> BTreeMap<String, Parameter
     let mut secrets = BTreeMap::new();
     for (name, (at, file)) in reader.texts(field) {
         if !matches!(name.as_str(), "webhook" | "authorization") {
-            let hint = "known here: webhook (the URL), authorization (a header)".to_owned();
+            let hint = "valid keys: webhook (the URL), authorization (the HTTP header)".to_owned();
             reader.error_with_hint(&at, "unknown key", hint);
         } else if !file.starts_with('/') || file.contains('\0') {
-            reader.error(&at, "the path of a file is expected, from /");
+            reader.error(&at, "expected the absolute path of a file");
         } else {
             secrets.insert(name, Parameter::File(file));
         }
@@ -132,7 +143,7 @@ fn about(reader: &mut Reader, field: &Field<'_>) -> Option<Vec<Topic>> {
         match Topic::ALL.iter().find(|(name, _)| *name == text) {
             Some((_, topic)) => topics.push(*topic),
             None => {
-                let message = format!("alerts, failovers or fencing is expected, not {}", node.describe());
+                let message = format!("expected alerts, failovers or fencing, found {}", node.describe());
                 reader.unknown(&item.at, message, text, Topic::ALL.iter().map(|(name, _)| *name));
             }
         }
@@ -160,9 +171,12 @@ mod tests {
              severity: critical, per_hour: 3}\n- {program: [/bin/x, -v]}\n- secrets: {webhook: /etc/url}",
         );
         let all = all.expect("good");
-        assert_eq!((all[0].about.as_slice(), all[0].per_hour), ([Topic::Fencing].as_slice(), PER_HOUR));
+        assert_eq!(
+            (all[0].about.as_slice(), all[0].per_hour),
+            ([Topic::Fencing].as_slice(), DEFAULT_MESSAGES_PER_HOUR)
+        );
         assert!(
-            matches!(&all[0].way, NotifyWay::Mail { to, sendmail, .. } if to.len() == 2 && sendmail == SENDMAIL)
+            matches!(&all[0].way, NotifyWay::Mail { to, sendmail, .. } if to.len() == 2 && sendmail == DEFAULT_SENDMAIL)
         );
         assert_eq!((all[1].severity, all[1].per_hour, all[1].about.len()), (Severity::Critical, 3, 3));
         assert!(matches!(&all[2].way, NotifyWay::Program { words } if words[1] == "-v"));
@@ -172,23 +186,23 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_meant_is_refused() {
-        for (text, says) in [
+    fn invalid_receivers_are_rejected() {
+        for (text, expected_text) in [
             ("- {}", "exactly one of"),
             ("- {mail: a, program: /b}", "exactly one of"),
             ("- {mail: -oQ/tmp}", "cannot be used here"),
             ("- {mail: \"a\\nBcc: b\"}", "cannot be used here"),
-            ("- {program: page}", "from /"),
-            ("- {webhook: 'ftp://x'}", "not the URL"),
+            ("- {program: page}", "absolute path"),
+            ("- {webhook: 'ftp://x'}", "not a valid http or https URL"),
             ("- {webhook: 'http://x', secrets: {password: /x}}", "unknown key"),
-            ("- {mail: a, secrets: {authorization: /x}}", "belongs to `webhook`"),
+            ("- {mail: a, secrets: {authorization: /x}}", "only with `webhook`"),
             ("- {mail: a, about: [alert]}", "did you mean alerts?"),
             ("- {mail: a, severity: bad}", "critical or warning"),
             ("- {mail: a, per_hour: 0}", "from 1 to 3600"),
             ("- {mial: a}", "did you mean mail?"),
         ] {
-            let said = loaded(text).expect_err(text);
-            assert!(said.contains(says), "{text}: {said}");
+            let message = loaded(text).expect_err(text);
+            assert!(message.contains(expected_text), "{text}: {message}");
         }
     }
 }

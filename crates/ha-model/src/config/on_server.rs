@@ -1,5 +1,5 @@
-//! What can only be seen on a server: whether scripts are there, and whether something else than the manager starts what is
-//! managed. The caller reads the files and asks the system; here they are judged.
+//! Checks that need facts about a server: whether agents are installed, and whether something other than the
+//! manager starts managed resources. The caller collects the facts, and this module evaluates them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,45 +9,46 @@ use super::problem::Problem;
 use crate::ids::{HostId, StorageName};
 use crate::storage;
 
-/// What is installed on the machine that is asked. An error says what is wrong; what cannot be known here is fine.
+/// Queries the software installed on a machine. The default methods report no problem, for facts that the
+/// caller cannot determine.
 pub trait Installed {
-    /// The resource agent `provider/type`.
+    /// Checks the resource agent `provider/type`.
     ///
     /// # Errors
-    /// Why it cannot be run.
+    /// Returns the reason why it cannot be run.
     fn resource_agent(&self, _kind: &str) -> Result<(), String> {
         Ok(())
     }
 
-    /// The fence agent `fence_NAME`.
+    /// Checks the fence agent `fence_NAME`.
     ///
     /// # Errors
-    /// Why it cannot be run.
+    /// Returns the reason why it cannot be run.
     fn fence_agent(&self, _name: &str) -> Result<(), String> {
         Ok(())
     }
 
-    /// How the kernel calls a block device when it is mounted.
+    /// Returns the name under which the kernel lists a block device when it is mounted.
     fn mounted_as(&self, _device: &str) -> Option<String> {
         None
     }
 
-    /// A file with a secret.
+    /// Checks a file that contains a secret.
     ///
     /// # Errors
-    /// Why it cannot be used: missing, or readable for others.
+    /// Fails if the file is missing or other users can read it.
     fn secret(&self, _path: &str) -> Result<(), String> {
         Ok(())
     }
 }
 
-/// What of a configuration is not there; each thing once.
+/// Reports each missing or unusable agent and secret file of a configuration once.
 pub fn check_installed(loaded: &Loaded, installed: &dyn Installed) -> Vec<Problem> {
     let mut problems = Vec::new();
-    let mut told = BTreeSet::new();
-    let mut tell = |(file, line): (&str, usize), what: &str, key: String, answer: Result<(), String>| {
+    let mut reported = BTreeSet::new();
+    let mut report = |(file, line): (&str, usize), subject: &str, key: String, answer: Result<(), String>| {
         if let Err(message) = answer
-            && told.insert(what.to_owned())
+            && reported.insert(subject.to_owned())
         {
             problems.push(Problem { line, key, ..Problem::of_file(file, message) });
         }
@@ -56,10 +57,10 @@ pub fn check_installed(loaded: &Loaded, installed: &dyn Installed) -> Vec<Proble
         let line = (loaded.file.as_str(), loaded.host_lines.get(id).copied().unwrap_or(0));
         for device in host.fencing.iter().flat_map(|level| &level.devices) {
             let key = format!("hosts[{}]", host.position);
-            tell(line, &device.agent, key.clone(), installed.fence_agent(&device.agent));
+            report(line, &device.agent, key.clone(), installed.fence_agent(&device.agent));
             for parameter in device.parameters.values() {
                 if let Parameter::File(file) = parameter {
-                    tell(
+                    report(
                         line,
                         file,
                         key.clone(),
@@ -73,24 +74,25 @@ pub fn check_installed(loaded: &Loaded, installed: &dyn Installed) -> Vec<Proble
         let kind = &resource.spec.kind;
         let line = loaded.place_of(id);
         if kind != crate::process::KIND {
-            tell(line, kind, format!("resource {id}"), installed.resource_agent(kind));
+            report(line, kind, format!("resource {id}"), installed.resource_agent(kind));
         }
         // `lustre_is_mounted` in lustre/conf/resource/Lustre compares names as text.
         let target = parameter(resource, "target").filter(|_| kind == "lustre/Lustre");
         let name = target.and_then(|target| installed.mounted_as(target));
         if let (Some(target), Some(name)) = (target, name.filter(|name| Some(name.as_str()) != target)) {
             let message = format!(
-                "{kind} takes {target} for \"not mounted\" when it is mounted, since the kernel calls it {name}: \
-                 write that"
+                "{kind} reports {target} as not mounted even when it is, because the kernel lists \
+                     the device as {name}; use that name as `target`"
             );
-            tell(line, target, format!("resource {id}"), Err(message));
+            report(line, target, format!("resource {id}"), Err(message));
         }
     }
     problems.sort_by_key(|problem| (problem.file != loaded.file, problem.file.clone(), problem.line));
     problems
 }
 
-/// Resources that are one by the meta-data of their agent. `unique` has the parameters of each kind that it calls unique.
+/// Reports resources that are duplicates according to their agent's metadata. `unique` maps each kind to the
+/// parameters that the metadata marks as unique.
 pub fn check_unique(loaded: &Loaded, unique: &BTreeMap<String, Vec<String>>) -> Vec<Problem> {
     let mut seen: BTreeMap<(&str, Vec<&str>), Vec<&Resource>> = BTreeMap::new();
     let mut problems = Vec::new();
@@ -109,8 +111,10 @@ pub fn check_unique(loaded: &Loaded, unique: &BTreeMap<String, Vec<String>>) -> 
         if let Some(other) = other {
             let other = &other.spec.id;
             let names = names.join(", ");
-            let message =
-                format!("resource {id} is the same as {other} for its agent, which calls {names} unique");
+            let message = format!(
+                "resource {id} duplicates {other}: both have the same {names}, which the resource \
+                     agent marks as unique"
+            );
             let (file, line) = loaded.place_of(id);
             let key = format!("resource {id}");
             problems.push(Problem { line, key, ..Problem::of_file(file, message) });
@@ -119,36 +123,37 @@ pub fn check_unique(loaded: &Loaded, unique: &BTreeMap<String, Vec<String>>) -> 
     problems
 }
 
-/// A file with secrets that others than its owner may read. `mode` is that of the file.
+/// Reports a configuration file that contains secrets and is accessible to group or others. `mode` is the
+/// file's mode.
 pub fn check_mode(loaded: &Loaded, mode: u32) -> Option<Problem> {
     let (line, key) = loaded.secrets.first()?;
     if mode & 0o077 == 0 {
         return None;
     }
-    let message = format!("a secret in a file that others may read (mode {:04o})", mode & 0o7777);
-    let hint = format!("chmod 600 {}, or name a file under `secrets`", loaded.file);
+    let message = format!("this secret is in a file that other users can read (mode {:04o})", mode & 0o7777);
+    let hint = format!("run `chmod 600 {}`, or move the secret to a file named under `secrets`", loaded.file);
     Some(Problem { line: *line, key: key.clone(), ..Problem::of_file(&loaded.file, message) }.hint(hint))
 }
 
-/// What a server says about what it starts by itself. What is not known stays empty.
+/// A server's settings for mounting and importing at boot. Unknown fields stay empty.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct HostFiles<'a> {
     /// `/etc/fstab`.
     pub fstab: &'a str,
     /// `/etc/zfs/zpool.cache`.
     pub zpool_cache: &'a [u8],
-    /// `zfs-import-scan.service` is enabled: every pool in sight is imported at boot.
+    /// `zfs-import-scan.service` is enabled, so every visible pool is imported at boot.
     pub zfs_import_scan: bool,
-    /// `/etc/ldev.conf`, if `lustre.service` is enabled: it mounts the targets of this file at boot.
+    /// `/etc/ldev.conf`, if `lustre.service` is enabled. That service mounts the listed targets at boot.
     pub ldev: &'a str,
     /// Output of `zpool get -H -o name,value multihost`.
     pub multihost: &'a str,
 }
 
-/// What may run on a host and be started by something else than the manager.
+/// The managed storage that may run on one host. Each map's values are resource names.
 #[derive(Default)]
 struct Managed<'a> {
-    /// Block devices and datasets, and their resources.
+    /// Block devices and datasets.
     devices: BTreeMap<&'a str, &'a str>,
     mount_points: BTreeMap<&'a str, &'a str>,
     pools: BTreeMap<&'a str, &'a str>,
@@ -175,19 +180,19 @@ impl<'a> Managed<'a> {
         managed
     }
 
-    /// The resource that a device belongs to.
+    /// Returns the resource that manages a device or the pool that contains it.
     fn device(&self, device: &str) -> Option<&'a str> {
         let pool = device.split('/').next().and_then(|pool| self.pools.get(pool));
         self.devices.get(device).or(pool).copied()
     }
 }
 
-/// What a host mounts or imports by itself although it is managed: then two hosts may use it at once. And pools that have no
-/// protection of their own against that.
+/// Reports managed storage that the host mounts or imports at boot, which risks a double mount. Also reports
+/// pools without multihost protection.
 pub fn check_host(config: &Config, host: &HostId, files: &HostFiles<'_>) -> Vec<Problem> {
     let managed = Managed::on(config, host);
     let mut problems = Vec::new();
-    let mut tell = |file: &str, line: usize, key: &str, message: String, hint: &str| {
+    let mut report = |file: &str, line: usize, key: &str, message: String, hint: &str| {
         problems.push(Problem { line, key: key.to_owned(), ..Problem::of_file(file, message) }.hint(hint));
     };
     for (number, line) in files.fstab.lines().enumerate() {
@@ -200,8 +205,11 @@ pub fn check_host(config: &Config, host: &HostId, files: &HostFiles<'_>) -> Vec<
             && !options.split(',').any(|option| option == "x-systemd.automount");
         let mount_point = managed.mount_points.get(directory.trim_end_matches('/')).copied();
         if let Some(resource) = managed.device(device).or(mount_point).filter(|_| !by_hand) {
-            let message = format!("{device} is mounted at boot, but resource {resource} is managed");
-            tell("/etc/fstab", number + 1, device, message, "remove the line, or give it the option noauto");
+            let message = format!(
+                "{device} is mounted at boot, but is managed as resource {resource}, which risks a \
+                 double mount"
+            );
+            report("/etc/fstab", number + 1, device, message, "remove the line, or add the option noauto");
         }
     }
     for (number, line) in files.ldev.lines().enumerate() {
@@ -209,38 +217,57 @@ pub fn check_host(config: &Config, host: &HostId, files: &HostFiles<'_>) -> Vec<
         let &[_local, _foreign, _label, device, ..] = fields.as_slice() else { continue };
         let device = device.strip_prefix("zfs:").or_else(|| device.strip_prefix("md:")).unwrap_or(device);
         if let Some(resource) = managed.device(device).filter(|_| !fields[0].starts_with('#')) {
-            let message =
-                format!("lustre.service mounts {device} at boot, but resource {resource} is managed");
-            tell("/etc/ldev.conf", number + 1, device, message, "systemctl disable lustre.service");
+            let message = format!(
+                "lustre.service mounts {device} at boot, but it is managed as resource {resource}, \
+                     which risks a double mount"
+            );
+            report("/etc/ldev.conf", number + 1, device, message, "run `systemctl disable lustre.service`");
         }
     }
     for (pool, resource) in &managed.pools {
         if in_cache(files.zpool_cache, pool) {
-            let message = format!("pool {pool} is imported at boot, but resource {resource} is managed");
-            tell("/etc/zfs/zpool.cache", 0, pool, message, &format!("zpool set cachefile=none {pool}"));
+            let message = format!(
+                "pool {pool} is imported at boot, but is managed as resource {resource}, which risks a \
+                 double import"
+            );
+            report(
+                "/etc/zfs/zpool.cache",
+                0,
+                pool,
+                message,
+                &format!("run `zpool set cachefile=none {pool}`"),
+            );
         }
         if files.zfs_import_scan {
-            let message = format!("it imports pool {pool} at boot, but resource {resource} is managed");
-            tell("zfs-import-scan.service", 0, pool, message, "systemctl disable zfs-import-scan.service");
+            let message = format!(
+                "this service imports pool {pool} at boot, but the pool is managed as resource \
+                 {resource}, which risks a double import"
+            );
+            report(
+                "zfs-import-scan.service",
+                0,
+                pool,
+                message,
+                "run `systemctl disable zfs-import-scan.service`",
+            );
         }
         let multihost = files.multihost.lines().filter_map(|line| line.split_once('\t'));
         for _ in multihost.filter(|(name, value)| name == pool && value.trim() == "off") {
-            let message =
-                format!("pool {pool} does not protect itself against a second import (multihost=off)");
-            tell(
+            let message = format!("pool {pool} has no protection against a double import (multihost=off)");
+            report(
                 "zpool",
                 0,
                 pool,
                 message,
-                &format!("zpool set multihost=on {pool}, with a hostid on each host"),
+                &format!("give each host a hostid and run `zpool set multihost=on {pool}`"),
             );
         }
     }
     problems
 }
 
-/// Whether a pool is in a `zpool.cache`: a packed list of names and values in XDR, where a text is its length in four bytes,
-/// most significant first, and its bytes.
+/// Returns whether a pool is listed in a `zpool.cache`. The file is an XDR-encoded name-value list, in which
+/// a string is a 4-byte big-endian length followed by its bytes.
 fn in_cache(cache: &[u8], pool: &str) -> bool {
     let Ok(length) = u32::try_from(pool.len()) else { return false };
     let mut text = length.to_be_bytes().to_vec();
@@ -249,7 +276,7 @@ fn in_cache(cache: &[u8], pool: &str) -> bool {
     memchr::memmem::find(cache, &text).is_some()
 }
 
-/// A parameter that names a file or device, without the slash that some write at its end.
+/// Returns a path parameter without trailing slashes.
 pub(super) fn parameter<'a>(resource: &'a Resource, name: &str) -> Option<&'a str> {
     let text = resource.spec.parameters.get(name)?.trim_end_matches('/');
     Some(text).filter(|text| !text.is_empty())
@@ -270,7 +297,7 @@ resource_groups: [{root: pool, home_host: a, failover_hosts: [b]}]
 ";
 
     #[test]
-    fn what_a_host_starts_by_itself() {
+    fn storage_activated_at_boot_is_reported() {
         let config = load(CONFIG, "f").expect("config").config;
         let found = |host: &str, files: HostFiles<'_>| -> Vec<String> {
             check_host(&config, &host.into(), &files).iter().map(ToString::to_string).collect()
@@ -298,21 +325,23 @@ mgs@tcp:/lustre /lustre lustre defaults 0 0
         cache.extend_from_slice(b"\0\0\0\x05tanks\0\0\0");
         assert!(found("a", HostFiles { zpool_cache: &cache, ..Default::default() }).is_empty());
         cache.extend_from_slice(b"\0\0\0\x04tank\0\0\0\x13");
-        let said = found("a", HostFiles { zpool_cache: &cache, ..Default::default() });
-        assert!(said.len() == 1 && said[0].contains("cachefile=none tank"), "{said:?}");
+        let messages = found("a", HostFiles { zpool_cache: &cache, ..Default::default() });
+        assert!(messages.len() == 1 && messages[0].contains("cachefile=none tank"), "{messages:?}");
 
         let files =
             HostFiles { zfs_import_scan: true, multihost: "tank\toff\nother\toff\n", ..Default::default() };
-        let said = found("a", files);
+        let messages = found("a", files);
         assert!(
-            said.len() == 2 && said[0].contains("import-scan") && said[1].contains("multihost=on"),
-            "{said:?}"
+            messages.len() == 2
+                && messages[0].contains("import-scan")
+                && messages[1].contains("multihost=on"),
+            "{messages:?}"
         );
         assert!(found("a", HostFiles { multihost: "tank\ton\n", ..Default::default() }).is_empty());
     }
 
     #[test]
-    fn what_is_not_installed_is_told_once() {
+    fn missing_agents_are_reported_once() {
         struct Nothing;
         impl Installed for Nothing {
             fn resource_agent(&self, kind: &str) -> Result<(), String> {
@@ -329,20 +358,22 @@ mgs@tcp:/lustre /lustre lustre defaults 0 0
             }
         }
         let loaded = load(&CONFIG.replace("/dev/mapper/ost1", "/dev/vg/ost1"), "f").expect("config");
-        let told: Vec<String> = check_installed(&loaded, &Nothing).iter().map(ToString::to_string).collect();
+        let reported: Vec<String> =
+            check_installed(&loaded, &Nothing).iter().map(ToString::to_string).collect();
         let expected = [
             "f:1: hosts[0]: fence_ipmilan is not installed",
             "f:1: hosts[0]: /etc/bmc: no such file",
             "f:3: resource pool: heartbeat/ZFS is not installed",
             "f:4: resource ost: lustre/Lustre is not installed",
-            "f:5: resource other: lustre/Lustre takes /dev/vg/ost1 for \"not mounted\" when it is mounted, since the \
-             kernel calls it /dev/mapper/vg-ost1: write that",
+            "f:5: resource other: lustre/Lustre reports /dev/vg/ost1 as not mounted even when it \
+                 is, because the kernel lists the device as /dev/mapper/vg-ost1; use that name as \
+                 `target`",
         ];
-        assert_eq!(told, expected);
+        assert_eq!(reported, expected);
     }
 
     #[test]
-    fn what_an_agent_calls_unique_is_there_once() {
+    fn equal_unique_parameters_are_duplicates() {
         let two = "hosts: [{hostname: a}]\nresources:\n- {name: r0, kind: x/y, parameters: {volume: v, options: a}}\n\
                    - {name: r1, kind: x/y, parameters: {volume: v, options: b}}\n\
                    resource_groups: [{root: r0, home_host: a}, {root: r1, home_host: a}]\n";
@@ -360,14 +391,14 @@ mgs@tcp:/lustre /lustre lustre defaults 0 0
     }
 
     #[test]
-    fn secrets_that_others_may_read() {
+    fn readable_file_with_secrets_is_reported() {
         let with = CONFIG.replace("secrets: {password: /etc/bmc}", "parameters: {passwd: x}");
         let loaded = load(&with, "f").expect("config");
         assert!(check_mode(&loaded, 0o100_600).is_none());
-        let said = check_mode(&loaded, 0o100_640).expect("readable").to_string();
+        let messages = check_mode(&loaded, 0o100_640).expect("readable").to_string();
         assert!(
-            said.starts_with("f:1: hosts[0].fencing[0].parameters.passwd: ") && said.contains("0640"),
-            "{said}"
+            messages.starts_with("f:1: hosts[0].fencing[0].parameters.passwd: ") && messages.contains("0640"),
+            "{messages}"
         );
         assert!(check_mode(&load(CONFIG, "f").expect("config"), 0o644).is_none());
     }

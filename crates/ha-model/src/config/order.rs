@@ -1,43 +1,43 @@
-//! What is started after what: what `after` says, and the order of Lustre's targets.
+//! Computes the start order from the `after` keys and from the roles of Lustre targets.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use super::read::{At, Reader};
-use super::resource::Raw;
+use super::read::{Location, Reader};
+use super::resource::RawResource;
 use crate::file_system::Target;
 use crate::ids::ResourceId;
 use crate::protocol::ResourceSpec;
 use crate::storage;
 
-/// An entry of an `after`: where it is, and which resources it means.
+/// One entry of an `after` list: its location and the indexes of the resources that it names.
 pub(super) struct After {
-    pub at: At,
+    pub at: Location,
     pub resources: Vec<usize>,
 }
 
-/// What each resource is started after.
+/// The predecessors of each resource in the start order.
 pub(super) struct Order {
-    /// By `after`, its own or that of its group.
+    /// Predecessors from the `after` of the resource or its group.
     pub after: Vec<Vec<ResourceId>>,
-    /// Lustre's targets that it needs.
+    /// Predecessors from Lustre's start order.
     pub targets: Vec<Arc<[ResourceId]>>,
 }
 
-/// Tells of what waits for itself. `parent` is what each resource depends on, `after` what was written for it.
+/// Computes the start order and reports cycles. `parent` and `after` have one element per resource.
 pub(super) fn order(
     reader: &mut Reader,
-    raw: &[Raw],
+    raw: &[RawResource],
     parent: &[Option<usize>],
     mut after: Vec<Vec<After>>,
 ) -> Order {
     let sequence = match sequence(parent, &after) {
         Ok(sequence) => sequence,
-        Err(circle) => {
-            let names: Vec<&str> = circle.iter().map(|at| raw[*at].spec.id.as_str()).collect();
-            let written = circle.iter().find_map(|at| after[*at].first());
+        Err(cycle) => {
+            let names: Vec<&str> = cycle.iter().map(|at| raw[*at].spec.id.as_str()).collect();
+            let written = cycle.iter().find_map(|at| after[*at].first());
             let at = written.map(|written| written.at.clone()).unwrap_or_default();
-            reader.error(&at, format!("these wait for each other: {}", names.join(" after ")));
+            reader.error(&at, format!("the start order has a cycle: {}", names.join(" after ")));
             after.iter_mut().for_each(Vec::clear);
             Vec::new()
         }
@@ -49,7 +49,7 @@ pub(super) fn order(
     Order { targets: targets(raw, parent, &after, &sequence), after: after.iter().map(names).collect() }
 }
 
-/// Every resource after all that it waits for, or a circle.
+/// Sorts the resources topologically. On failure, returns a cycle.
 fn sequence(parent: &[Option<usize>], after: &[Vec<After>]) -> Result<Vec<usize>, Vec<usize>> {
     let before = |at: usize| {
         parent[at].into_iter().chain(after[at].iter().flat_map(|after| &after.resources).copied())
@@ -71,7 +71,7 @@ fn sequence(parent: &[Option<usize>], after: &[Vec<After>]) -> Result<Vec<usize>
         }
     }
     let Some(mut at) = open.iter().position(|open| *open > 0) else { return Ok(sequence) };
-    // Whatever is left waits for something that is left: going back leads into a circle.
+    // Every remaining resource waits for another remaining one, so following predecessors leads into a cycle.
     let mut way = Vec::new();
     while !way.contains(&at) {
         way.push(at);
@@ -82,8 +82,8 @@ fn sequence(parent: &[Option<usize>], after: &[Vec<After>]) -> Result<Vec<usize>
     Err(way.split_off(begin))
 }
 
-/// What a target is for, in the order in which Lustre wants them: without its MGS a new target does not start, and clients
-/// and OSTs look for the MDTs.
+/// The role of a target, in Lustre's start order. A new target cannot start without its MGS, and clients and
+/// OSTs connect to the MDTs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Role {
     Mgs = 1,
@@ -92,11 +92,11 @@ enum Role {
     Ost,
 }
 
-/// What a file system of the configuration says of one of its targets. Then nothing is guessed.
+/// A target's file system and role as configured. With this, the role need not be guessed from names.
 pub(super) struct Member {
     system: String,
     role: Role,
-    /// The resource of its MGS, if that is another file system's.
+    /// The index of the MGS's resource, if the MGS belongs to another file system.
     shared_mgs: Option<usize>,
 }
 
@@ -112,17 +112,17 @@ impl Member {
     }
 }
 
-/// Lustre's targets that each one is started after. What was written may turn the order round: whoever waits for another one
-/// counts as what that is, at least.
+/// Returns, for each resource, the targets that start before it. Explicit dependencies override the roles: a
+/// resource ranks at least as late as every resource that it waits for.
 fn targets(
-    raw: &[Raw],
+    raw: &[RawResource],
     parent: &[Option<usize>],
     after: &[Vec<After>],
     sequence: &[usize],
 ) -> Vec<Arc<[ResourceId]>> {
     let mut found: Vec<Arc<[ResourceId]>> = vec![Arc::from([]); raw.len()];
     let mut rank = vec![0; raw.len()];
-    // By the name of the file system, then by rank.
+    // Targets by file system name, then by rank.
     let mut ranked: BTreeMap<String, BTreeMap<usize, Vec<usize>>> = BTreeMap::new();
     let mut roles = vec![None; raw.len()];
     for at in sequence {
@@ -154,8 +154,8 @@ fn targets(
     found
 }
 
-/// The role of a Lustre target, and its file system, by the names that people give: of the resource, the device, or the
-/// directory. `scratch-MDT0000`, `ost3`, `/dev/mapper/mgs`.
+/// Guesses a target's file system and role from the name of its resource, device or mount point, such as
+/// `scratch-MDT0000`, `ost3` or `/dev/mapper/mgs`.
 fn role(spec: &ResourceSpec) -> Option<(String, Role)> {
     if !storage::is_target(spec) {
         return None;
@@ -191,7 +191,7 @@ mod tests {
     use crate::config::load;
 
     #[test]
-    fn roles_by_name() {
+    fn roles_are_guessed_from_names() {
         let role = |name: &str| role_by(name).map(|(system, role)| (system, role as usize));
         for (name, system, rank) in [
             ("mgs", "", 1),
@@ -248,7 +248,7 @@ resource_groups:
         ] {
             assert_eq!(before(name), expected, "{name}");
         }
-        // Who turns it round has no circle.
+        // An explicit `after` that reverses Lustre's order does not create a cycle.
         let text =
             ORDERED.replace("{root: mgs, home_host: a}", "{root: mgs, home_host: a, after: [fs1-ost0]}");
         let config = load(&text, "f").unwrap_or_else(|problems| panic!("{problems:?}")).config;
@@ -256,12 +256,12 @@ resource_groups:
     }
 
     #[test]
-    fn who_waits_for_itself_is_refused() {
-        let circle =
+    fn start_order_cycle_is_rejected() {
+        let cycle =
             ORDERED.replace("{root: fs1-ost0, home_host: b}", "{root: fs1-ost0, home_host: b, after: [ip]}");
-        let problems = load(&circle, "f").unwrap_err();
+        let problems = load(&cycle, "f").unwrap_err();
         let text = format!("{problems:?}");
-        assert!(text.contains("these wait for each other: fs1-ost0 after ip after fs1-ost0"), "{text}");
+        assert!(text.contains("the start order has a cycle: fs1-ost0 after ip after fs1-ost0"), "{text}");
         let unknown = ORDERED.replace("after: [fs1-ost0]", "after: [fs1-ost]");
         let text = format!("{:?}", load(&unknown, "f").unwrap_err());
         assert!(text.contains("there is no group") && text.contains("fs1-ost0"), "{text}");

@@ -1,33 +1,32 @@
-//! What is wrong with a configuration, and where.
+//! Errors and warnings about a configuration, with their source locations.
 
 use std::fmt;
 
-/// Something that is wrong, or looks wrong, in a configuration file.
+/// An error or warning about a configuration file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// The file, as it was named to us.
+    /// The file name, as the caller gave it.
     pub file: String,
-    /// Line, from 1. 0: the file as a whole.
+    /// The 1-based line, or 0 for the whole file.
     pub line: usize,
-    /// Column, from 1, in characters.
+    /// The 1-based column, in characters.
     pub column: Option<usize>,
-    /// Which key, as a path: `hosts[1].fence_agent`. Empty: the file as a whole.
+    /// The path of the key, such as `hosts[1].fence_agent`. Empty for the whole file.
     pub key: String,
-    /// What is wrong.
     pub message: String,
-    /// What to do about it.
+    /// How to fix the problem.
     pub hint: Option<String>,
 }
 
 impl Problem {
-    /// A problem of a file as a whole.
+    /// Creates a problem that concerns the whole file.
     pub fn of_file(file: &str, message: impl Into<String>) -> Self {
         let key = String::new();
         let message = message.into();
         Self { file: file.to_owned(), line: 0, column: None, key, message, hint: None }
     }
 
-    /// Adds what to do about it.
+    /// Adds advice on how to fix the problem.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
@@ -53,7 +52,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// A key as it is shown: bounded, on one line.
-pub(super) fn shown(key: &str) -> String {
+/// Truncates and escapes text from the file, so that it fits on one line of a message.
+pub(super) fn sanitized(key: &str) -> String {
     key.chars().take(60).collect::<String>().escape_debug().to_string()
 }

@@ -1,35 +1,36 @@
-//! Reading `processes` of a group. Those of its level become resources ([`crate::process`]); another level is another
-//! configuration.
+//! Parses a group's `processes`. The processes of the configured level become resources ([`crate::process`]),
+//! so changing the level is a configuration change.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::keys;
-use super::read::{At, Field, Reader};
-use super::resource::Raw;
+use super::read::{Field, Location, Reader};
+use super::resource::RawResource;
 use crate::ids::GroupId;
 use crate::process::{Check, Mode, Task, is_name};
 
-const TIMEOUT: Duration = Duration::from_secs(300);
-/// The most bytes of all commands of a group: some of them share one parameter.
-const MAX_COMMANDS: usize = 16 << 10;
-/// Levels that a group passes through.
-const PASSING: [&str; 3] = ["plan", "test", "stop"];
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
+/// Maximum total size of a group's commands. Several commands are passed in one parameter, whose size is
+/// limited.
+const MAX_COMMAND_BYTES: usize = 16 << 10;
+/// Levels that a group only passes through, so their processes must exit.
+const TRANSIENT_LEVELS: [&str; 3] = ["plan", "test", "stop"];
 
-/// What the processes of a group come to.
+/// The resources and commands generated from a group's processes.
 #[derive(Default)]
 pub(super) struct Processes {
     pub level: Option<String>,
-    /// The root first, each the parent of the next.
-    pub resources: Vec<Raw>,
-    /// The levels `plan` and `test`.
+    /// A chain that starts with the root; each resource is the parent of the next.
+    pub resources: Vec<RawResource>,
+    /// The commands of the `plan` and `test` levels.
     pub checks: Vec<Check>,
-    /// The level `stop`.
+    /// The commands of the `stop` level.
     pub stop: Vec<String>,
 }
 
 struct Process<'a> {
-    at: At,
+    at: Location,
     name: &'a str,
     command: String,
     mode: Mode,
@@ -41,8 +42,9 @@ pub(super) fn read(reader: &mut Reader, fields: &Field<'_>) -> Option<Processes>
     let group = GroupId::from(name(reader, fields)?);
     let items = reader.list(&fields.get("processes"))?;
     let all: Vec<Process<'_>> = items.into_iter().filter_map(|item| process(reader, item)).collect();
-    if all.iter().map(|process| process.command.len()).sum::<usize>() > MAX_COMMANDS {
-        let message = format!("more than {MAX_COMMANDS} bytes of commands: put them into scripts");
+    if all.iter().map(|process| process.command.len()).sum::<usize>() > MAX_COMMAND_BYTES {
+        let message =
+            format!("the group's commands exceed {MAX_COMMAND_BYTES} bytes in total; move them into scripts");
         reader.error(&fields.at.key("processes"), message);
     }
     let of = |level| {
@@ -50,7 +52,10 @@ pub(super) fn read(reader: &mut Reader, fields: &Field<'_>) -> Option<Processes>
     };
     let level = if fields.has("level") { reader.name(&fields.get("level"))? } else { "start" };
     if matches!(level, "plan" | "test") {
-        reader.error(&fields.at.key("level"), format!("no group stays in the level {level}"));
+        reader.error(
+            &fields.at.key("level"),
+            format!("a group cannot stay in the level {level}, which runs only as a check"),
+        );
     } else if level != "stop" && of(level).next().is_none() {
         let hint = reader.suggest(level, all.iter().flat_map(|process| &process.levels).map(String::as_str));
         reader.warn(&fields.at.key("level"), format!("no process of {group} has the level {level}"), hint);
@@ -59,14 +64,17 @@ pub(super) fn read(reader: &mut Reader, fields: &Field<'_>) -> Option<Processes>
     let stop: Vec<String> = of("stop").map(|process| process.command.clone()).collect();
     let root = Task::Root(stop.clone()).spec(group.as_str().into(), &group);
     let stop_timeout = of("stop").map(|process| process.timeout).reduce(|sum, more| sum + more);
-    let mut resources = vec![Raw { stop_timeout, ..Raw::new(fields.at.clone(), root) }];
+    let mut resources = vec![RawResource { stop_timeout, ..RawResource::new(fields.at.clone(), root) }];
     for process in of(level).filter(|_| level != "stop") {
         let parent = resources.last_mut()?;
         parent
             .dependents
-            .push((parent.at.key("dependents").told_at(process.at.place), process.name.to_owned()));
+            .push((parent.at.key("dependents").reported_at(process.at.place), process.name.to_owned()));
         let spec = Task::Process(process.mode, process.command.clone()).spec(process.name.into(), &group);
-        resources.push(Raw { start_timeout: Some(process.timeout), ..Raw::new(process.at.clone(), spec) });
+        resources.push(RawResource {
+            start_timeout: Some(process.timeout),
+            ..RawResource::new(process.at.clone(), spec)
+        });
     }
     let tests = of("test").filter(|process| !process.levels.contains("plan"));
     let checks = of("plan")
@@ -78,7 +86,8 @@ pub(super) fn read(reader: &mut Reader, fields: &Field<'_>) -> Option<Processes>
 fn name<'a>(reader: &mut Reader, fields: &Field<'a>) -> Option<&'a str> {
     let name = reader.name(&fields.get("name"))?;
     if !is_name(name) {
-        let message = "letters, digits and _ are expected, after the first also . and -, 200 bytes at most";
+        let message = "invalid name: use at most 200 bytes of letters, digits, _, . and -, and do not start with \
+             . or -";
         reader.error(&fields.at.key("name"), message);
     }
     Some(name)
@@ -90,7 +99,7 @@ fn process<'a>(reader: &mut Reader, item: Field<'a>) -> Option<Process<'a>> {
     let command = reader.text(&fields.get("command")).unwrap_or_default().to_owned();
     let mode = reader.text(&fields.get("mode")).unwrap_or("respawn");
     if command.trim().is_empty() || command.contains('\0') {
-        reader.error(&fields.at.key("command"), "a line for sh is needed");
+        reader.error(&fields.at.key("command"), "a shell command is required");
     }
     let mode = mode.parse().map_err(|why: String| reader.error(&fields.at.key("mode"), why)).ok()?;
     let mut levels: BTreeSet<_> =
@@ -98,10 +107,12 @@ fn process<'a>(reader: &mut Reader, item: Field<'a>) -> Option<Process<'a>> {
     if !fields.has("levels") {
         levels.insert("start".to_owned());
     }
-    if let Some(level) = PASSING.iter().find(|level| mode == Mode::Respawn && levels.contains(**level)) {
-        let message = format!("nothing respawns in the level {level}, which must come to an end");
-        reader.error_with_hint(&fields.at.key("mode"), message, "write wait or test".to_owned());
+    if let Some(level) =
+        TRANSIENT_LEVELS.iter().find(|level| mode == Mode::Respawn && levels.contains(**level))
+    {
+        let message = format!("mode respawn is not allowed in the level {level}, whose processes must exit");
+        reader.error_with_hint(&fields.at.key("mode"), message, "use mode wait or test".to_owned());
     }
-    let timeout = reader.duration(&fields.get("timeout"), Duration::from_secs(1)).unwrap_or(TIMEOUT);
+    let timeout = reader.duration(&fields.get("timeout"), Duration::from_secs(1)).unwrap_or(DEFAULT_TIMEOUT);
     Some(Process { at: fields.at, name: name?, command, mode, levels, timeout })
 }

@@ -1,4 +1,4 @@
-//! From YAML to texts, numbers and times, collecting what is wrong on the way.
+//! Converts YAML nodes to strings, numbers and durations, and collects the errors and warnings.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -9,56 +9,57 @@ use coordinatool_base::config::suggest::nearest;
 use coordinatool_base::duration;
 
 use super::keys::Section;
-use super::problem::{Problem, shown};
+use super::problem::{Problem, sanitized};
 use super::yaml::{Fault, Node, Place};
 
-/// Looking for what was meant takes time, so it is not done for ever.
+/// Limits the number of "did you mean" searches, because each is slow.
 const MAX_SUGGESTIONS: usize = 100;
-/// A day may be needed, more than a month is a mistake.
-pub(super) const LONGEST: Duration = Duration::from_secs(31 * 86_400);
+/// The longest accepted duration. A day can be intended, but more than a month is an error.
+pub(super) const MAX_DURATION: Duration = Duration::from_secs(31 * 86_400);
 
-/// Where something is written, as a problem tells it.
+/// The source position and key path at which a problem is reported.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct At {
+pub(super) struct Location {
     pub place: Place,
-    /// `hosts[1].fence_agent`.
+    /// The key path, such as `hosts[1].fence_agent`.
     pub path: String,
 }
 
-impl At {
+impl Location {
     pub fn new(place: Place, path: &str) -> Self {
         Self { place, path: path.to_owned() }
     }
 
-    /// A key of the mapping that is here, told at the place of that mapping.
+    /// Returns the location of a key in this mapping. It keeps the mapping's position.
     pub fn key(&self, key: &str) -> Self {
         let path = if self.path.is_empty() { key.to_owned() } else { format!("{}.{key}", self.path) };
         Self { place: self.place, path }
     }
 
-    /// The same for an element of a list.
+    /// Returns the location of an element of this list. It keeps the list's position.
     pub fn item(&self, number: usize) -> Self {
         Self { place: self.place, path: format!("{}[{number}]", self.path) }
     }
 
-    /// The same path, told at another place.
-    pub fn told_at(&self, place: Place) -> Self {
+    /// Returns the same key path at another position.
+    pub fn reported_at(&self, place: Place) -> Self {
         Self::new(place, &self.path)
     }
 }
 
-/// A value with where it is. One that is missing has the place of its mapping, and is read as `None` without a complaint.
+/// A value and its location. A missing value has the position of its mapping, and reads as `None` without an
+/// error.
 pub(super) struct Field<'a> {
-    pub at: At,
+    pub at: Location,
     pub node: Option<&'a Node>,
 }
 
 impl<'a> Field<'a> {
     pub fn new(node: &'a Node, path: String) -> Self {
-        Self { at: At { place: node.place, path }, node: Some(node) }
+        Self { at: Location { place: node.place, path }, node: Some(node) }
     }
 
-    /// The value of a key of this mapping. Null counts as missing.
+    /// Returns the value of a key in this mapping. Null counts as missing.
     pub fn get(&self, key: &str) -> Self {
         match self.node.and_then(|node| node.get(key)).filter(|node| !node.is_null()) {
             Some(node) => Self::new(node, self.at.key(key).path),
@@ -66,24 +67,24 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// Whether this mapping has a value for a key.
+    /// Returns whether this mapping has a non-null value for `key`.
     pub fn has(&self, key: &str) -> bool {
         self.node.and_then(|node| node.get(key)).is_some_and(|node| !node.is_null())
     }
 }
 
-/// Texts of a list, each with its own place and the path of the list.
-pub(super) type Names = Vec<(At, String)>;
+/// The strings of a list, each with its own position and the list's key path.
+pub(super) type Names = Vec<(Location, String)>;
 
-/// What is found wrong while a file is read.
+/// Reads typed values and collects the problems found.
 #[derive(Default)]
 pub(super) struct Reader {
-    /// By [`Place::file`].
+    /// File names, indexed by [`Place::file`].
     files: Vec<String>,
     pub errors: Vec<Problem>,
     pub warnings: Vec<Problem>,
-    /// Where secrets are written in the file itself.
-    pub secrets: Vec<At>,
+    /// The locations of secrets that are written inline.
+    pub secrets: Vec<Location>,
     suggestions: usize,
 }
 
@@ -92,18 +93,22 @@ impl Reader {
         Self { files, ..Self::default() }
     }
 
-    /// The file that something is written in.
-    pub fn file(&self, at: &At) -> &str {
+    /// Returns the name of the file that contains `at`.
+    pub fn file(&self, at: &Location) -> &str {
         self.files.get(at.place.file).map_or("", String::as_str)
     }
 
-    /// `line 4`, or `ha.yaml:4` in a message that is told in another file.
-    pub fn line(&self, of: &At, told: &At) -> String {
+    /// Formats `of` for a message: `line 4`, or `ha.yaml:4` if the message is reported in another file.
+    pub fn line(&self, of: &Location, reported_at: &Location) -> String {
         let Place { file, line, .. } = of.place;
-        if file == told.place.file { format!("line {line}") } else { format!("{}:{line}", self.file(of)) }
+        if file == reported_at.place.file {
+            format!("line {line}")
+        } else {
+            format!("{}:{line}", self.file(of))
+        }
     }
 
-    fn problem(&self, at: &At, message: String, hint: Option<String>) -> Problem {
+    fn problem(&self, at: &Location, message: String, hint: Option<String>) -> Problem {
         let column = Some(at.place.column).filter(|column| *column > 0);
         Problem {
             file: self.file(at).to_owned(),
@@ -115,24 +120,29 @@ impl Reader {
         }
     }
 
-    pub fn error(&mut self, at: &At, message: impl Into<String>) {
+    pub fn error(&mut self, at: &Location, message: impl Into<String>) {
         self.error_with_hint(at, message, None);
     }
 
-    pub fn error_with_hint(&mut self, at: &At, message: impl Into<String>, hint: impl Into<Option<String>>) {
+    pub fn error_with_hint(
+        &mut self,
+        at: &Location,
+        message: impl Into<String>,
+        hint: impl Into<Option<String>>,
+    ) {
         self.errors.push(self.problem(at, message.into(), hint.into()));
     }
 
-    /// An error that leaves nothing to go on with.
-    pub fn refuse<T>(&mut self, at: &At, message: impl Into<String>, hint: Option<&str>) -> Option<T> {
+    /// Reports an error and returns `None`, for a value that cannot be used.
+    pub fn refuse<T>(&mut self, at: &Location, message: impl Into<String>, hint: Option<&str>) -> Option<T> {
         self.error_with_hint(at, message, hint.map(str::to_owned));
         None
     }
 
-    /// An error about a word that is none of those that are known, with the one that may be meant.
+    /// Reports an unknown word, and suggests the most similar of the `known` words.
     pub fn unknown<'a>(
         &mut self,
-        at: &At,
+        at: &Location,
         message: String,
         word: &str,
         known: impl Iterator<Item = &'a str>,
@@ -141,15 +151,15 @@ impl Reader {
         self.error_with_hint(at, message, hint);
     }
 
-    pub fn warn(&mut self, at: &At, message: impl Into<String>, hint: impl Into<Option<String>>) {
+    pub fn warn(&mut self, at: &Location, message: impl Into<String>, hint: impl Into<Option<String>>) {
         self.warnings.push(self.problem(at, message.into(), hint.into()));
     }
 
     pub fn fault(&mut self, Fault { place, path, message, hint }: Fault) {
-        self.error_with_hint(&At { place, path }, message, hint.map(str::to_owned));
+        self.error_with_hint(&Location { place, path }, message, hint.map(str::to_owned));
     }
 
-    /// See [`nearest`]; nothing after it was asked often.
+    /// Calls [`nearest`], but returns `None` after [`MAX_SUGGESTIONS`] calls.
     pub fn nearest<'a>(
         &mut self,
         word: &str,
@@ -159,7 +169,7 @@ impl Reader {
         if self.suggestions > MAX_SUGGESTIONS { None } else { nearest(word, candidates) }
     }
 
-    /// `did you mean ...?`
+    /// Returns a "did you mean ...?" hint if a candidate is similar to `word`.
     pub fn suggest<'a>(
         &mut self,
         word: &str,
@@ -168,28 +178,29 @@ impl Reader {
         self.nearest(word, candidates).map(|candidate| format!("did you mean {candidate}?"))
     }
 
-    /// What `read` makes of a value. Where that is nothing, `what` was expected.
+    /// Converts a value with `read`. If that fails, reports an error that names the `expected` type.
     pub fn value<'a, T>(
         &mut self,
         field: &Field<'a>,
-        what: impl Display,
+        expected: impl Display,
         read: impl FnOnce(&'a Node) -> Option<T>,
     ) -> Option<T> {
         let node = field.node?;
-        read(node)
-            .or_else(|| self.refuse(&field.at, format!("{what} is expected, not {}", node.describe()), None))
+        read(node).or_else(|| {
+            self.refuse(&field.at, format!("expected {expected}, found {}", node.describe()), None)
+        })
     }
 
-    /// A mapping with these keys and no others.
+    /// Checks that the value is a mapping, and reports keys that are not in `section`.
     pub fn fields<'a>(&mut self, field: Field<'a>, section: &Section) -> Option<Field<'a>> {
         let names = || section.keys.iter().map(|(name, _)| *name);
         for (key, _) in self.value(&field, "a mapping", Node::entries)? {
             if names().all(|name| name != key.text) && !key.text.starts_with("x-") {
                 let hint = self.suggest(&key.text, names());
                 let hint =
-                    hint.unwrap_or_else(|| format!("known here: {}", names().collect::<Vec<_>>().join(", ")));
+                    hint.unwrap_or_else(|| format!("valid keys: {}", names().collect::<Vec<_>>().join(", ")));
                 self.error_with_hint(
-                    &field.at.key(&shown(&key.text)).told_at(key.place),
+                    &field.at.key(&sanitized(&key.text)).reported_at(key.place),
                     "unknown key",
                     hint,
                 );
@@ -198,26 +209,26 @@ impl Reader {
         Some(field)
     }
 
-    /// The elements of a list.
+    /// Reads the elements of a list.
     pub fn list<'a>(&mut self, field: &Field<'a>) -> Option<Vec<Field<'a>>> {
         let items = self.value(field, "a list", Node::items)?.iter().enumerate();
         Some(items.map(|(number, node)| Field::new(node, field.at.item(number).path)).collect())
     }
 
-    /// A text; numbers and booleans are taken as they are written (HALO does).
+    /// Reads a string. Numbers and booleans are accepted as written, as in HALO.
     pub fn text<'a>(&mut self, field: &Field<'a>) -> Option<&'a str> {
         if field.node?.is_null() {
             return self.refuse(
                 &field.at,
-                "a text is expected, not nothing",
-                Some("an empty text is written \"\""),
+                "expected a string, found no value",
+                Some("write \"\" for an empty string"),
             );
         }
-        self.value(field, "a text", Node::text)
+        self.value(field, "a string", Node::text)
     }
 
-    /// A text that `fits`. Of another one `complaint` is said.
-    pub fn text_that<'a>(
+    /// Reads a string that satisfies `fits`. Otherwise reports the value followed by `complaint`.
+    pub fn text_matching<'a>(
         &mut self,
         field: &Field<'a>,
         complaint: &str,
@@ -229,30 +240,37 @@ impl Reader {
         }
     }
 
-    /// A text that must be there and not be empty.
+    /// Reads a required name.
     pub fn name<'a>(&mut self, field: &Field<'a>) -> Option<&'a str> {
         if field.node.is_none() {
-            self.error(&field.at, "this key is missing");
+            self.error(&field.at, "this required key is missing");
         }
         self.optional_name(field)
     }
 
-    /// A text that must not be empty.
+    /// Reads an optional name, which must not be empty if it is present.
     pub fn optional_name<'a>(&mut self, field: &Field<'a>) -> Option<&'a str> {
-        const LONGEST: usize = 255;
-        self.text_that(field, "is not a name", |text| {
-            (1..=LONGEST).contains(&text.len()) && text.trim() == text && !text.contains(char::is_control)
-        })
+        const MAX_NAME_BYTES: usize = 255;
+        self.text_matching(
+            field,
+            "is not a valid name: use 1 to 255 bytes, without control characters or surrounding spaces",
+            |text| {
+                (1..=MAX_NAME_BYTES).contains(&text.len())
+                    && text.trim() == text
+                    && !text.contains(char::is_control)
+            },
+        )
     }
 
-    /// A list of names, and where each of them is.
+    /// Reads a list of strings with their locations.
     pub fn names(&mut self, field: &Field<'_>) -> Names {
         let items = self.list(field).unwrap_or_default();
-        let name = |item: &Field<'_>| Some((field.at.told_at(item.at.place), self.text(item)?.to_owned()));
+        let name =
+            |item: &Field<'_>| Some((field.at.reported_at(item.at.place), self.text(item)?.to_owned()));
         items.iter().filter_map(name).collect()
     }
 
-    /// As [`Self::names`], where a single one need not be in a list.
+    /// Like [`Self::names`], but also accepts a single string.
     pub fn one_or_more(&mut self, field: &Field<'_>) -> Names {
         match field.node.and_then(Node::text) {
             Some(text) => vec![(field.at.clone(), text.to_owned())],
@@ -276,32 +294,32 @@ impl Reader {
         self.value(field, format_args!("a number from {} to {}", range.start(), range.end()), read)
     }
 
-    /// A time of at least `least` and at most a month.
-    pub fn duration(&mut self, field: &Field<'_>, least: Duration) -> Option<Duration> {
+    /// Reads a duration between `min` and [`MAX_DURATION`].
+    pub fn duration(&mut self, field: &Field<'_>, min: Duration) -> Option<Duration> {
         let node = field.node?;
         let (range, hint) = match node.text().and_then(duration::parse) {
-            Some(time) if (least..=LONGEST).contains(&time) => return Some(time),
-            Some(_) => (format!(" from {} to {}", show(least), show(LONGEST)), None),
-            None => (String::new(), Some("write 500ms, 30s, 2m, 1h or a number of seconds")),
+            Some(time) if (min..=MAX_DURATION).contains(&time) => return Some(time),
+            Some(_) => (format!(" from {} to {}", format_duration(min), format_duration(MAX_DURATION)), None),
+            None => (String::new(), Some("use 500ms, 30s, 2m, 1h or a number of seconds")),
         };
-        self.refuse(&field.at, format!("{} is not a time{range}", node.describe()), hint)
+        self.refuse(&field.at, format!("{} is not a duration{range}", node.describe()), hint)
     }
 
-    /// A mapping of texts, and where each of their keys is.
-    pub fn texts(&mut self, field: &Field<'_>) -> BTreeMap<String, (At, String)> {
+    /// Reads a mapping of strings, with the location of each key.
+    pub fn texts(&mut self, field: &Field<'_>) -> BTreeMap<String, (Location, String)> {
         let mut texts = BTreeMap::new();
         for (key, node) in self.value(field, "a mapping", Node::entries).unwrap_or_default() {
-            let value = Field::new(node, field.at.key(&shown(&key.text)).path);
+            let value = Field::new(node, field.at.key(&sanitized(&key.text)).path);
             if let Some(text) = self.text(&value) {
-                texts.insert(key.text.clone(), (At { place: key.place, ..value.at }, text.to_owned()));
+                texts.insert(key.text.clone(), (Location { place: key.place, ..value.at }, text.to_owned()));
             }
         }
         texts
     }
 }
 
-/// A time as one would write it in the configuration.
-pub(super) fn show(time: Duration) -> String {
+/// Formats a duration in the syntax of the configuration.
+pub(super) fn format_duration(time: Duration) -> String {
     let millis = time.as_millis();
     match millis {
         0 => "0s".to_owned(),
@@ -318,7 +336,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times() {
+    fn durations_are_parsed_and_formatted() {
         let table = [
             ("30", Some(30_000)),
             ("30s", Some(30_000)),
@@ -343,7 +361,7 @@ mod tests {
             let time = duration::parse(text);
             assert_eq!(time, millis.map(Duration::from_millis), "{text:?}");
             if let Some(time) = time {
-                assert_eq!(duration::parse(&show(time)), Some(time), "{text:?}");
+                assert_eq!(duration::parse(&format_duration(time)), Some(time), "{text:?}");
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Reading `resources`.
+//! Parses `resources`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,15 +6,15 @@ use std::time::Duration;
 use super::keys;
 use super::model::{FailurePolicy, INSTANCE_HOST};
 use super::order::Member;
-use super::problem::shown;
-use super::read::{At, Field, Names, Reader};
+use super::problem::sanitized;
+use super::read::{Field, Location, Names, Reader};
 use super::settings::monitor_failures;
 use crate::ids::ResourceId;
 use crate::ocf::environment::{MAX_PARAMETERS, is_file_name, is_parameter, is_value};
 use crate::protocol::ResourceSpec;
 
-/// Kinds whose parameters we know a required one of, which also is what the resource is.
-const REQUIRED: &[(&str, &[&str])] = &[
+/// The required parameters of well-known resource kinds.
+const REQUIRED_PARAMETERS: &[(&str, &[&str])] = &[
     ("lustre/Lustre", &["target", "mountpoint"]),
     ("heartbeat/ZFS", &["pool"]),
     ("heartbeat/Filesystem", &["device", "directory", "fstype"]),
@@ -23,15 +23,16 @@ const REQUIRED: &[(&str, &[&str])] = &[
     ("coordinatool/exec", &["command"]),
 ];
 
-/// Our own resource agent for units of systemd (`conf/ocf/systemd`), and what is short for it.
-const SYSTEMD: &str = "coordinatool/systemd";
-const UNIT: &str = "systemd:";
-/// Our other agents in `conf/ocf`, which need no provider.
-const OWN: [&str; 2] = ["exec", "lnet"];
+/// The bundled resource agent for systemd units (`conf/ocf/systemd`), and the prefix of its shorthand
+/// `systemd:SYSTEMD_PREFIX`.
+const SYSTEMD_KIND: &str = "coordinatool/systemd";
+const SYSTEMD_PREFIX: &str = "systemd:";
+/// The other bundled agents in `conf/ocf`, which can be named without a provider.
+const BUNDLED_AGENTS: [&str; 2] = ["exec", "lnet"];
 
-/// A resource as it is written, before it has a place in a tree.
-pub(super) struct Raw {
-    pub at: At,
+/// A resource as written in the file, before it is placed in a tree.
+pub(super) struct RawResource {
+    pub at: Location,
     pub spec: ResourceSpec,
     pub dependents: Names,
     pub after: Names,
@@ -42,13 +43,13 @@ pub(super) struct Raw {
     pub monitor_depth: u8,
     pub monitor_failures: Option<u32>,
     pub failures: FailurePolicy,
-    /// What it is in a file system, if one names it.
+    /// The resource's role in a file system, if it mounts a configured target.
     pub member: Option<Member>,
 }
 
-impl Raw {
-    /// With all defaults.
-    pub fn new(at: At, spec: ResourceSpec) -> Self {
+impl RawResource {
+    /// Creates a resource with default settings.
+    pub fn new(at: Location, spec: ResourceSpec) -> Self {
         Self {
             at,
             spec,
@@ -66,25 +67,28 @@ impl Raw {
     }
 }
 
-/// Adds a resource, unless its name is taken.
+/// Adds a resource, or reports an error if its name is taken.
 pub(super) fn add(
     reader: &mut Reader,
-    all: &mut Vec<Raw>,
+    all: &mut Vec<RawResource>,
     index: &mut BTreeMap<ResourceId, usize>,
-    raw: Raw,
+    raw: RawResource,
 ) {
     if let Some(first) = index.get(&raw.spec.id) {
         let line = reader.line(&all[*first].at, &raw.at);
-        let message = format!("resource {} is there already, in {line}", raw.spec.id);
+        let message = format!("resource {} is already defined in {line}", raw.spec.id);
         return reader.error(&raw.at.key("name"), message);
     }
     index.insert(raw.spec.id.clone(), all.len());
     all.push(raw);
 }
 
-/// Reads all resources, in the order of the file, and where each name is in that order.
-pub(super) fn read(reader: &mut Reader, field: &Field<'_>) -> (Vec<Raw>, BTreeMap<ResourceId, usize>) {
-    let mut resources: Vec<Raw> = Vec::new();
+/// Parses all resources. Returns them in file order, with a map from name to index.
+pub(super) fn read(
+    reader: &mut Reader,
+    field: &Field<'_>,
+) -> (Vec<RawResource>, BTreeMap<ResourceId, usize>) {
+    let mut resources: Vec<RawResource> = Vec::new();
     let mut index = BTreeMap::new();
     for item in reader.list(field).unwrap_or_default() {
         let Some(raw) = resource(reader, item) else { continue };
@@ -93,28 +97,31 @@ pub(super) fn read(reader: &mut Reader, field: &Field<'_>) -> (Vec<Raw>, BTreeMa
     (resources, index)
 }
 
-fn resource(reader: &mut Reader, item: Field<'_>) -> Option<Raw> {
+fn resource(reader: &mut Reader, item: Field<'_>) -> Option<RawResource> {
     let fields = reader.fields(item, &keys::RESOURCE)?;
     let name = reader.name(&fields.get("name"));
     let kind = kind(reader, &fields.get("kind"));
     let mut parameters = parameters(reader, &fields, kind.as_deref().unwrap_or_default());
-    if let Some(unit) = kind.as_deref().and_then(|kind| kind.strip_prefix(UNIT))
+    if let Some(unit) = kind.as_deref().and_then(|kind| kind.strip_prefix(SYSTEMD_PREFIX))
         && parameters.insert("unit".to_owned(), unit.to_owned()).is_some()
     {
-        reader.error(&fields.at.key("parameters"), "`kind` says the unit already");
+        reader.error(
+            &fields.at.key("parameters"),
+            "the parameter `unit` cannot be used with `kind: systemd:UNIT`, which already names the unit",
+        );
     }
-    let kind = kind.map(|kind| if kind.starts_with(UNIT) { SYSTEMD.to_owned() } else { kind });
+    let kind = kind.map(|kind| if kind.starts_with(SYSTEMD_PREFIX) { SYSTEMD_KIND.to_owned() } else { kind });
     let dependents = reader.names(&fields.get("dependents"));
     let after = reader.names(&fields.get("after"));
     let spec =
         ResourceSpec { id: name.unwrap_or_default().into(), kind: kind.unwrap_or_default(), parameters };
-    let mut raw = Raw { dependents, after, ..Raw::new(fields.at.clone(), spec) };
+    let mut raw = RawResource { dependents, after, ..RawResource::new(fields.at.clone(), spec) };
     read_tuning(reader, &fields, &mut raw);
     name.is_some().then_some(raw)
 }
 
-/// The keys `operations` and `failures`.
-pub(super) fn read_tuning(reader: &mut Reader, fields: &Field<'_>, raw: &mut Raw) {
+/// Parses the keys `operations` and `failures`.
+pub(super) fn read_tuning(reader: &mut Reader, fields: &Field<'_>, raw: &mut RawResource) {
     if let Some(fields) = reader.fields(fields.get("operations"), &keys::OPERATIONS) {
         operations(reader, &fields, raw);
     }
@@ -125,28 +132,28 @@ pub(super) fn read_tuning(reader: &mut Reader, fields: &Field<'_>, raw: &mut Raw
 
 fn kind(reader: &mut Reader, field: &Field<'_>) -> Option<String> {
     let kind = reader.name(field)?;
-    let message = format!("{:?} is not a resource agent", shown(kind));
+    let message = format!("{:?} is not a valid resource agent name", sanitized(kind));
     let unit = |text: &str| {
         !text.starts_with('-') && text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'/')
     };
     match kind.split_once('/') {
-        _ if kind.strip_prefix(UNIT).is_some_and(|name| !name.is_empty() && unit(name)) => {
+        _ if kind.strip_prefix(SYSTEMD_PREFIX).is_some_and(|name| !name.is_empty() && unit(name)) => {
             Some(kind.to_owned())
         }
-        None if OWN.contains(&kind) => Some(format!("coordinatool/{kind}")),
+        None if BUNDLED_AGENTS.contains(&kind) => Some(format!("coordinatool/{kind}")),
         Some((provider, name)) if is_file_name(provider) && is_file_name(name) => Some(kind.to_owned()),
         Some(_) if kind.contains("..") || kind.starts_with('/') => {
-            reader.refuse(&field.at, message, Some("a kind never leaves resource.d of the OCF root"))
+            reader.refuse(&field.at, message, Some("the agent must be inside resource.d of the OCF root"))
         }
         _ => {
             let pacemaker = kind.strip_prefix("ocf:").map(|rest| rest.replace(':', "/"));
-            let known = REQUIRED.iter().find(|(known, _)| known.ends_with(&format!("/{kind}")));
-            let meant = pacemaker.or_else(|| known.map(|(known, _)| (*known).to_owned()));
-            let hint = meant.map(|meant| format!("did you mean {meant}?"));
+            let known = REQUIRED_PARAMETERS.iter().find(|(known, _)| known.ends_with(&format!("/{kind}")));
+            let suggestion = pacemaker.or_else(|| known.map(|(known, _)| (*known).to_owned()));
+            let hint = suggestion.map(|suggestion| format!("did you mean {suggestion}?"));
             reader.refuse(
                 &field.at,
                 message,
-                hint.as_deref().or(Some("provider/type is expected, as lustre/Lustre")),
+                hint.as_deref().or(Some("expected provider/type, such as lustre/Lustre")),
             )
         }
     }
@@ -154,10 +161,11 @@ fn kind(reader: &mut Reader, field: &Field<'_>) -> Option<String> {
 
 fn parameters(reader: &mut Reader, fields: &Field<'_>, kind: &str) -> BTreeMap<String, String> {
     let at = fields.at.key("parameters");
-    let required = REQUIRED.iter().find(|(known, _)| *known == kind).map_or(&[][..], |(_, names)| names);
+    let required =
+        REQUIRED_PARAMETERS.iter().find(|(known, _)| *known == kind).map_or(&[][..], |(_, names)| names);
     let given = reader.texts(&fields.get("parameters"));
     if given.len() > MAX_PARAMETERS {
-        reader.error(&at, format!("more than {MAX_PARAMETERS} parameters"));
+        reader.error(&at, format!("a resource can have at most {MAX_PARAMETERS} parameters"));
     }
     for name in required {
         if !given.contains_key(*name) {
@@ -165,19 +173,20 @@ fn parameters(reader: &mut Reader, fields: &Field<'_>, kind: &str) -> BTreeMap<S
                 .iter()
                 .find(|(given, _)| coordinatool_base::config::suggest::nearest(given, [*name]).is_some());
             let place = near.map_or(at.place, |(_, (near, _))| near.place);
-            let hint = near.map(|(given, _)| format!("{} is there: did you mean {name}?", shown(given)));
-            reader.warn(&at.told_at(place), format!("{kind} needs the parameter {name}"), hint);
+            let hint = near.map(|(given, _)| format!("found {}; did you mean {name}?", sanitized(given)));
+            reader.warn(&at.reported_at(place), format!("{kind} requires the parameter {name}"), hint);
         }
     }
     let mut parameters = BTreeMap::new();
     for (name, (at, value)) in given {
         if !is_parameter(&name) {
-            let hint = "letters, digits and _ only: it becomes a variable OCF_RESKEY_NAME".to_owned();
-            reader.error_with_hint(&at, "this is not the name of a parameter", hint);
+            let hint =
+                "use only letters, digits and _, because it becomes the variable OCF_RESKEY_NAME".to_owned();
+            reader.error_with_hint(&at, "invalid parameter name", hint);
         } else if name == INSTANCE_HOST {
-            reader.error(&at, "this parameter is set by `clones` alone");
+            reader.error(&at, "this parameter is reserved for clone instances and cannot be configured");
         } else if !is_value(&value) {
-            reader.error(&at, "this value is too long, or holds a null byte");
+            reader.error(&at, "this value is too long or contains a null byte");
         } else {
             parameters.insert(name, value);
         }
@@ -185,7 +194,7 @@ fn parameters(reader: &mut Reader, fields: &Field<'_>, kind: &str) -> BTreeMap<S
     parameters
 }
 
-fn operations(reader: &mut Reader, fields: &Field<'_>, raw: &mut Raw) {
+fn operations(reader: &mut Reader, fields: &Field<'_>, raw: &mut RawResource) {
     let operation = |reader: &mut Reader, name, section| {
         let fields = reader.fields(fields.get(name), section)?;
         let mut time = |key| reader.duration(&fields.get(key), Duration::from_millis(10));
@@ -209,11 +218,12 @@ fn failures(reader: &mut Reader, fields: &Field<'_>) -> FailurePolicy {
     };
     if let Some(threshold) = policy.threshold.filter(|threshold| *threshold <= policy.retries) {
         let message = format!(
-            "it would stay stopped after {threshold} failures, before the {} restarts in place are used up",
+            "the resource would stay stopped after {threshold} failures, before its {} retries are \
+                 used up",
             policy.retries
         );
-        let hint = "threshold must be more than retries".to_owned();
-        reader.error_with_hint(&fields.at.told_at(fields.get("threshold").at.place), message, hint);
+        let hint = "`threshold` must be greater than `retries`".to_owned();
+        reader.error_with_hint(&fields.at.reported_at(fields.get("threshold").at.place), message, hint);
     }
     policy
 }

@@ -1,4 +1,4 @@
-//! Reading what decides where a group runs: `hosts`, `apart_from`, `together_with`, `test`.
+//! Parses a group's placement rules: `hosts`, `apart_from`, `together_with` and `test`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,23 +10,23 @@ use super::groups::{Groups, Resources};
 use super::host::Hosts;
 use super::model::{Group, Rules, Test};
 use super::processes::Processes;
-use super::read::{At, Field, Reader};
+use super::read::{Field, Location, Reader};
 use crate::ids::{GroupId, HostId};
 use crate::process::Check;
 use crate::protocol::ResourceSpec;
 use crate::storage;
 
 const MINUTE: Duration = Duration::from_secs(60);
-/// Kinds that have storage for themselves, whatever their parameters look like.
-const EXCLUSIVE: [&str; 3] = ["lustre/Lustre", "heartbeat/LVM-activate", "heartbeat/Raid1"];
+/// Resource kinds that always use storage exclusively, regardless of their parameters.
+const EXCLUSIVE_KINDS: [&str; 3] = ["lustre/Lustre", "heartbeat/LVM-activate", "heartbeat/Raid1"];
 
-/// Whether it uses storage that no two hosts may use.
+/// Returns whether a resource uses storage that must never be active on two hosts.
 pub(super) fn has_device(spec: &ResourceSpec) -> bool {
     let names_one = storage::device(spec).or_else(|| storage::pool(spec)).is_some();
-    (names_one && !storage::is_remote(spec)) || EXCLUSIVE.contains(&spec.kind.as_str())
+    (names_one && !storage::is_remote(spec)) || EXCLUSIVE_KINDS.contains(&spec.kind.as_str())
 }
 
-/// The key `hosts`.
+/// Parses the key `hosts`, expanding `any` and node sets.
 pub(super) fn hosts(reader: &mut Reader, fields: &Field<'_>, all: &Hosts) -> BTreeSet<HostId> {
     let mut hosts = BTreeSet::new();
     for (at, set) in reader.one_or_more(&fields.get("hosts")) {
@@ -55,7 +55,7 @@ pub(super) fn read(reader: &mut Reader, fields: &Field<'_>, processes: &Processe
     let mut together = reader.one_or_more(&fields.get("together_with")).into_iter();
     let together_with = together.next().map(|(_, name)| name.into());
     if let Some((at, _)) = together.next() {
-        reader.error(&at, "a group follows one other group");
+        reader.error(&at, "`together_with` accepts only one group");
     }
     let apart = reader.one_or_more(&fields.get("apart_from"));
     Rules {
@@ -67,8 +67,9 @@ pub(super) fn read(reader: &mut Reader, fields: &Field<'_>, processes: &Processe
     }
 }
 
-/// Has `apart_from` hold both ways, and refuses what cannot be. `places` has the place of each position.
-pub(super) fn resolve(reader: &mut Reader, groups: &mut Groups, resources: &Resources, places: &[At]) {
+/// Makes `apart_from` symmetric, and reports rules that cannot be satisfied. `places` is indexed by
+/// [`Group::position`].
+pub(super) fn resolve(reader: &mut Reader, groups: &mut Groups, resources: &Resources, places: &[Location]) {
     for group in groups.clone().values() {
         let at = &places[group.position];
         let Rules { floats, apart_from, together_with, .. } = &group.rules;
@@ -89,13 +90,14 @@ pub(super) fn resolve(reader: &mut Reader, groups: &mut Groups, resources: &Reso
         let mut members = group.members.iter().filter_map(|member| resources.get(member));
         if let Some(member) = members.find(|member| *floats && has_device(&member.spec)) {
             let message = format!(
-                "{} has a device, and must be looked for on every host that reaches it",
+                "`hosts` cannot be used here: {} has a device, so it must be probed on every host \
+                     that can access the device",
                 member.spec.id
             );
             reader.error_with_hint(
                 &at.key("hosts"),
                 message,
-                "write home_host and failover_hosts".to_owned(),
+                "use `home_host` and `failover_hosts`".to_owned(),
             );
         }
     }
@@ -104,37 +106,45 @@ pub(super) fn resolve(reader: &mut Reader, groups: &mut Groups, resources: &Reso
 fn cannot_follow(group: &Group, leader: &Group, groups: &Groups) -> Option<String> {
     let id = &leader.id;
     if let Some(first) = &leader.rules.together_with {
-        return Some(format!("{id} follows {first} itself: name one that follows none"));
+        return Some(format!(
+            "{id} has `together_with: {first}` itself; name a group that has no `together_with`"
+        ));
     }
     let is_there = |other: &GroupId| {
         other == id || groups.get(other).is_some_and(|other| other.rules.together_with.as_ref() == Some(id))
     };
     if group.rules.apart_from.iter().any(is_there) || leader.rules.apart_from.contains(&group.id) {
-        return Some("apart_from says the opposite".to_owned());
+        return Some("`together_with` contradicts `apart_from`".to_owned());
     }
     let own: BTreeSet<&HostId> = group.hosts().collect();
     leader
         .hosts()
         .find(|host| !own.contains(host))
-        .map(|host| format!("{id} may run on {host}, and {} may not", group.id))
+        .map(|host| format!("{id} may run on {host}, but {} may not, so they cannot stay together", group.id))
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
-    fn what_cannot_work_is_refused() {
+    fn invalid_placement_rules_are_rejected() {
         for (group, expected) in [
             ("root: ost, hosts: any", "ost has a device"),
-            ("name: g, hosts: any, home_host: a, processes: []", "a group with `hosts` has no such key"),
+            ("name: g, hosts: any, home_host: a, processes: []", "cannot be used in a group with `hosts`"),
             ("name: g, hosts: [], processes: []", "no host to run on"),
             ("name: g, hosts: any, apart_from: wob, processes: []", "did you mean web?"),
-            ("name: g, hosts: a, together_with: web, processes: []", "web may run on b, and g may not"),
-            ("name: g, hosts: any, together_with: web, apart_from: web, processes: []", "the opposite"),
-            ("name: g, hosts: any, level: test, processes: []", "no group stays in the level test"),
+            ("name: g, hosts: a, together_with: web, processes: []", "web may run on b, but g may not"),
+            (
+                "name: g, hosts: any, together_with: web, apart_from: web, processes: []",
+                "contradicts `apart_from`",
+            ),
+            ("name: g, hosts: any, level: test, processes: []", "a group cannot stay in the level test"),
             ("name: g, hosts: any, processes: [{name: ../p, command: x}]", "letters, digits"),
-            ("name: g, hosts: any, processes: [{name: ost, command: x}]", "ost is there already"),
-            ("name: g, hosts: any, processes: [{name: p, levels: stop, command: x}]", "nothing respawns"),
-            ("name: g, hosts: any, processes: [{name: p}]", "a line for sh is needed"),
+            ("name: g, hosts: any, processes: [{name: ost, command: x}]", "ost is already defined"),
+            (
+                "name: g, hosts: any, processes: [{name: p, levels: stop, command: x}]",
+                "respawn is not allowed",
+            ),
+            ("name: g, hosts: any, processes: [{name: p}]", "a shell command is required"),
         ] {
             let text = format!(
                 "hosts: [{{hostname: a}}, {{hostname: b}}]

@@ -1,7 +1,8 @@
 //! The name of the storage behind a resource, independent of the resource's kind and other parameters.
 //!
-//! An [`Identity`](crate::ha::ids::Identity) is exact: equal identities are one resource. A [`StorageName`] is wider. It links a
-//! removed definition to its replacement although the kind changed, or although the device is named by a plain word.
+//! An [`Identity`](crate::ids::Identity) is exact: equal identities are one resource. A [`StorageName`] is
+//! broader. It links a removed definition to its replacement even if the kind has changed, or if the device
+//! is named by a plain word.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,11 +32,12 @@ const GLOBAL_PREFIXES: [&str; 13] = [
     "-U",
     "-L",
 ];
-/// Length of the shortest WWID after which multipath names a map: the designator type and a 64-bit NAA identifier, in hex.
+/// Length of the shortest WWID that multipath uses as a map name: the designator type and a 64-bit NAA
+/// identifier, in hex.
 const MIN_WWID_DIGITS: usize = 17;
 
 impl StorageName {
-    /// The storage that a resource uses exclusively, if its parameters name one.
+    /// Returns the storage that a resource uses exclusively, if its parameters name any.
     pub fn of(spec: &ResourceSpec) -> Option<Self> {
         if Resource::is_instance(spec) || storage::is_remote(spec) || storage::is_used_jointly(&spec.kind) {
             return None;
@@ -70,17 +72,18 @@ impl StorageName {
         name.map(Self::from)
     }
 
-    /// The name of a block device or dataset.
+    /// Returns the storage name of a block device or dataset.
     pub fn of_device(device: &str) -> Self {
         format!("device {device}").into()
     }
 
-    /// The device or pool as the configuration writes it.
+    /// Returns the device or pool as written in the configuration.
     pub(super) fn as_written(&self) -> &str {
         ["device ", "pool "].iter().find_map(|kind| self.as_str().strip_prefix(kind)).unwrap_or(self.as_str())
     }
 
-    /// Whether two hosts can have different storage under this name, as with `tank` or `/dev/mapper/mpatha`.
+    /// Returns whether two hosts can have different storage under this name, as with `tank` or
+    /// `/dev/mapper/mpatha`.
     pub(crate) fn is_host_local(&self) -> bool {
         let Some(device) = self.as_str().strip_prefix("device ") else { return true };
         let is_wwid = |map: &str| map.bytes().take_while(u8::is_ascii_hexdigit).count() >= MIN_WWID_DIGITS;
@@ -90,8 +93,8 @@ impl StorageName {
 }
 
 impl Resource {
-    /// Whether two definitions with the same [`StorageName`] activate it in the same way. A lock or a health check of a device
-    /// names the device too, but does not replace its mount.
+    /// Returns whether two definitions with the same [`StorageName`] activate it in the same way. A lock or a
+    /// health check also names the device, but does not replace its mount.
     pub fn is_same_use(one: &ResourceSpec, other: &ResourceSpec) -> bool {
         let mounts = |spec: &ResourceSpec| storage::mountpoint(spec).is_some();
         let imports = |spec: &ResourceSpec| {
@@ -101,7 +104,7 @@ impl Resource {
         one.kind == other.kind || (mounts(one) && mounts(other)) || (imports(one) && imports(other))
     }
 
-    /// Whether two definitions differ at most in where and how they are mounted.
+    /// Returns whether two definitions differ at most in their mount point and mount options.
     pub(super) fn differ_only_in_mount(one: &ResourceSpec, other: &ResourceSpec) -> bool {
         let counts = |(name, _): &(&String, &String)| !MOUNT_PARAMETERS.contains(&name.as_str());
         one.kind == other.kind
@@ -110,17 +113,18 @@ impl Resource {
 }
 
 impl Config {
-    /// The hosts on which a resource may run.
+    /// Returns the hosts on which a resource may run.
     pub fn hosts_of<'a>(&'a self, resource: &Resource) -> impl Iterator<Item = &'a HostId> + use<'a> {
         self.groups.get(&resource.group).into_iter().flat_map(|group| group.hosts())
     }
 
-    /// Whether a host may run both resources.
+    /// Returns whether any host may run both resources.
     pub(crate) fn share_a_host(&self, one: &Resource, other: &Resource) -> bool {
         self.hosts_of(one).any(|host| self.hosts_of(other).any(|own| own == host))
     }
 
-    /// Host-local names that stand for several devices: resources without a common host use them.
+    /// Returns the host-local names that refer to several devices, because resources without a common host
+    /// use them.
     pub fn reused_storage_names(&self) -> BTreeSet<StorageName> {
         let mut users: BTreeMap<StorageName, Vec<&Resource>> = BTreeMap::new();
         let mut reused = BTreeSet::new();

@@ -1,31 +1,28 @@
-//! YAML as a tree that knows where everything was written. JSON is YAML as well.
+//! Parses YAML, including JSON, into a tree with source positions.
 //!
-//! Nothing here recurses while it reads, and nesting and size are bounded, also after aliases are replaced by what they
-//! stand for.
+//! The parser does not recurse, and it limits nesting depth and size, also after aliases are expanded.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use saphyr_parser::{Event, Marker, Parser, ScalarStyle, Tag};
 
-use super::problem::shown;
+use super::problem::sanitized;
 
-/// Longest text, in bytes.
-pub const MAX_TEXT: usize = 16 << 20;
-/// Deepest nesting. A configuration needs nine.
+pub const MAX_TEXT_BYTES: usize = 16 << 20;
+/// Maximum nesting depth. A valid configuration needs nine levels.
 pub const MAX_DEPTH: usize = 32;
-/// Most values, aliases replaced.
+/// Maximum number of values after aliases are expanded.
 pub const MAX_NODES: usize = 2_000_000;
-/// Problems after which reading ends.
+/// Parsing stops after this many errors.
 const MAX_FAULTS: usize = 100;
 
-/// Where something is: line and column, both from 1.
+/// A source position. Line and column are 1-based.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Place {
-    /// In which file: 0 is the configuration itself.
+    /// The index of the file; 0 is the main configuration file.
     pub file: usize,
-    /// Line.
     pub line: usize,
-    /// Column, in characters.
+    /// Counted in characters.
     pub column: usize,
 }
 
@@ -35,44 +32,41 @@ impl Place {
     }
 }
 
-/// A value.
+/// A YAML value and its position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Node {
-    /// Where it begins.
+    /// The position where the value starts.
     pub place: Place,
-    /// What it is.
     pub value: Value,
-    /// How many values it holds, itself included.
+    /// The number of nodes in this subtree, including this one.
     size: usize,
 }
 
-/// What a value is.
+/// The content of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value {
-    /// A text, number, boolean or null.
+    /// A string, number, boolean or null.
     Scalar {
-        /// As written, quotes and escapes resolved.
+        /// The text with quotes and escapes resolved.
         text: String,
-        /// It was quoted, so it is a text whatever it looks like.
+        /// A quoted scalar is always a string, even if it looks like null.
         quoted: bool,
     },
     /// A sequence.
     List(Vec<Node>),
-    /// A mapping, in the order of the file.
+    /// A mapping, in file order.
     Map(Vec<(Key, Node)>),
 }
 
 /// A key of a mapping.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Key {
-    /// Where it is.
     pub place: Place,
-    /// As written.
     pub text: String,
 }
 
 impl Node {
-    /// A value that is made of others, after reading.
+    /// Creates a node and computes its size.
     pub fn new(place: Place, value: Value) -> Self {
         let size = 1 + match &value {
             Value::Scalar { .. } => 0,
@@ -82,37 +76,37 @@ impl Node {
         Self { place, value, size }
     }
 
-    /// Whether it is null.
+    /// Returns whether this is YAML's null.
     pub fn is_null(&self) -> bool {
         matches!(&self.value, Value::Scalar { text, quoted: false }
             if matches!(text.as_str(), "" | "~" | "null" | "Null" | "NULL"))
     }
 
-    /// Its keys and their values, if it is a mapping.
+    /// Returns the keys and values of a mapping.
     pub fn entries(&self) -> Option<&[(Key, Node)]> {
         if let Value::Map(entries) = &self.value { Some(entries) } else { None }
     }
 
-    /// Its text, if it is neither a list nor a mapping.
+    /// Returns the text of a scalar.
     pub fn text(&self) -> Option<&str> {
         if let Value::Scalar { text, .. } = &self.value { Some(text) } else { None }
     }
 
-    /// Its elements, if it is a list.
+    /// Returns the elements of a list.
     pub fn items(&self) -> Option<&[Node]> {
         if let Value::List(items) = &self.value { Some(items) } else { None }
     }
 
-    /// The value of a key, if it is a mapping that has it.
+    /// Returns the value of a key in a mapping.
     pub fn get(&self, name: &str) -> Option<&Node> {
         self.entries()?.iter().find(|(key, _)| key.text == name).map(|(_, node)| node)
     }
 
-    /// In words, for an error.
+    /// Describes the value for an error message.
     pub fn describe(&self) -> String {
         match &self.value {
-            _ if self.is_null() => "nothing".to_owned(),
-            Value::Scalar { text, .. } if text.chars().count() > 40 => "a long text".to_owned(),
+            _ if self.is_null() => "no value".to_owned(),
+            Value::Scalar { text, .. } if text.chars().count() > 40 => "a long string".to_owned(),
             Value::Scalar { text, .. } => format!("{text:?}"),
             Value::List(_) => "a list".to_owned(),
             Value::Map(_) => "a mapping".to_owned(),
@@ -120,28 +114,26 @@ impl Node {
     }
 }
 
-/// Something that is wrong with the text as YAML.
+/// A YAML syntax or structure error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
-    /// Where.
     pub place: Place,
-    /// In which value: `hosts[1]`.
+    /// The path of the enclosing value, such as `hosts[1]`.
     pub path: String,
-    /// What.
     pub message: String,
-    /// What to do.
+    /// How to fix the error.
     pub hint: Option<&'static str>,
 }
 
-/// Reads one document, that of the file with this number. Of a key that is there twice the first counts, and the fault is reported.
+/// Parses a single YAML document. `file` is the index stored in each [`Place`].
 ///
 /// # Errors
-/// All that is wrong, up to the first thing after which the rest cannot be understood.
+/// Returns all errors, including duplicate keys, up to the first one that makes the rest unreadable.
 pub fn parse(text: &str, file: usize) -> Result<Node, Vec<Fault>> {
     let mut builder = Builder::default();
     let whole = Place { file, ..Place::default() };
-    if text.len() > MAX_TEXT {
-        builder.give_up(whole, format!("longer than {MAX_TEXT} bytes"), None);
+    if text.len() > MAX_TEXT_BYTES {
+        builder.give_up(whole, format!("the file is larger than {MAX_TEXT_BYTES} bytes"), None);
     }
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut parser = Parser::new_from_str(text);
@@ -152,18 +144,26 @@ pub fn parse(text: &str, file: usize) -> Result<Node, Vec<Fault>> {
             Some(Ok((Event::DocumentStart(_), span))) => {
                 documents += 1;
                 if documents > 1 {
-                    let message = "a second document begins here; a configuration is one".to_owned();
-                    builder.give_up(Place::of(file, span.start), message, Some("remove the line ---"));
+                    let message =
+                        "a second document starts here, but the configuration must be a single YAML \
+                         document"
+                            .to_owned();
+                    builder.give_up(Place::of(file, span.start), message, Some("remove the `---` line"));
                 }
             }
             Some(Ok((event, span))) => builder.take(event, Place::of(file, span.start)),
             Some(Err(error)) => {
                 let place = Place::of(file, *error.marker());
-                let tab = tab_near(text, place).map(|tab| (tab, "indent with spaces, YAML knows no tabs"));
-                let pasted =
-                    || Some((no_break_space(text, place)?, "there is a no-break space in this line"));
+                let tab =
+                    tab_near(text, place).map(|tab| (tab, "indent with spaces; YAML does not allow tabs"));
+                let pasted = || {
+                    Some((
+                        no_break_space(text, place)?,
+                        "this line contains a no-break space; replace it with a normal space",
+                    ))
+                };
                 let (cause, hint) = tab.or_else(pasted).unzip();
-                builder.give_up(cause.unwrap_or(place), format!("this is no YAML: {}", error.info()), hint);
+                builder.give_up(cause.unwrap_or(place), format!("invalid YAML: {}", error.info()), hint);
             }
         }
     }
@@ -173,7 +173,7 @@ pub fn parse(text: &str, file: usize) -> Result<Node, Vec<Fault>> {
     builder.root.filter(|_| builder.faults.is_empty()).ok_or(builder.faults)
 }
 
-/// The tab that indents this line, or the one before or after it.
+/// Finds a tab in the indentation of the line at `place` or of a neighboring line.
 fn tab_near(text: &str, place: Place) -> Option<Place> {
     let lines = text.lines().enumerate().skip(place.line.saturating_sub(2)).take(3);
     lines.into_iter().find_map(|(number, line)| {
@@ -182,7 +182,8 @@ fn tab_near(text: &str, place: Place) -> Option<Place> {
     })
 }
 
-/// The first in place of an indentation or of the space after a key, up to a line. Text from web pages has them.
+/// Finds the first no-break space that is used as indentation or after a key, up to the line at `place`. Text
+/// copied from web pages often has them.
 fn no_break_space(text: &str, place: Place) -> Option<Place> {
     text.lines().zip(1..=place.line).find_map(|(line, number)| {
         let before = line.split_once('\u{a0}')?.0;
@@ -192,7 +193,7 @@ fn no_break_space(text: &str, place: Place) -> Option<Place> {
     })
 }
 
-/// A list or mapping whose end is still to come.
+/// A list or mapping that is still being parsed.
 struct Frame {
     node: Node,
     anchor: usize,
@@ -216,14 +217,14 @@ impl Builder {
         self.faults.push(Fault { place, path: self.path(), message, hint });
     }
 
-    /// Of the value that is being read.
+    /// Returns the key path of the value that is being parsed.
     fn path(&self) -> String {
         let mut path = String::new();
         for frame in &self.frames {
             match (frame.node.items(), &frame.next) {
                 (Some(items), _) => path += &format!("[{}]", items.len()),
-                (_, Some(key)) if path.is_empty() => path += &shown(&key.text),
-                (_, Some(key)) => path += &format!(".{}", shown(&key.text)),
+                (_, Some(key)) if path.is_empty() => path += &sanitized(&key.text),
+                (_, Some(key)) => path += &format!(".{}", sanitized(&key.text)),
                 (None, None) => {}
             }
         }
@@ -254,19 +255,23 @@ impl Builder {
                 None => self.stop = true,
             },
             Event::Alias(anchor) => match self.anchors.get(&anchor) {
-                // It keeps the place where it was written out.
+                // The copy keeps the position of the anchored value.
                 Some(node) => {
                     let size = node.size;
                     let height = height(node);
                     self.count(size, place);
                     if self.frames.len() + height > MAX_DEPTH + 1 {
-                        self.give_up(place, format!("nested more than {MAX_DEPTH} deep"), None);
+                        self.give_up(
+                            place,
+                            format!("values are nested more than {MAX_DEPTH} levels deep"),
+                            None,
+                        );
                     }
                     if let Some(node) = self.anchors.get(&anchor).filter(|_| !self.stop).cloned() {
                         self.add(node, 0);
                     }
                 }
-                None => self.give_up(place, "this alias is part of what it stands for".to_owned(), None),
+                None => self.give_up(place, "this alias refers to a value that contains it".to_owned(), None),
             },
             _ => {}
         }
@@ -275,8 +280,8 @@ impl Builder {
     fn refuse_tag(&mut self, tag: Option<&Tag>, place: Place) {
         const CORE: &str = "tag:yaml.org,2002:";
         if let Some(tag) = tag.filter(|tag| tag.handle != CORE && tag.handle != "!!") {
-            let message = format!("the YAML tag {}{} means nothing here", tag.handle, tag.suffix);
-            self.fault(place, message, Some("put a text that begins with ! in quotes"));
+            let message = format!("the YAML tag {}{} is not supported", tag.handle, tag.suffix);
+            self.fault(place, message, Some("quote a string that starts with !"));
         }
     }
 
@@ -285,10 +290,10 @@ impl Builder {
         let is_key =
             self.frames.last().is_some_and(|last| last.node.entries().is_some() && last.next.is_none());
         if is_key {
-            let hint = Some("a text that begins with { or [ belongs in quotes");
-            self.give_up(place, "a key must be a text".to_owned(), hint);
+            let hint = Some("quote a string that starts with { or [");
+            self.give_up(place, "a key must be a string".to_owned(), hint);
         } else if self.frames.len() >= MAX_DEPTH {
-            self.give_up(place, format!("nested more than {MAX_DEPTH} deep"), None);
+            self.give_up(place, format!("values are nested more than {MAX_DEPTH} levels deep"), None);
         } else {
             self.frames.push(Frame {
                 node: Node::new(place, empty),
@@ -302,7 +307,11 @@ impl Builder {
     fn count(&mut self, more: usize, place: Place) {
         self.nodes = self.nodes.saturating_add(more);
         if self.nodes > MAX_NODES && !self.stop {
-            self.give_up(place, format!("more than {MAX_NODES} values, those behind aliases included"), None);
+            self.give_up(
+                place,
+                format!("the file has more than {MAX_NODES} values after expanding aliases"),
+                None,
+            );
         }
     }
 
@@ -334,20 +343,20 @@ impl Builder {
                 let first = items.iter().find(|(other, _)| other.text == key.text);
                 let place = key.place;
                 let line = first.map_or(0, |(other, _)| other.place.line);
-                self.fault(place, format!("this key is there already, in line {line}"), None);
+                self.fault(place, format!("duplicate key; it is already defined in line {line}"), None);
                 if let Some(frame) = self.frames.last_mut() {
                     frame.next = None;
                 }
             }
             _ => match node.value {
                 Value::Scalar { text, .. } => *next = Some(Key { place: node.place, text }),
-                _ => self.give_up(node.place, "a key must be a text".to_owned(), None),
+                _ => self.give_up(node.place, "a key must be a string".to_owned(), None),
             },
         }
     }
 }
 
-/// How deep a value is nested; bounded by [`MAX_DEPTH`].
+/// Returns the nesting depth of a value. [`MAX_DEPTH`] bounds the recursion.
 fn height(node: &Node) -> usize {
     match &node.value {
         Value::Scalar { .. } => 1,
@@ -366,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_yaml_is_told_with_its_line() {
+    fn invalid_yaml_is_reported_with_its_line() {
         let table: [(&str, usize, &str); 9] = [
             ("", 0, "empty"),
             ("# nothing\n", 0, "empty"),
@@ -389,17 +398,17 @@ mod tests {
     }
 
     #[test]
-    fn every_key_that_is_there_twice_is_told() {
+    fn every_duplicate_key_is_reported() {
         let found = faults("a: 1\nb:\n- c: 1\n- d: 1\n  d: 2\na: 3\n");
         let expected = [(5, "b[1].d", "line 4"), (6, "a", "line 1")];
         assert_eq!(found.len(), expected.len(), "{found:?}");
-        for ((line, path, message), (in_line, key, says)) in found.iter().zip(expected) {
-            assert!(*line == in_line && path == key && message.contains(says), "{found:?}");
+        for ((line, path, message), (in_line, key, expected_text)) in found.iter().zip(expected) {
+            assert!(*line == in_line && path == key && message.contains(expected_text), "{found:?}");
         }
     }
 
     #[test]
-    fn aliases_are_replaced_but_not_without_end() {
+    fn alias_expansion_is_bounded() {
         let node = parse("a: &x {y: 1}\nb: *x\n", 0).expect("aliases");
         let Value::Map(items) = node.value else { panic!("{node:?}") };
         assert_eq!(items[0].1.value, items[1].1.value);
@@ -416,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_numbers_and_nothing() {
+    fn null_is_distinguished_from_strings_and_numbers() {
         let node = parse("{a: 1, b: \"1\", c: ~, d: !!str null, e: , \"f\": 'x'}", 0).expect("json");
         let Value::Map(items) = &node.value else { panic!("{node:?}") };
         let nulls: Vec<bool> = items.iter().map(|(_, node)| node.is_null()).collect();

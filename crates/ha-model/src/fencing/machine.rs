@@ -1,11 +1,13 @@
-//! Which machine a fence device acts upon: comparing the UUID that its BMC tells with the one that the host's agent tells.
+//! Verifies that a fence device controls the right machine, by comparing the BMC's UUID with the UUID that
+//! the host's agent reports.
 
-/// Whether two UUIDs name the same machine. `None` if one of them names none: unreadable, all zero or all ones.
+/// Returns whether two UUIDs identify the same machine, or `None` if either is malformed, all zeros or all
+/// ones.
 ///
-/// The bytes of one UUID come in several orders: as RFC 4122 writes them; with the first three fields in little-endian order
-/// (SMBIOS 2.6, what `/sys/class/dmi/id/product_uuid` shows on some machines and what many BMCs hold); all bytes reversed
-/// (IPMI 2.0, 20.8). Firmware and tools disagree on which one to use, so every order is tried. That two machines whose
-/// UUIDs differ are taken for one is as unlikely as that two random UUIDs are equal.
+/// A UUID can appear in several byte orders: as in RFC 4122; with the first three fields little-endian
+/// (SMBIOS 2.6, used by many BMCs and by `/sys/class/dmi/id/product_uuid` on some machines); or fully
+/// reversed (IPMI 2.0, 20.8). Firmware and tools disagree, so every order is tried. A false match is about as
+/// unlikely as a collision of two random UUIDs.
 pub fn same_machine(one: &str, other: &str) -> Option<bool> {
     let one = bytes(one)?;
     let other = bytes(other)?;
@@ -13,14 +15,14 @@ pub fn same_machine(one: &str, other: &str) -> Option<bool> {
     Some([one, swapped(one), reversed(one), swapped(reversed(one)), reversed(swapped(one))].contains(&other))
 }
 
-/// The system GUID in the output of `ipmitool mc guid`, in lower case.
+/// Extracts the system GUID from the output of `ipmitool mc guid`, in lower case.
 pub fn guid_of_ipmitool(output: &str) -> Option<String> {
     let line = output.lines().find_map(|line| line.trim_start().strip_prefix("System GUID"))?;
     let guid = line.trim_start().strip_prefix(':')?.trim().to_ascii_lowercase();
     bytes(&guid).map(|_| guid)
 }
 
-/// The first three fields in the other order.
+/// Reverses the byte order of the first three fields.
 fn swapped(uuid: [u8; 16]) -> [u8; 16] {
     const ORDER: [usize; 16] = [3, 2, 1, 0, 5, 4, 7, 6, 8, 9, 10, 11, 12, 13, 14, 15];
     ORDER.map(|index| uuid[index])
@@ -40,7 +42,7 @@ mod tests {
     const UUID: &str = "00112233-4455-6677-8899-aabbccddeeff";
 
     #[test]
-    fn one_machine_in_any_byte_order() {
+    fn same_uuid_matches_in_any_byte_order() {
         for same in [
             UUID,
             "00112233-4455-6677-8899-AABBCCDDEEFF",
@@ -57,14 +59,14 @@ mod tests {
     }
 
     #[test]
-    fn another_machine() {
+    fn different_uuids_do_not_match() {
         for other in ["00112233-4455-6677-8899-aabbccddeefe", "11002233-4455-6677-8899-aabbccddeeff"] {
             assert_eq!(same_machine(UUID, other), Some(false), "{other}");
         }
     }
 
     #[test]
-    fn no_machine() {
+    fn invalid_and_placeholder_uuids_are_not_compared() {
         for none in [
             "",
             "Not Settable",
@@ -80,8 +82,8 @@ mod tests {
     }
 
     #[test]
-    fn what_ipmitool_prints() {
-        // ipmitool 1.8.18 and 1.8.19.
+    fn guid_is_parsed_from_ipmitool_output() {
+        // Output of ipmitool 1.8.18 and 1.8.19.
         for (output, guid) in [
             (
                 "System GUID  : 31303043-534D-2500-90d8-7a1600000000\nTimestamp    : 03/09/1996 11:02:11\n",

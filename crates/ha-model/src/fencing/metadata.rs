@@ -1,71 +1,69 @@
-//! What a fence agent says about itself (fence-agents API, action `metadata`).
+//! Parses the output of a fence agent's `metadata` action (fence-agents API).
 
 use std::collections::BTreeMap;
 
 use roxmltree::{Document, Node, ParsingOptions};
 
-/// Longer meta-data is refused. The longest of fence-agents 4.12 has 20 KB.
-pub const LONGEST: usize = 1 << 20;
-const NODES: u32 = 50_000;
+/// Larger metadata is rejected. The largest in fence-agents 4.12 is 20 KB.
+pub const MAX_METADATA_BYTES: usize = 1 << 20;
+const MAX_XML_NODES: u32 = 50_000;
 
-/// A fence agent's meta-data.
+/// A fence agent's metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Metadata {
     /// The agent's name.
     pub name: String,
-    /// What it is for, in a few words.
+    /// The agent's short description.
     pub about: String,
-    /// Its parameters by name, with `_` for `-`.
+    /// The parameters by name, with `-` normalized to `_`.
     pub parameters: BTreeMap<String, KnownParameter>,
-    /// Its actions by name.
+    /// The actions by name.
     pub actions: BTreeMap<String, KnownAction>,
 }
 
 /// A parameter of a fence agent.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct KnownParameter {
-    /// It must be given.
     pub required: bool,
-    /// What holds when it is not given.
     pub default: Option<String>,
     /// `string`, `integer`, `second`, `boolean` or `select`.
     pub kind: String,
-    /// Another name for it is preferred.
+    /// The parameter has a newer name.
     pub deprecated: bool,
 }
 
 /// An action of a fence agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct KnownAction {
-    /// To be called by itself when a host joins.
+    /// The action must be called automatically when a host joins.
     pub automatic: bool,
-    /// To be called on the host that it acts upon.
+    /// The action must run on the affected host itself.
     pub on_target: bool,
 }
 
-/// Whether a host that joins must be let in by its fence device first.
+/// Whether a joining host must be unfenced before it can be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unfencing {
-    /// No.
     NotNeeded,
-    /// By `on`, called from anywhere: switches of networks (`fence_brocade`).
+    /// `on` can be called from any host, as for network switches (`fence_brocade`).
     Needed,
-    /// By `on`, called on the host itself: reservations of disks (`fence_scsi`).
+    /// `on` must be called on the joining host, as for disk reservations (`fence_scsi`).
     NeededOnTarget,
 }
 
 impl Metadata {
-    /// Reads meta-data. The error says what is wrong with it.
+    /// Parses the metadata XML. Fails if it is too large, malformed, or not a `resource-agent` document.
     pub fn parse(text: &str) -> Result<Self, String> {
-        if text.len() > LONGEST {
-            return Err(format!("longer than {LONGEST} bytes"));
+        if text.len() > MAX_METADATA_BYTES {
+            return Err(format!("the metadata is larger than {MAX_METADATA_BYTES} bytes"));
         }
-        let options = ParsingOptions { allow_dtd: false, nodes_limit: NODES, ..ParsingOptions::default() };
+        let options =
+            ParsingOptions { allow_dtd: false, nodes_limit: MAX_XML_NODES, ..ParsingOptions::default() };
         let document =
             Document::parse_with_options(text.trim_start(), options).map_err(|error| error.to_string())?;
         let root = document.root_element();
         if root.tag_name().name() != "resource-agent" {
-            return Err(format!("the outermost element is {:?}, not resource-agent", root.tag_name().name()));
+            return Err(format!("the root element is {:?}, not resource-agent", root.tag_name().name()));
         }
         let attribute = |node: Node<'_, '_>, name| node.attribute(name).unwrap_or_default().to_owned();
         let below = |list: &'static str, element: &'static str| {
@@ -95,17 +93,17 @@ impl Metadata {
         })
     }
 
-    /// Whether it has this action.
+    /// Returns whether the agent has this action.
     pub fn supports(&self, action: &str) -> bool {
         self.actions.contains_key(action)
     }
 
-    /// Whether it has this parameter. The API takes `-` and `_` for each other.
+    /// Returns whether the agent has this parameter. `-` and `_` are equivalent in the API.
     pub fn knows(&self, parameter: &str) -> bool {
         self.parameters.contains_key(&parameter.replace('-', "_"))
     }
 
-    /// Whether a host that joins must be let in first.
+    /// Returns whether a joining host must be unfenced.
     pub fn unfencing(&self) -> Unfencing {
         match self.actions.get("on") {
             Some(KnownAction { automatic: true, on_target: false }) => Unfencing::Needed,
@@ -146,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn parameters_and_actions_are_known() {
+    fn parameters_and_actions_are_parsed() {
         let metadata = Metadata::parse(&with_on("automatic=\"0\"")).unwrap();
         assert_eq!((metadata.name.as_str(), metadata.about.as_str()), ("fence_x", "Fence agent for X"));
         for (name, known) in [("ip", true), ("power-timeout", true), ("power_timeout", true), ("plug", false)]
@@ -162,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn unfencing_is_asked_for_by_an_automatic_on() {
+    fn automatic_on_action_requires_unfencing() {
         for (attributes, unfencing) in [
             ("", Unfencing::NotNeeded),
             ("automatic=\"0\"", Unfencing::NotNeeded),
@@ -175,12 +173,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_meta_data_is_refused() {
+    fn invalid_metadata_is_rejected() {
         let bomb =
             "<!DOCTYPE x [<!ENTITY a \"aaaa\"><!ENTITY b \"&a;&a;\">]><resource-agent>&b;</resource-agent>";
         let wide = format!("<resource-agent>{}</resource-agent>", "<a/>".repeat(60_000));
         let deep = "<a>".repeat(100_000);
-        let long = " ".repeat(LONGEST + 1);
+        let long = " ".repeat(MAX_METADATA_BYTES + 1);
         for text in ["", "Usage: fence_x", "<html/>", "<resource-agent>", bomb, &wide, &deep, &long] {
             let start: String = text.chars().take(40).collect();
             assert!(Metadata::parse(text).is_err(), "{start}");
@@ -192,7 +190,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nothing_makes_it_panic(text in "[<>/a-z=\" &;!\\[\\]]{0,200}") {
+        fn parser_never_panics(text in "[<>/a-z=\" &;!\\[\\]]{0,200}") {
             let _ = Metadata::parse(&text);
         }
     }

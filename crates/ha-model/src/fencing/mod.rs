@@ -1,4 +1,5 @@
-//! Powering a host off so that it can be believed: levels of devices, retries, and `status` after `off`.
+//! Types for powering a host off verifiably: levels of fence devices, retries, and a `status` check after
+//! `off`.
 
 mod machine;
 mod metadata;
@@ -7,86 +8,89 @@ use coordinatool_base::time::Mono;
 pub use machine::{guid_of_ipmitool, same_machine};
 pub use metadata::{KnownAction, KnownParameter, Metadata, Unfencing};
 
-/// What a fence agent can be asked.
+/// An action of a fence agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DeviceAction {
-    /// Is it on?
+    /// Query the host's power state.
     Status,
-    /// Power it off.
+    /// Power the host off.
     Off,
-    /// Power it on.
+    /// Power the host on.
     On,
-    /// Does the device itself work?
+    /// Check that the fence device itself works.
     Monitor,
-    /// Which machine is behind it (its system UUID)?
+    /// Query the system UUID of the machine that the device controls.
     Identify,
-    /// Undo what fencing does to a host that joins again, if the fence agent's meta-data asks for that (`automatic` on its
-    /// action `on`). To be called once for each device of a host when it joins, before it may run anything:
-    /// [`DeviceAnswer::Done`] and [`DeviceAnswer::Unsupported`] (nothing to undo, nothing was called) both mean that it may.
+    /// Undo fencing for a host that rejoins, if the fence agent's metadata marks its `on` action as
+    /// `automatic`.
+    ///
+    /// It is called once per device before the host may run any resource. Both [`DeviceAnswer::Done`] and
+    /// [`DeviceAnswer::Unsupported`] (no unfencing needed, so the agent was not called) admit the host.
     Unfence,
 }
 
-/// What came back from one call of a fence agent.
+/// The result of one call of a fence agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DeviceAnswer {
     /// `off`, `on`, `monitor` or `unfence` exited with 0.
     Done,
-    /// `status`: on (0).
+    /// `status` reported "on" (exit code 0).
     On,
-    /// `status`: off (2, and it says so).
+    /// `status` reported "off" with both exit code 2 and its output.
     Off,
-    /// `status` ended with 2 and said nothing. That is "off" only of a device that has called the host "on" before: every
-    /// fence agent of the fence-agents project says `Status: OFF` as well, and 2 is also what a failure may end with.
+    /// `status` exited with 2 but printed no status. This counts as "off" only if the device has reported the
+    /// host as "on" before. All agents of the fence-agents project also print `Status: OFF`, and a failure
+    /// can exit with 2 as well.
     OffWithoutWord,
-    /// `identify`: the machine's UUID, in lower case. To be compared by [`same_machine`], since byte orders differ.
+    /// `identify` returned the machine's UUID, in lower case. Compare it with [`same_machine`], because byte
+    /// orders differ.
     Uuid(String),
-    /// `status`, `identify`: the device cannot tell. `unfence`: it has nothing to undo.
+    /// The device does not support `status` or `identify`, or needs no `unfence`.
     Unsupported,
-    /// It failed, or its answer proves nothing: in words, without secrets.
+    /// The call failed or its result proves nothing. The description contains no secrets.
     Failed(String),
-    /// No answer in time; it was killed.
+    /// The fence agent timed out and was killed.
     TimedOut,
 }
 
-/// What shall become of a host's power.
+/// The goal of a power operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Goal {
-    /// Off, and seen to be off.
+    /// Power the host off and verify it.
     Off,
-    /// On, and seen to be on.
+    /// Power the host on and verify it.
     On,
-    /// Only look.
+    /// Only query the power state.
     Status,
 }
 
-/// What to do next.
+/// The next step of a power operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     /// Call a device.
     Call {
         /// Index of the level.
         level: usize,
-        /// Index of the device in it.
+        /// Index of the device within the level.
         device: usize,
-        /// What.
         action: DeviceAction,
     },
-    /// Nothing before this time.
+    /// Wait until this time.
     Wait(Mono),
-    /// It is over.
+    /// The operation has finished.
     Over(Verdict),
 }
 
-/// How it ended.
+/// The result of a power operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// All devices of a level say that it is off.
+    /// All devices of one level report that the host is off.
     Off {
-        /// Whether anything was done for that: false when it was off at the first look.
+        /// False if the host was already off at the first check.
         acted: bool,
     },
-    /// A device says that it is on (and that was the goal, or all that was asked).
+    /// A device reports that the host is on. Only for the goals `On` and `Status`.
     On,
-    /// Nothing is proven: what happened at each device, in words.
+    /// The power state could not be verified. The text describes the result of each device.
     Failed(String),
 }

@@ -1,7 +1,9 @@
-//! Who has a file system mounted.
+//! Finds the clients that have a file system mounted.
 
-/// The NIDs of clients in what `lctl get_param mdt.*.exports.*.uuid` prints: for each NID the UUIDs of its connections, one a
-/// line. Those of other targets end in `_UUID`, and the NID of a client that has unmounted stays there with none.
+/// Extracts the clients' NIDs from the output of `lctl get_param mdt.*.exports.*.uuid`.
+///
+/// The output lists the UUIDs of each NID's connections, one per line. UUIDs of other targets end in `_UUID`.
+/// A client that has unmounted stays listed without a UUID.
 pub fn nids(printed: &str) -> Vec<&str> {
     let mut found = Vec::new();
     let mut present = None;
@@ -19,7 +21,7 @@ pub fn nids(printed: &str) -> Vec<&str> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn servers_and_those_who_have_left_are_no_clients() {
+    fn servers_and_unmounted_clients_are_ignored() {
         let printed = "\
 mdt.fs-MDT0000.exports.0@lo.uuid=
 fs-MDT0000-lwp-MDT0000_UUID

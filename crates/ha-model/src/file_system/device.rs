@@ -1,38 +1,36 @@
-//! What a server tells of its block devices and of the Lustre on it.
+//! Surveys: a server's report of its block devices and its Lustre state.
 
 use serde::{Deserialize, Serialize};
 
 use crate::ids::HostId;
 
-/// What all servers say.
+/// The surveys of all servers.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Surveys {
-    /// In the order of the configuration.
+    /// In configuration order.
     pub hosts: Vec<HostSurvey>,
 }
 
-/// What one server says, or why it does not.
+/// The survey of one server, or the error that prevented it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostSurvey {
-    /// Which.
     pub host: HostId,
-    /// Its answer.
     pub survey: Option<Survey>,
-    /// Why there is none.
+    /// The reason why `survey` is missing.
     pub error: Option<String>,
 }
 
-/// A server at one moment.
+/// A snapshot of a server's devices and Lustre state.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Survey {
-    /// Every block device that it sees. The paths of a multipath device are not listed by themselves.
+    /// All visible block devices, except the individual paths of multipath devices.
     pub devices: Vec<Device>,
-    /// The targets that are mounted there.
+    /// The mounted targets.
     pub targets: Vec<MountedTarget>,
-    /// Its NIDs; none while LNet is down.
+    /// The server's NIDs. Empty while LNet is down.
     pub nids: Vec<String>,
-    /// The version of its Lustre, if that is loaded.
+    /// The Lustre version, if the modules are loaded.
     pub version: Option<String>,
 }
 
@@ -40,7 +38,7 @@ pub struct Survey {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Device {
-    /// Its WWN or serial number: the same on every server that sees it, whatever it is called there.
+    /// The WWN or serial number. It is the same on every server that sees the device, regardless of its path.
     pub serial: Option<String>,
     /// The path that is most likely to be the same on other servers, and after a reboot.
     pub path: String,
@@ -48,23 +46,24 @@ pub struct Device {
     pub size: u64,
     /// Vendor and model.
     pub model: Option<String>,
-    /// How this server uses it, under whatever name: `mounted on /mnt/ost0`, `it has partitions`, `held by md0`.
+    /// How this server uses the device under any of its names, such as `mounted on /mnt/ost0`, `it has
+    /// partitions` or `held by md0`.
     pub in_use: Option<String>,
-    /// What is written on it. Only where that was asked for.
+    /// The content found on the device. Set only if the survey requested signatures.
     pub signature: Option<Signature>,
 }
 
-/// What `blkid` finds on a device.
+/// The content type and label that `blkid` finds on a device.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Signature {
     /// `ext4`, `LVM2_member`, `gpt`, ...
     pub kind: String,
-    /// Empty if it has none.
+    /// Empty if there is no label.
     pub label: String,
 }
 
 impl Signature {
-    /// The kind that a survey tells where `blkid` finds nothing, but the first MiB is not empty.
+    /// The `kind` of a device on which `blkid` finds nothing but whose first MiB is not blank.
     pub const UNKNOWN: &str = "unknown data";
 }
 
@@ -77,29 +76,27 @@ impl std::fmt::Display for Signature {
     }
 }
 
-/// A target that is mounted.
+/// A mounted target.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MountedTarget {
     /// `scratch-OST0003`, or `MGS`.
     pub label: String,
-    /// Whether it holds an MGS.
+    /// Whether the target holds an MGS.
     pub is_mgs: bool,
-    /// As [`Device::path`], or its dataset.
+    /// The block device as in [`Device::path`], or the ZFS dataset.
     pub device: String,
     /// See [`Device::serial`].
     pub serial: Option<String>,
-    /// Where.
     pub mountpoint: String,
-    /// The NIDs of its MGS, one entry for each host of that.
+    /// The NIDs of the target's MGS, one entry per MGS host.
     pub mgs_nodes: Vec<String>,
 }
 
-/// A device as an order names it. Nothing is done unless the path leads to the serial.
+/// Identifies a device in a job step. The step runs only if the device at `path` has this `serial`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeviceName {
     /// See [`Device::serial`].
     pub serial: String,
-    /// Where it is expected.
     pub path: String,
 }

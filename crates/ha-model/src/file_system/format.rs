@@ -1,9 +1,10 @@
-//! Which device may be formatted, and how far a new target is.
+//! Decides whether a device may be formatted, and how far the creation of a target has progressed.
 //!
-//! `mkfs.lustre` runs `mke2fs`, which writes the label, and then writes `CONFIGS/mountdata`. The label is `scratch:OST0003` until
-//! `mount.lustre` changes it to `scratch-OST0003`, which it does after the MGS has registered the target (`main` in
-//! `lustre/utils/mkfs_lustre.c`, `label_lustre` in `lustre/utils/mount_lustre.c`). A server may die between any two of these. The
-//! label of an MGT is `MGS` from the beginning, so the device alone does not tell: the agent keeps a [`FormatIntent`].
+//! `mkfs.lustre` runs `mke2fs`, which writes the label, and then writes `CONFIGS/mountdata`. The label is
+//! `scratch:OST0003` until `mount.lustre` changes it to `scratch-OST0003`, after the MGS has registered the
+//! target (`main` in `lustre/utils/mkfs_lustre.c`, `label_lustre` in `lustre/utils/mount_lustre.c`). A server
+//! can crash between any two of these steps, and an MGT has the label `MGS` from the start. The device alone
+//! therefore does not show the progress, so the agent also stores a [`FormatIntent`].
 
 use serde::{Deserialize, Serialize};
 
@@ -12,19 +13,18 @@ use super::{FileSystem, Role, Target};
 
 /// The label of an MGT.
 pub const MGS: &str = "MGS";
-/// How `mount.lustre` ends when the MGS has a target with this index (`mgs_set_index` in `lustre/mgs/mgs_llog.c`).
+/// Exit code of `mount.lustre` (`EADDRINUSE`) if the MGS already has a target with this index
+/// (`mgs_set_index` in `lustre/mgs/mgs_llog.c`).
 pub const INDEX_IN_USE: u8 = 98;
 
-/// A target that is to be made.
+/// The specification of a target to create.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Format {
-    /// On which device.
     pub device: DeviceName,
-    /// Its label once it is registered.
+    /// The device's label after the target has registered.
     pub label: String,
-    /// For `mkfs.lustre`, without the device and `--reformat`.
+    /// Arguments for `mkfs.lustre`, without the device and `--reformat`.
     pub arguments: Vec<String>,
-    /// Where it is mounted.
     pub mountpoint: String,
     /// For `mount -o`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -32,7 +32,7 @@ pub struct Format {
 }
 
 impl Format {
-    /// That of a target, if it is ours to format.
+    /// Returns the specification of a target, or `None` unless it has `format: true`.
     pub fn of(system: &FileSystem, target: &Target) -> Option<Self> {
         let own = target.format.as_ref()?;
         let serial = target.serial.clone()?;
@@ -54,118 +54,123 @@ impl Format {
     }
 }
 
-/// The label of a target that is registered.
+/// Returns the device label of a registered target.
 pub fn label(target: &Target) -> &str {
     if target.role == Role::Mgt { MGS } else { &target.name }
 }
 
-/// What tells `mkfs.lustre` and `tunefs.lustre` where a target and its MGS are.
+/// Returns the `--mgsnode` and `--servicenode` arguments for `mkfs.lustre` and `tunefs.lustre`.
 pub fn addresses(system: &FileSystem, target: &Target) -> Vec<String> {
     let mgs = if target.is_mgs { Vec::new() } else { system.nodes(&system.mgs) };
     let mgs = mgs.into_iter().map(|node| format!("--mgsnode={node}"));
     mgs.chain(system.nodes(target).into_iter().map(|node| format!("--servicenode={node}"))).collect()
 }
 
-/// A label with another sign for its `-`: `:` before the first mount, `=` after a writeconf.
+/// Replaces the label's last `-` with `sign`. Lustre uses `:` before the first mount, and `=` after a
+/// writeconf.
 fn with_sign(label: &str, sign: char) -> String {
     label
         .rsplit_once('-')
         .map_or_else(|| label.to_owned(), |(system, target)| format!("{system}{sign}{target}"))
 }
 
-/// What an agent stores before it writes to a device, and keeps across boots.
+/// The record that an agent stores before it writes to a device. It survives reboots.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormatIntent {
-    /// What it makes, with the serial of the device.
+    /// The target that is being created, including the device's serial.
     pub format: Format,
-    /// How far it is.
     pub stage: Stage,
 }
 
-/// How far an agent has come with a device. Each is stored before what it names begins, or after that has ended.
+/// An agent's progress with a device. `Formatting` and `Mounting` are stored before the action starts, and
+/// the others after it has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
     /// `mkfs.lustre` was about to run.
     Formatting,
-    /// The first mount has failed. The MGS may have registered the target, but nothing was written to it.
+    /// The first mount failed. The MGS may have registered the target, but no data was written to the target.
     MountFailed,
-    /// The first mount was about to run, and its end was not seen.
+    /// The first mount was about to run, and its result is unknown.
     Mounting,
-    /// The first mount has succeeded.
+    /// The first mount succeeded.
     Mounted,
 }
 
 impl FormatIntent {
-    /// What is stored before `mkfs.lustre` runs, and what when that has succeeded.
+    /// Returns the intent to store before `mkfs.lustre` runs, and the intent to store after it has succeeded.
     pub fn around_mkfs(wanted: &Format, content: &Content, before: Option<&Self>) -> [Self; 2] {
-        // The MGS may know the index from a mount that has failed, whatever is on the device.
+        // After a failed mount, the MGS may have the index registered, regardless of the device's content.
         let was_tried =
             before.is_some_and(|one| one.stage == Stage::MountFailed && one.format.label == wanted.label);
         let stage = if was_tried { Stage::MountFailed } else { Stage::Formatting };
-        // An earlier format that is whole must not pass for this one, if that fails before it writes.
+        // Store no arguments yet. If `mkfs.lustre` fails before it writes, an earlier complete format must
+        // not be mistaken for this one.
         let arguments = if content.has_mountdata { Vec::new() } else { wanted.arguments.clone() };
         [Format { arguments, ..wanted.clone() }, wanted.clone()].map(|format| Self { format, stage })
     }
 }
 
 impl Stage {
-    /// What is stored after a first mount that began at this stage and has failed, perhaps with [`INDEX_IN_USE`].
+    /// Returns the stage to store after a first mount that began at this stage has failed. `index_in_use` is
+    /// true if it failed with [`INDEX_IN_USE`].
     pub fn after_failed_mount(self, index_in_use: bool) -> Self {
         match self {
-            // The index is somebody else's, and must not be taken by the next try.
+            // The index belongs to another target, so the next attempt must not take it over.
             Self::Formatting if index_in_use => self,
             Self::Formatting | Self::MountFailed => Self::MountFailed,
-            // An earlier mount may have succeeded unseen.
+            // An earlier mount may have succeeded without being recorded.
             Self::Mounting | Self::Mounted => self,
         }
     }
 }
 
-/// What is on a device.
+/// The content and use of a device.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Content {
-    /// What `blkid` finds.
+    /// The result of `blkid`.
     pub signature: Option<Signature>,
-    /// It has none, but its first MiB is not empty.
+    /// The device has no signature, but its first MiB is not blank.
     pub has_unknown_data: bool,
-    /// `tunefs.lustre` finds Lustre's data.
+    /// `tunefs.lustre` finds Lustre's `CONFIGS/mountdata`.
     pub has_mountdata: bool,
     /// See [`super::device::Device::in_use`].
     pub in_use: Option<String>,
-    /// It is mounted on [`Format::mountpoint`].
+    /// The device is mounted on [`Format::mountpoint`].
     pub is_mounted: bool,
 }
 
-/// How far a new target is.
+/// How far the creation of a target has progressed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Condition {
-    /// Nothing is on its device.
+    /// The device is blank.
     Blank,
-    /// This agent has formatted it, not to the end or with other arguments, and it never held data: it may be formatted again.
+    /// This agent formatted the device incompletely or with other arguments, and it never held data. It may
+    /// be formatted again.
     Unused,
-    /// It waits for its first mount. One whose end was not seen may have left it mounted with its old label, which no other
-    /// mount would get past the MGS: it is unmounted first.
+    /// The target needs its first mount. An interrupted mount may have left it mounted with its old label,
+    /// with which the MGS would reject any later mount. In that case it is unmounted first.
     Formatted {
-        /// That was tried before, so the MGS may know the index from it.
+        /// A first mount was already attempted, so the MGS may have the index registered.
         tried: bool,
     },
-    /// It was mounted.
+    /// The first mount has succeeded.
     Registered,
-    /// Nothing may be done with it: why.
+    /// The device must not be touched, for this reason.
     Refused(String),
 }
 
-/// How far a target is, by its device and by the intent that is stored for the serial of that.
+/// Determines a target's condition from its device's content and the intent stored for the device's serial.
 pub fn examine(wanted: &Format, content: &Content, intent: Option<&FormatIntent>) -> Condition {
     let path = &wanted.device.path;
     let in_use = |how| Condition::Refused(format!("{path} is in use: {how}"));
     let Some(signature) = &content.signature else {
-        // `e2fsck` brings back a target that has lost its first superblock.
+        // This may be a target that has lost its first superblock, which `e2fsck` can restore.
         if content.has_unknown_data && intent.is_some_and(|intent| intent.stage >= Stage::Mounting) {
             return Condition::Refused(format!(
-                "{path} was a target, and may be one that is damaged: it is formatted again when its first MiB is zeros"
+                "{path} was a target and may now be a damaged one; to format it again, overwrite \
+                     its first MiB with zeros"
             ));
         }
         let was_tried = intent.is_some_and(|intent| intent.stage == Stage::MountFailed);
@@ -175,7 +180,7 @@ pub fn examine(wanted: &Format, content: &Content, intent: Option<&FormatIntent>
             .map_or(if was_tried { Condition::Unused } else { Condition::Blank }, in_use);
     };
     let foreign =
-        || Condition::Refused(format!("{path} holds {signature}, which was not made for this target"));
+        || Condition::Refused(format!("{path} contains {signature}, which was not created for this target"));
     let Some(FormatIntent { format: made, stage }) = intent else { return foreign() };
     let is_fresh = signature.label == with_sign(&made.label, ':');
     if !is_fresh && signature.label != made.label && signature.label != with_sign(&made.label, '=') {
@@ -192,13 +197,13 @@ pub fn examine(wanted: &Format, content: &Content, intent: Option<&FormatIntent>
     if let Some(how) = &content.in_use {
         return in_use(how);
     }
-    // The label of a whole MGT does not tell whether somebody else has mounted it.
+    // The label of a fully formatted MGT does not show whether it has been mounted outside this agent.
     let is_unused = is_fresh && !was_mounted && !(made.label == MGS && content.has_mountdata);
     match (is_as_wanted && content.has_mountdata, is_unused) {
         (true, _) => Condition::Formatted { tried: *stage != Stage::Formatting || !is_fresh },
         (false, true) => Condition::Unused,
         (false, false) => Condition::Refused(format!(
-            "{path} holds {signature}, which may have been mounted: it is not formatted again"
+            "refusing to reformat {path}: it contains {signature}, which may have been mounted"
         )),
     }
 }
@@ -215,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_mount_is_remembered_unless_the_index_was_somebody_elses() {
+    fn failed_mount_is_remembered_unless_another_target_has_the_index() {
         use Stage::{Formatting, MountFailed, Mounting};
         for (before, index_in_use, expected) in [
             (Formatting, false, MountFailed),
@@ -225,7 +230,7 @@ mod tests {
         ] {
             assert_eq!(before.after_failed_mount(index_in_use), expected, "{before:?} {index_in_use}");
         }
-        // Also over another format, if that is for the same index.
+        // The failed mount is also remembered across a reformat for the same index.
         let before = FormatIntent { format: format("fs-OST0001", "a"), stage: MountFailed };
         for (label, expected) in [("fs-OST0001", MountFailed), ("fs-OST0002", Formatting)] {
             let intents = FormatIntent::around_mkfs(&format(label, "b"), &Content::default(), Some(&before));
@@ -234,36 +239,37 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_ours_and_never_held_data_is_formatted_again() {
+    fn only_own_devices_that_never_held_data_are_reformatted() {
         use Stage::{Formatting, MountFailed, Mounted, Mounting};
-        // The label on the device and its flags; the label, argument and stage of the intent; what follows.
+        // Columns: the device's label and flags; the intent's label, argument and stage; the expected
+        // condition.
         for (label, flags, intent, expected) in [
             ("", "", None, "Blank"),
             ("", "", Some(("fs-OST0001", "a", Mounted)), "Blank"),
             ("", "used", None, "in use"),
-            ("", "data", Some(("fs-OST0002", "b", Mounting)), "may be one that is damaged"),
+            ("", "data", Some(("fs-OST0002", "b", Mounting)), "may now be a damaged one"),
             ("", "data", Some(("fs-OST0001", "a", Formatting)), "Blank"),
-            ("data", "", None, "holds data (ext4)"),
-            ("fs:OST0001", "whole", None, "not made for"),
-            ("old-OST0007", "whole", Some(("fs-OST0001", "a", Formatting)), "holds old-OST0007"),
+            ("data", "", None, "contains data (ext4)"),
+            ("fs:OST0001", "whole", None, "not created for"),
+            ("old-OST0007", "whole", Some(("fs-OST0001", "a", Formatting)), "contains old-OST0007"),
             ("fs:OST0001", "", Some(("fs-OST0001", "a", Formatting)), "Unused"),
             ("fs:OST0001", "used", Some(("fs-OST0001", "a", Formatting)), "in use"),
             ("fs:OST0001", "whole", Some(("fs-OST0001", "a", Formatting)), "tried: false"),
             ("fs:OST0001", "whole", Some(("fs-OST0001", "b", MountFailed)), "Unused"),
             ("fs:OST0002", "whole", Some(("fs-OST0002", "b", Formatting)), "Unused"),
             ("fs:OST0001", "whole", Some(("fs-OST0001", "a", Mounting)), "tried: true"),
-            ("fs:OST0001", "whole", Some(("fs-OST0001", "b", Mounting)), "not formatted again"),
+            ("fs:OST0001", "whole", Some(("fs-OST0001", "b", Mounting)), "refusing to reformat"),
             ("fs-OST0001", "whole", Some(("fs-OST0001", "a", Mounting)), "tried: true"),
-            ("fs-OST0001", "", Some(("fs-OST0001", "a", Formatting)), "not formatted again"),
+            ("fs-OST0001", "", Some(("fs-OST0001", "a", Formatting)), "refusing to reformat"),
             ("fs-OST0001", "whole used mounted", Some(("fs-OST0001", "a", Mounting)), "tried: true"),
             ("fs:OST0001", "used mounted", Some(("fs-OST0001", "a", Mounting)), "tried: true"),
             ("fs-OST0001", "used mounted", Some(("fs-OST0001", "a", Formatting)), "in use"),
             ("fs=OST0001", "whole", Some(("fs-OST0001", "a", Mounted)), "Registered"),
             ("", "", Some(("fs-OST0001", "a", MountFailed)), "Unused"),
             ("MGS", "", Some(("MGS", "a", Formatting)), "Unused"),
-            ("MGS", "whole", Some(("MGS", "a", Formatting)), "not formatted again"),
+            ("MGS", "whole", Some(("MGS", "a", Formatting)), "refusing to reformat"),
             ("fs-OST0001", "whole", Some(("fs-OST0001", "b", Mounted)), "Registered"),
-            ("fs-OST0002", "whole", Some(("fs-OST0002", "b", Mounted)), "not formatted again"),
+            ("fs-OST0002", "whole", Some(("fs-OST0002", "b", Mounted)), "refusing to reformat"),
         ] {
             let content = Content {
                 signature: (!label.is_empty())

@@ -1,32 +1,34 @@
-//! The configuration logs of an MGS, as `lctl --device MGS llog_print LOG` prints them.
+//! Parses the configuration logs of an MGS, as printed by `lctl --device MGS llog_print LOG`.
 //!
-//! A record is one line, `- { index: 11, event: set_param, device: general, parameter: osc.*.max_dirty_mb, value: 128 }`. That looks
-//! like YAML, but nothing in it is quoted (`class_config_yaml_output` in `lustre/obdclass/obd_config.c`; the names of events and
-//! fields are `lcfg_data_table` in `lustre_cfg.h`). Only parameters hold free text, and they come last. Other lines are passed over.
+//! A record is one line, such as `- { index: 11, event: set_param, device: general, parameter:
+//! osc.*.max_dirty_mb, value: 128 }`. This looks like YAML, but values are not quoted
+//! (`class_config_yaml_output` in `lustre/obdclass/obd_config.c`; event and field names are in
+//! `lcfg_data_table` in `lustre_cfg.h`). Only parameters contain free text, and they come last. Other lines
+//! are ignored.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// The log that `set_param -P` writes to: one for all file systems of an MGS.
+/// The log that `set_param -P` writes to. All file systems of an MGS share it.
 pub const PARAMS: &str = "params";
 
-/// The arguments of `lctl` that print a log.
+/// Returns the `lctl` arguments that print a log.
 pub fn print(log: &str) -> Vec<String> {
     ["--device", "MGS", "llog_print", log].map(str::to_owned).into()
 }
 
-/// The arguments of `lctl` that list the logs.
+/// Returns the `lctl` arguments that list the logs.
 pub fn list() -> Vec<String> {
     ["--device", "MGS", "llog_catlist"].map(str::to_owned).into()
 }
 
-/// The names of the logs in what [`list`] prints.
+/// Extracts the log names from the output of the [`list`] command.
 pub fn names(text: &str) -> impl Iterator<Item = &str> {
     text.lines().filter_map(|line| line.trim().strip_prefix("config_log: "))
 }
 
-/// The two commands that set a parameter for good.
+/// The two commands that set a parameter permanently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Method {
@@ -39,22 +41,22 @@ pub enum Method {
 /// A record that sets a parameter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Assignment<'a> {
-    /// Its place in the log, for `lctl llog_cancel`.
+    /// The record's index in the log, for `lctl llog_cancel`.
     pub index: u32,
-    /// What has written it.
+    /// The command that wrote the record.
     pub method: Method,
-    /// The device that `conf_param` meant; empty for `sys.` parameters.
+    /// The device that a `conf_param` applies to. Empty for `sys.` parameters.
     pub device: &'a str,
-    /// `osc.*.max_dirty_mb`; of `conf_param` without the device, `osc.max_dirty_mb`.
+    /// For example `osc.*.max_dirty_mb`. For `conf_param`, the name has no device: `osc.max_dirty_mb`.
     pub name: &'a str,
-    /// As it was typed.
+    /// The value as the administrator entered it.
     pub value: &'a str,
 }
 
-/// One line.
+/// One line of a log.
 struct Record<'a> {
     fields: &'a str,
-    /// All that follows `parameter: `.
+    /// The rest of the line after `parameter: `.
     parameter: Option<&'a str>,
 }
 
@@ -72,26 +74,28 @@ impl<'a> Record<'a> {
     }
 
     fn assignment(&self) -> Option<Assignment<'a>> {
-        // `security` has a parameter too, but its rules are no values of anything.
+        // `security` records also have a parameter, but it is a rule and not a setting.
         let is_setting =
             |event| matches!(event, "set_param" | "conf_param" | "set_timeout" | "set_ldlm_timeout");
         let text = self.parameter.filter(|_| self.field("event").is_some_and(is_setting))?;
         let index = self.field("index")?.parse().ok()?;
         let device = self.field("device").unwrap_or_default();
-        // The form tells the method, not the event: 2.10 calls the records of `conf_param` `set_param`.
+        // Detect the method from the format and not the event name: Lustre 2.10 labels `conf_param` records
+        // as `set_param`.
         if let Some((name, value)) = text.split_once(", value: ").filter(|(name, _)| !name.contains('=')) {
             return Some(Assignment { index, method: Method::SetParam, device, name, value });
         }
         let (name, value) = text.split_once('=')?;
-        // `sys.jobid_var` has its value twice (`mgs_write_log_sys` in `lustre/mgs/mgs_llog.c`).
+        // The record of `sys.jobid_var` contains its value twice (`mgs_write_log_sys` in
+        // `lustre/mgs/mgs_llog.c`).
         let once = value.split_once(", value: ").filter(|(first, second)| first == second);
         let value = once.map_or(value, |(first, _)| first);
         Some(Assignment { index, method: Method::ConfParam, device, name, value })
     }
 }
 
-/// Turns the output of `llog_print --raw` into that of `llog_print`: keeps the records between the markers of sections that
-/// are not cancelled (`llog_get_marker_cfg_flags` in `lustre/obdclass/obd_config.c`).
+/// Converts the output of `llog_print --raw` to that of `llog_print`, by keeping only the records in sections
+/// that are not cancelled (`llog_get_marker_cfg_flags` in `lustre/obdclass/obd_config.c`).
 pub fn active_records(raw: &str) -> String {
     // From `lustre_cfg.h`.
     const CM_START: u32 = 0x01;
@@ -112,17 +116,18 @@ pub fn active_records(raw: &str) -> String {
     active
 }
 
-/// The index of the last record that was printed.
+/// Returns the index of the last record in `text`.
 pub fn last_index(text: &str) -> Option<u32> {
     text.lines().rev().find_map(|line| Record::read(line)?.field("index")?.parse().ok())
 }
 
-/// The records of a log that set parameters, oldest first.
+/// Returns the records of a log that set parameters, oldest first.
 pub fn assignments(text: &str) -> impl Iterator<Item = Assignment<'_>> {
     text.lines().filter_map(Record::read).filter_map(|record| record.assignment())
 }
 
-/// The MDTs and OSTs of a client's log, by names such as `testfs0-OST0005`, each with its NIDs in the order in which they are tried.
+/// Returns the MDTs and OSTs in a client log by name, such as `testfs0-OST0005`. Each has its NIDs in the
+/// order in which clients try them.
 pub fn targets(text: &str) -> BTreeMap<String, Vec<String>> {
     let mut nodes: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     let mut devices: BTreeMap<&str, &str> = BTreeMap::new();
@@ -131,7 +136,8 @@ pub fn targets(text: &str) -> BTreeMap<String, Vec<String>> {
         let Some(node) = record.field("node") else { continue };
         let target = match (record.field("event"), record.field("device")) {
             (Some("add_uuid"), _) => {
-                // A small NID is followed by its number, `10.0.0.1@tcp(0x200000a000001)`.
+                // A small (4-byte address) NID is followed by its numeric form:
+                // `10.0.0.1@tcp(0x200000a000001)`.
                 let nid = record.field("nid").and_then(|nid| nid.split('(').next());
                 nodes.entry(node).or_default().extend(nid);
                 continue;

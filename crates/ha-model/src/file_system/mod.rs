@@ -1,4 +1,4 @@
-//! Lustre file systems as wholes: their targets, the devices of these, and what may be formatted.
+//! Lustre file systems: their targets, the targets' devices, and the rules for formatting.
 
 pub mod clients;
 pub mod device;
@@ -18,76 +18,78 @@ use serde::{Deserialize, Serialize};
 
 use super::ids::{HostId, ResourceId};
 
-/// A file system of the configuration.
+/// A configured file system.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileSystem {
     /// Lustre's `fsname`.
     pub name: String,
-    /// Its own targets, in the order in which they start ([`Target::rank`], then by index).
+    /// The file system's own targets, in start order: by [`Target::rank`], then by index.
     pub targets: Vec<Target>,
-    /// The target that holds its MGS: one of its own, or of another file system.
+    /// The target that holds the MGS. It may belong to another file system.
     pub mgs: Target,
-    /// The NIDs of the hosts of all these, as far as they are written. They are for every host of a target with a format.
+    /// The configured NIDs of the hosts of `targets` and `mgs`. They are required for every host of a target
+    /// with `format`.
     pub nids: BTreeMap<HostId, Vec<String>>,
 }
 
 impl FileSystem {
-    /// The addresses of a target as Lustre's programs take them: for each of its hosts, the NIDs with commas between them.
+    /// Returns a target's addresses in the format of Lustre's tools: one comma-separated NID list per host.
     pub fn nodes(&self, target: &Target) -> Vec<String> {
         target.hosts.iter().filter_map(|host| self.nids.get(host)).map(|nids| nids.join(",")).collect()
     }
 
-    /// What a client mounts: `10.0.0.1@tcp:10.0.0.2@tcp:/scratch`. `None` where the NIDs of the MGS are not written.
+    /// Returns the mount source for clients, such as `10.0.0.1@tcp:10.0.0.2@tcp:/scratch`, or `None` if the
+    /// MGS's NIDs are not configured.
     pub fn source(&self) -> Option<String> {
         let nodes = self.nodes(&self.mgs);
         (!nodes.is_empty()).then(|| format!("{}:/{}", nodes.join(":"), self.name))
     }
 }
 
-/// What a target is for.
+/// The role of a target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
-    /// The MGS alone.
+    /// A management target, which holds only the MGS.
     Mgt,
-    /// Metadata.
+    /// A metadata target.
     Mdt,
-    /// Objects.
+    /// An object storage target.
     Ost,
 }
 
 /// An MGT, MDT or OST.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
-    /// As Lustre calls it, `scratch-OST0003`. An MGT is `scratch-MGT`.
+    /// Lustre's name for the target, such as `scratch-OST0003`. An MGT is named `scratch-MGT`.
     pub name: String,
-    /// What it is for.
     pub role: Role,
-    /// Its index; 0 for an MGT.
+    /// The target's index; 0 for an MGT.
     pub index: u16,
-    /// Whether it holds the MGS: an MGT, or an MDT that is one as well.
+    /// True for an MGT, and for an MDT that is also the MGS.
     pub is_mgs: bool,
-    /// The resource that mounts it.
+    /// The resource that mounts the target.
     pub resource: ResourceId,
-    /// Where it may run, home first. Never empty.
+    /// The hosts on which the target may run, starting with its home host. Never empty.
     pub hosts: Vec<HostId>,
-    /// Its block device, by a path that is the same on all its hosts, or its dataset.
+    /// The ZFS dataset, or a block device path that is the same on all of `hosts`.
     pub device: String,
-    /// Where it is mounted.
     pub mountpoint: String,
     /// For `mount -o`. Empty for a target with a `resource`, which has its own parameters.
     pub mount_options: Vec<String>,
-    /// See [`device::Device::serial`]. Without one no job touches its device.
+    /// See [`device::Device::serial`]. Jobs never access the device of a target without a serial.
     pub serial: Option<String>,
-    /// It is ours to format, with these further arguments of `mkfs.lustre`, and is not started before a job has put it into
-    /// service. Then it has a serial.
+    /// Set if the manager formats this target; holds the additional arguments for `mkfs.lustre`. Such a
+    /// target always has a serial, and is not started until a job has put it into service.
     pub format: Option<Vec<String>>,
 }
 
-/// What moves the files of an OST on a client, and its last part for clients before Lustre 2.17.
+/// Returns the client command that migrates all files off an OST, and the replacement for its last stage on
+/// clients older than Lustre 2.17.
 ///
-/// `lfs migrate` reads names from 2.17 on, and the script goes after 2.20 (lfs_migrate(1)). Its fallback to rsync would give a file
-/// another FID, by which its archived copy is not found.
+/// `lfs migrate` can read file names from standard input since 2.17, and the `lfs_migrate` script will be
+/// removed after 2.20 (lfs_migrate(1)). The script's rsync fallback is disabled because it would give a file
+/// a new FID, under which its archived copy cannot be found.
 pub fn migration(ost: &str) -> (String, &'static str) {
     (
         format!("lfs find MOUNT --ost {ost}_UUID -type f -print0 | lfs migrate -0"),
@@ -96,14 +98,14 @@ pub fn migration(ost: &str) -> (String, &'static str) {
 }
 
 impl Target {
-    /// A host on which both targets can run, if each is an MGS. A server runs only one MGS (`server_start_mgs` in
-    /// `lustre/target/tgt_mount.c`).
+    /// If both targets are MGSs, returns a host on which both can run. A server can run only one MGS
+    /// (`server_start_mgs` in `lustre/target/tgt_mount.c`).
     pub(crate) fn contested_host(&self, other: &Self) -> Option<&HostId> {
         let are_rivals = self.is_mgs && other.is_mgs && self.name != other.name;
         self.hosts.iter().find(|host| are_rivals && other.hosts.contains(host))
     }
 
-    /// Its place in the order of starts: the MGS, MDT0000, other MDTs, OSTs.
+    /// Returns the target's rank in the start order: MGS, MDT0000, other MDTs, OSTs.
     pub fn rank(&self) -> u32 {
         match (self.role, self.index) {
             _ if self.is_mgs => 0,

@@ -1,4 +1,4 @@
-//! How Lustre spells file systems, targets and addresses, and how serials are spelt.
+//! Parses and normalizes file system names, target names, NIDs and device serials.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -6,23 +6,23 @@ use coordinatool_base::wwid::plain_wwid;
 
 use super::Role;
 
-/// The highest index that `mkfs.lustre` takes (`LOV_V1_INSANE_STRIPE_INDEX` in `lustre_user.h`).
+/// The highest index that `mkfs.lustre` accepts (`LOV_V1_INSANE_STRIPE_INDEX` in `lustre_user.h`).
 pub const MAX_INDEX: u16 = 0xffdf;
 
-/// Whether a text can name a file system (`case 'L'` in `lustre/utils/mkfs_lustre.c`). Lustre would take a `-` at the
-/// beginning, but its programs would take the names of the targets for options.
+/// Validates a file system name (`case 'L'` in `lustre/utils/mkfs_lustre.c`). Lustre allows a leading `-`,
+/// but its tools would then read the target names as options.
 ///
 /// # Errors
-/// The rule.
+/// Returns the naming rule.
 pub fn check_fsname(name: &str) -> Result<(), &'static str> {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
     let is_name = (1..=8).contains(&name.len()) && name.bytes().all(fits) && !name.starts_with('-');
     is_name
         .then_some(())
-        .ok_or("the name of a file system has 1 to 8 letters, digits, _ or -, and no - first")
+        .ok_or("a file system name must have 1 to 8 letters, digits, _ or -, and must not start with -")
 }
 
-/// `MGT`, `MDT0000`, `OST001f`.
+/// Returns a target's name without the file system: `MGT`, `MDT0000`, `OST001f`.
 pub fn short_name(role: Role, index: u16) -> String {
     match role {
         Role::Mgt => "MGT".to_owned(),
@@ -31,7 +31,7 @@ pub fn short_name(role: Role, index: u16) -> String {
     }
 }
 
-/// Reads `scratch-OST001f` or `OST001f`: the file system if it is named, the role and the index.
+/// Parses `scratch-OST001f` or `OST001f` into the optional file system name, the role and the index.
 pub fn parse_target(name: &str) -> Option<(Option<&str>, Role, u16)> {
     let (system, short) = name.rsplit_once('-').map_or((None, name), |(system, short)| (Some(system), short));
     let (role, digits) = match short.split_at_checked(3)? {
@@ -45,13 +45,15 @@ pub fn parse_target(name: &str) -> Option<(Option<&str>, Role, u16)> {
     Some((system, role, index))
 }
 
-/// A serial as agents tell it: a WWN is plain, also before the `-part1` of a partition.
+/// Normalizes a serial to the form that agents report. A WWN loses its prefix, also if a partition suffix
+/// such as `-part1` follows.
 pub fn plain_serial(text: &str) -> String {
     let (disk, partition) = text.split_at(text.find("-part").unwrap_or(text.len()));
     plain_wwid(disk).map_or_else(|| text.to_owned(), |wwid| wwid + partition)
 }
 
-/// Whether a text is a NID as `lctl list_nids` prints one (`libcfs_netstrfns` in `lnet/lnet/nidstrings.c`).
+/// Returns whether `text` is a NID in the format of `lctl list_nids` (`libcfs_netstrfns` in
+/// `lnet/lnet/nidstrings.c`).
 pub fn is_nid(text: &str) -> bool {
     let Some((address, network)) = text.split_once('@') else { return false };
     let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
@@ -65,12 +67,13 @@ pub fn is_nid(text: &str) -> bool {
         || text == "0@lo"
 }
 
-/// Whether two NIDs are the same address on the same network, however they are spelled.
+/// Returns whether two NIDs are the same address on the same network, regardless of spelling.
 pub fn is_same_nid(one: &str, other: &str) -> bool {
     canonical_nid(one) == canonical_nid(other)
 }
 
-/// A NID as Lustre prints it: `FD00:0::1@tcp0` becomes `fd00::1@tcp`. Text that is not a NID is returned unchanged.
+/// Normalizes a NID as Lustre prints it: `FD00:0::1@tcp0` becomes `fd00::1@tcp`. Text that is not a NID is
+/// returned unchanged.
 pub(crate) fn canonical_nid(nid: &str) -> String {
     let Some((address, network)) = nid.split_once('@') else { return nid.to_owned() };
     let address = match (address.parse::<IpAddr>(), address.parse::<u32>()) {
@@ -88,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn targets() {
+    fn target_names_are_parsed() {
         for (name, expected) in [
             ("MGT", Some((None, Role::Mgt, 0))),
             ("my-fs-MDT000a", Some((Some("my-fs"), Role::Mdt, 10))),
@@ -107,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn serials() {
+    fn serials_are_normalized() {
         for (text, plain) in [
             ("35000C500A1B2C3D4", "5000c500a1b2c3d4"),
             ("wwn-0x5000c500a1b2c3d4-part2", "5000c500a1b2c3d4-part2"),
@@ -134,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn nids() {
+    fn nids_are_validated() {
         for nid in ["10.0.0.1@tcp", "10.0.0.1@o2ib12", "fd00::1@tcp1", "17@kfi", "3@bxi3f1", "0@lo"] {
             assert!(is_nid(nid), "{nid}");
         }

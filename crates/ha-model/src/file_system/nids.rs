@@ -1,4 +1,5 @@
-//! Changing the NIDs of a file system: the precondition of `lctl replace_nids`, and which NIDs are in effect meanwhile.
+//! Supports changing the NIDs of a file system: checks the precondition of `lctl replace_nids`, and
+//! determines which NIDs are in effect.
 
 use super::FileSystem;
 use super::names::is_same_nid;
@@ -33,8 +34,9 @@ pub struct Mismatch {
     pub warning: String,
 }
 
-/// Compares the configured NIDs with the servers and the mounted targets. `unfinished` is an `fs nids` command that has not
-/// rewritten all targets: its configuration is in force from its beginning.
+/// Compares the configured NIDs with those of the servers and the mounted targets. `unfinished` is a `ctool
+/// fs nids` command that has not rewritten all targets yet; its new configuration applies from the moment the
+/// command starts.
 pub fn mismatch(site: Site<'_>, system: &FileSystem, unfinished: Option<CommandId>) -> Option<Mismatch> {
     let name = &system.name;
     let configured_source = system.source()?;
@@ -59,15 +61,18 @@ pub fn mismatch(site: Site<'_>, system: &FileSystem, unfinished: Option<CommandI
         let in_effect = |host| if lacks_a_nid(host) { site.nids(host) } else { configured(host) }.join(",");
         let nodes: Vec<String> =
             system.mgs.hosts.iter().map(in_effect).filter(|node| !node.is_empty()).collect();
-        (Some(format!("{}:/{name}", nodes.join(":"))), format!("{host} has {}", site.nids(host).join(", ")))
+        (
+            Some(format!("{}:/{name}", nodes.join(":"))),
+            format!("{host} has the NIDs {}", site.nids(host).join(", ")),
+        )
     } else {
         // Only a mounted target shows which NIDs are written on the disks.
         let source = (!mounts.is_empty()).then_some(configured_source);
         (source, format!("command {} has not rewritten all targets", unfinished?))
     };
     let warning = format!(
-        "the configured NIDs of {name} are not in effect: {cause}. Run `coordinatool-client fs nids {name}`, \
-         or put the old NIDs back into its file and reload"
+        "the configured NIDs of {name} are not in effect: {cause}. Run `ctool fs nids {name}`, or \
+             restore the old NIDs in the file system's configuration file and reload"
     );
     Some(Mismatch { source, warning })
 }

@@ -1,8 +1,8 @@
-//! Service nodes: the hosts on which clients look for a target.
+//! Service nodes: the hosts on which clients try to reach a target.
 //!
-//! Clients try only the NIDs that the target registered with the MGS (`--servicenode` or `--failnode` of mkfs.lustre(8)). A target
-//! mounts on any other host too, but is unreachable there, unless the clients have `dynamic_nids` enabled
-//! (`mgc_apply_recover_logs` in `lustre/mgc/mgc_request.c`, 2.17).
+//! Clients try only the NIDs that the target registered with the MGS (`--servicenode` or `--failnode` of
+//! mkfs.lustre(8)). A target can be mounted on any other host too, but is unreachable there unless the
+//! clients have `dynamic_nids` enabled (`mgc_apply_recover_logs` in `lustre/mgc/mgc_request.c`, 2.17).
 
 use std::collections::BTreeMap;
 
@@ -17,14 +17,14 @@ use crate::ids::HostId;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ServiceNodes {
-    /// The NIDs at which clients look for each target.
+    /// The NIDs at which clients try to reach each target.
     pub targets: BTreeMap<String, Vec<String>>,
     /// The NIDs of each host on which LNet is running.
     pub hosts: BTreeMap<HostId, Vec<String>>,
 }
 
 impl ServiceNodes {
-    /// The configured hosts of a target that are known not to be its service nodes.
+    /// Returns the configured hosts of a target that are known not to be its service nodes.
     pub fn unreachable_hosts<'a>(
         &self,
         config: &Config,
@@ -37,7 +37,8 @@ impl ServiceNodes {
         target.hosts.iter().filter(|host| self.is_unreachable(&target.name, host, &system.nids)).collect()
     }
 
-    /// Whether a host is known not to be a service node of a target. `configured` adds to the NIDs that were read from the hosts.
+    /// Returns whether a host is known not to be a service node of a target. `configured` supplements the
+    /// NIDs that were read from the hosts.
     pub fn is_unreachable(
         &self,
         target: &str,
@@ -49,12 +50,14 @@ impl ServiceNodes {
         if own.peek().is_some() {
             return !own.any(|nid| registered.iter().any(|other| is_same_nid(nid, other)));
         }
-        // An idle server may not have loaded LNet yet. It is no service node if all registered NIDs belong to other hosts.
+        // An idle server may not have loaded LNet yet. It is not a service node if all registered NIDs belong
+        // to other hosts.
         let known = || self.hosts.values().chain(configured.values()).flatten();
         registered.iter().all(|nid| known().any(|other| is_same_nid(nid, other)))
     }
 
-    /// Whether a registered NID is an address that moves with the target's group, so that the partner does not have it yet.
+    /// Returns whether a registered NID is a floating address that moves with the target's group. The
+    /// failover host does not have that address yet.
     fn has_floating_nid(&self, config: &Config, target: &Target) -> bool {
         let group =
             config.resources.get(&target.resource).and_then(|resource| config.groups.get(&resource.group));

@@ -1,4 +1,4 @@
-//! What the servers have mounted, held against the configuration.
+//! Matches the targets that are mounted on the servers against the configuration.
 
 use std::collections::BTreeMap;
 
@@ -11,25 +11,22 @@ use crate::config::{Config, Resource};
 use crate::ids::HostId;
 use crate::storage;
 
-/// A configuration, and what its servers say.
+/// A configuration together with the surveys of its servers.
 #[derive(Debug, Clone, Copy)]
 pub struct Site<'a> {
-    /// With the file systems that are only drafted.
+    /// Includes file systems that exist only as drafts.
     pub config: &'a Config,
-    /// In the order of the configuration.
+    /// In configuration order.
     pub surveys: &'a [HostSurvey],
 }
 
-/// A target where it is mounted.
+/// A target that is mounted on a host.
 #[derive(Debug, Clone, Copy)]
 pub struct Mount<'a> {
-    /// Where.
     pub host: &'a HostId,
-    /// What.
     pub target: &'a MountedTarget,
-    /// Its file system; an MGT has none.
+    /// The target's file system, or `None` for an MGT.
     pub system: Option<&'a str>,
-    /// What it is for.
     pub role: Role,
     /// 0 for an MGT.
     pub index: u16,
@@ -45,41 +42,42 @@ impl<'a> Mount<'a> {
         Some(Self { host, target, system, role, index })
     }
 
-    /// Its name as a target of this file system.
+    /// Returns the target's full name. An MGT is named after `system`.
     pub fn name(&self, system: &str) -> String {
         format!("{}-{}", self.system.unwrap_or(system), short_name(self.role, self.index))
     }
 
-    /// Whether it holds an MGS.
+    /// Returns whether the target holds an MGS.
     pub fn is_mgs(&self) -> bool {
         self.target.is_mgs || self.role == Role::Mgt
     }
 }
 
 impl<'a> Site<'a> {
-    /// The hosts that have answered.
+    /// Returns the hosts that responded, with their surveys.
     pub fn answers(self) -> impl Iterator<Item = (&'a HostId, &'a Survey)> {
         self.surveys.iter().filter_map(|one| Some((&one.host, one.survey.as_ref()?)))
     }
 
-    /// A line for each host that has not.
+    /// Returns a warning for each host that did not respond.
     pub fn silences(self) -> Vec<String> {
         let errors = self.surveys.iter().filter_map(|one| Some((&one.host, one.error.as_ref()?)));
-        errors.map(|(host, error)| format!("what {host} has is not known: {error}")).collect()
+        errors.map(|(host, error)| format!("cannot read the devices and mounts of {host}: {error}")).collect()
     }
 
-    /// The NIDs that a host has now.
+    /// Returns the current NIDs of a host.
     pub fn nids(self, host: &HostId) -> &'a [String] {
         self.answers().find(|(other, _)| *other == host).map_or(&[], |(_, survey)| &survey.nids)
     }
 
-    /// All targets that are mounted.
+    /// Returns all mounted targets.
     pub fn mounts(self) -> impl Iterator<Item = Mount<'a>> {
         self.answers()
             .flat_map(|(host, survey)| survey.targets.iter().filter_map(|target| Mount::new(host, target)))
     }
 
-    /// Those of a file system in the order in which they start, with an MGT that no other one of the configuration has.
+    /// Returns the mounted targets of a file system in start order. Its MGT is included unless it is
+    /// configured as part of another file system.
     pub fn targets(self, system: &str) -> Vec<Mount<'a>> {
         let mut own: Vec<_> = self.mounts().filter(|mount| mount.system == Some(system)).collect();
         let is_free = |mgs: &Mount<'_>| self.owner(mgs).is_none_or(|owner| owner == system);
@@ -88,7 +86,8 @@ impl<'a> Site<'a> {
         own
     }
 
-    /// Where the MGS of a file system is mounted: at an address that its targets were mounted with.
+    /// Finds the mounted MGS of a file system: one of its own targets, or an MGS at an address that its
+    /// targets were mounted with.
     pub fn mgs(self, system: &str) -> Option<Mount<'a>> {
         let own: Vec<_> = self.mounts().filter(|mount| mount.system == Some(system)).collect();
         let serves = |mgs: &Mount<'_>| {
@@ -103,7 +102,7 @@ impl<'a> Site<'a> {
         own.iter().copied().find(Mount::is_mgs).or_else(|| self.mounts().filter(Mount::is_mgs).find(serves))
     }
 
-    /// The file system of the configuration that has this MGS among its targets.
+    /// Returns the configured file system whose targets include this MGS.
     pub fn owner(self, mgs: &Mount<'_>) -> Option<&'a str> {
         let resource = &self.resource(mgs)?.spec.id;
         let mut systems = self.config.file_systems.values();
@@ -112,7 +111,8 @@ impl<'a> Site<'a> {
             .map(|system| &*system.name)
     }
 
-    /// The resource that mounts a target. It may have another name for the device.
+    /// Returns the resource that mounts a target. It is matched by device, or else by mount point, because
+    /// the device may have another name in the configuration.
     pub fn resource(self, mount: &Mount<'_>) -> Option<&'a Resource> {
         let here = || {
             let groups =
@@ -127,7 +127,8 @@ impl<'a> Site<'a> {
             .or_else(|| here().find(|resource| storage::mountpoint(&resource.spec) == Some(mountpoint)))
     }
 
-    /// Where a target may run: as its group says, else where it is and on those that have its device by the same path.
+    /// Returns the hosts on which a target may run: those of its group, or else its current host and all
+    /// hosts that see its device at the same path.
     pub fn hosts(self, mount: &Mount<'_>) -> Vec<HostId> {
         if let Some(group) = self.resource(mount).and_then(|resource| self.config.groups.get(&resource.group))
         {
@@ -138,7 +139,7 @@ impl<'a> Site<'a> {
         [mount.host].into_iter().chain(others.map(|(host, _)| host)).cloned().collect()
     }
 
-    /// The other hosts that see the device of a target, and what they call it.
+    /// Returns the other hosts that see a target's device, each with its paths to the device.
     pub fn others(self, mount: &Mount<'_>) -> Vec<(&'a HostId, Vec<&'a str>)> {
         let serial = &mount.target.serial;
         let paths = |survey: &'a Survey| -> Vec<&str> {
@@ -149,7 +150,8 @@ impl<'a> Site<'a> {
         all.filter(|(host, paths)| *host != mount.host && !paths.is_empty()).collect()
     }
 
-    /// Adds to what the engine knows all that is only found mounted. By their names.
+    /// Adds mounted but unconfigured file systems and targets to the engine's list. The result is sorted by
+    /// name.
     pub fn complete(self, known: Vec<FileSystemStatus>) -> Vec<FileSystemStatus> {
         let mut all: BTreeMap<_, _> = known.into_iter().map(|system| (system.name.clone(), system)).collect();
         for name in self.mounts().filter_map(|mount| mount.system) {
@@ -159,7 +161,8 @@ impl<'a> Site<'a> {
             for mount in self.targets(&system.name) {
                 let name = mount.name(&system.name);
                 match system.targets.iter_mut().find(|target| target.name == name) {
-                    // The engine does not look for what is not loaded.
+                    // The engine does not probe the targets of a file system that is not in the active
+                    // configuration.
                     Some(target) if !system.configured && target.state == TargetState::Unknown => {
                         (target.state, target.location) = (TargetState::Running, Some(mount.host.clone()));
                     }

@@ -1,4 +1,4 @@
-//! File systems as they are now, for people and programs.
+//! The status of file systems, for the API and the command line.
 
 use coordinatool_base::config::suggest::did_you_mean;
 use serde::{Deserialize, Serialize};
@@ -6,20 +6,20 @@ use serde::{Deserialize, Serialize};
 use super::Role;
 use crate::ids::{HostId, ResourceId};
 
-/// All file systems, and why that may not be all.
+/// All known file systems, with warnings if the list may be incomplete.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listing {
-    /// By their names.
+    /// Sorted by name.
     pub file_systems: Vec<FileSystemStatus>,
-    /// Hosts that did not answer, and what is wrong with the files of the configuration.
+    /// Hosts that did not respond, and errors in the configuration files.
     pub warnings: Vec<String>,
 }
 
 impl Listing {
-    /// One of them.
+    /// Finds a file system by name.
     ///
     /// # Errors
-    /// That there is none, and which may be meant.
+    /// Fails if there is none, and suggests a similar name.
     pub fn find(&self, name: &str) -> Result<&FileSystemStatus, String> {
         self.file_systems.iter().find(|system| system.name == name).ok_or_else(|| {
             let hint = did_you_mean(name, self.file_systems.iter().map(|system| system.name.as_str()));
@@ -28,62 +28,60 @@ impl Listing {
     }
 }
 
-/// A file system.
+/// The status of a file system.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileSystemStatus {
     /// Lustre's `fsname`.
     pub name: String,
-    /// Whether the configuration in force has it. Others were only found on the servers, or in a draft.
+    /// Whether the file system is in the active configuration. If not, it was found on the servers or in a
+    /// draft.
     pub configured: bool,
-    /// It was only found on the servers: no file has it.
+    /// The file system was found on the servers but is in no configuration file.
     #[serde(default)]
     pub found: bool,
-    /// What a client mounts, where that is known.
+    /// The mount source for clients, if known.
     pub source: Option<String>,
-    /// The name of the target that holds its MGS, where that is known.
+    /// The name of the target that holds the MGS, if known.
     pub mgs: Option<String>,
-    /// Its targets, in the order in which they start.
+    /// In start order.
     pub targets: Vec<TargetStatus>,
 }
 
-/// A target.
+/// The status of a target.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TargetStatus {
-    /// `scratch-OST0003`.
+    /// For example `scratch-OST0003`.
     pub name: String,
-    /// What it is for.
     pub role: Role,
-    /// How far it is.
     pub state: TargetState,
-    /// Where it is mounted now.
+    /// The host on which the target is mounted.
     pub location: Option<HostId>,
-    /// Where it may run, home first.
+    /// The hosts on which the target may run, starting with its home host.
     pub hosts: Vec<HostId>,
-    /// The resource that mounts it, if one does.
+    /// The resource that mounts the target, if there is one.
     pub resource: Option<ResourceId>,
-    /// Its block device or dataset.
+    /// The block device or ZFS dataset.
     pub device: String,
-    /// The WWN or serial number of that.
+    /// The device's WWN or serial number.
     pub serial: Option<String>,
-    /// Where it is mounted when it runs.
     pub mountpoint: String,
 }
 
-/// How far a target is.
+/// The life-cycle state of a target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TargetState {
-    /// It is not in service yet: `fs create` or `fs extend` makes it.
+    /// Not in service yet. `ctool fs create` or `ctool fs extend` creates it.
     New,
-    /// It is mounted.
+    /// Mounted.
     Running,
-    /// It is mounted, and gets no new objects.
+    /// Mounted, but no new objects are created on it.
     Retiring,
-    /// It is mounted nowhere.
+    /// Not mounted on any host.
     Stopped,
-    /// It was taken out of its file system.
+    /// Removed from its file system.
     Retired,
-    /// It starts, stops, has failed, or a host cannot say: its group tells.
+    /// Starting, stopping, failed, or not verifiable on some host. The status of its group has the details.
     Unknown,
 }
 

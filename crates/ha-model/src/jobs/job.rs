@@ -1,4 +1,4 @@
-//! Jobs as they are stored.
+//! The stored form of jobs.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,82 +7,76 @@ use super::status::{Control, Step};
 use super::task::Change;
 use crate::ids::{HostId, ResourceId};
 
-/// How many steps of a job are kept.
+/// The number of most recent steps that are kept per job.
 pub const STEPS: usize = 20;
 
 /// The jobs of one command.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Jobs {
-    /// Whether they may go on.
+    /// Whether the command is active, paused or cancelled.
     pub control: Control,
-    /// In the order of their stages.
+    /// Sorted by stage.
     pub jobs: Vec<Job>,
-    /// The number of the last step.
+    /// The highest step number used so far.
     pub last_step: u32,
-    /// Steps up to this one were before the last retry: how they have ended counts no more.
+    /// Steps up to this number ran before the last retry, so their results are ignored.
     pub retried_after: u32,
 }
 
-/// One thing that shall be.
+/// One goal of a command, and the steps taken toward it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
-    /// What it is about. No two commands that go on have jobs left for one object.
+    /// The target, group, host or parameter that the job acts on. Two running commands never have unfinished
+    /// jobs for the same object.
     pub object: String,
-    /// It begins when all jobs with a lower number are done.
+    /// The job starts when all jobs of lower stages are done.
     pub stage: u32,
-    /// What shall be.
     pub goal: JobGoal,
-    /// What is recorded when it is done.
+    /// The fact to record when the job is done.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub then: Option<Fact>,
-    /// Its last steps, oldest first.
+    /// The most recent steps, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<Step>,
-    /// That it is done, or why it has failed.
+    /// The result, or `None` while the job is unfinished.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end: Option<Result<(), String>>,
 }
 
 impl Job {
-    /// One that has not begun.
+    /// Creates a job that has not started.
     pub fn new(object: impl ToString, stage: u32, goal: JobGoal) -> Self {
         Self { object: object.to_string(), stage, goal, then: None, steps: Vec::new(), end: None }
     }
 
-    /// Whether its goal is reached.
+    /// Returns whether the goal is reached.
     pub fn is_done(&self) -> bool {
         self.end == Some(Ok(()))
     }
 
-    /// The step whose end is not known.
+    /// Returns the step whose result is not known yet, if there is one.
     pub fn open_step(&self) -> Option<&Step> {
         self.steps.last().filter(|step| step.end.is_none())
     }
 }
 
-/// What shall be.
+/// The state that a job must reach.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum JobGoal {
-    /// The job's target, of this file system, is formatted, registered, and kept running.
+    /// The job's target in this file system is formatted, registered, and kept running.
     InService(String),
-    /// A resource runs.
+    /// The resource is running.
     Running(ResourceId),
-    /// A resource is stopped, and stays so.
+    /// The resource is stopped and is kept stopped.
     Stopped {
-        /// Which.
         resource: ResourceId,
-        /// Until the site is started.
+        /// The resource is started again by `ctool site start`.
         with_site: bool,
     },
-    /// A change has succeeded.
-    Changed {
-        /// Where.
-        place: Place,
-        /// Which.
-        change: Change,
-    },
-    /// The job's host has these NIDs. An administrator sees to that.
+    /// The change has been applied successfully.
+    Changed { place: Place, change: Change },
+    /// The job's host has these NIDs. An administrator must configure them; the job only waits.
     HasNids(Vec<String>),
     /// The job's host is shut down.
     Off,
@@ -98,31 +92,31 @@ impl std::fmt::Display for JobGoal {
             Self::Stopped { .. } => f.write_str("stop"),
             Self::Changed { place: Place::Host(host), change } => write!(f, "on {host}: {change}"),
             Self::Changed { change, .. } => change.fmt(f),
-            Self::HasNids(nids) => write!(f, "wait until its NIDs are {}", nids.join(", ")),
+            Self::HasNids(nids) => write!(f, "wait until the host's NIDs are {}", nids.join(", ")),
             Self::Off => f.write_str("shut down"),
             Self::On => f.write_str("power on"),
         }
     }
 }
 
-/// Where a change is made.
+/// The host on which a change runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Place {
-    /// On this host.
+    /// This host.
     Host(HostId),
-    /// Where this resource runs.
+    /// The host on which this resource is running.
     Beside(ResourceId),
-    /// On a host of this resource, which is proven to run nowhere.
+    /// Any host of this resource, after the resource is proven inactive on all hosts.
     InPlaceOf(ResourceId),
 }
 
-/// What holds once a job is done.
+/// A fact that is recorded in the state when a job is done.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Fact {
     /// A parameter of a file system was changed.
     Parameter(String, Setting),
-    /// The job's target was taken out of its file system.
+    /// The job's target was removed from its file system.
     Retired,
 }

@@ -1,7 +1,8 @@
-//! Commands that change a file system, or a site, as a whole.
+//! Commands that change a whole file system or site.
 //!
-//! A command has *jobs*, one for each target or host that it concerns. A job says what shall be; the engine looks at how things
-//! are and orders the next *step*, an operation on a server ([`task`]). So a command goes on after any crash where the world is.
+//! A command has *jobs*, one per affected target or host. A job describes a goal. The engine compares the
+//! goal with the current state and sends the next *step*, which is an operation on a server ([`task`]). After
+//! a crash, a command therefore resumes from the actual state.
 
 pub mod job;
 pub mod order;

@@ -1,123 +1,113 @@
-//! Commands that have jobs, as an operator gives them.
+//! Operator commands that run as jobs.
 
 use serde::{Deserialize, Serialize};
 
 use super::task::{PluginAction, Secrets};
 use crate::ids::HostId;
 
-/// What shall be.
+/// A command that runs as jobs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum JobOrder {
-    /// Make a file system: all its targets are in service.
+    /// Create a file system by putting all its targets into service.
     Create(String),
-    /// The same for one that runs, and has new targets.
+    /// Put the new targets of an existing file system into service.
     Extend(String),
-    /// All targets of a file system run.
+    /// Start all targets of a file system.
     Start(String),
-    /// None of them does.
+    /// Stop all targets of a file system.
     Stop(String),
-    /// A file system uses the NIDs of the configuration.
+    /// Make a file system use the configured NIDs.
     Nids {
-        /// Which.
         file_system: String,
-        /// By writing its configuration logs anew, which drops pools and what `conf_param` has set.
+        /// Regenerate the configuration logs. This drops pools and `conf_param` settings.
         writeconf: bool,
     },
-    /// An OST is retired.
-    Retire {
-        /// Which.
-        target: String,
-        /// How far.
-        how: Retirement,
-    },
-    /// A stopped target is checked.
+    /// Retire an OST.
+    Retire { target: String, how: Retirement },
+    /// Run a file system check on a stopped target.
     Check {
-        /// Which.
         target: String,
-        /// And mended.
+        /// Also repair the errors found.
         repair: bool,
     },
-    /// Everything is stopped, and the servers are off.
+    /// Stop all groups and shut the servers down.
     ShutDownSite {
         /// Hosts that stay on.
         except: Vec<HostId>,
     },
-    /// The servers are on, and what [`Self::ShutDownSite`] has stopped runs.
+    /// Power the servers on, and start the groups that [`Self::ShutDownSite`] stopped.
     StartSite {
-        /// Hosts that are neither switched on nor waited for.
+        /// Hosts that are neither powered on nor waited for.
         except: Vec<HostId>,
     },
-    /// A parameter is set, or is not set any more.
+    /// Set or unset a Lustre parameter.
     Parameter(ParameterOrder),
-    /// A storage plugin does something.
+    /// Run an action of a storage plugin.
     Plugin {
-        /// Where.
         host: HostId,
-        /// What.
         action: PluginAction,
-        /// With which secret arguments.
+        /// Arguments that are never stored or shown.
         secrets: Secrets,
     },
 }
 
-/// How far an OST is retired.
+/// The extent to which an OST is retired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Retirement {
-    /// It gets no new objects.
+    /// Stop creating new objects on the OST.
     NoNewObjects,
-    /// Nobody uses it any more, and it is stopped.
+    /// Deactivate the OST for all clients and MDTs, and stop it.
     Deactivate,
-    /// The same, and the MGS forgets it: from Lustre 2.16 on.
+    /// Deactivate the OST and delete it from the MGS. Requires Lustre 2.16 or later.
     Delete,
 }
 
-/// A change of a parameter, and the calls of `lctl` that make it.
+/// A parameter change and the `lctl` calls that apply it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ParameterOrder {
-    /// Of which file system.
     pub file_system: String,
-    /// What is recorded once the MGS has it.
+    /// The setting to record once the MGS has it.
     pub setting: Setting,
-    /// Arguments of the calls where the MGS runs, one after the other.
+    /// The arguments of the calls to run on the MGS's host, in sequence.
     pub on_mgs: Vec<Vec<String>>,
-    /// Arguments of the calls on other hosts, after these.
+    /// The arguments of the calls to run on the servers, after those on the MGS.
     pub on_servers: Vec<(HostId, Vec<String>)>,
 }
 
 /// A parameter and its new value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Setting {
-    /// As `lctl set_param` takes it.
+    /// The name for `lctl set_param`.
     pub name: String,
-    /// `None`: it is not set any more.
+    /// `None` unsets the parameter.
     pub value: Option<String>,
-    /// What all servers had while it was not set, if that was seen and they agreed.
+    /// The value that all servers had while the parameter was not set, if it was observed and was the same
+    /// everywhere.
     pub before: Option<String>,
 }
 
-/// Who has set a parameter, when and why.
+/// A parameter change in the history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ParameterChange {
-    /// What.
     #[serde(flatten)]
     pub setting: Setting,
-    /// Who.
+    /// The operator who made the change.
     pub by: String,
-    /// Why.
+    /// The reason that the operator gave.
     pub reason: Option<String>,
-    /// When (wall clock, nanoseconds).
+    /// Wall-clock time in nanoseconds.
     pub at: i64,
 }
 
-/// What an operator does to a command that has jobs.
+/// An operator's action on a command that has jobs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Steering {
-    /// No new step begins.
+    /// Start no new steps.
     Pause,
-    /// Steps begin again.
+    /// Continue a paused command.
     Resume,
-    /// No new step begins, and those that run are killed.
+    /// Start no new steps, and kill the running ones.
     Cancel,
-    /// What has failed, or was cancelled, is tried again.
+    /// Run the failed or cancelled jobs again.
     Retry,
 }

@@ -1,4 +1,4 @@
-//! Which jobs an order takes.
+//! Translates an operator's command into jobs.
 
 use coordinatool_base::config::suggest::nearest;
 
@@ -13,21 +13,22 @@ use crate::file_system::{FileSystem, Role, Target, format};
 use crate::ids::{CommandId, HostId};
 use crate::state::State;
 
-/// Ranks of targets are below this.
+/// The number of distinct values of [`Target::rank`].
 const RANKS: u32 = 4;
 
-/// What an order comes to.
+/// The jobs of a command, and its description.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Planned {
-    /// One word for the history.
+    /// The event name for the history.
     pub event: &'static str,
-    /// What it is about.
+    /// The file system, target or other object that the command acts on.
     pub object: String,
-    /// In words, for the list of commands.
+    /// The description for the command list. It is stored, and [`unfinished_nid_change`] compares it, so its
+    /// wording must not change.
     pub what: String,
-    /// In the order of their stages.
+    /// Sorted by stage.
     pub jobs: Vec<Job>,
-    /// What an operator should know beside the jobs.
+    /// Additional notes for the operator.
     pub notes: Vec<String>,
 }
 
@@ -43,25 +44,27 @@ impl Planned {
     }
 }
 
-/// Plans an order.
+/// Plans the jobs of a command.
 ///
 /// # Errors
-/// When it names what is not there, or cannot be carried out.
+/// Fails if the command names an unknown object or is not possible in the current state.
 pub fn plan(order: &JobOrder, config: &Config, state: &State) -> Result<Planned, Denied> {
     let site = Site { config, state };
     let mut planned = match order {
-        JobOrder::Create(name) => site.make("fs_create", site.system(name)?)?,
+        JobOrder::Create(name) => site.create_targets("fs_create", site.system(name)?)?,
         JobOrder::Extend(name) => site.extend(site.system(name)?)?,
-        JobOrder::Start(name) => Planned::new("fs_start", name, site.starts(site.built(name)?, 0)),
-        JobOrder::Stop(name) => site.stop(site.built(name)?),
-        JobOrder::Nids { file_system, writeconf } => site.nids(site.built(file_system)?, *writeconf)?,
+        JobOrder::Start(name) => Planned::new("fs_start", name, site.starts(site.created_system(name)?, 0)),
+        JobOrder::Stop(name) => site.stop(site.created_system(name)?),
+        JobOrder::Nids { file_system, writeconf } => {
+            site.nids(site.created_system(file_system)?, *writeconf)?
+        }
         JobOrder::Retire { target, how } => site.retire(target, *how)?,
         JobOrder::Check { target, repair } => site.check(target, *repair)?,
         JobOrder::ShutDownSite { except } => site.shut_down(except)?,
         JobOrder::StartSite { except } => site.start(except)?,
-        JobOrder::Parameter(order) => parameter(site.built(&order.file_system)?, order),
+        JobOrder::Parameter(order) => parameter(site.created_system(&order.file_system)?, order),
         JobOrder::Plugin { host, action, .. } => {
-            site.hosts_but(std::slice::from_ref(host))?;
+            site.hosts_except(std::slice::from_ref(host))?;
             let goal =
                 JobGoal::Changed { place: Place::Host(host.clone()), change: Change::Plugin(action.clone()) };
             let object = format!("{} of {host}", action.component);
@@ -73,12 +76,13 @@ pub fn plan(order: &JobOrder, config: &Config, state: &State) -> Result<Planned,
     Ok(planned)
 }
 
-/// Whether a target waits for a job to put it into service.
+/// Returns whether a target still needs a job to put it into service.
 pub fn is_new(target: &Target, state: &State) -> bool {
     target.format.is_some() && state.in_service.get(&target.name) != target.serial.as_ref()
 }
 
-/// The latest `fs nids` command of a file system, if it has not written the new NIDs to all targets and the MGS.
+/// Returns the latest `ctool fs nids` command of a file system, if it has not written the new NIDs to all
+/// targets and the MGS.
 pub fn unfinished_nid_change(system: &str, state: &State) -> Option<CommandId> {
     let what = Planned::new("fs_nids", system, Vec::new()).what;
     let (id, _) = state.commands.iter().rfind(|(_, command)| command.what == what)?;
@@ -86,8 +90,8 @@ pub fn unfinished_nid_change(system: &str, state: &State) -> Option<CommandId> {
     state.jobs.get(id)?.jobs.iter().filter(rewrites).any(|job| !job.is_done()).then_some(*id)
 }
 
-/// The parameter that keeps all MDTs from making objects on an OST when it is 0 (`max_create_count_store` in
-/// `lustre/osp/lproc_osp.c`).
+/// Returns the name of the parameter that, when 0, stops all MDTs from creating objects on an OST
+/// (`max_create_count_store` in `lustre/osp/lproc_osp.c`).
 pub fn create_limit(ost: &Target) -> String {
     format!("osp.{}-osc-MDT*.max_create_count", ost.name)
 }
@@ -104,7 +108,8 @@ fn unknown<'a>(kind: &str, name: &str, known: impl IntoIterator<Item = &'a str>)
     }
 }
 
-/// MDTs stop before OSTs, so that they need not wait for these to destroy objects; a separate MGS is the last.
+/// Returns the stage in which a target stops. MDTs stop before OSTs, so that they do not wait for stopped
+/// OSTs to destroy objects. A separate MGS stops last.
 fn stop_stage(target: &Target) -> u32 {
     match target.role {
         Role::Mdt if target.rank() > 1 => 0,
@@ -126,7 +131,7 @@ fn stopped(target: &Target, stage: u32) -> Job {
 fn offline(target: &Target, stage: u32, work: OfflineWork) -> Result<Job, Denied> {
     let Some(serial) = target.serial.clone() else {
         return conflict(format!(
-            "{} has no `serial` in the configuration, so its device is not touched.",
+            "Cannot work on the device of {}: the target has no `serial` in the configuration.",
             target.name
         ));
     };
@@ -177,11 +182,11 @@ impl<'a> Site<'a> {
             .ok_or_else(|| unknown("file system", name, all.keys().map(String::as_str)))
     }
 
-    /// A file system that was made.
-    fn built(&self, name: &str) -> Result<&'a FileSystem, Denied> {
+    /// Returns a file system that has already been created.
+    fn created_system(&self, name: &str) -> Result<&'a FileSystem, Denied> {
         let system = self.system(name)?;
         if self.in_use(system).all(|target| target.role == Role::Mgt) {
-            return conflict(format!("{name} is not made yet: coordinatool-client fs create {name}"));
+            return conflict(format!("{name} has not been created yet; run `ctool fs create {name}`."));
         }
         Ok(system)
     }
@@ -201,7 +206,7 @@ impl<'a> Site<'a> {
         Ok(found)
     }
 
-    /// Its targets that are neither new nor retired.
+    /// Returns the targets of a file system that are neither new nor retired.
     fn in_use(&self, system: &'a FileSystem) -> impl Iterator<Item = &'a Target> + use<'a> {
         let state = self.state;
         system.targets.iter().filter(|target| !is_new(target, state) && !state.retired.contains(&target.name))
@@ -213,17 +218,18 @@ impl<'a> Site<'a> {
             || group.and_then(|group| self.state.groups.get(group)).is_some_and(|flags| flags.stopped)
     }
 
-    /// The other file systems of its MGS.
+    /// Returns the other file systems that share the MGS of `system`.
     fn neighbours(&self, system: &'a FileSystem) -> impl Iterator<Item = &'a FileSystem> + use<'a> {
         let all = self.config.file_systems.values().map(AsRef::as_ref);
         all.filter(|other| other.name != system.name && other.mgs.name == system.mgs.name)
     }
 
-    fn make(&self, event: &'static str, system: &FileSystem) -> Result<Planned, Denied> {
+    fn create_targets(&self, event: &'static str, system: &FileSystem) -> Result<Planned, Denied> {
         let new: Vec<&Target> = system.targets.iter().filter(|target| is_new(target, self.state)).collect();
         if new.is_empty() {
             return conflict(format!(
-                "{} has no target with `format: true` that is not in service.",
+                "{} has no new targets: all targets with `format: true`, if any, are already in \
+                     service.",
                 system.name
             ));
         }
@@ -247,18 +253,17 @@ impl<'a> Site<'a> {
             let serial = format.device.serial.clone();
             planned.notes.push(format!("on {home}, if {serial} is blank: {}", Change::Format(format)));
         }
-        Ok(planned.note(
-            system
-                .source()
-                .map(|source| format!("clients mount it with: mount -t lustre {source} DIRECTORY")),
-        ))
+        Ok(planned.note(system.source().map(|source| {
+            format!("mount the file system on clients with: mount -t lustre {source} DIRECTORY")
+        })))
     }
 
     fn extend(&self, system: &FileSystem) -> Result<Planned, Denied> {
-        self.make("fs_extend", self.built(&system.name)?)
+        self.create_targets("fs_extend", self.created_system(&system.name)?)
     }
 
-    /// With an MGS of another file system, too.
+    /// Returns the jobs that start a file system's targets from stage `first` on, including an MGS that
+    /// belongs to another file system.
     fn starts(&self, system: &'a FileSystem, first: u32) -> Vec<Job> {
         let foreign = Some(&system.mgs).filter(|mgs| !system.targets.contains(mgs));
         let start = |target: &Target| {
@@ -276,17 +281,19 @@ impl<'a> Site<'a> {
             .filter(|target| !stays(target))
             .map(|target| stopped(target, stop_stage(target)));
         let mgs = &system.mgs.name;
-        let what = if stays(&system.mgs) { "goes on" } else { "is stopped too" };
+        let what = if stays(&system.mgs) { "keeps running" } else { "is stopped too" };
         Planned::new("fs_stop", &system.name, jobs.collect())
-            .note(user.map(|other| format!("{mgs} {what}: it is the MGS of {}", other.name)))
+            .note(user.map(|other| format!("{mgs} {what}: it is also the MGS of {}", other.name)))
     }
 
-    /// lctl-replace_nids(8); "Regenerating Lustre Configuration Logs" in the manual.
+    /// Plans a NID change, following lctl-replace_nids(8) and "Regenerating Lustre Configuration Logs" in the
+    /// Lustre manual.
     fn nids(&self, system: &'a FileSystem, writeconf: bool) -> Result<Planned, Denied> {
         let is_shared = self.neighbours(system).next().is_some();
         if is_shared && !writeconf {
             return conflict(format!(
-                "{} is the MGS of several file systems, and replace_nids needs it to be alone: use --writeconf",
+                "{} is the MGS of several file systems, and replace_nids works only while no other \
+                     file system uses the MGS; use --writeconf.",
                 system.mgs.name
             ));
         }
@@ -313,16 +320,18 @@ impl<'a> Site<'a> {
             jobs.push(offline(&system.mgs, RANKS + 2, OfflineWork::ReplaceNids(nids.collect()))?);
         }
         jobs.extend(self.starts(system, RANKS + 3));
-        let lost = "the MGS writes the configuration logs anew: pools and what conf_param has set are lost";
+        let lost = "the MGS regenerates the configuration logs, so pools and conf_param settings are lost";
         Ok(Planned::new("fs_nids", &system.name, jobs)
             .note(writeconf.then(|| lost.to_owned()))
             .note(
-                "once all is stopped, give the servers their new NIDs: the command waits for that".to_owned(),
+                "when all targets have stopped, configure the new NIDs on the servers; the command \
+                     waits for that"
+                    .to_owned(),
             )
-            .note(system.source().map(|source| format!("clients then mount {source}"))))
+            .note(system.source().map(|source| format!("afterwards, clients must mount {source}"))))
     }
 
-    /// lctl-del_ost(8).
+    /// Plans the retirement of an OST, following lctl-del_ost(8).
     fn retire(&self, name: &str, how: Retirement) -> Result<Planned, Denied> {
         let (system, ost) = self.target(name)?;
         if ost.role != Role::Ost {
@@ -333,17 +342,18 @@ impl<'a> Site<'a> {
         }
         if how == Retirement::NoNewObjects {
             if self.state.retired.contains(name) {
-                return conflict(format!("{name} is retired already: take it out of the configuration."));
+                return conflict(format!("{name} is already retired; remove it from the configuration."));
             }
             let limit = format!("{}=0", create_limit(ost));
             let setting = Setting { name: create_limit(ost), value: Some("0".to_owned()), before: None };
             let then = Some(Fact::Parameter(system.name.clone(), setting));
             let mut jobs =
                 vec![Job { then, ..lctl_beside(name, 0, &system.mgs, &["set_param", "-P", &limit]) }];
-            // What is permanent reaches the MDTs only some seconds later.
+            // Also set the value directly, because a permanent setting takes a few seconds to reach the MDTs.
             let mdts = self.in_use(system).filter(|target| target.role == Role::Mdt);
             jobs.extend(mdts.map(|mdt| lctl_beside(name, 1, mdt, &["set_param", &limit])));
-            return Ok(Planned::new("fs_retire", name, jobs).note(format!("{name} gets no new objects")));
+            return Ok(Planned::new("fs_retire", name, jobs)
+                .note(format!("no new objects will be created on {name}")));
         }
         let mut jobs = vec![
             lctl_beside(name, 0, &system.mgs, &["conf_param", &format!("{name}.osc.active=0")]),
@@ -353,22 +363,24 @@ impl<'a> Site<'a> {
             jobs.push(lctl_beside(name, 2, &system.mgs, &["--device", "MGS", "del_ost", "--target", name]));
         }
         Ok(Planned::new("fs_remove", name, jobs)
-            .note(format!("files that still have objects on {name} cannot be read any more"))
-            .note("its device is left as it is; take it out of the configuration afterwards".to_owned()))
+            .note(format!("files that still have objects on {name} will become unreadable"))
+            .note(
+                "the OST's device is not erased; remove the OST from the configuration afterwards".to_owned(),
+            ))
     }
 
     fn check(&self, name: &str, repair: bool) -> Result<Planned, Denied> {
         let (_, target) = self.target(name)?;
         if !self.is_stopped(target) {
             return conflict(format!(
-                "{name} must be stopped first: coordinatool-client ha stop {}",
+                "{name} must be stopped first; run `ctool ha stop {}`.",
                 target.resource
             ));
         }
         Ok(Planned::new("fs_check", name, vec![offline(target, 0, OfflineWork::Check { repair })?]))
     }
 
-    fn hosts_but(&self, except: &[HostId]) -> Result<Vec<&'a HostId>, Denied> {
+    fn hosts_except(&self, except: &[HostId]) -> Result<Vec<&'a HostId>, Denied> {
         let all = &self.config.hosts;
         match except.iter().find(|host| !all.contains_key(*host)) {
             Some(host) => Err(unknown("host", host.as_str(), all.keys().map(HostId::as_str))),
@@ -376,7 +388,8 @@ impl<'a> Site<'a> {
         }
     }
 
-    /// Groups with the targets in them, but for clones, which go with their hosts, and for what is new.
+    /// Returns the groups that a site shutdown or start acts on, with their targets. It skips clones, which
+    /// stop with their hosts, groups that are configured as stopped, and groups with new targets.
     fn groups(&self) -> impl Iterator<Item = (&'a Group, Vec<&'a Target>)> {
         let mut targets = std::collections::BTreeMap::<_, Vec<&Target>>::new();
         for (_, target) in self.targets() {
@@ -390,13 +403,13 @@ impl<'a> Site<'a> {
         groups.filter(|(_, targets)| !targets.iter().any(|target| is_new(target, self.state)))
     }
 
-    /// What is no target of a file system may use one, so it stops first.
+    /// Plans a site shutdown. Groups without targets stop first, because they may use a file system.
     fn shut_down(&self, except: &[HostId]) -> Result<Planned, Denied> {
         let stop = |(group, targets): (&Group, Vec<&Target>)| {
             let stage = targets.into_iter().map(stop_stage).min().map_or(0, |stage| stage + 1);
             Job::new(&group.id, stage, JobGoal::Stopped { resource: group.root.clone(), with_site: true })
         };
-        let off = self.hosts_but(except)?.into_iter().map(|host| Job::new(host, RANKS + 1, JobGoal::Off));
+        let off = self.hosts_except(except)?.into_iter().map(|host| Job::new(host, RANKS + 1, JobGoal::Off));
         let mut planned =
             Planned::new("site_shutdown", "cluster", self.groups().map(stop).chain(off).collect());
         planned.notes.extend(except.iter().map(|host| format!("{host} stays on")));
@@ -404,7 +417,7 @@ impl<'a> Site<'a> {
     }
 
     fn start(&self, except: &[HostId]) -> Result<Planned, Denied> {
-        let on = self.hosts_but(except)?.into_iter().map(|host| Job::new(host, 0, JobGoal::On));
+        let on = self.hosts_except(except)?.into_iter().map(|host| Job::new(host, 0, JobGoal::On));
         let stopped = self.groups().filter(|(group, _)| self.state.stopped_with_site.contains(&group.id));
         let start = |(group, targets): (&Group, Vec<&Target>)| {
             let stage = targets.into_iter().map(Target::rank).min().unwrap_or(RANKS);

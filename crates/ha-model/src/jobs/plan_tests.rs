@@ -1,8 +1,10 @@
+//! Tests of the jobs that each command is planned into.
+
 use super::*;
 use crate::config::load;
 use crate::state::record::GroupFlags;
 
-/// `home` has an MGT of its own, which `scratch` shares; `solo` has a combined one.
+/// `home` has a separate MGT, which `scratch` shares. `solo` has a combined MGS and MDT.
 const SITE: &str = "
 hosts: [{hostname: a}, {hostname: b}]
 resources: [{name: mover, kind: exec, parameters: {command: m}}]
@@ -30,7 +32,7 @@ file_systems:
   - {name: OST0000, hosts: [b], device: /dev/o1, serial: o1}
 ";
 
-/// Its jobs, `STAGE OBJECT: GOAL` a line, and its notes; or why it is refused.
+/// Returns the planned jobs as `STAGE OBJECT: GOAL` lines followed by the notes, or the error.
 fn planned(order: JobOrder, state: &State) -> String {
     let config = load(SITE, "site").unwrap_or_else(|problems| panic!("{problems:?}")).config;
     match plan(&order, &config, state) {
@@ -53,7 +55,7 @@ fn orders_become_jobs() {
              on b, if s3 is blank: mkfs.lustre --ost --fsname=scratch --index=10 --mgsnode=10.0.0.1@tcp,10.1.0.1@o2ib \
              --servicenode=10.0.0.2@tcp --servicenode=10.0.0.1@tcp,10.1.0.1@o2ib /dev/s3",
         ),
-        (JobOrder::Create("solo".into()), "solo has no target with `format: true`"),
+        (JobOrder::Create("solo".into()), "solo has no new targets"),
         (JobOrder::Start("scrach".into()), "Did you mean scratch?"),
         (
             JobOrder::Start("scratch".into()),
@@ -61,10 +63,10 @@ fn orders_become_jobs() {
         ),
         (
             JobOrder::Stop("home".into()),
-            "0 home-MDT0001: stop\n1 home-MDT0000: stop\n2 home-OST0000: stop\nhome-MGT goes on",
+            "0 home-MDT0001: stop\n1 home-MDT0000: stop\n2 home-OST0000: stop\nhome-MGT keeps running",
         ),
         (nids("scratch", false), "use --writeconf"),
-        (nids("home", true), "home-OST0000 has no `serial`"),
+        (nids("home", true), "device of home-OST0000: the target has no `serial`"),
         (
             nids("scratch", true),
             "--mgsnode=10.0.0.1@tcp,10.1.0.1@o2ib --servicenode=10.0.0.2@tcp --writeconf /dev/s2\n7 home-MGT: start",
@@ -104,12 +106,12 @@ fn a_second_mgs_is_not_formatted_for_the_hosts_of_another() {
 }
 
 #[test]
-fn what_is_new_retired_or_stopped_on_purpose_is_not_started() {
+fn new_retired_and_deliberately_stopped_targets_are_not_started() {
     let mut state = State::default();
     state.retired.insert("scratch-OST0001".into());
     assert!(planned(JobOrder::Start("scratch".into()), &state).ends_with("scratch-OST0000: start"));
     let again = JobOrder::Retire { target: "scratch-OST0001".into(), how: Retirement::NoNewObjects };
-    assert!(planned(again, &state).contains("retired already"));
+    assert!(planned(again, &state).contains("already retired"));
     for group in ["mover", "solo-OST0000", "solo-MDT0000"] {
         state.groups.insert(group.into(), GroupFlags { stopped: true, ..GroupFlags::default() });
     }

@@ -1,4 +1,4 @@
-//! A command's jobs and their steps, for people and programs.
+//! The status of a command's jobs and steps, for the API and the command line.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,56 +9,50 @@ use crate::status::CommandStatus;
 /// A command with its jobs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobsStatus {
-    /// The command.
     #[serde(flatten)]
     pub command: CommandStatus,
-    /// Whether it may go on.
     pub control: Control,
-    /// Its jobs; none for commands like `move`.
+    /// Empty for commands without jobs, such as `move`.
     pub jobs: Vec<JobStatus>,
 }
 
-/// Whether a command may go on.
+/// Whether a command may start new steps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Control {
-    /// It may.
     #[default]
     Active,
-    /// No new step begins.
+    /// No new step starts until the command is resumed.
     Paused,
-    /// It ends when its processes are gone.
+    /// The command ends when its running processes have exited.
     Cancelled,
 }
 
-/// A job.
+/// The status of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobStatus {
-    /// The target, group, host or parameter that it is about.
+    /// The target, group, host or parameter that the job acts on.
     pub object: String,
-    /// What shall be, in words.
+    /// A description of the job's goal.
     pub what: String,
-    /// It begins when all jobs with a lower number are done.
+    /// The job starts when all jobs of lower stages are done.
     pub stage: u32,
-    /// How far it is.
     pub state: JobState,
-    /// What it does or waits for, or why it has failed.
+    /// The job's current activity, the condition that it is waiting for, or the reason for its failure.
     pub detail: String,
-    /// Its last steps, oldest first.
+    /// The most recent steps, oldest first.
     pub steps: Vec<Step>,
 }
 
-/// How far a job is.
+/// The progress of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum JobState {
-    /// It has not begun, or does not go on.
+    /// The job has not started, or is not currently being worked on.
     Pending,
-    /// It goes on.
     Running,
-    /// Its goal is reached.
+    /// The goal is reached.
     Done,
-    /// It has failed.
     Failed,
 }
 
@@ -76,45 +70,45 @@ impl std::fmt::Display for JobState {
 /// One operation of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
-    /// Its number within its command, from 1: by this its output is fetched.
+    /// The 1-based number of the step within its command. It is used to fetch the step's output.
     pub number: u32,
-    /// As it would be typed.
+    /// The equivalent command line.
     pub what: String,
-    /// Where.
     pub host: HostId,
-    /// Its order.
+    /// The id of the operation that runs the step.
     pub order: OrderId,
-    /// When it was ordered (wall clock, nanoseconds).
+    /// When the step was sent to the agent (wall clock, nanoseconds).
     pub began: i64,
-    /// How it has ended. `None`: it runs, for all that is known.
+    /// The result, or `None` if the step is running or its end has not been reported.
     pub end: Option<StepEnd>,
 }
 
-/// How a step has ended.
+/// The result of a step.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepEnd {
-    /// When that became known (wall clock, nanoseconds).
+    /// When the manager received the result (wall clock, nanoseconds).
     pub at: i64,
-    /// Its exit code, or why it has none.
+    /// The exit code, or the reason why there is none.
     pub outcome: Outcome,
-    /// Why it has failed, in one line.
+    /// A one-line reason for a failure.
     pub reason: String,
 }
 
 impl StepEnd {
-    /// Whether the step or its program got SIGKILL or SIGTERM, as when its server is rebooted. The second has the code of a shell.
+    /// Returns whether the step or its program was killed by SIGKILL or SIGTERM, as during a reboot. A killed
+    /// program is reported in the shell's convention, as exit code 128 plus the signal.
     pub fn was_killed(&self) -> bool {
         matches!(self.outcome, Outcome::Signaled(9 | 15) | Outcome::Exited(137 | 143))
     }
 }
 
-/// An exit code is that of Lustre's programs, not one of a resource agent.
+/// Exit codes are shown as plain numbers, because they come from Lustre's tools and have no OCF meaning.
 impl std::fmt::Display for StepEnd {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match (&self.outcome, self.reason.as_str()) {
             (Outcome::Exited(code), "") => write!(f, "exit code {code}"),
             (Outcome::Exited(code), reason) => write!(f, "exit code {code}: {reason}"),
-            (Outcome::Lost, reason) => write!(f, "its end is not known: {reason}"),
+            (Outcome::Lost, reason) => write!(f, "result unknown: {reason}"),
             (other, reason) => f.write_str(&other.with_reason(reason)),
         }
     }

@@ -1,4 +1,5 @@
-//! What an agent does for jobs and for those who ask. Each is an operation like a start, of a resource agent that is built in.
+//! Tasks: the job steps and queries that an agent runs. Each is an ordinary operation of a built-in resource
+//! agent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,48 +12,47 @@ use crate::file_system::format::Format;
 use crate::ids::{OrderId, ResourceId};
 use crate::protocol::{Action, Operation, ResourceSpec};
 
-/// The kind of these operations.
+/// The resource kind of tasks.
 pub const KIND: &str = "coordinatool/task";
 /// The parameter that holds a [`Query`] or a [`Change`], as JSON.
 pub const TASK: &str = "task";
 /// The parameter that holds secrets, as a JSON object. It is never stored, logged or put into an environment.
 pub const SECRETS: &str = "secrets";
-/// No answer is longer, in bytes: as a text inside JSON it fits into a frame.
+/// Maximum size of a query result in bytes, chosen so that it fits into a frame as a JSON string.
 pub const MAX_ANSWER: usize = 400 << 10;
-/// How long a query may take.
+/// The timeout of a query.
 pub const QUERY_TIME: Duration = Duration::from_secs(30);
 
-/// A question that changes nothing. Its answer is JSON.
+/// A read-only request to an agent. Its result is JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Query {
-    /// Answered by a [`crate::file_system::device::Survey`].
+    /// Returns a [`crate::file_system::device::Survey`].
     Survey {
-        /// Also read what is written on the devices. Without this no device is opened.
+        /// Also detect the devices' content. Without this, no device is opened.
         signatures: bool,
     },
-    /// How far a new target is: a [`crate::file_system::format::Condition`].
+    /// Returns the [`crate::file_system::format::Condition`] of a new target.
     Examine(Format),
-    /// Run `lctl` with these arguments, which only read: [`Printed`].
+    /// Runs a read-only `lctl` command with these arguments and returns [`Printed`].
     Lctl(Vec<String>),
-    /// What a [`Change`] has printed so far: a string.
+    /// Returns the output that a [`Change`] has written so far, as a string.
     Output(OrderId),
-    /// What a storage plugin would do: a list of sentences.
+    /// Returns a storage plugin's plan for an action, as a list of sentences.
     Plugin(PluginAction),
 }
 
-/// What a program has printed, however it ended.
+/// The exit code and output of a program, whether it succeeded or not.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Printed {
-    /// Its exit code.
     pub code: i32,
-    /// Its standard output.
+    /// Standard output.
     pub output: String,
-    /// Its standard error.
+    /// Standard error.
     pub errors: String,
 }
 
-/// A step of a job. It ends with the exit code of its program; what that prints stays on the server.
+/// A job step. Its exit code is that of its program, and its output is stored on the server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
@@ -60,48 +60,47 @@ pub enum Change {
     Format(Format),
     /// Mount a new target, so that it registers with the MGS.
     FirstMount(Format),
-    /// Do something to a target that is mounted nowhere.
+    /// Run maintenance on a target that is not mounted on any host.
     Offline {
-        /// Its device.
         device: DeviceName,
-        /// The label that this must have.
+        /// The label that the device must have.
         label: String,
-        /// What.
         work: OfflineWork,
     },
     /// Run `lctl` with these arguments.
     Lctl(Vec<String>),
     /// Shut the server down.
     PowerOff,
-    /// Have a storage plugin change something.
+    /// Apply an action of a storage plugin.
     Plugin(PluginAction),
 }
 
-/// What is done to a target that is mounted nowhere.
+/// Maintenance on an unmounted target.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OfflineWork {
-    /// `tunefs.lustre` with these arguments.
+    /// Run `tunefs.lustre` with these arguments.
     Tunefs(Vec<String>),
-    /// `e2fsck`.
+    /// Run `e2fsck`.
     Check {
-        /// Also mend what can be mended without a question.
+        /// Also repair the errors that can be fixed without confirmation.
         repair: bool,
     },
-    /// Mount it as an MGS and nothing else, run `lctl replace_nids` for each of these targets and NIDs, and unmount it.
+    /// Mount the target as an MGS only, run `lctl replace_nids` for each pair of target and NIDs, and unmount
+    /// it.
     ReplaceNids(Vec<(String, String)>),
 }
 
-/// What a storage plugin is asked to do.
+/// An action for a storage plugin.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PluginAction {
-    /// The name of its file.
+    /// The plugin's file name.
     pub plugin: String,
     /// `locate`, `replace`, ...
     pub action: String,
-    /// The id of one of its components.
+    /// The id of the storage component to act on.
     pub component: String,
-    /// Further arguments.
+    /// Additional arguments of the action.
     #[serde(default)]
     pub arguments: BTreeMap<String, String>,
 }
@@ -110,14 +109,14 @@ pub struct PluginAction {
 pub type Secrets = BTreeMap<String, Secret>;
 
 impl Query {
-    /// As an operation. An agent runs one of each name at a time.
+    /// Wraps the query in an operation. An agent runs only one operation per `name` at a time.
     pub fn operation(&self, name: ResourceId) -> Operation {
         operation(name, Action::Query, self, QUERY_TIME)
     }
 }
 
 impl Change {
-    /// The device that it writes to.
+    /// Returns the device that the change writes to.
     pub fn device(&self) -> Option<&DeviceName> {
         match self {
             Self::Format(format) | Self::FirstMount(format) => Some(&format.device),
@@ -126,10 +125,12 @@ impl Change {
         }
     }
 
-    /// As an operation, named after its device if it has one, else after `job`.
+    /// Wraps the change in an operation, which is named after the device if there is one, and otherwise after
+    /// `job`.
     pub fn operation(&self, job: &str, secrets: &Secrets) -> Operation {
         let name = self.device().map_or_else(|| job.into(), |device| operation_on(&device.serial));
-        // Nobody knows how long a large device takes: who loses patience cancels.
+        // Work on a large device can take arbitrarily long, so the timeout is a week. An operator can cancel
+        // the job earlier.
         let time = if matches!(self, Self::Lctl(_) | Self::PowerOff) { 600 } else { 7 * 86_400 };
         let mut operation = operation(name, Action::Change, self, Duration::from_secs(time));
         if !secrets.is_empty() {
@@ -140,7 +141,7 @@ impl Change {
     }
 }
 
-/// As it would be typed, for people.
+/// Formats the change as the equivalent command line.
 impl std::fmt::Display for Change {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
@@ -173,12 +174,13 @@ impl std::fmt::Display for Change {
     }
 }
 
-/// The name of every change to the device with this serial.
+/// Returns the operation name that all changes to the device with this serial share. It is stored in intents,
+/// so it must not change.
 pub fn operation_on(serial: &str) -> ResourceId {
     format!("device {serial}").into()
 }
 
-/// An operation as it may be stored and told of.
+/// Returns a copy of the operation that is safe to store and report.
 pub fn without_secrets(operation: &Operation) -> Operation {
     let mut shown = operation.clone();
     if shown.resource.kind == KIND {

@@ -1,4 +1,4 @@
-//! What a resource agent finds in its environment (OCF RA API 1.1, and what Pacemaker adds to it).
+//! Builds the environment of a resource agent (OCF RA API 1.1, with Pacemaker's additions).
 
 use std::path::{Path, PathBuf};
 
@@ -8,7 +8,7 @@ use crate::protocol::{Action, Operation, ResourceSpec};
 pub(crate) const MAX_PARAMETERS: usize = 256;
 const MAX_VALUE: usize = 64 * 1024;
 
-/// The word that a resource agent gets as its argument.
+/// Returns the command-line argument for an action.
 pub fn argument(action: Action) -> &'static str {
     match action {
         Action::Start => "start",
@@ -19,48 +19,49 @@ pub fn argument(action: Action) -> &'static str {
     }
 }
 
-/// Whether this can be the provider or the type of a kind.
+/// Returns whether `part` is valid as the provider or the type of a resource kind.
 pub(crate) fn is_file_name(part: &str) -> bool {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     !part.is_empty() && !part.starts_with('.') && part.bytes().all(fits)
 }
 
-/// Whether this can be a part of the name of a variable.
+/// Returns whether `name` is valid as part of an environment variable's name.
 pub(crate) fn is_parameter(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
-/// Whether this can be passed in a variable.
+/// Returns whether `value` can be passed in an environment variable.
 pub(crate) fn is_value(value: &str) -> bool {
     value.len() <= MAX_VALUE && !value.contains('\0')
 }
 
-/// Where a resource agent is, below `resource.d` of the OCF root.
+/// Returns the path of a resource agent under `resource.d` of the OCF root.
 ///
 /// # Errors
-/// When the kind is not `provider/type`, or a parameter cannot be passed in an environment.
+/// Fails if the kind is not `provider/type`, or if a parameter cannot be passed in the environment.
 pub fn script(root: &Path, resource: &ResourceSpec) -> Result<PathBuf, String> {
     let kind = &resource.kind;
-    let wrong = || format!("{kind:?} is not a resource agent: provider/type is expected");
-    let (provider, name) = kind.split_once('/').ok_or_else(wrong)?;
+    let invalid = || format!("{kind:?} is not a valid resource agent name: expected provider/type");
+    let (provider, name) = kind.split_once('/').ok_or_else(invalid)?;
     if !is_file_name(provider) || !is_file_name(name) {
-        return Err(wrong());
+        return Err(invalid());
     }
     if resource.parameters.len() > MAX_PARAMETERS {
-        return Err(format!("{} parameters are too many", resource.parameters.len()));
+        return Err(format!("the resource has too many parameters ({})", resource.parameters.len()));
     }
     for (name, value) in &resource.parameters {
         if !is_parameter(name) {
-            return Err(format!("{name:?} is not the name of a parameter"));
+            return Err(format!("invalid parameter name {name:?}"));
         }
         if !is_value(value) {
-            return Err(format!("the value of parameter {name} cannot be passed on"));
+            return Err(format!("the value of parameter {name} is too long or contains a null byte"));
         }
     }
     Ok(root.join("resource.d").join(provider).join(name))
 }
 
-/// The variables, beside `PATH` and the like.
+/// Returns the OCF environment variables of an operation. They do not include `PATH` and other general
+/// variables.
 pub fn variables(
     root: &Path,
     host: &HostId,
@@ -102,22 +103,23 @@ pub fn variables(
     variables
 }
 
-/// What a resource agent wanted to say: the text of its last `ocf-exit-reason:` line, and the last lines before its end, where
-/// the programs that it calls say more; bounded.
+/// Builds a one-line failure reason of bounded length from a resource agent's standard error. It contains the
+/// last `ocf-exit-reason:` line, followed by the last lines of output, which often have details from the
+/// programs that the agent ran.
 pub fn exit_reason(standard_error: &str) -> String {
     const MAX_REASON: usize = 500;
-    const LINES: usize = 5;
+    const MAX_LINES: usize = 5;
     const PREFIX: &str = "ocf-exit-reason:";
     let lines: Vec<&str> = standard_error.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
     let reason = lines.iter().rev().find_map(|line| line.strip_prefix(PREFIX));
-    let mut said: Vec<&str> = reason.into_iter().collect();
-    for line in lines.get(lines.len().saturating_sub(LINES)..).unwrap_or_default() {
+    let mut parts: Vec<&str> = reason.into_iter().collect();
+    for line in lines.get(lines.len().saturating_sub(MAX_LINES)..).unwrap_or_default() {
         let line = line.strip_prefix(PREFIX).unwrap_or(line);
-        if !said.contains(&line) {
-            said.push(line);
+        if !parts.contains(&line) {
+            parts.push(line);
         }
     }
-    said.join(" | ").chars().filter(|c| !c.is_control()).take(MAX_REASON).collect()
+    parts.join(" | ").chars().filter(|c| !c.is_control()).take(MAX_REASON).collect()
 }
 
 #[cfg(test)]
@@ -129,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_outside_the_root_is_run() {
+    fn paths_outside_the_ocf_root_are_rejected() {
         let root = Path::new("/usr/lib/ocf");
         assert_eq!(script(root, &spec("lustre/Lustre")), Ok("/usr/lib/ocf/resource.d/lustre/Lustre".into()));
         for kind in [
@@ -156,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn reasons() {
+    fn exit_reason_is_extracted_from_stderr() {
         for (text, reason) in [
             ("", ""),
             ("a\nb\n\n", "a | b"),

@@ -1,14 +1,14 @@
-//! What a resource agent's meta-data advises.
+//! Parses the metadata of a resource agent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coordinatool_base::duration;
 
-/// Longest meta-data that are read, in bytes.
+/// Maximum size of the metadata in bytes.
 pub const MAX_METADATA: usize = 1 << 20;
 
-/// Advice of a resource agent for its operations.
+/// The recommended timeouts and intervals, and the unique parameters, of a resource agent.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Metadata {
     actions: BTreeMap<String, (Option<Duration>, Option<Duration>)>,
@@ -16,13 +16,13 @@ pub struct Metadata {
 }
 
 impl Metadata {
-    /// Reads `<resource-agent>` (OCF RA API 1.0 and 1.1).
+    /// Parses a `<resource-agent>` document (OCF RA API 1.0 and 1.1).
     ///
     /// # Errors
-    /// When it is no XML, or not that.
+    /// Fails if the text is too large, is not XML, or has another root element.
     pub fn parse(text: &str) -> Result<Self, String> {
         if text.len() > MAX_METADATA {
-            return Err(format!("{} bytes of meta-data are too many", text.len()));
+            return Err(format!("the metadata is too large ({} bytes)", text.len()));
         }
         let options =
             roxmltree::ParsingOptions { allow_dtd: true, nodes_limit: 20_000, ..Default::default() };
@@ -30,13 +30,14 @@ impl Metadata {
             roxmltree::Document::parse_with_options(text, options).map_err(|error| error.to_string())?;
         let root = document.root_element();
         if !root.has_tag_name("resource-agent") {
-            return Err(format!("<{}> instead of <resource-agent>", root.tag_name().name()));
+            return Err(format!("the root element is <{}>, not <resource-agent>", root.tag_name().name()));
         }
         let mut metadata = Self::default();
         for action in root.descendants().filter(|node| node.has_tag_name("action")) {
             let Some(name) = action.attribute("name") else { continue };
             let duration = |attribute| action.attribute(attribute).and_then(duration::parse);
-            // Of several monitors (roles, depths) the first is the plain one.
+            // If there are several monitor actions, for different roles or depths, the first is the basic
+            // one.
             metadata.actions.entry(name.to_owned()).or_insert((duration("timeout"), duration("interval")));
         }
         let unique = |node: &roxmltree::Node<'_, '_>| {
@@ -48,17 +49,17 @@ impl Metadata {
         Ok(metadata)
     }
 
-    /// Parameters whose values together no two resources may have.
+    /// Returns the parameters whose combined values must be unique among resources.
     pub fn unique(&self) -> &[String] {
         &self.unique
     }
 
-    /// How long an action may take.
+    /// Returns the recommended timeout of an action.
     pub fn timeout(&self, action: &str) -> Option<Duration> {
         self.actions.get(action)?.0.filter(|time| !time.is_zero())
     }
 
-    /// How often a monitor shall run.
+    /// Returns the recommended monitor interval.
     pub fn interval(&self) -> Option<Duration> {
         self.actions.get("monitor")?.1.filter(|time| !time.is_zero())
     }
@@ -69,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_of_actions() {
+    fn timeouts_and_intervals_are_parsed() {
         let text = r#"<?xml version="1.0"?>
             <!DOCTYPE resource-agent SYSTEM "ra-api-1.dtd">
             <resource-agent name="x"><parameters><parameter name="a" unique="1"/><parameter name="b" unique="0"/>
@@ -89,12 +90,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_metadata_is_refused() {
+    fn invalid_metadata_is_rejected() {
         for text in ["", "<", "<a/>", "<resource-agent>"] {
             assert!(Metadata::parse(text).is_err(), "{text}");
         }
         let bomb = r#"<!DOCTYPE b [<!ENTITY a "aaaaaaaaaa"><!ENTITY b "&a;&a;&a;&a;&a;&a;&a;&a;"><!ENTITY c "&b;&b;&b;&b;&b;&b;&b;">]><resource-agent>&c;&c;&c;</resource-agent>"#;
-        // Either refused or small: never an explosion.
+        // Entity expansion may fail or succeed, but must not exhaust memory.
         let _ = Metadata::parse(bomb);
         assert!(Metadata::parse(&"x".repeat(MAX_METADATA + 1)).is_err());
     }

@@ -1,5 +1,4 @@
-//! The OCF resource agent API, as far as it needs no process: what exit codes mean, what meta-data says, what the
-//! environment holds.
+//! The pure parts of the OCF resource agent API: exit codes, metadata and environment variables.
 
 pub mod environment;
 pub mod metadata;

@@ -1,4 +1,4 @@
-//! How an operation of a resource agent ended, and what that means.
+//! The result of a resource agent's operation, and its interpretation.
 
 use std::fmt;
 
@@ -8,51 +8,52 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// It exited with this code.
+    /// The process exited with this code.
     Exited(i32),
-    /// A signal killed it that was not ours.
+    /// The process was killed by this signal, other than for a timeout.
     Signaled(i32),
-    /// It did not end in time and was killed.
+    /// The process timed out and was killed.
     TimedOut,
-    /// It could not be run: why.
+    /// The process could not be started, for this reason.
     NotRun(String),
-    /// The agent was restarted while it ran, so nobody knows its code.
+    /// The agent was restarted while the process ran, so its exit code is unknown.
     Lost,
 }
 
-/// What must be done about a failure (OCF RA API 1.1, Pacemaker's recovery types).
+/// How to recover from a failure (OCF RA API 1.1, Pacemaker's recovery types).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Recovery {
-    /// Try again, here first.
+    /// Retry, first on the same host.
     Soft,
-    /// This host cannot do it: try another one.
+    /// The resource cannot run on this host; try another one.
     Hard,
-    /// No host can: the configuration is wrong.
+    /// The resource cannot run on any host, because its configuration is invalid.
     Fatal,
 }
 
-/// What a monitor or probe found.
+/// The result of a monitor or probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Monitored {
     /// Active (0), promoted (8), degraded (190) or both (191).
     Running {
-        /// It works, but failure is more likely than usual.
+        /// The resource works, but is more likely than usual to fail.
         degraded: bool,
-        /// It is in the promoted role.
+        /// The resource is in the promoted role.
         promoted: bool,
     },
     /// Cleanly stopped (7).
     Stopped,
-    /// Cannot be active here, because what it needs is not installed (5). As good as stopped for a proof.
+    /// The resource cannot be active here, because required software is not installed (5). As a proof, this
+    /// is equivalent to stopped.
     NotInstalled,
-    /// Neither running well nor cleanly stopped: it may be active.
+    /// The resource is neither healthy nor cleanly stopped, so it may be active.
     Failed(Recovery),
 }
 
 impl Outcome {
-    /// In words, with what the resource agent said. One that was not run has said nothing of its own.
+    /// Formats the outcome followed by the resource agent's `reason`. `NotRun` already contains its reason.
     pub fn with_reason(&self, reason: &str) -> String {
         if reason.is_empty() || matches!(self, Self::NotRun(_)) {
             self.to_string()
@@ -61,12 +62,13 @@ impl Outcome {
         }
     }
 
-    /// Whether a start or stop says that it succeeded. No proof of anything: only a probe is one.
+    /// Returns whether a start or stop reported success. This does not prove the resource's state; only a
+    /// probe does.
     pub fn succeeded(&self) -> bool {
         *self == Outcome::Exited(0)
     }
 
-    /// What this means as the result of a monitor or probe.
+    /// Interprets the outcome as the result of a monitor or probe.
     pub fn monitored(&self) -> Monitored {
         match self {
             Outcome::Exited(0) => Monitored::Running { degraded: false, promoted: false },
@@ -79,7 +81,7 @@ impl Outcome {
         }
     }
 
-    /// What this means as a failure.
+    /// Returns how to recover if this outcome is a failure.
     pub fn recovery(&self) -> Recovery {
         match self {
             Outcome::Exited(2..=5) => Recovery::Hard,
@@ -96,11 +98,11 @@ impl fmt::Display for Outcome {
             Outcome::Exited(code) => match code {
                 0 => "success",
                 1 => "failed",
-                2 => "wrong parameters on this host",
+                2 => "invalid parameters on this host",
                 3 => "action not supported",
                 4 => "insufficient privileges",
                 5 => "not installed",
-                6 => "wrong configuration",
+                6 => "invalid configuration",
                 7 => "not running",
                 8 => "running (promoted)",
                 9 => "failed (promoted)",
@@ -111,7 +113,7 @@ impl fmt::Display for Outcome {
             Outcome::Signaled(signal) => return write!(f, "killed by signal {signal}"),
             Outcome::TimedOut => "timed out",
             Outcome::NotRun(why) => return write!(f, "could not be run: {why}"),
-            Outcome::Lost => "result unknown (the agent was restarted meanwhile)",
+            Outcome::Lost => "result unknown (the agent was restarted during the operation)",
         };
         if let Outcome::Exited(code) = self { write!(f, "{name} ({code})") } else { f.write_str(name) }
     }
@@ -122,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_of_a_monitor() {
+    fn monitor_exit_codes_are_classified() {
         let running = |degraded, promoted| Monitored::Running { degraded, promoted };
         for (code, meaning) in [
             (0, running(false, false)),

@@ -1,4 +1,4 @@
-//! Frames: four bytes of length (big endian), then that many bytes of JSON.
+//! Message framing: a 4-byte big-endian length, followed by that many bytes of JSON.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -6,23 +6,23 @@ use serde::de::DeserializeOwned;
 /// The longest frame that is accepted, in bytes.
 pub const MAX_FRAME: usize = 1 << 20;
 
-/// Why a stream of frames cannot be read any further.
+/// An error after which a stream of frames cannot be read any further.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// Longer than [`MAX_FRAME`].
-    #[error("a message of {0} bytes (at most {MAX_FRAME} are accepted)")]
+    /// The frame is longer than [`MAX_FRAME`].
+    #[error("message is too long: {0} bytes, and the limit is {MAX_FRAME}")]
     TooLong(usize),
-    /// Not a message of this protocol.
-    #[error("not a message of this protocol: {0}")]
+    /// The frame does not contain a valid message.
+    #[error("invalid protocol message: {0}")]
     Malformed(String),
 }
 
-/// A message as a frame.
+/// Encodes a message as a frame.
 ///
 /// # Errors
-/// When it is longer than [`MAX_FRAME`].
+/// Fails if the message is longer than [`MAX_FRAME`].
 pub fn encode<T: Serialize>(message: &T) -> Result<Vec<u8>, FrameError> {
-    // Room for an order.
+    // Reserve enough capacity for a typical `Order`.
     let mut bytes = Vec::with_capacity(512);
     bytes.resize(4, 0);
     serde_json::to_writer(&mut bytes, message).map_err(|error| FrameError::Malformed(error.to_string()))?;
@@ -34,7 +34,7 @@ pub fn encode<T: Serialize>(message: &T) -> Result<Vec<u8>, FrameError> {
     Ok(bytes)
 }
 
-/// Puts frames together from bytes as they arrive.
+/// Reassembles frames from a byte stream.
 #[derive(Debug, Default)]
 pub struct Decoder {
     buffer: Vec<u8>,
@@ -42,7 +42,7 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    /// Takes bytes.
+    /// Appends received bytes.
     pub fn push(&mut self, bytes: &[u8]) {
         if self.start > 0 {
             self.buffer.drain(..self.start);
@@ -51,15 +51,15 @@ impl Decoder {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// Whether all that arrived was taken.
+    /// Returns whether all received bytes have been decoded.
     pub fn is_empty(&self) -> bool {
         self.start == self.buffer.len()
     }
 
-    /// The next message, if it is complete.
+    /// Returns the next message, or `None` if it is incomplete.
     ///
     /// # Errors
-    /// When the stream is broken; nothing more can be read from it then.
+    /// Fails on an oversized or malformed frame, after which the stream is unusable.
     pub fn pop<T: DeserializeOwned>(&mut self) -> Result<Option<T>, FrameError> {
         let bytes = &self.buffer[self.start..];
         let Some((head, rest)) = bytes.split_first_chunk::<4>() else { return Ok(None) };
@@ -71,7 +71,7 @@ impl Decoder {
         let message =
             serde_json::from_slice(body).map_err(|error| FrameError::Malformed(error.to_string()))?;
         self.start += 4 + length;
-        // A manager has one for each of many servers.
+        // Free the buffer, because a manager has one decoder per server.
         if self.is_empty() {
             *self = Self::default();
         }

@@ -1,19 +1,23 @@
-//! What managers and agents say to each other. Managers dial agents; each message is one frame ([`frame`]).
+//! The protocol between managers and agents. The manager opens the connection, and each message is one frame
+//! ([`frame`]).
+//!
+//! Two terms are specific to this protocol. To *seal* an agent is to register the manager's epoch with it,
+//! after which the agent rejects lower epochs. An *order* is an operation together with its unique id.
 //!
 //! ```text
 //! manager                                   agent
-//!    Hello      ───────────────────────────▶       nothing is obeyed yet
-//!               ◀───────────────────────────    Welcome (run, boot, highest seal, unfinished operations)
-//!    Seal       ───────────────────────────▶       stored and synced; lower epochs are refused from now on
+//!    Hello      ───────────────────────────▶       no operations are accepted yet
+//!               ◀───────────────────────────    Welcome (run, boot, highest registered epoch)
+//!    Seal       ───────────────────────────▶       the epoch is stored and synced
 //!               ◀───────────────────────────    Sealed (unfinished operations), or Rejected
 //!               ◀───────────────────────────    Heartbeat n, n + 1, ...
 //!    Acknowledge───────────────────────────▶
-//!    Order      ───────────────────────────▶       intent stored and synced, then executed
-//!               ◀───────────────────────────    Refused, or Finished, and Emptied when the last process is gone
-//!    Forget     ───────────────────────────▶       the result arrived: the intent may go
-//!               ◀───────────────────────────    Leaving: the machine goes down
-//!    Leave      ───────────────────────────▶       all is stopped here
-//!               ◀───────────────────────────    Left: nothing is started any more
+//!    Order      ───────────────────────────▶       the intent is stored and synced, then executed
+//!               ◀───────────────────────────    Refused, or Finished, then Emptied when all processes have exited
+//!    Forget     ───────────────────────────▶       the result has arrived, so the intent can be deleted
+//!               ◀───────────────────────────    Leaving: the machine is shutting down
+//!    Leave      ───────────────────────────▶       all resources on the host are stopped
+//!               ◀───────────────────────────    Left: the agent accepts no more starts
 //! ```
 
 pub mod frame;
@@ -23,52 +27,47 @@ use serde::{Deserialize, Serialize};
 use super::ids::{AgentRun, BootId, Epoch, HostId, ManagerId, ManagerRun, OrderId, ResourceId};
 use super::ocf::Outcome;
 
-/// The protocol's version. Either side speaks the lower of both, down to [`OLDEST_VERSION`].
+/// The protocol version. Both sides use the lower of their versions, down to [`OLDEST_VERSION`].
 pub const VERSION: u32 = 3;
-/// From this version on an agent knows [`Action::Query`] and [`Action::Change`]. An older one is never sent them.
+/// The first version with [`Action::Query`] and [`Action::Change`]. They are never sent to an older agent.
 pub const RUNS_TASKS: u32 = 3;
-/// From this version on an agent tells that its machine goes down ([`FromAgent::Leaving`]).
+/// The first version in which an agent announces a machine shutdown ([`FromAgent::Leaving`]).
 pub const SAYS_GOODBYE: u32 = 2;
-/// The oldest version that is still understood.
+/// The oldest supported version.
 pub const OLDEST_VERSION: u32 = 1;
 
-/// From the manager.
+/// A message from the manager to an agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self", tag = "type", rename_all = "snake_case")]
 pub enum ToAgent {
-    /// Who calls. The first message of a connection.
+    /// Identifies the manager. This is the first message on a connection.
     Hello(Hello),
-    /// Obey this epoch from now on.
+    /// Registers the manager's epoch.
     #[serde(skip_deserializing)]
     Seal(Seal),
-    /// The same from a manager with etcd. On the wire it is a seal with one more field, which older agents pass over.
+    /// Registers the epoch of a manager that uses etcd. On the wire this is a `seal` with one more field,
+    /// which older agents ignore.
     #[serde(rename = "seal")]
     SealWithBatch {
-        /// The seal.
         #[serde(flatten)]
         seal: Seal,
-        /// The last batch that the manager has stored. Without one the message is read as [`Self::Seal`].
+        /// The last batch that the manager has stored in etcd. Without it, the message is decoded as
+        /// [`Self::Seal`].
         batch: Option<u64>,
     },
-    /// A heartbeat arrived. Only to an agent with a lease: others make nothing of it.
+    /// Acknowledges a heartbeat, which extends the watchdog lease. It is sent only to agents with a lease.
     Acknowledge {
-        /// Its number.
+        /// The number of the heartbeat.
         number: u64,
     },
-    /// Do something.
+    /// Requests an operation.
     Order(Order),
-    /// Kill an operation with all its processes. It is reported as any other end.
-    Abandon {
-        /// Which.
-        order: OrderId,
-    },
-    /// Nothing of the manager's runs there any more, and nothing will be started: the machine may go down.
+    /// Kills all processes of an operation. Its end is reported like any other.
+    Abandon { order: OrderId },
+    /// The manager has stopped all resources on the host and will start none, so the machine may shut down.
     Leave,
-    /// These results are stored at the manager.
-    Forget {
-        /// Of these orders.
-        orders: Vec<OrderId>,
-    },
+    /// The manager has stored the results of these operations, so the agent can delete their intents.
+    Forget { orders: Vec<OrderId> },
 }
 
 impl Serialize for ToAgent {
@@ -86,178 +85,159 @@ impl<'de> Deserialize<'de> for ToAgent {
     }
 }
 
-/// The manager introduces itself.
+/// The manager's first message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     /// [`VERSION`] of the manager.
     pub version: u32,
-    /// Name of the cluster. An agent that belongs to another one refuses.
+    /// The cluster's name. An agent that belongs to another cluster rejects the connection.
     pub cluster: String,
-    /// The host that the manager believes to have dialled.
+    /// The host that the manager expects at this address.
     pub host: HostId,
-    /// Who it is.
     pub manager: ManagerId,
-    /// Which process of it.
     pub run: ManagerRun,
-    /// How often a heartbeat shall come, in milliseconds.
+    /// The heartbeat interval in milliseconds.
     pub heartbeat_ms: u64,
-    /// How old a quoted heartbeat may be for a start, in milliseconds by the agent's clock.
+    /// Maximum age of the heartbeat that a start refers to, in milliseconds by the agent's clock.
     pub fresh_ms: u64,
-    /// Self-fencing: the host resets itself when no heartbeat that it sent within this time was acknowledged, in
-    /// milliseconds. Only with a hardware watchdog.
+    /// The self-fencing lease in milliseconds. The host resets itself if none of the heartbeats that it sent
+    /// within this time was acknowledged. Requires a hardware watchdog.
     pub lease_ms: Option<u64>,
 }
 
-/// From now on, refuse what is below.
+/// Registers an epoch with an agent, which then rejects all lower epochs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seal {
     /// The manager's epoch.
     pub epoch: Epoch,
-    /// An operator confirmed that this manager replaces the one that the agent obeyed.
+    /// An operator has confirmed that this manager replaces the one that the agent is registered with.
     pub takeover: bool,
 }
 
-/// One thing to do.
+/// An operation, with the conditions under which the agent may run it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Order {
-    /// Its name; the epoch in it is compared with the seal when it is executed.
+    /// The operation's id. Its epoch is compared with the registered epoch at the time of execution.
     pub id: OrderId,
-    /// Only for this boot of the host.
+    /// The operation is valid only in this boot of the host.
     pub boot: BootId,
-    /// Only for this run of the agent.
+    /// The operation is valid only in this run of the agent.
     pub agent: AgentRun,
-    /// The last heartbeat that had arrived when the order was given.
+    /// The number of the last heartbeat that the manager had received when it sent the operation.
     pub heartbeat: u64,
-    /// What.
     pub operation: Operation,
 }
 
 /// An action on a resource.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// What to act on.
     pub resource: ResourceSpec,
-    /// What to do.
     pub action: Action,
-    /// How long it may take, in milliseconds. `None`: what the agent's meta-data advises.
+    /// The timeout in milliseconds. `None` uses the value in the resource agent's metadata.
     pub timeout_ms: Option<u64>,
 }
 
-/// A resource as an agent must know it.
+/// The part of a resource's definition that an agent needs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ResourceSpec {
-    /// Its name.
     pub id: ResourceId,
-    /// `provider/type` below `resource.d` of the OCF root.
+    /// The resource agent, as `provider/type` under `resource.d` of the OCF root.
     pub kind: String,
-    /// Parameters, in order of their names.
     pub parameters: std::collections::BTreeMap<String, String>,
 }
 
-/// What can be done with a resource.
+/// The action of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
-    /// Start it.
     Start,
-    /// Stop it.
     Stop,
-    /// Look at it, to find out whether it runs here (interval 0).
+    /// Check once whether the resource is active on this host (a monitor with interval 0).
     Probe,
-    /// Look at it again, since it should run here.
+    /// Check the health of a resource that is expected to run on this host.
     Monitor {
         /// `OCF_CHECK_LEVEL`.
         depth: u8,
-        /// The interval in milliseconds, for `OCF_RESKEY_CRM_meta_interval`. 0: what the meta-data advises.
+        /// The interval in milliseconds, for `OCF_RESKEY_CRM_meta_interval`. 0 means the interval in the
+        /// metadata.
         interval_ms: u64,
     },
-    /// Answer a [`super::jobs::task::Query`].
+    /// Run a [`super::jobs::task::Query`].
     Query,
-    /// Make a [`super::jobs::task::Change`].
+    /// Apply a [`super::jobs::task::Change`].
     Change,
 }
 
 impl Action {
-    /// Whether it changes something: then an intent is stored first, and the result is kept until the manager has it.
+    /// Returns whether the action changes state. For such an action, the agent stores an intent first, and
+    /// keeps the result until the manager acknowledges it.
     pub fn changes(self) -> bool {
         matches!(self, Self::Start | Self::Stop | Self::Change)
     }
 }
 
-/// From the agent.
+/// A message from an agent to the manager.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum FromAgent {
-    /// The answer to [`ToAgent::Hello`].
+    /// The reply to [`ToAgent::Hello`].
     Welcome(Welcome),
-    /// The answer to [`ToAgent::Seal`]: stored.
+    /// The reply to [`ToAgent::Seal`], sent once the epoch is durable.
     Sealed {
-        /// The epoch.
         epoch: Epoch,
-        /// Everything that is queued, runs, or left processes behind, whoever ordered it. What is not listed is over.
+        /// All operations from any manager that are queued, are running or have left processes behind. Any
+        /// other operation has finished.
         unfinished: Vec<Unfinished>,
-        /// What was started here in this boot and not stopped since, whoever ordered it. Older agents do not say.
+        /// Resources that any manager has started in this boot and not stopped since. Older agents omit this
+        /// field.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         started: Vec<ResourceSpec>,
     },
-    /// Hello or Seal were refused. The connection is closed next.
+    /// The agent rejects a `Hello` or `Seal`, and then closes the connection.
     Rejected(Rejected),
-    /// Alive.
+    /// A periodic sign of life.
     Heartbeat {
-        /// Counted from 1 in each run of the agent, over all its connections.
+        /// Starts at 1 in each run of the agent, and is shared by all its connections.
         number: u64,
     },
-    /// The watchdog is fed by the lease of this connection from now on. Only after a seal with a batch.
+    /// The watchdog now depends on this connection's lease. Sent only after a seal with a batch.
     Armed,
-    /// An order was not executed, and never will be.
-    Refused {
-        /// Which.
-        order: OrderId,
-        /// Why.
-        reason: Refusal,
-    },
-    /// The machine is being shut down: what runs here shall be stopped.
+    /// The agent has not run an operation and never will.
+    Refused { order: OrderId, reason: Refusal },
+    /// The machine is shutting down, so the manager should stop its resources.
     Leaving,
-    /// The answer to [`ToAgent::Leave`]: nothing is started here any more before the next run of the agent.
+    /// The reply to [`ToAgent::Leave`]. The agent accepts no more starts until it is restarted.
     Left,
-    /// An operation's own process ended.
+    /// The main process of an operation has exited.
     Finished(Finished),
-    /// The last process of an operation that had left some behind is gone.
-    Emptied {
-        /// Which.
-        order: OrderId,
-        /// Of what.
-        resource: ResourceId,
-    },
+    /// The last process that an operation left behind has exited.
+    Emptied { order: OrderId, resource: ResourceId },
 }
 
-/// The agent introduces itself.
+/// The agent's first message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Welcome {
     /// [`VERSION`] of the agent.
     pub version: u32,
-    /// Its program's version, for people.
+    /// The agent's software version, for display.
     pub program: String,
-    /// The host it runs on.
+    /// The name of the agent's host.
     pub host: HostId,
-    /// This boot of it.
     pub boot: BootId,
-    /// This run of the agent.
     pub agent: AgentRun,
-    /// The highest epoch it was sealed with, 0 if never.
+    /// The highest registered epoch, or 0 if there is none.
     pub sealed: Epoch,
-    /// The manager it obeys, if it was ever sealed.
+    /// The manager that the agent is registered with, if any.
     pub obeys: Option<ManagerId>,
-    /// The process that sealed it last.
+    /// The manager process that last registered an epoch.
     pub sealed_by: Option<ManagerRun>,
-    /// The batch that this process named: see [`ToAgent::SealWithBatch`].
+    /// The etcd batch that `sealed_by` sent with its epoch; see [`ToAgent::SealWithBatch`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub batch: Option<u64>,
-    /// The machine's UUID (`/sys/class/dmi/id/product_uuid`), where it has one.
+    /// The machine's UUID (`/sys/class/dmi/id/product_uuid`), if it has one.
     pub system_uuid: Option<String>,
-    /// How it keeps operations apart.
     pub isolation: Isolation,
-    /// The time after which the armed hardware watchdog resets the host, in milliseconds, as read back from it.
+    /// The timeout of the hardware watchdog in milliseconds, as read from the device.
     pub watchdog_ms: Option<u64>,
 }
 
@@ -267,102 +247,95 @@ pub struct Welcome {
 pub enum Isolation {
     /// A cgroup for each operation.
     Cgroup,
-    /// No cgroups: process groups, and a scan of all processes' environments. A child may escape it.
+    /// Process groups and a scan of all processes' environments, if there are no cgroups. A child process can
+    /// escape this.
     Scan,
 }
 
-/// An operation that is not over.
+/// An operation that is queued, is running or has left processes behind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unfinished {
-    /// Which.
     pub order: OrderId,
-    /// On what.
     pub resource: ResourceSpec,
-    /// What.
     pub action: Action,
-    /// How its own process ended, if it has: what is left are its children.
+    /// Set if the main process has exited and only its children remain.
     pub outcome: Option<Outcome>,
 }
 
-/// How an operation ended.
+/// The result of an operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finished {
-    /// Which.
     pub order: OrderId,
-    /// On what.
     pub resource: ResourceId,
-    /// What.
     pub action: Action,
-    /// How its process ended.
     pub outcome: Outcome,
-    /// Whether processes of it are still there: then it is unfinished until `Emptied`. A successful start leaves the
-    /// resource's own processes behind, which do not count.
+    /// The operation still has processes, and stays unfinished until `Emptied`. The resource's own processes
+    /// after a successful start do not count.
     pub unfinished: bool,
-    /// What follows the last `ocf-exit-reason:` on standard error, and its last lines; bounded. Of a query that has
-    /// succeeded: its answer.
+    /// The last `ocf-exit-reason:` text and the last lines of standard error, truncated. For a successful
+    /// query, this is the result.
     pub reason: String,
-    /// How long it took, in milliseconds.
     pub took_ms: u64,
-    /// For a monitor: the interval that the meta-data advises, in milliseconds.
+    /// For a monitor, the interval that the metadata recommends, in milliseconds.
     pub advised_interval_ms: Option<u64>,
-    /// For a monitor or probe: an order has started it in this boot, or may have, and no stop of it has succeeded since. That
-    /// it does not run is then a failure, and no proof.
+    /// For a monitor or probe: the resource was or may have been started in this boot, and no stop has
+    /// succeeded since. "Not running" then means a failure, and is not proof that the resource is inactive.
     #[serde(default)]
     pub unstopped: bool,
-    /// For a probe: the parameters that the meta-data marks unique.
+    /// For a probe, the parameters that the metadata marks as unique.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unique: Vec<String>,
 }
 
-/// Why an order is not executed.
+/// The reason why an agent refuses an operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Refusal {
-    /// The agent is sealed with a higher epoch.
+    /// This higher epoch is registered with the agent.
     Sealed(Epoch),
-    /// The connection has not sealed the agent.
+    /// No epoch was registered on this connection.
     NotSealed,
-    /// The quoted heartbeat is too old (a start only): its age in milliseconds.
+    /// The heartbeat that a start refers to is too old. The value is its age in milliseconds.
     StaleHeartbeat(u64),
-    /// Meant for another boot or another run.
+    /// The operation is for another boot of the host or another run of the agent.
     OtherRun,
     /// Another operation on the resource is unfinished.
     Busy(OrderId),
-    /// The kind or a parameter is not acceptable, or there are too many operations: why.
+    /// The kind or a parameter is invalid, or there are too many operations.
     Unacceptable(String),
-    /// The intent could not be stored: why.
+    /// The intent could not be stored.
     NotStored(String),
 }
 
-/// Why a manager is not obeyed.
+/// The reason why an agent rejects a manager.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Rejected {
-    /// No common version.
+    /// There is no common protocol version.
     Version {
-        /// The agent's.
+        /// The agent's version.
         agent: u32,
     },
     /// The agent belongs to another cluster.
     Cluster {
-        /// That one.
+        /// The agent's cluster.
         cluster: String,
     },
     /// The agent runs on another host.
     Host {
-        /// That one.
+        /// The agent's host.
         host: HostId,
     },
-    /// The agent obeys another manager, and no takeover was confirmed.
+    /// The agent is registered with another manager, and no takeover was confirmed.
     Manager {
-        /// That one.
+        /// The manager that the agent is registered with.
         obeys: ManagerId,
     },
-    /// The agent is sealed with a higher epoch, or with this one by another process.
+    /// A higher epoch is registered, or another process has registered the same epoch.
     Epoch {
-        /// That epoch.
+        /// The registered epoch.
         sealed: Epoch,
     },
-    /// The seal could not be stored: why.
+    /// The epoch could not be stored.
     NotStored(String),
 }

@@ -1,4 +1,4 @@
-//! What each record does to the state.
+//! Applies records to the state.
 
 use super::record::{
     ATTEMPTS, COMMANDS, CandidateHost, CommandRecord, EVENTS, FAILURES, FenceAttempt, GroupFlags, HostFlags,
@@ -8,7 +8,7 @@ use crate::command::Progress;
 use crate::ocf::Recovery;
 
 impl State {
-    /// Adds a record.
+    /// Applies one record.
     pub fn apply(&mut self, record: &Record) {
         match record {
             Record::Reign { manager, epoch } => {
@@ -65,7 +65,7 @@ impl State {
                 if let Some(attempt) = attempts.iter_mut().find(|attempt| attempt.id == *id) {
                     attempt.result = Some((*success, result.clone()));
                 }
-                // To let a host in counts for nothing once it is over.
+                // A finished unfence attempt has no further effect, so drop it.
                 attempts.retain(|attempt| attempt.action != "unfence" || attempt.result.is_none());
                 let over = |attempt: &FenceAttempt| attempt.result.is_some() && attempt.action != "confirm";
                 if attempts.len() > ATTEMPTS
@@ -77,7 +77,7 @@ impl State {
                     self.fences.remove(host);
                 }
             }
-            // An attempt whose end is unknown must be waited out whatever the operator says.
+            // Keep attempts without a result: the manager must wait for their deadline even after a reset.
             Record::Reset { host } => {
                 self.distrusted.remove(host);
                 self.distrusted_devices.remove(host);
@@ -93,7 +93,7 @@ impl State {
                 let failures = self.failures.entry(resource.clone()).or_default();
                 failures.push(failure.clone());
                 if failures.len() > FAILURES {
-                    // Those that no time heals are kept.
+                    // Drop a soft failure first, because hard and fatal failures do not expire.
                     let soft = failures.iter().position(|failure| failure.recovery == Recovery::Soft);
                     failures.remove(soft.unwrap_or(0));
                 }
@@ -197,7 +197,8 @@ impl State {
         }
     }
 
-    /// Records may be missing: what would stand in for a look at a host holds no more.
+    /// Discards the stored facts that substitute for checking a host. They are unreliable when records may be
+    /// missing.
     fn forget_hosts(&mut self) {
         self.watchdogs.clear();
         self.joined.clear();

@@ -1,4 +1,4 @@
-//! Records of jobs, and of what they have done to file systems.
+//! Records of jobs and of their effects on file systems.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,79 +8,48 @@ use crate::jobs::job::{Job, Jobs, STEPS};
 use crate::jobs::order::ParameterChange;
 use crate::jobs::status::{Control, Step};
 
-/// How many changes of one parameter are kept.
+/// The number of changes that are kept per parameter.
 pub const PARAMETER_CHANGES: usize = 20;
 
-/// One change of the durable state.
+/// A change to the job-related part of the durable state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "change", rename_all = "snake_case")]
 pub enum JobRecord {
-    /// A command has these jobs.
-    Planned {
-        /// Which.
-        command: CommandId,
-        /// They.
-        jobs: Vec<Job>,
-    },
-    /// A step is about to be ordered, or has ended.
+    /// The jobs of a new command.
+    Planned { command: CommandId, jobs: Vec<Job> },
+    /// A step is about to be sent to an agent, or has ended.
     Step {
-        /// Of which command.
         command: CommandId,
-        /// Of which of its jobs.
+        /// The index of the job within the command.
         job: usize,
-        /// It.
         step: Step,
     },
     /// A job has ended.
     Ended {
-        /// Of which command.
         command: CommandId,
-        /// Which.
+        /// The index of the job within the command.
         job: usize,
-        /// Why, if it has failed.
+        /// The reason, if the job has failed.
         failure: Option<String>,
     },
     /// A command is paused, resumed or cancelled.
-    Control {
-        /// Which.
-        command: CommandId,
-        /// From now on.
-        control: Control,
-    },
-    /// What has failed of a command is tried again.
-    Retry {
-        /// Which.
-        command: CommandId,
-    },
-    /// A target that was formatted is started and failed over from now on.
+    Control { command: CommandId, control: Control },
+    /// The failed jobs of a command are retried.
+    Retry { command: CommandId },
+    /// A newly formatted target is now managed: it is started and fails over.
     InService {
-        /// Which.
         target: String,
-        /// On this device.
+        /// The serial of the target's device.
         serial: String,
     },
-    /// A target was taken out of its file system.
-    Retired {
-        /// Which.
-        target: String,
-    },
-    /// A target is in the configuration no more: another may get its name.
-    Forgotten {
-        /// Which.
-        target: String,
-    },
-    /// A group was stopped with the site, and starts with it.
-    StoppedWithSite {
-        /// Which.
-        group: GroupId,
-    },
+    /// A target was removed from its file system.
+    Retired { target: String },
+    /// A target was removed from the configuration, so its name can be reused.
+    Forgotten { target: String },
+    /// A site shutdown stopped this group, and the next site start starts it.
+    StoppedWithSite { group: GroupId },
     /// A parameter was changed.
-    Parameter {
-        /// Of which file system.
-        file_system: String,
-        /// How, and by whom.
-        parameter: ParameterChange,
-    },
+    Parameter { file_system: String, parameter: ParameterChange },
 }
 
 impl State {

@@ -1,52 +1,53 @@
-//! Which batches of records a state is the sum of. Numbers alone do not tell: etcd that went back gives them out again.
+//! Tracks which batches of records a state contains. Batch numbers alone are not enough, because an etcd that
+//! has lost records assigns the same numbers again.
 
 use serde::{Deserialize, Serialize};
 
 use crate::ids::ManagerRun;
 
-/// How many leaders are remembered.
-const KEPT: usize = 128;
+const MAX_LEADERS: usize = 128;
 
-/// A batch of records in etcd.
+/// Identifies a batch of records in etcd.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Position {
-    /// Its number, from 1.
+    /// The 1-based batch number.
     pub batch: u64,
-    /// Who wrote it.
+    /// The manager process that wrote the batch.
     pub run: ManagerRun,
 }
 
-/// The last batch of each leader, by their numbers.
+/// The last batch of each recent leader, sorted by batch number.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Lineage(Vec<Position>);
 
 impl Lineage {
-    /// Adds a batch, and with it all that its leader wrote before.
+    /// Adds a batch, which implies all earlier batches of the same leader.
     pub fn add(&mut self, position: Position) {
         if !self.contains(position) {
             self.0.retain(|last| last.run != position.run);
             self.0.insert(self.0.partition_point(|last| last.batch <= position.batch), position);
-            self.0.drain(..self.0.len().saturating_sub(KEPT));
+            self.0.drain(..self.0.len().saturating_sub(MAX_LEADERS));
         }
     }
 
-    /// Adds all of another.
+    /// Adds all batches of another lineage.
     pub fn join(&mut self, other: &Self) {
         other.0.iter().for_each(|position| self.add(*position));
     }
 
-    /// Whether it has this batch, or one that is too old to be remembered.
+    /// Returns whether the lineage includes this batch. A batch that is older than all retained entries is
+    /// assumed to be included.
     pub fn contains(&self, position: Position) -> bool {
-        let forgotten = self.0.len() == KEPT && self.0.iter().all(|last| position.batch < last.batch);
+        let forgotten = self.0.len() == MAX_LEADERS && self.0.iter().all(|last| position.batch < last.batch);
         forgotten || self.0.iter().any(|last| last.run == position.run && last.batch >= position.batch)
     }
 
-    /// The newest batch.
+    /// Returns the newest batch.
     pub fn last(&self) -> Option<Position> {
         self.0.last().copied()
     }
 
-    /// Its number, 0 if there is none.
+    /// Returns the number of the newest batch, or 0 if there is none.
     pub fn highest(&self) -> u64 {
         self.last().map_or(0, |last| last.batch)
     }
@@ -61,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_was_given_out_again_is_another_batch() {
+    fn reused_batch_number_is_a_different_batch() {
         let mut lineage = Lineage::default();
         [at(3, 1), at(5, 1), at(9, 2)].into_iter().for_each(|position| lineage.add(position));
         for (position, contained) in
@@ -72,7 +73,7 @@ mod tests {
         (10..200).for_each(|batch| lineage.add(at(batch, batch)));
         assert_eq!(
             (lineage.0.len(), lineage.contains(at(4, 1)), lineage.contains(at(150, 1))),
-            (KEPT, true, false)
+            (MAX_LEADERS, true, false)
         );
     }
 }

@@ -1,4 +1,4 @@
-//! The file of the state: a header, the sum of all records at some time, and the records since.
+//! The format of the state file: a header, a snapshot of the state, and the records since the snapshot.
 
 use std::borrow::Cow;
 
@@ -7,50 +7,46 @@ use serde::{Deserialize, Serialize};
 use super::{Record, State};
 use crate::records;
 
-/// The format that is written.
+/// The format version that this program writes.
 pub const FORMAT: u32 = 1;
 
-/// A line of the file. Without a tag inside: serde could not read the numbered commands of a state back then.
+/// One line of the file. The enum is externally tagged, because serde cannot deserialize the state's integer
+/// map keys inside an internally tagged enum.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Line<'a> {
-    /// The first.
+    /// The first line.
     Header {
-        /// [`FORMAT`].
+        /// See [`FORMAT`].
         format: u32,
     },
-    /// The sum of what was before.
-    State {
-        /// That sum.
-        state: Box<Cow<'a, State>>,
-    },
-    /// A change since.
-    Record {
-        /// That change.
-        change: Cow<'a, Record>,
-    },
+    /// A snapshot of all earlier records.
+    State { state: Box<Cow<'a, State>> },
+    /// A change after the snapshot.
+    Record { change: Cow<'a, Record> },
 }
 
-/// What a file holds.
+/// The result of reading a state file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recovered {
-    /// What could be read.
+    /// The state built from all readable lines.
     pub state: State,
-    /// What is missing of it, if more is than a torn last line, which was never promised.
+    /// A description of the lost data. A torn last line is not damage, because it was never acknowledged as
+    /// durable.
     pub damage: Option<String>,
 }
 
-/// A whole file for a state.
+/// Encodes a new file with a header and a snapshot.
 ///
 /// # Errors
-/// When it cannot be written as JSON, which no state of ours is.
+/// Fails if the state cannot be serialized as JSON, which does not happen with a valid [`State`].
 pub fn file(state: &State) -> Result<Vec<u8>, serde_json::Error> {
     let mut bytes = records::line(&Line::Header { format: FORMAT })?;
     records::append(&mut bytes, &Line::State { state: Box::new(Cow::Borrowed(state)) })?;
     Ok(bytes)
 }
 
-/// Lines for records.
+/// Encodes records to append to the file.
 ///
 /// # Errors
 /// See [`file()`].
@@ -62,10 +58,10 @@ pub fn lines(changes: &[Record]) -> Result<Vec<u8>, serde_json::Error> {
     Ok(bytes)
 }
 
-/// Reads a file.
+/// Rebuilds the state from a file's content.
 ///
 /// # Errors
-/// When a newer version of this program wrote it.
+/// Fails if the file has a newer format version.
 pub fn recover(bytes: &[u8]) -> Result<Recovered, String> {
     let read = records::read::<Line>(bytes);
     let mut damage = read.damaged;
@@ -74,18 +70,21 @@ pub fn recover(bytes: &[u8]) -> Result<Recovered, String> {
     for line in read.records {
         match line {
             Line::Header { format } if format > FORMAT => {
-                return Err(format!("it has format {format}; this version knows {FORMAT}"));
+                return Err(format!(
+                    "the state file has format {format}, but this version supports only formats up to \
+                     {FORMAT}"
+                ));
             }
             Line::Header { .. } => {}
-            Line::State { state: sum } => {
-                state = sum.into_owned();
+            Line::State { state: snapshot } => {
+                state = snapshot.into_owned();
                 whole = true;
             }
             Line::Record { change } => state.apply(&change),
         }
     }
     if !whole {
-        damage.push("the sum of older records is missing".to_owned());
+        damage.push("the snapshot of the earlier records is missing".to_owned());
     }
     let damage = (!damage.is_empty()).then(|| damage.join("; "));
     Ok(Recovered { state, damage })
@@ -123,22 +122,22 @@ mod tests {
     }
 
     #[test]
-    fn a_state_comes_back() {
+    fn state_round_trips() {
         let (state, bytes) = whole();
         assert_eq!(recover(&bytes), Ok(Recovered { state: state.clone(), damage: None }));
-        // As the next run writes it.
+        // The next run rewrites the file as a single snapshot.
         let again = file(&state).unwrap();
         assert_eq!(recover(&again), Ok(Recovered { state, damage: None }));
     }
 
     #[test]
-    fn a_cut_after_the_sum_is_no_damage() {
+    fn truncation_after_the_snapshot_is_not_damage() {
         let (_, bytes) = whole();
-        let sum: usize = bytes.split_inclusive(|byte| *byte == b'\n').take(2).map(<[u8]>::len).sum();
+        let snapshot: usize = bytes.split_inclusive(|byte| *byte == b'\n').take(2).map(<[u8]>::len).sum();
         for cut in 0..bytes.len() {
             let found = recover(&bytes[..cut]).unwrap();
-            assert_eq!(found.damage.is_some(), cut < sum, "cut at {cut}");
-            assert!(found.state.epoch == Epoch(3) || cut < sum);
+            assert_eq!(found.damage.is_some(), cut < snapshot, "cut at {cut}");
+            assert!(found.state.epoch == Epoch(3) || cut < snapshot);
         }
     }
 

@@ -1,4 +1,4 @@
-//! What must survive a restart of the manager: records, and the state that they add up to.
+//! The manager's durable state: records, and the state that results from applying them.
 
 mod apply;
 mod jobs;

@@ -1,5 +1,5 @@
-//! Records and their sum. The engine changes its durable state only by applying records, so what is read back at a start is
-//! what was there.
+//! Records, and the state that results from them. The engine changes its durable state only by applying
+//! records, so replaying them at startup reproduces that state.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -17,13 +17,13 @@ use crate::jobs::order::ParameterChange;
 use crate::protocol::ResourceSpec;
 use crate::status::Failure;
 
-/// How many events are kept.
+/// The number of events that are kept.
 pub const EVENTS: usize = 10_000;
-/// How many failures of a resource are kept.
+/// The number of failures that are kept per resource.
 pub const FAILURES: usize = 100;
-/// How many attempts to change a host's power are kept.
+/// The number of power change attempts that are kept per host.
 pub const ATTEMPTS: usize = 50;
-/// How many ended commands are kept.
+/// The number of commands above which the oldest finished ones are dropped.
 pub const COMMANDS: usize = 200;
 
 /// For each candidate host of a storage name, the hosts that may see the same device under that name.
@@ -33,230 +33,172 @@ pub type StorageScopes = BTreeMap<HostId, BTreeSet<HostId>>;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "record", rename_all = "snake_case")]
 pub enum Record {
-    /// Who this manager is (once), and the epoch that it leads with from now on.
-    Reign {
-        /// Who.
-        manager: ManagerId,
-        /// The epoch.
-        epoch: Epoch,
-    },
+    /// Sets the manager's identity, which never changes, and the epoch of its new leadership.
+    Reign { manager: ManagerId, epoch: Epoch },
     /// A resource may be active on a host from now on.
     Candidate {
-        /// What it is.
         identity: Identity,
-        /// As it is defined there.
+        /// The resource's definition for that host.
         spec: Arc<ResourceSpec>,
-        /// Where.
         host: HostId,
-        /// How that host is reached, for when it is no longer in the configuration.
+        /// The agent's address, which is needed if the host is later removed from the configuration.
         address: String,
         /// See `address`.
         port: u16,
     },
-    /// A resource was proven stopped on a host that is in no configuration any more.
-    NoCandidate {
-        /// What.
-        identity: Identity,
-        /// Where.
-        host: HostId,
-    },
+    /// A resource was proven stopped on a host for which it is no longer configured.
+    NoCandidate { identity: Identity, host: HostId },
     /// A storage name means different devices on different hosts.
     StorageScopes {
-        /// The name.
         storage: StorageName,
-        /// All its scopes from now on. Empty: the name means one device everywhere.
+        /// The new scopes. If empty, the name means the same device on all hosts.
         scopes: StorageScopes,
     },
-    /// The NIDs at which clients look for a target.
+    /// Sets the NIDs at which clients try to reach a target.
     ServiceNodes {
         /// The target, such as `scratch-OST0003`.
         target: String,
-        /// Its NIDs. Empty: they are not known.
+        /// Empty if the NIDs are unknown.
         nids: Vec<String>,
     },
     /// A host's power is about to be changed.
     FenceIntent {
-        /// The attempt.
         id: FenceId,
-        /// Which host.
         host: HostId,
-        /// `off` or `on`; `confirm`: no device is asked, an operator answers for it being off.
+        /// `off`, `on`, `unfence`, or `confirm`. With `confirm`, no device is called and an operator vouches
+        /// that the host is off.
         action: String,
-        /// No device is called before [`Record::FenceCall`] says so; without one there is nothing to wait for.
+        /// The initial deadline. Each device call is preceded by a [`Record::FenceCall`] that extends it, so
+        /// without one, a new leader need not wait.
         until: i64,
-        /// It counts against the limit on automatic fencing.
+        /// The attempt counts toward the limit on automatic fencing.
         automatic: bool,
-        /// Who or what wanted it, and why.
+        /// The initiator and the reason.
         reason: String,
-        /// When.
         at: i64,
     },
-    /// A device is about to be called for it.
+    /// A fence device is about to be called for an attempt.
     FenceCall {
-        /// The attempt.
         id: FenceId,
-        /// Which host.
         host: HostId,
-        /// The call does not live longer than this (wall clock, nanoseconds): a successor waits until then.
+        /// The call ends by this time at the latest (wall clock, nanoseconds). A new leader waits until then.
         until: i64,
     },
-    /// How that went.
+    /// The result of an attempt to change a host's power.
     FenceResult {
-        /// The attempt.
         id: FenceId,
-        /// Which host.
         host: HostId,
-        /// It was seen to be off (or on, if that was wanted).
+        /// The host was verified to be in the requested power state.
         success: bool,
-        /// In words.
+        /// A description of the result.
         result: String,
-        /// When.
         at: i64,
     },
     /// A host may be fenced automatically again.
-    Reset {
-        /// Which.
-        host: HostId,
-    },
+    Reset { host: HostId },
     /// A resource failed.
-    Failed {
-        /// Which.
-        resource: ResourceId,
-        /// How.
-        failure: Failure,
-    },
-    /// Failures of a resource no longer count.
-    Cleared {
-        /// Which.
-        resource: ResourceId,
-    },
+    Failed { resource: ResourceId, failure: Failure },
+    /// The failures of a resource were cleared.
+    Cleared { resource: ResourceId },
     /// An operator's decision about a group.
     GroupFlags {
-        /// Which.
         group: GroupId,
-        /// All its flags from now on.
+        /// Replaces all earlier flags.
         flags: GroupFlags,
     },
     /// An operator's decision about a host.
     HostFlags {
-        /// Which.
         host: HostId,
-        /// All its flags from now on.
+        /// Replaces all earlier flags.
         flags: HostFlags,
     },
-    /// An operator stopped a resource, or lets it start again.
-    ResourceStopped {
-        /// Which.
-        resource: ResourceId,
-        /// Whether it stays stopped.
-        stopped: bool,
-    },
-    /// Maintenance of the cluster until then (wall clock), `None` when over.
+    /// An operator stopped a resource, or allowed it to start again.
+    ResourceStopped { resource: ResourceId, stopped: bool },
+    /// Starts or ends cluster-wide maintenance.
     Maintenance {
-        /// The end of it.
+        /// The wall-clock time at which maintenance ends. `None` ends it now.
         until: Option<i64>,
     },
     /// A host was seen alive by this manager.
-    HostSeen {
-        /// Which.
-        host: HostId,
-    },
-    /// A host that an operator had confirmed to be off was heard again.
-    Alive {
-        /// Which.
-        host: HostId,
-    },
-    /// What the fence devices of a host say is not believed any more, until it is reset.
+    HostSeen { host: HostId },
+    /// A host that an operator had confirmed as off has responded again.
+    Alive { host: HostId },
+    /// The reports of a host's fence devices are not trusted until the host is reset.
     Distrusted {
-        /// Which.
         host: HostId,
-        /// Only this one of them, by its name: `None` for all.
+        /// The name of the distrusted device, or `None` for all devices of the host.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         device: Option<String>,
-        /// Why.
         why: String,
     },
-    /// A command was given, or goes on.
+    /// A command was given, or its progress has changed.
     Command {
-        /// Its number.
         id: CommandId,
-        /// What, in words.
+        /// A description of the command.
         what: String,
-        /// Who.
+        /// The operator who gave the command.
         by: String,
-        /// Why.
+        /// The reason that the operator gave.
         reason: Option<String>,
-        /// When.
         at: i64,
-        /// How far it is.
         progress: Progress,
     },
-    /// Something happened that people may want to read.
+    /// An entry for the event history.
     Event(Event),
-    /// The list of events begins anew. They are kept, but not shown.
-    EventsCleared {
-        /// When.
-        at: i64,
-    },
-    /// What the manager's wall clock shows.
+    /// Events up to `at` are hidden from the event list, but are kept.
+    EventsCleared { at: i64 },
+    /// A reading of the manager's wall clock.
     Clock {
-        /// Nanoseconds.
+        /// Nanoseconds since the Unix epoch.
         at: i64,
-        /// So many of them did not pass while a manager ran: it was set, or is another machine's. Deadlines move with it.
+        /// Nanoseconds by which the clock advanced without a manager running, or because it was set or
+        /// belongs to another machine. All deadlines move by this amount.
         shift: i64,
     },
-    /// A batch of etcd ends here.
+    /// Marks the end of a batch of records in etcd.
     Batch {
-        /// Which.
         position: Position,
-        /// It is not in etcd: the manager goes on with its copy alone.
+        /// The batch is not in etcd, because the manager is running from its local copy only.
         detached: bool,
     },
-    /// The configuration that a successor uses.
+    /// The configuration for the next leader.
     Configuration {
         /// See [`crate::config::Config::source`].
         text: Option<Arc<str>>,
     },
-    /// What a successor waits for to end a command.
-    Goal {
-        /// The command.
-        id: CommandId,
-        /// What.
-        goal: Goal,
-    },
-    /// A successor may expect a host to answer.
+    /// The goal of a running command, so that the next leader can complete it.
+    Goal { id: CommandId, goal: Goal },
+    /// Whether the next leader can expect a host to respond.
     Joined {
-        /// Which.
         host: HostId,
-        /// In this boot. `None`: it may not.
+        /// The host's current boot, or `None` if the host is not expected to respond.
         boot: Option<BootId>,
     },
-    /// A host resets itself when no leader acknowledges its heartbeats.
+    /// Whether a host resets itself when no leader acknowledges its heartbeats.
     Watchdog {
-        /// Which.
         host: HostId,
-        /// After which times. `None`: it may not.
+        /// The watchdog's timing, or `None` if a reset cannot be relied on.
         armed: Option<Watchdog>,
     },
-    /// etcd has lost records: nothing is done until [`Record::Resumed`].
+    /// etcd has lost records. The manager does not act until [`Record::Resumed`].
     WentBack {
-        /// How that is known.
+        /// The evidence for the loss.
         why: String,
-        /// The batch that an agent has told of.
+        /// The lost batch, if an agent has reported it.
         missing: Option<Position>,
     },
-    /// An operator lets the manager go on with what it has.
+    /// An operator allows the manager to continue with the remaining state.
     Resumed,
-    /// Something of jobs.
+    /// A change to jobs or their results.
     Job(JobRecord),
 }
 
-/// The times of an armed watchdog.
+/// The timing of an armed watchdog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Watchdog {
-    /// How long it is fed after a heartbeat that was acknowledged.
+    /// How long the agent keeps feeding the watchdog after an acknowledged heartbeat.
     pub lease: Duration,
-    /// How long the hardware waits then.
+    /// The time from the last feed until the hardware resets the host.
     pub timeout: Duration,
 }
 
@@ -264,13 +206,13 @@ pub struct Watchdog {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GroupFlags {
-    /// It is left alone.
+    /// The manager does not act on the group.
     pub unmanaged: bool,
-    /// It stays stopped.
+    /// The group is kept stopped.
     pub stopped: bool,
-    /// Where an operator wants it, until it is there or fails over.
+    /// The destination of an operator's move. It is cleared when the group arrives or fails over.
     pub wanted_on: Option<HostId>,
-    /// Left alone until then (wall clock).
+    /// The manager does not act on the group until this wall-clock time.
     pub maintenance_until: Option<i64>,
 }
 
@@ -278,153 +220,151 @@ pub struct GroupFlags {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HostFlags {
-    /// It may not run groups.
+    /// The host may not run groups.
     pub deactivated: bool,
-    /// Nor clones, and its groups are stopped even if they have nowhere else to run.
+    /// The host may not run clones either, and its groups are stopped even if they have no other host.
     pub left: bool,
-    /// Its groups are left alone until then (wall clock).
+    /// The manager does not act on the host's groups until this wall-clock time.
     pub maintenance_until: Option<i64>,
 }
 
-/// Something that happened.
+/// An entry in the event history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// When.
+    /// Wall-clock time in nanoseconds.
     pub at: i64,
-    /// What kind, one word: `fence`, `start`, `failed`, `manage`, ...
+    /// The event type, such as `fence`, `start`, `failed` or `manage`.
     pub event: String,
     /// The host, group, resource, or `cluster`.
     pub object: String,
-    /// Where, if it happened on a host that is not the object.
+    /// The host on which the event happened, unless that host is `object`.
     pub host: Option<HostId>,
-    /// Who: an operator, or `manager`.
+    /// The initiator: an operator, or `manager`.
     pub by: String,
-    /// What and why, in words.
+    /// Details and the reason.
     pub comment: Option<String>,
 }
 
-/// A fence attempt whose end is not recorded, or that still counts.
+/// A fence attempt that has no recorded result yet, or has not been cleared by a reset.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FenceAttempt {
-    /// The attempt.
     pub id: FenceId,
-    /// `off` or `on`.
+    /// See [`Record::FenceIntent`].
     pub action: String,
     /// See [`Record::FenceIntent`].
     pub until: i64,
     /// See [`Record::FenceIntent`].
     pub automatic: bool,
-    /// When it began.
+    /// When the attempt started.
     pub at: i64,
-    /// How it ended: success, and words.
+    /// Whether the attempt succeeded, and a description. `None` while the result is unknown.
     pub result: Option<(bool, String)>,
-    /// Added to `at` where its age is counted: see [`Record::Clock`].
+    /// Added to `at` when the attempt's age is computed; see [`Record::Clock`].
     #[serde(default)]
     pub shift: i64,
 }
 
-/// Where a resource may be active.
+/// A host on which a resource may be active.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CandidateHost {
-    /// As it was defined there.
+    /// The resource's definition for that host.
     pub spec: Arc<ResourceSpec>,
-    /// How the host is reached.
+    /// The address of the host's agent.
     pub address: String,
     /// See `address`.
     pub port: u16,
 }
 
-/// The sum of all records.
+/// The durable state: the result of applying all records.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct State {
-    /// Who this manager is. `None`: it has never reigned, or its state is lost.
+    /// The manager's identity. `None` if it has never been the leader, or if its state was lost.
     pub manager: Option<ManagerId>,
     /// The last epoch.
     pub epoch: Epoch,
-    /// Where each resource may be active.
+    /// The hosts on which each resource may be active.
     pub candidates: BTreeMap<Identity, BTreeMap<HostId, CandidateHost>>,
     /// Scopes of the storage names that mean different devices on different hosts.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub storage_scopes: BTreeMap<StorageName, StorageScopes>,
-    /// The NIDs at which clients look for each target.
+    /// The NIDs at which clients try to reach each target.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub service_nodes: BTreeMap<String, Vec<String>>,
-    /// Attempts to fence each host that count, oldest first.
+    /// The retained fence attempts of each host, oldest first.
     pub fences: BTreeMap<HostId, Vec<FenceAttempt>>,
-    /// Hosts whose fence devices are not believed, and why.
+    /// Hosts whose fence devices are not trusted, with the reasons.
     pub distrusted: BTreeMap<HostId, String>,
-    /// Single devices of hosts that are not believed, and why.
+    /// Individual fence devices that are not trusted, by host and device name, with the reasons.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub distrusted_devices: BTreeMap<HostId, BTreeMap<String, String>>,
-    /// The highest number of a fence attempt.
+    /// The highest fence attempt id used so far.
     pub last_fence: FenceId,
     /// Failures that were not cleared, oldest first.
     pub failures: BTreeMap<ResourceId, Vec<Failure>>,
-    /// Decisions about groups.
+    /// Operators' decisions about groups.
     pub groups: BTreeMap<GroupId, GroupFlags>,
-    /// Decisions about hosts.
+    /// Operators' decisions about hosts.
     pub hosts: BTreeMap<HostId, HostFlags>,
     /// Resources that an operator stopped.
     pub stopped: BTreeSet<ResourceId>,
-    /// Maintenance of the cluster.
+    /// The end of cluster-wide maintenance.
     pub maintenance_until: Option<i64>,
     /// Hosts that were seen alive by this manager, in any of its runs.
     pub seen: BTreeSet<HostId>,
     /// Commands, oldest first.
     pub commands: BTreeMap<CommandId, CommandRecord>,
-    /// The highest number of a command.
+    /// The highest command id used so far.
     pub last_command: CommandId,
     /// Events, oldest first.
     pub events: VecDeque<Event>,
-    /// Events up to then are not shown.
+    /// Events up to this time are hidden.
     pub events_cleared: i64,
-    /// The last time that was recorded. `None`: the version that wrote this did not keep it.
+    /// The last recorded wall-clock time. `None` if the state was written by a version without this field.
     pub clock: Option<i64>,
-    /// Its batches in etcd.
+    /// The etcd batches that this state contains.
     pub lineage: Lineage,
-    /// It has left etcd.
+    /// The manager is running without etcd, from its local copy.
     pub detached: bool,
-    /// How it is known that etcd has lost records, until an operator has looked.
+    /// The evidence that etcd has lost records. It is cleared when an operator resumes the manager.
     pub went_back: Option<String>,
     /// Batches that are known to be lost.
     pub missing: Lineage,
-    /// The configuration in force, with etcd.
+    /// With etcd, the active configuration.
     pub configuration: Option<Arc<str>>,
-    /// Goals of commands that go on, with etcd.
+    /// With etcd, the goals of running commands.
     pub goals: BTreeMap<CommandId, Goal>,
-    /// Hosts that were running last, and their boots, with etcd.
+    /// With etcd, the hosts that were last known to be running, and their boots.
     pub joined: BTreeMap<HostId, BootId>,
-    /// Armed watchdogs, with etcd.
+    /// With etcd, the armed watchdogs.
     pub watchdogs: BTreeMap<HostId, Watchdog>,
-    /// The jobs of commands that have some.
+    /// The jobs of each command that has any.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub jobs: BTreeMap<CommandId, Jobs>,
-    /// Targets that jobs have made, with the serials of their devices.
+    /// Targets that jobs have created, with the serials of their devices.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub in_service: BTreeMap<String, String>,
-    /// Targets that were taken out of their file systems.
+    /// Targets that were removed from their file systems.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub retired: BTreeSet<String>,
-    /// Groups that `site shutdown` has stopped.
+    /// Groups that `ctool site shutdown` has stopped.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub stopped_with_site: BTreeSet<GroupId>,
-    /// The last changes of the parameters of each file system, oldest first.
+    /// The recent parameter changes of each file system, oldest first.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub parameters: BTreeMap<String, Vec<ParameterChange>>,
 }
 
-/// A command as it is kept.
+/// The stored form of a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommandRecord {
-    /// What, in words.
+    /// A description of the command.
     pub what: String,
-    /// Who.
+    /// The operator who gave the command.
     pub by: String,
-    /// Why.
+    /// The reason that the operator gave.
     pub reason: Option<String>,
-    /// When.
+    /// When the command was given.
     pub at: i64,
-    /// How far it is.
     pub progress: Progress,
 }

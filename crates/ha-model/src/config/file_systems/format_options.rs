@@ -1,7 +1,9 @@
-//! Which further arguments `mkfs.lustre` may be given (`long_opts` in `lustre/utils/mkfs_lustre.c`). Only whole names are taken:
-//! it reads `--ref` and `-vr` as `--reformat`, and a word that is no option as the device.
+//! Validates the additional arguments for `mkfs.lustre` (`long_opts` in `lustre/utils/mkfs_lustre.c`).
+//!
+//! Only full option names are accepted, because `mkfs.lustre` reads `--ref` and `-vr` as `--reformat`, and
+//! any other word as the device.
 
-use super::super::problem::shown;
+use super::super::problem::sanitized;
 use super::super::read::{Field, Reader};
 
 const FLAGS: [&str; 2] = ["--quiet", "--verbose"];
@@ -18,8 +20,8 @@ const WITH_VALUE: [&str; 9] = [
     "--param",
     "--stripe-count-hint",
 ];
-/// What [`crate::file_system::format::Format`] says, and what would undo that.
-const OURS: [&str; 11] = [
+/// Options that [`crate::file_system::format::Format`] sets itself, or that would override those.
+const RESERVED_OPTIONS: [&str; 11] = [
     "--failnode",
     "--failover",
     "--fsname",
@@ -32,9 +34,9 @@ const OURS: [&str; 11] = [
     "--ost",
     "--servicenode",
 ];
-const IS_OURS: &str = "sets what follows from `name`, `mgs`, `hosts` and `nids`";
+const RESERVED_ERROR: &str = "is not allowed: this setting is derived from `name`, `mgs`, `hosts` and `nids`";
 
-/// Those that may be used; the others are told.
+/// Returns the valid options and reports the others.
 pub(super) fn read(reader: &mut Reader, field: &Field<'_>) -> Vec<String> {
     let mut options = Vec::new();
     for (at, option) in reader.names(field) {
@@ -48,7 +50,7 @@ pub(super) fn read(reader: &mut Reader, field: &Field<'_>) -> Vec<String> {
         }
         match check(&option) {
             Ok(()) => options.push(option),
-            Err(why) => reader.error(&at, format!("{} {why}", shown(&option))),
+            Err(why) => reader.error(&at, format!("{} {why}", sanitized(&option))),
         }
     }
     options
@@ -57,21 +59,23 @@ pub(super) fn read(reader: &mut Reader, field: &Field<'_>) -> Vec<String> {
 fn check(option: &str) -> Result<(), String> {
     let (name, value) = option.split_once('=').unwrap_or((option, ""));
     let why = match name {
-        _ if option.contains(char::is_control) => "holds a control character",
-        "--reformat" | "--replace" => "is never used: only blank devices are formatted, as new targets",
-        _ if OURS.contains(&name) => IS_OURS,
+        _ if option.contains(char::is_control) => "contains a control character",
+        "--reformat" | "--replace" => "is not allowed: only blank devices are formatted, as new targets",
+        _ if RESERVED_OPTIONS.contains(&name) => RESERVED_ERROR,
         _ if FLAGS.contains(&option) || option == SKIP_MMP => return Ok(()),
         _ if !WITH_VALUE.contains(&name) => {
-            return Err(format!("is none of {}=VALUE, {}", WITH_VALUE.join("=VALUE, "), FLAGS.join(", ")));
+            return Err(format!(
+                "is not a supported option; use {}=VALUE, {}",
+                WITH_VALUE.join("=VALUE, "),
+                FLAGS.join(", ")
+            ));
         }
-        _ if value.is_empty() => "needs its value in the same text, after =",
-        "--backfstype" if value != "ldiskfs" => "cannot be: only ldiskfs is formatted",
-        "--param" if value.contains("mgsnode=") || value.contains("failover.node=") => IS_OURS,
-        "--mkfsoptions" if value.split(' ').any(|word| word.starts_with("-L")) => IS_OURS,
-        // `run_command` in `lustre/utils/mount_utils.c` gives them to a shell.
-        "--mkfsoptions" if value.contains(|c| ";&|<>()$`#\\".contains(c)) => {
-            "holds what a shell would act on"
-        }
+        _ if value.is_empty() => "needs a value in the same argument, after =",
+        "--backfstype" if value != "ldiskfs" => "is not supported: only ldiskfs can be formatted",
+        "--param" if value.contains("mgsnode=") || value.contains("failover.node=") => RESERVED_ERROR,
+        "--mkfsoptions" if value.split(' ').any(|word| word.starts_with("-L")) => RESERVED_ERROR,
+        // `run_command` in `lustre/utils/mount_utils.c` passes this value to a shell.
+        "--mkfsoptions" if value.contains(|c| ";&|<>()$`#\\".contains(c)) => "contains shell metacharacters",
         _ => return Ok(()),
     };
     Err(why.to_owned())
@@ -82,26 +86,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_changes_what_a_target_is_or_where_it_is_written() {
+    fn options_cannot_change_the_target_or_its_device() {
         for option in ["--mkfsoptions=-O ^quota -i 4096", "--param=mdt.identity_upcall=NONE", "--quiet"] {
             assert_eq!(check(option), Ok(()), "{option}");
         }
-        for (option, said) in [
-            ("--reformat", "never used"),
-            ("--replace", "never used"),
-            ("--ref", "is none of"),
-            ("-vr", "is none of"),
-            ("/dev/sda", "is none of"),
-            ("--quiet=1", "is none of"),
-            ("--index=3", "follows from"),
-            ("--param=failover.node=1.1.1.1@tcp", "follows from"),
-            ("--mkfsoptions=-i 4096 -Ldata", "follows from"),
+        for (option, expected_text) in [
+            ("--reformat", "only blank devices"),
+            ("--replace", "only blank devices"),
+            ("--ref", "not a supported option"),
+            ("-vr", "not a supported option"),
+            ("/dev/sda", "not a supported option"),
+            ("--quiet=1", "not a supported option"),
+            ("--index=3", "derived from"),
+            ("--param=failover.node=1.1.1.1@tcp", "derived from"),
+            ("--mkfsoptions=-i 4096 -Ldata", "derived from"),
             ("--mkfsoptions=-i $SIZE", "shell"),
             ("--comment", "after ="),
             ("--comment=a\nb", "control"),
             ("--backfstype=zfs", "only ldiskfs"),
         ] {
-            assert!(check(option).is_err_and(|why| why.contains(said)), "{option}");
+            assert!(check(option).is_err_and(|why| why.contains(expected_text)), "{option}");
         }
     }
 }

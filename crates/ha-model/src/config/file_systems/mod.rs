@@ -1,5 +1,7 @@
-//! Reading file systems: the list `file_systems`, and the files of `ha.d`. First their targets become resources and groups like
-//! any others ([`Systems::join`]); when those stand, the file systems are made of them ([`Systems::resolve`]).
+//! Parses file systems from the `file_systems` list and the files in `ha.d`.
+//!
+//! First, their targets become ordinary resources and groups ([`Systems::join`]). After those are resolved,
+//! the file systems are built from them ([`Systems::resolve`]).
 
 mod format_options;
 mod mount_options;
@@ -12,57 +14,58 @@ use self::target::RawTarget;
 use super::groups::RawGroup;
 use super::host::Hosts;
 use super::order::Member;
-use super::problem::shown;
-use super::read::{At, Field, Reader};
-use super::resource::Raw;
+use super::problem::sanitized;
+use super::read::{Field, Location, Reader};
+use super::resource::RawResource;
 use super::yaml::Node;
 use super::{Config, keys};
 use crate::file_system::names::{canonical_nid, check_fsname, is_nid};
 use crate::file_system::{FileSystem, Role, Target};
 use crate::ids::{HostId, ResourceId};
 
-/// A file system as it is written.
+/// A file system as written in the file.
 struct RawSystem {
-    at: At,
-    /// The file system whose MGS it uses.
-    shared: Option<(At, String)>,
+    at: Location,
+    /// The other file system whose MGS this one uses.
+    shared: Option<(Location, String)>,
     nids: BTreeMap<HostId, Vec<String>>,
     targets: Vec<RawTarget>,
-    /// All its targets have names: what is not among them is missing.
-    is_whole: bool,
+    /// All targets were parsed, so a target that is absent from `targets` is really missing.
+    is_complete: bool,
 }
 
-/// All of them, by their names.
+/// All file systems, by name.
 #[derive(Default)]
 pub(super) struct Systems(BTreeMap<String, RawSystem>);
 
 impl Systems {
-    /// Reads one more. `stem` is the `NAME` of `NAME.yaml`.
+    /// Parses and adds one file system. `stem` is the `NAME` of its file `NAME.yaml`.
     pub fn read(&mut self, reader: &mut Reader, item: Field<'_>, stem: Option<&str>, hosts: &Hosts) {
         let Some(fields) = reader.fields(item, &keys::FILE_SYSTEM) else { return };
         let field = fields.get("name");
         let Some(name) = reader.name(&field) else { return };
         if let Err(rule) = check_fsname(name) {
-            return reader.error(&field.at, format!("{name:?} cannot be: {rule}"));
+            return reader.error(&field.at, format!("invalid name {name:?}: {rule}"));
         }
         if let Some(first) = self.0.get(name) {
             let line = reader.line(&first.at, &field.at);
-            return reader.error(&field.at, format!("file system {name} is there already, in {line}"));
+            return reader.error(&field.at, format!("file system {name} is already defined in {line}"));
         }
         if stem.is_some_and(|stem| stem != name) {
-            reader.error(&field.at, format!("the file of file system {name} must be called {name}.yaml"));
+            reader.error(&field.at, format!("the file for file system {name} must be named {name}.yaml"));
         }
         if !fields.has("targets") {
-            reader.error(&fields.at.key("targets"), "this key is missing");
+            reader.error(&fields.at.key("targets"), "this required key is missing");
         }
         let items = reader.list(&fields.get("targets"));
         let written = items.as_ref().map(Vec::len);
         let mut targets: Vec<RawTarget> = Vec::new();
-        let mut places: BTreeMap<String, At> = BTreeMap::new();
+        let mut places: BTreeMap<String, Location> = BTreeMap::new();
         for item in items.unwrap_or_default() {
             let Some(raw) = target::read(reader, item, name, hosts) else { continue };
-            if let Some(line) = taken(reader, &mut places, raw.target.name.clone(), &raw.at) {
-                reader.error(&raw.at.key("name"), format!("{} is there already, in {line}", raw.target.name));
+            if let Some(line) = earlier_line(reader, &mut places, raw.target.name.clone(), &raw.at) {
+                reader
+                    .error(&raw.at.key("name"), format!("{} is already defined in {line}", raw.target.name));
             } else {
                 targets.push(raw);
             }
@@ -71,18 +74,19 @@ impl Systems {
         let system = RawSystem {
             shared: reader.optional_name(&shared).map(|name| (shared.at.clone(), name.to_owned())),
             nids: nids(reader, &fields.get("nids"), hosts),
-            is_whole: written == Some(targets.len()),
+            is_complete: written == Some(targets.len()),
             targets,
             at: fields.at,
         };
         self.0.insert(name.to_owned(), system);
     }
 
-    /// Adds the resources that are derived, tells each resource of a target what it is, and gives the groups.
+    /// Adds the resources generated from targets, records each target's role in its resource, and returns the
+    /// generated groups.
     pub fn join(
         &mut self,
         reader: &mut Reader,
-        resources: &mut Vec<Raw>,
+        resources: &mut Vec<RawResource>,
         index: &mut BTreeMap<ResourceId, usize>,
     ) -> Vec<RawGroup> {
         let mut groups = Vec::new();
@@ -91,8 +95,8 @@ impl Systems {
             let id = resource.spec.id.clone();
             if let Some(first) = index.get(&id) {
                 let line = reader.line(&resources[*first].at, &raw.at);
-                let hint = format!("if that is this target, write `resource: {id}`");
-                let message = format!("resource {id} is there already, in {line}");
+                let hint = format!("if that resource mounts this target, write `resource: {id}`");
+                let message = format!("resource {id} is already defined in {line}");
                 reader.error_with_hint(&raw.at.key("name"), message, hint);
                 continue;
             }
@@ -112,7 +116,7 @@ impl Systems {
         groups
     }
 
-    /// Looks at each as a whole, and at all together.
+    /// Validates the file systems, individually and against each other, and returns them by name.
     pub fn resolve(mut self, reader: &mut Reader, config: &Config) -> BTreeMap<String, Arc<FileSystem>> {
         let mut serials = BTreeMap::new();
         let mut resources = BTreeMap::new();
@@ -120,24 +124,27 @@ impl Systems {
             raw.complete(reader, config);
             let Target { serial, resource, .. } = &raw.target;
             if let Some(serial) = serial
-                && let Some(line) = taken(reader, &mut serials, serial.clone(), &raw.serial_at)
+                && let Some(line) = earlier_line(reader, &mut serials, serial.clone(), &raw.serial_at)
             {
-                reader
-                    .error(&raw.serial_at, format!("{serial} is the device of the target in {line} already"));
+                reader.error(
+                    &raw.serial_at,
+                    format!("serial {serial} is already used by the target in {line}"),
+                );
             }
             let at = raw.resource_at.as_ref().unwrap_or(&raw.at);
-            if let Some(line) = taken(reader, &mut resources, resource.to_string(), at) {
-                reader.error(at, format!("resource {resource} mounts the target in {line} already"));
+            if let Some(line) = earlier_line(reader, &mut resources, resource.to_string(), at) {
+                reader.error(at, format!("resource {resource} already mounts the target in {line}"));
             }
         }
         self.check_one_mgs_per_host(reader);
-        let whole =
-            |(name, system): (&String, _)| Some((name.clone(), self.whole(reader, name, system)?.into()));
-        self.0.iter().filter_map(whole).collect()
+        let build =
+            |(name, system): (&String, _)| Some((name.clone(), self.build(reader, name, system)?.into()));
+        self.0.iter().filter_map(build).collect()
     }
 
-    /// Two MGSs that can run on one host work until a failover, so a site can have them in production. An error would keep its
-    /// manager from starting, and is reported only if they can never run at the same time.
+    /// Reports two MGSs that can run on the same host. This is an error only if they can never run at the
+    /// same time. Otherwise it is a warning: such a site works until a failover, and an error would prevent
+    /// its manager from starting.
     fn check_one_mgs_per_host(&self, reader: &mut Reader) {
         let all: Vec<&RawTarget> = self
             .0
@@ -161,10 +168,10 @@ impl Systems {
         }
     }
 
-    fn whole(&self, reader: &mut Reader, name: &str, raw: &RawSystem) -> Option<FileSystem> {
+    fn build(&self, reader: &mut Reader, name: &str, raw: &RawSystem) -> Option<FileSystem> {
         let mut targets: Vec<Target> = raw.targets.iter().map(|raw| raw.target.clone()).collect();
         targets.sort_by_key(|target| (target.rank(), target.index));
-        if raw.is_whole && !targets.iter().any(|target| (target.role, target.index) == (Role::Mdt, 0)) {
+        if raw.is_complete && !targets.iter().any(|target| (target.role, target.index) == (Role::Mdt, 0)) {
             reader.error(&raw.at.key("targets"), format!("{name} has no MDT0000"));
         }
         let owner = self.owner_of_mgs(reader, name, raw)?;
@@ -172,12 +179,12 @@ impl Systems {
         let mut nids = owner.nids.clone();
         nids.retain(|host, _| mgs.hosts.contains(host));
         nids.extend(raw.nids.clone());
-        let mut told = BTreeSet::new();
+        let mut reported = BTreeSet::new();
         for RawTarget { at, target, .. } in raw.targets.iter().filter(|raw| raw.target.format.is_some()) {
             for host in target.hosts.iter().chain(&mgs.hosts) {
-                if !nids.contains_key(host) && told.insert(host) {
-                    let message = format!("{} is not formatted without the NIDs of {host}", target.name);
-                    let hint = "write under `nids` what `lctl list_nids` prints there".to_owned();
+                if !nids.contains_key(host) && reported.insert(host) {
+                    let message = format!("cannot format {} without the NIDs of {host}", target.name);
+                    let hint = "add that host's output of `lctl list_nids` under `nids`".to_owned();
                     reader.error_with_hint(&at.key("format"), message, hint);
                 }
             }
@@ -185,7 +192,7 @@ impl Systems {
         Some(FileSystem { name: name.to_owned(), targets, mgs, nids })
     }
 
-    /// The file system that has the MGS of this one among its targets.
+    /// Returns the file system whose targets include the MGS of `raw`.
     fn owner_of_mgs<'a>(
         &'a self,
         reader: &mut Reader,
@@ -196,11 +203,11 @@ impl Systems {
         match (own.next(), own.next(), &raw.shared) {
             (Some(_), None, None) => Some(raw),
             (Some(first), Some(RawTarget { at, .. }), _) | (Some(first), _, Some((at, _))) => {
-                reader.refuse(at, format!("{name} has an MGS already: {}", first.target.name), None)
+                reader.refuse(at, format!("{name} already has an MGS: {}", first.target.name), None)
             }
-            (None, _, None) if raw.is_whole => {
-                let hint =
-                    "add an MGT, give MDT0000 `mgs: true`, or name the file system that has it as `mgs`";
+            (None, _, None) if raw.is_complete => {
+                let hint = "add an MGT, set `mgs: true` on MDT0000, or use another file system's MGS with \
+                         `mgs: NAME`";
                 reader.refuse(&raw.at.key("targets"), format!("{name} has no MGS"), Some(hint))
             }
             (None, _, None) => None,
@@ -223,10 +230,15 @@ impl RawSystem {
     }
 }
 
-/// Notes where something is written. If it was written before: in which line.
-fn taken(reader: &Reader, places: &mut BTreeMap<String, At>, what: String, at: &At) -> Option<String> {
-    let first = places.get(&what).map(|first| reader.line(first, at));
-    places.entry(what).or_insert_with(|| at.clone());
+/// Records where `key` is defined. If it was already defined, returns that earlier line.
+fn earlier_line(
+    reader: &Reader,
+    places: &mut BTreeMap<String, Location>,
+    key: String,
+    at: &Location,
+) -> Option<String> {
+    let first = places.get(&key).map(|first| reader.line(first, at));
+    places.entry(key).or_insert_with(|| at.clone());
     first
 }
 
@@ -234,22 +246,22 @@ fn nids(reader: &mut Reader, field: &Field<'_>, hosts: &Hosts) -> BTreeMap<HostI
     let mut all = BTreeMap::new();
     let mut places = BTreeMap::new();
     for (key, node) in reader.value(field, "a mapping", Node::entries).unwrap_or_default() {
-        let field = Field::new(node, field.at.key(&shown(&key.text)).path);
+        let field = Field::new(node, field.at.key(&sanitized(&key.text)).path);
         let written = if node.is_null() { Vec::new() } else { reader.one_or_more(&field) };
         for (at, nid) in &written {
             if !is_nid(nid) {
                 let hint =
-                    "write each as `lctl list_nids` prints it: [10.0.0.1@tcp, 10.1.0.1@o2ib]".to_owned();
-                reader.error_with_hint(at, format!("\"{}\" is not a NID", shown(nid)), hint);
-            } else if let Some(line) = taken(reader, &mut places, canonical_nid(nid), at) {
-                reader.warn(at, format!("{nid} is there already, in {line}"), None);
+                    "use the format of `lctl list_nids`, such as [10.0.0.1@tcp, 10.1.0.1@o2ib]".to_owned();
+                reader.error_with_hint(at, format!("\"{}\" is not a NID", sanitized(nid)), hint);
+            } else if let Some(line) = earlier_line(reader, &mut places, canonical_nid(nid), at) {
+                reader.warn(at, format!("{nid} is already listed in {line}"), None);
             }
         }
-        let at = field.at.told_at(key.place);
+        let at = field.at.reported_at(key.place);
         if let Some(host) = hosts.resolve(reader, &at, &key.text).filter(|_| !written.is_empty())
             && all.insert(host.clone(), written.into_iter().map(|(_, nid)| nid).collect()).is_some()
         {
-            reader.error(&at, format!("{host} is there already"));
+            reader.error(&at, format!("the NIDs of {host} are already listed"));
         }
     }
     all

@@ -1,20 +1,21 @@
-//! The key `mount_options` of a target.
+//! Parses and validates a target's `mount_options`.
 
-use super::super::problem::shown;
+use super::super::problem::sanitized;
 use super::super::read::{Field, Reader};
 
-/// Options for a single mount by hand (mount.lustre(8)). At every start they would erase the configuration logs, leave the
-/// target or its MGS out of service, or hide the device from the resource agent.
+/// Options meant for a single manual mount (mount.lustre(8)). If used at every start, they would erase the
+/// configuration logs, leave the target or its MGS out of service, or hide the device from the resource
+/// agent.
 const ONE_TIME_OPTIONS: [&str; 7] = ["loop", "noclient", "nomgs", "nosvc", "remount", "virgin", "writeconf"];
 
-/// Returns the valid options, and reports the others. An item can hold several options with commas between them.
+/// Returns the valid options and reports the others. An item can contain several comma-separated options.
 pub(super) fn read(reader: &mut Reader, field: &Field<'_>) -> Vec<String> {
     let mut options = Vec::new();
     for (at, item) in reader.one_or_more(field) {
         for option in item.split(',') {
             match check(option) {
                 Ok(()) => options.push(option.to_owned()),
-                Err(why) => reader.error(&at, format!("mount option \"{}\" {why}", shown(option))),
+                Err(why) => reader.error(&at, format!("mount option \"{}\" {why}", sanitized(option))),
             }
         }
     }
@@ -27,9 +28,9 @@ fn check(option: &str) -> Result<(), &'static str> {
         Err("must begin with a letter; leave out the -o")
     } else if option.contains(|c: char| c.is_whitespace() || c.is_control() || "*?[".contains(c)) {
         // `lustre/conf/resource/Lustre` passes the options to the shell without quotes.
-        Err("must not contain blanks or wildcards")
+        Err("must not contain spaces or wildcards")
     } else if ONE_TIME_OPTIONS.contains(&name) {
-        Err("is for a single mount by hand, not for every start")
+        Err("is for a single manual mount and must not be used at every start")
     } else {
         Ok(())
     }

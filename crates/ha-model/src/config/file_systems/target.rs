@@ -1,11 +1,11 @@
-//! Reading one target of a file system.
+//! Parses one target of a file system.
 
 use std::collections::BTreeMap;
 
 use super::super::groups::RawGroup;
 use super::super::host::Hosts;
-use super::super::read::{At, Field, Reader};
-use super::super::resource::{self, Raw};
+use super::super::read::{Field, Location, Reader};
+use super::super::resource::{self, RawResource};
 use super::super::{Config, keys};
 use super::{format_options, mount_options};
 use crate::file_system::names::{parse_target, plain_serial, short_name};
@@ -14,39 +14,45 @@ use crate::ids::HostId;
 use crate::protocol::ResourceSpec;
 use crate::storage;
 
-/// Keys that say what the resource and the group of a target are.
-const DERIVING: [&str; 8] =
+/// Keys that configure the resource and group generated for a target. They conflict with `resource`.
+const GENERATED_RESOURCE_KEYS: [&str; 8] =
     ["hosts", "device", "mountpoint", "mount_options", "operations", "failures", "auto_failback", "prefers"];
-/// Names that the kernel gives in the order in which it finds devices.
-const UNSTABLE: [&str; 4] = ["/dev/sd", "/dev/vd", "/dev/nvme", "/dev/dm-"];
+/// Device names that the kernel assigns in discovery order, so they can differ between hosts and boots.
+const UNSTABLE_DEVICE_PREFIXES: [&str; 4] = ["/dev/sd", "/dev/vd", "/dev/nvme", "/dev/dm-"];
 
-/// A target as it is written.
+/// A target as written in the file.
 pub(super) struct RawTarget {
-    pub at: At,
-    /// Where its serial is.
-    pub serial_at: At,
-    /// Where its resource is named, unless that is derived.
-    pub resource_at: Option<At>,
-    /// Without hosts, device and mount point before [`RawTarget::complete`].
+    pub at: Location,
+    /// The location of `serial`.
+    pub serial_at: Location,
+    /// The location of `resource`, or `None` if the resource is generated.
+    pub resource_at: Option<Location>,
+    /// Its hosts, device and mount point are empty until [`RawTarget::complete`] is called.
     pub target: Target,
-    /// Its resource and group, until they have joined the others.
-    pub derived: Option<(Raw, RawGroup)>,
+    /// The generated resource and group, until they are added to the configuration.
+    pub derived: Option<(RawResource, RawGroup)>,
 }
 
-/// `None`: it has no name that can be used.
+/// Parses a target. Returns `None` if it has no valid name.
 pub(super) fn read(reader: &mut Reader, item: Field<'_>, system: &str, hosts: &Hosts) -> Option<RawTarget> {
     let fields = reader.fields(item, &keys::TARGET)?;
     let (role, index) = role(reader, &fields.get("name"), system)?;
     let name = format!("{system}-{}", short_name(role, index));
     let is_mgs = reader.boolean(&fields.get("mgs"));
     if role != Role::Mdt && is_mgs == Some(role == Role::Ost) {
-        reader.error(&fields.get("mgs").at, "an MGT is an MGS, an MDT may be one, an OST is none");
+        reader.error(
+            &fields.get("mgs").at,
+            "`mgs` can be chosen only for an MDT: an MGT is always an MGS, and an OST never is",
+        );
     }
     let resource = fields.get("resource");
     let mount_options = mount_options::read(reader, &fields.get("mount_options"));
     let derived = resource.node.is_none().then(|| derive(reader, &fields, &name, &mount_options, hosts));
-    for key in DERIVING.into_iter().filter(|key| derived.is_none() && fields.has(key)) {
-        reader.error(&fields.get(key).at, "a target with `resource` has this from its resource and group");
+    for key in GENERATED_RESOURCE_KEYS.into_iter().filter(|key| derived.is_none() && fields.has(key)) {
+        reader.error(
+            &fields.get(key).at,
+            "this key cannot be used with `resource`; configure the resource or its group instead",
+        );
     }
     let target = Target {
         resource: reader.optional_name(&resource).unwrap_or(&name).into(),
@@ -70,12 +76,13 @@ fn role(reader: &mut Reader, field: &Field<'_>, system: &str) -> Option<(Role, u
     let name = reader.name(field)?;
     match parse_target(name) {
         Some((Some(other), ..)) if other != system => {
-            reader.refuse(&field.at, format!("{name} is no target of {system}"), None)
+            reader.refuse(&field.at, format!("{name} is not a target of {system}"), None)
         }
         Some((_, role, index)) => Some((role, index)),
         None => {
-            let hint = "write MGT, or MDT or OST with four hexadecimal digits up to ffdf, as OST000a";
-            reader.refuse(&field.at, format!("{name:?} is not the name of a target"), Some(hint))
+            let hint =
+                "use MGT, or MDT or OST followed by four hexadecimal digits up to ffdf, such as OST000a";
+            reader.refuse(&field.at, format!("{name:?} is not a valid target name"), Some(hint))
         }
     }
 }
@@ -87,14 +94,18 @@ fn format(reader: &mut Reader, fields: &Field<'_>) -> Option<Vec<String>> {
         return None;
     }
     if fields.has("resource") {
-        let hint = "write `hosts` and `device` here, and take its resource and group out";
-        reader.refuse(&field.at, "a target with `resource` is not formatted", Some(hint))
+        let hint = "set `hosts` and `device` on the target, and remove its resource and group";
+        reader.refuse(&field.at, "cannot format a target that has `resource`", Some(hint))
     } else if fields.get("device").node.and_then(|node| node.text()).is_some_and(is_dataset) {
-        let hint = "make a ZFS target by hand, and name its `resource` here";
-        reader.refuse(&field.at, "a dataset is not formatted, only ldiskfs on a block device", Some(hint))
+        let hint = "create a ZFS target manually, and name its `resource` here";
+        reader.refuse(
+            &field.at,
+            "cannot format a ZFS dataset: only ldiskfs on a block device is supported",
+            Some(hint),
+        )
     } else if !fields.has("serial") {
-        let hint = "`coordinatool-client ha discover --devices` finds it";
-        reader.refuse(&field.at, "no device is formatted without its `serial`", Some(hint))
+        let hint = "find the serial with `ctool fs discover --devices`";
+        reader.refuse(&field.at, "cannot format a device without its `serial`", Some(hint))
     } else {
         Some(options)
     }
@@ -107,7 +118,8 @@ fn is_dataset(text: &str) -> bool {
         && text.bytes().all(fits)
 }
 
-/// `lustre/conf/resource/Lustre` leaves its parameters to the shell, without quotes.
+/// Returns whether `text` is a normalized absolute path without white space or wildcards.
+/// `lustre/conf/resource/Lustre` passes its parameters to the shell unquoted.
 fn is_path(text: &str) -> bool {
     let fits = |c: char| !c.is_whitespace() && !c.is_control() && !"*?[".contains(c);
     let parts = text.strip_prefix('/').map(|rest| rest.trim_end_matches('/').split('/'));
@@ -122,29 +134,36 @@ fn derive(
     name: &str,
     mount_options: &[String],
     all: &Hosts,
-) -> (Raw, RawGroup) {
+) -> (RawResource, RawGroup) {
     for key in ["hosts", "device"].into_iter().filter(|key| !fields.has(key)) {
-        let hint = "a target has `hosts` and `device`, or `resource`".to_owned();
-        reader.error_with_hint(&fields.at.key(key), "this key is missing", hint);
+        let hint = "a target needs either `hosts` and `device`, or `resource`".to_owned();
+        reader.error_with_hint(&fields.at.key(key), "this required key is missing", hint);
     }
     let hosts = hosts(reader, &fields.get("hosts"), all);
     let field = fields.get("device");
-    let device = reader.text_that(&field, "is neither a plain absolute path nor a dataset", |text| {
+    let device = reader.text_matching(&field, "is neither a plain absolute path nor a dataset", |text| {
         is_path(text) || is_dataset(text)
     });
     if let Some(device) = device.filter(|_| hosts.len() > 1) {
         if is_dataset(device) {
-            let hint = "give it and its pool resources, and name its `resource` here".to_owned();
-            reader.warn(&field.at, format!("nothing imports the pool of {device} at a failover"), hint);
-        } else if UNSTABLE.iter().any(|prefix| device.starts_with(prefix)) {
-            let message = format!("{device} may be another device on another host, or after a reboot");
-            reader.warn(&field.at, message, "take its name in /dev/disk/by-id or /dev/mapper".to_owned());
+            let hint = "define resources for the target and its pool, and name the target's `resource` here"
+                .to_owned();
+            reader.warn(
+                &field.at,
+                format!("no resource imports the pool of {device} during a failover"),
+                hint,
+            );
+        } else if UNSTABLE_DEVICE_PREFIXES.iter().any(|prefix| device.starts_with(prefix)) {
+            let message =
+                format!("{device} may refer to a different device on another host or after a reboot");
+            reader.warn(&field.at, message, "use its name in /dev/disk/by-id or /dev/mapper".to_owned());
         }
     }
-    let mountpoint = reader.text_that(&fields.get("mountpoint"), "is not a plain absolute path", is_path);
+    let mountpoint = reader.text_matching(&fields.get("mountpoint"), "is not a plain absolute path", is_path);
     let mut parameters = BTreeMap::from(
         [
-            // Without a device it is still no twin of another one without.
+            // Fall back to the target's name, so that two targets without a device are not also reported as
+            // duplicates.
             ("target", device.unwrap_or(name)),
             ("mountpoint", mountpoint.unwrap_or(&format!("/mnt/lustre/{name}"))),
             ("make_mountpoint", "true"),
@@ -155,7 +174,7 @@ fn derive(
         parameters.insert("mountoptions".to_owned(), format!("-o {}", mount_options.join(",")));
     }
     let spec = ResourceSpec { id: name.into(), kind: "lustre/Lustre".to_owned(), parameters };
-    let mut raw = Raw::new(fields.at.clone(), spec);
+    let mut raw = RawResource::new(fields.at.clone(), spec);
     resource::read_tuning(reader, fields, &mut raw);
     let auto_failback = reader.boolean(&fields.get("auto_failback")).unwrap_or(false);
     let group = RawGroup::plain(fields.at.key("name"), name.into(), hosts, auto_failback);
@@ -164,12 +183,12 @@ fn derive(
 
 fn hosts(reader: &mut Reader, field: &Field<'_>, all: &Hosts) -> Vec<HostId> {
     if field.node.and_then(|node| node.items()).is_some_and(<[_]>::is_empty) {
-        reader.error(&field.at, "it has no host to run on");
+        reader.error(&field.at, "the target has no host to run on");
     }
     let mut hosts = Vec::new();
     for (at, name) in reader.one_or_more(field) {
         match all.resolve(reader, &at, &name) {
-            Some(id) if hosts.contains(&id) => reader.error(&at, format!("{id} is in this list already")),
+            Some(id) if hosts.contains(&id) => reader.error(&at, format!("{id} is already in this list")),
             id => hosts.extend(id),
         }
     }
@@ -177,7 +196,7 @@ fn hosts(reader: &mut Reader, field: &Field<'_>, all: &Hosts) -> Vec<HostId> {
 }
 
 impl RawTarget {
-    /// Takes hosts, device and mount point from its resource and the group of that.
+    /// Fills in the hosts, device and mount point from the target's resource and group.
     pub fn complete(&mut self, reader: &mut Reader, config: &Config) {
         let id = &self.target.resource;
         let resource = config.resources.get(id);
@@ -193,11 +212,11 @@ impl RawTarget {
         match (found, &self.resource_at) {
             (Some(found), _) => (self.target.device, self.target.mountpoint) = found,
             (None, Some(at)) if resource.is_some() => {
-                reader.error(at, format!("resource {id} does not mount a target of Lustre"));
+                reader.error(at, format!("resource {id} does not mount a Lustre target"));
             }
             (None, Some(at)) => {
                 let known = config.resources.keys().map(|id| id.as_str());
-                reader.unknown(at, format!("there is no resource {id} in a group"), id.as_str(), known);
+                reader.unknown(at, format!("there is no resource {id} in any group"), id.as_str(), known);
             }
             (None, None) => {}
         }

@@ -1,3 +1,5 @@
+//! Tests of parsing file systems and their targets.
+
 use crate::config::{Config, File, Loaded, Problem, difference, load, load_with};
 
 const MAIN: &str = "\
@@ -7,7 +9,7 @@ resources:
 - {name: mgs, kind: lustre/Lustre, parameters: {target: tank/o, mountpoint: /mnt/o/}}
 resource_groups: [{root: pool, home_host: b, failover_hosts: [a]}]
 ";
-/// The resource `mgs` is an OST, whatever its name says.
+/// The resource named `mgs` is deliberately an OST, to show that configured roles override names.
 const HOME: &str = "\
 name: home
 nids: {a: [10.0.0.1@tcp, 10.1.0.1@o2ib], b: 10.0.0.2@tcp}
@@ -36,7 +38,7 @@ name: other
 targets: [{name: MDT0000, hosts: a, device: /dev/y}, {name: MGT, hosts: d, device: /dev/z}]
 ";
 
-/// With one change in whichever file has that text first.
+/// Loads the test files after replacing `old` with `new` in the first file that contains it.
 fn changed(old: &str, new: &str) -> Result<Loaded, Vec<Problem>> {
     let mut texts = [MAIN, HOME, WORK, OTHER].map(str::to_owned);
     let text = texts.iter_mut().find(|text| text.contains(old)).expect(old);
@@ -58,7 +60,7 @@ fn targets_become_resources_and_groups() {
     let home = &config.file_systems["home"];
     let work = &config.file_systems["work"];
     let targets = home.targets.iter().chain(&work.targets);
-    let told: Vec<_> = targets
+    let lines: Vec<_> = targets
         .map(|t| format!("{} {} {} {} {}", t.name, t.resource, t.hosts.join(","), t.device, t.mountpoint))
         .collect();
     let expected = [
@@ -68,7 +70,7 @@ fn targets_become_resources_and_groups() {
         "work-MDT0000 work-MDT0000 x-c /dev/sda /w",
         "work-OST000a work-OST000a x-c /dev/sdb /mnt/lustre/work-OST000a",
     ];
-    assert_eq!(told, expected);
+    assert_eq!(lines, expected);
     assert_eq!(home.mgs.format, Some(vec!["--mkfsoptions=-i 4096".to_owned()]));
     assert_eq!(work.source().unwrap(), "10.0.0.1@tcp,10.1.0.1@o2ib:10.0.0.2@tcp:/work");
     let resource = &config.resources["home-MDT0000"];
@@ -78,7 +80,7 @@ fn targets_become_resources_and_groups() {
 }
 
 #[test]
-fn targets_start_by_their_true_roles() {
+fn start_order_uses_configured_roles() {
     let config = config("", "");
     for (name, before) in [
         ("home-MDT0000", ""),
@@ -94,51 +96,68 @@ fn targets_start_by_their_true_roles() {
 }
 
 #[test]
-fn each_mistake_is_told_once_with_its_file_line_and_key() {
-    for (old, new, said) in [
-        ("name: work", "name: workplace", "work.yaml:1: name: \"workplace\" cannot be"),
-        ("name: work", "name: play", "work.yaml:1: name: the file of file system play must be called"),
+fn each_error_is_reported_once_with_file_line_and_key() {
+    for (old, new, expected_text) in [
+        ("name: work", "name: workplace", "work.yaml:1: name: invalid name \"workplace\""),
+        ("name: work", "name: play", "work.yaml:1: name: the file for file system play must be named"),
         (
             "name: work",
             "name: home",
-            "work.yaml:1: name: file system home is there already, in ha.d/home.yaml:1",
+            "work.yaml:1: name: file system home is already defined in ha.d/home.yaml:1",
         ),
-        ("mgs: home", "mgs: [home", "work.yaml:3: mgs[0]: this is no YAML"),
+        ("mgs: home", "mgs: [home", "work.yaml:3: mgs[0]: invalid YAML"),
         ("mgs: home", "mgs: hom", "work.yaml:2: mgs: there is no file system \"hom\"; did you mean home?"),
         ("mgs: home", "mgs: work", "work.yaml:2: mgs: work has no MGS of its own"),
         ("mgs: home", "", "work.yaml:1: targets: work has no MGS"),
-        ("mountpoint: /w", "mgs: true", "work.yaml:2: mgs: work has an MGS already: work-MDT0000"),
-        ("/dev/y", "/dev/y, mgs: true", "other.yaml:2: targets[1]: other has an MGS already"),
-        ("OST000A", "OST000A, mgs: true", "work.yaml:6: targets[1].mgs: an MGT is an MGS"),
+        ("mountpoint: /w", "mgs: true", "work.yaml:2: mgs: work already has an MGS: work-MDT0000"),
+        ("/dev/y", "/dev/y, mgs: true", "other.yaml:2: targets[1]: other already has an MGS"),
+        ("OST000A", "OST000A, mgs: true", "work.yaml:6: targets[1].mgs: `mgs` can be chosen only for an MDT"),
         ("{name: MDT0000", "{name: MDT0001", "work.yaml:1: targets: work has no MDT0000"),
-        ("{name: MDT0000", "{name: MDT0", "work.yaml:5: targets[0].name: \"MDT0\" is not the name"),
-        ("OST000A", "home-OST000a", "work.yaml:6: targets[1].name: home-OST000a is no target of work"),
-        ("OST000A", "work-MDT0000", "work.yaml:6: targets[1].name: work-MDT0000 is there already, in line 5"),
-        ("s2", "s1", "work.yaml:5: targets[0].serial: s1 is the device of the target in ha.d/home.yaml:10"),
-        ("serial: s2, ", "", "work.yaml:5: targets[0].format: no device is formatted without"),
-        ("s0", "s0, format: true", "home.yaml:4: targets[0].format: a target with `resource` is not"),
-        ("s0", "s0, hosts: a", "home.yaml:4: targets[0].hosts: a target with `resource` has this from"),
-        ("/dev/sda", "tank/m", "work.yaml:5: targets[0].format: a dataset is not formatted"),
+        (
+            "{name: MDT0000",
+            "{name: MDT0",
+            "work.yaml:5: targets[0].name: \"MDT0\" is not a valid target name",
+        ),
+        ("OST000A", "home-OST000a", "work.yaml:6: targets[1].name: home-OST000a is not a target of work"),
+        (
+            "OST000A",
+            "work-MDT0000",
+            "work.yaml:6: targets[1].name: work-MDT0000 is already defined in line 5",
+        ),
+        (
+            "s2",
+            "s1",
+            "work.yaml:5: targets[0].serial: serial s1 is already used by the target in ha.d/home.yaml:10",
+        ),
+        ("serial: s2, ", "", "work.yaml:5: targets[0].format: cannot format a device without"),
+        (
+            "s0",
+            "s0, format: true",
+            "home.yaml:4: targets[0].format: cannot format a target that has `resource`",
+        ),
+        ("s0", "s0, hosts: a", "home.yaml:4: targets[0].hosts: this key cannot be used with `resource`"),
+        ("/dev/sda", "tank/m", "work.yaml:5: targets[0].format: cannot format a ZFS dataset"),
         ("/dev/sda", "-oloop", "work.yaml:5: targets[0].device: \"-oloop\" is neither"),
         ("/w,", "/,", "work.yaml:5: targets[0].mountpoint: \"/\" is not a plain"),
         (
             "[x-c], device: /dev/sdb",
             "[a], device: tank/o",
-            "work.yaml:6: targets[1].device: resource work-OST000a is the same device tank/o as mgs in ha.yaml:4",
+            "work.yaml:6: targets[1].device: resource work-OST000a has the same device tank/o as \
+                 mgs in ha.yaml:4",
         ),
-        (", device: /dev/sdb", "", "work.yaml:6: targets[1].device: this key is missing"),
+        (", device: /dev/sdb", "", "work.yaml:6: targets[1].device: this required key is missing"),
         ("[x-c]", "[x-d]", "work.yaml:6: targets[1].hosts: there is no host \"x-d\""),
-        ("[x-c]", "[x-c, x-c]", "work.yaml:6: targets[1].hosts: x-c is in this list already"),
-        ("[x-c]", "[]", "work.yaml:6: targets[1].hosts: it has no host"),
+        ("[x-c]", "[x-c, x-c]", "work.yaml:6: targets[1].hosts: x-c is already in this list"),
+        ("[x-c]", "[]", "work.yaml:6: targets[1].hosts: the target has no host"),
         (
             "[10.0.0.3@tcp]",
             "[]",
-            "work.yaml:5: targets[0].format: work-MDT0000 is not formatted without the NIDs of x-c",
+            "work.yaml:5: targets[0].format: cannot format work-MDT0000 without the NIDs of x-c",
         ),
         (
             "mgs: home",
             "mgs: other",
-            "work.yaml:5: targets[0].format: work-MDT0000 is not formatted without the NIDs of d",
+            "work.yaml:5: targets[0].format: cannot format work-MDT0000 without the NIDs of d",
         ),
         (
             "/w,",
@@ -158,46 +177,55 @@ fn each_mistake_is_told_once_with_its_file_line_and_key() {
         (
             "s0",
             "s0, mount_options: acl",
-            "home.yaml:4: targets[0].mount_options: a target with `resource` has this from",
+            "home.yaml:4: targets[0].mount_options: this key cannot be used with `resource`",
         ),
         ("/w,", "/w, prefers: [net],", "work.yaml:5: targets[0].prefers: there is no clone \"net\""),
         ("10.0.0.3@tcp", "10.0.0.3", "work.yaml:3: nids.x-c: \"10.0.0.3\" is not a NID"),
         (
             "'--mkfsoptions=-i 4096'",
             "--reformat",
-            "home.yaml:12: targets[2].format_options: --reformat is never",
+            "home.yaml:12: targets[2].format_options: --reformat is not allowed",
         ),
         (
             "resource: mgs",
             "resource: mgt",
-            "home.yaml:4: targets[0].resource: there is no resource mgt in a group; did you",
+            "home.yaml:4: targets[0].resource: there is no resource mgt in any group; did you",
         ),
         ("resource: mgs", "resource: pool", "home.yaml:4: targets[0].resource: resource pool does not mount"),
         (
             "hosts: [x-c], device: /dev/sdb",
             "resource: mgs",
-            "work.yaml:6: targets[1].resource: resource mgs mounts the target in ha.d/home.yaml:4",
+            "work.yaml:6: targets[1].resource: resource mgs already mounts the target in \
+                 ha.d/home.yaml:4",
         ),
         (
             "resource_groups",
             "- {name: other-MGT, kind: x/y}\nresource_groups",
-            "other.yaml:2: targets[1].name: resource other-MGT is there already, in ha.yaml:5",
+            "other.yaml:2: targets[1].name: resource other-MGT is already defined in ha.yaml:5",
         ),
     ] {
-        let told: Vec<_> = changed(old, new).expect_err(new).iter().map(ToString::to_string).collect();
-        assert!(told.len() == 1 && told[0].starts_with(&format!("ha.d/{said}")), "{said}: {told:#?}");
+        let lines: Vec<_> = changed(old, new).expect_err(new).iter().map(ToString::to_string).collect();
+        assert!(
+            lines.len() == 1 && lines[0].starts_with(&format!("ha.d/{expected_text}")),
+            "{expected_text}: {lines:#?}"
+        );
     }
 }
 
 #[test]
-fn what_may_go_wrong_at_a_failover_is_warned_of() {
-    for (old, new, said) in [
-        ("/dev/mapper/m1", "/dev/sdc", "ha.d/home.yaml:5: targets[1].device: /dev/sdc may be another device"),
-        ("/dev/mapper/m1", "data/m1", "ha.d/home.yaml:5: targets[1].device: nothing imports the pool"),
+fn failover_risks_cause_warnings() {
+    for (old, new, expected_text) in [
+        (
+            "/dev/mapper/m1",
+            "/dev/sdc",
+            "ha.d/home.yaml:5: targets[1].device: /dev/sdc may refer to a different device",
+        ),
+        ("/dev/mapper/m1", "data/m1", "ha.d/home.yaml:5: targets[1].device: no resource imports the pool"),
         (
             "/dev/sdb",
             "/dev/sdb, mountpoint: /w",
-            "ha.d/work.yaml:6: targets[1].mountpoint: work-OST000a is mounted on /w",
+            "ha.d/work.yaml:6: targets[1].mountpoint: work-OST000a and work-MDT0000 have the same \
+                 mount point /w",
         ),
         (
             "hosts: d",
@@ -212,12 +240,12 @@ fn what_may_go_wrong_at_a_failover_is_warned_of() {
         (
             "b: 10.0.0.2@tcp",
             "b: ['FD00:0::1@tcp', 'fd00::1@tcp0']",
-            "ha.d/home.yaml:2: nids.b: fd00::1@tcp0 is there already",
+            "ha.d/home.yaml:2: nids.b: fd00::1@tcp0 is already listed",
         ),
         ("[b, a]", "[b, x-c]", "ha.yaml:1: hosts[2]: host x-c cannot be fenced"),
     ] {
-        let told: Vec<_> = changed(old, new).unwrap().warnings.iter().map(ToString::to_string).collect();
-        assert!(told.len() == 1 && told[0].starts_with(said), "{said}: {told:#?}");
+        let lines: Vec<_> = changed(old, new).unwrap().warnings.iter().map(ToString::to_string).collect();
+        assert!(lines.len() == 1 && lines[0].starts_with(expected_text), "{expected_text}: {lines:#?}");
     }
 }
 
@@ -245,7 +273,7 @@ file_systems:
 }
 
 #[test]
-fn a_successor_needs_no_files() {
+fn source_stored_in_etcd_includes_the_ha_d_files() {
     let listed = "{name: z, mgs: home, targets: [{name: MDT0000, hosts: a, device: /dev/x}]}";
     for list in ["", "file_systems:\n", &format!("file_systems: [{listed}]\n")] {
         let config = config("", &format!("cluster: {{etcd: [m1]}}\n{list}"));
@@ -255,7 +283,7 @@ fn a_successor_needs_no_files() {
 }
 
 #[test]
-fn servers_may_be_empty_and_the_sample_fits_them() {
+fn hosts_alone_are_valid_and_the_sample_file_system_loads() {
     let hosts = "hosts: [{hostname: mds1}, {hostname: mds2}]";
     assert!(load(hosts, "f").unwrap().warnings[0].message.contains("no groups"));
     let text = include_str!("../../../../../conf/ha.d/scratch.yaml.sample").to_owned();
@@ -264,7 +292,7 @@ fn servers_may_be_empty_and_the_sample_fits_them() {
 }
 
 #[test]
-fn a_reload_tells_of_file_systems() {
+fn difference_lists_file_system_changes() {
     let old = config("", "");
     for (from, to, line) in [
         ("10.0.0.3@tcp", "10.0.0.4@tcp", "~ file system work: NIDs of x-c 10.0.0.3@tcp -> 10.0.0.4@tcp"),

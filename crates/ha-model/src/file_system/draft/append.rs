@@ -1,12 +1,12 @@
-//! Adding what a draft has to a file that a person keeps. Its lines stay as they are.
+//! Merges a draft into a manually maintained file, without changing the file's existing lines.
 
 use std::ops::Range;
 
-/// The file with the NIDs and targets of a draft that [extends](super::Draft::extends) it. The caller loads the result before
-/// it is written.
+/// Returns `file` with the NIDs and targets of a draft that [extends](super::Draft::extends) it. The caller
+/// must validate the result by loading it before writing it.
 ///
 /// # Errors
-/// If the file has one of the two in brackets or braces.
+/// Fails if the file writes `nids` or `targets` in flow style, with brackets or braces.
 pub fn append(file: &str, draft: &str) -> Result<String, String> {
     let end = if file.contains("\r\n") { "\r\n" } else { "\n" };
     let mut lines: Vec<String> = file.split_inclusive('\n').map(str::to_owned).collect();
@@ -20,7 +20,9 @@ pub fn append(file: &str, draft: &str) -> Result<String, String> {
         {
             lines.push(format!("{key}{end}"));
         }
-        let own = block(&lines, key).ok_or_else(|| format!("`{key}` does not stand alone on its line"))?;
+        let own = block(&lines, key).ok_or_else(|| {
+            format!("`{key}` is not on a line of its own, so entries cannot be appended to it")
+        })?;
         let usual = indent(&draft[added.clone()]).unwrap_or(0);
         let theirs = indent(&lines[own.clone()]);
         let line = |line: &&str| {
@@ -40,8 +42,8 @@ fn indent(lines: &[impl AsRef<str>]) -> Option<usize> {
     Some(first.len() - first.trim_start_matches(' ').len())
 }
 
-/// The lines below a key of the top level, up to the last that is no comment, and the comments that are indented as parts of
-/// that entry: a `# format: true` must stay with its target.
+/// Returns the line range of the block under a top-level key. Trailing comments are included only if they are
+/// indented as part of the last entry, so that a `# format: true` stays with its target.
 fn block(all: &[impl AsRef<str>], key: &str) -> Option<Range<usize>> {
     let lines = || all.iter().map(|line| line.as_ref().trim_start_matches('\u{feff}')).enumerate();
     let first =
@@ -59,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_rest_of_the_file_stays() {
+    fn existing_lines_are_preserved() {
         let draft = "# Add:\nnids:\n  c: [3]\ntargets:\n- name: B   # 1 GiB\n  hosts: [c]\n# Passed over\n";
         for (file, expected) in [
             (

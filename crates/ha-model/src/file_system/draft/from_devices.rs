@@ -1,4 +1,4 @@
-//! A new file system, or further OSTs of one, on the devices that are free.
+//! Drafts a new file system, or additional OSTs for an existing one, on free devices.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,10 +10,11 @@ use crate::file_system::site::Site;
 use crate::file_system::{FileSystem, Role};
 use crate::ids::HostId;
 
-/// Drafts targets on the `wanted` hosts, or on all if there are none. The surveys must have signatures.
+/// Drafts targets on the `wanted` hosts, or on all hosts if `wanted` is empty. The surveys must include
+/// signatures.
 ///
 /// # Errors
-/// Why there is nothing to draft, a line each.
+/// Returns the reasons why no draft is possible, one per line.
 pub fn from_devices(
     site: Site<'_>,
     name: &str,
@@ -22,18 +23,19 @@ pub fn from_devices(
 ) -> Result<Draft, Vec<String>> {
     let old = site.config.file_systems.get(name).map(|system| &**system);
     if old.is_none() && site.mounts().any(|mount| mount.system == Some(name)) {
-        return Err(vec![format!("{name} is mounted already: `fs import {name}` comes first")]);
+        return Err(vec![format!("{name} is already mounted; run `ctool fs import {name}` first")]);
     }
     let mut warnings = site.silences();
-    let (mut free, passed) = free::find(site, |host| wanted.is_empty() || wanted.contains(host));
+    let (mut free, skipped) = free::find(site, |host| wanted.is_empty() || wanted.contains(host));
     if free.is_empty() {
-        return Err([vec!["no device is free".to_owned()], warnings, passed].concat());
+        return Err([vec!["no device is free".to_owned()], warnings, skipped].concat());
     }
     free.sort_by_key(|one| (one.hosts.clone(), one.device.path.len(), &one.device.path));
     let mut names = Vec::new();
     let mut shared = None;
     if old.is_none() {
-        // A disk that only one server sees would take all down with it.
+        // Prefer a shared disk for the MDT: on a local disk, one server's failure would stop the whole file
+        // system.
         let smallest = (0..free.len()).min_by_key(|at| (free[*at].hosts.len() == 1, free[*at].device.size));
         free[..=smallest.unwrap_or(0)].rotate_right(1);
         names.push(short_name(Role::Mdt, 0));
@@ -43,19 +45,23 @@ pub fn from_devices(
     let first = old.map_or(0, |old| next_index(site, old, registered));
     names.extend((first..=MAX_INDEX).map(|index| short_name(Role::Ost, index)).take(free.len()));
     if names.len() < free.len() {
-        return Err(vec![format!("{name} has no indexes left above its highest one")]);
+        return Err(vec![format!("{name} has too few OST indexes left above its highest index")]);
     }
     let mgs_hosts = old.or(shared).into_iter().flat_map(|system| &system.mgs.hosts);
     let hosts = free.iter().flat_map(|one| one.hosts.iter().copied()).chain(mgs_hosts);
     let nids =
         nids(site, hosts.filter(|host| old.is_none_or(|old| !old.nids.contains_key(*host))).collect())?;
-    warnings.extend(free.iter().zip(&names).flat_map(|(one, name)| doubts(one, name)));
+    warnings.extend(free.iter().zip(&names).flat_map(|(one, name)| failover_warnings(one, name)));
 
     let mut text = Text::default();
     text.comments([match old {
-        Some(_) => format!("Add this to the file of {name}. `fs extend {name}` then FORMATS these devices."),
+        Some(_) => format!(
+            "Add this to the configuration file of {name}. `ctool fs extend {name}` then FORMATS these \
+             devices."
+        ),
         None => format!(
-            "Read this, and take out what {name} is not to have: `fs create {name}` FORMATS these devices."
+            "Review this file and remove the devices that {name} should not use: `ctool fs create \
+                 {name}` FORMATS all of them."
         ),
     }]);
     text.comments(&warnings);
@@ -65,15 +71,15 @@ pub fn from_devices(
     }
     text.nids(&nids);
     targets(&mut text, site, names.iter().zip(&free), old.or(shared).is_none());
-    if !passed.is_empty() {
+    if !skipped.is_empty() {
         text.comments(
-            ["Passed over:".to_owned()].into_iter().chain(passed.iter().map(|line| format!("  {line}"))),
+            ["Skipped devices:".to_owned()].into_iter().chain(skipped.iter().map(|line| format!("  {line}"))),
         );
     }
     Ok(Draft { text: text.0, warnings, extends: old.is_some() })
 }
 
-/// Each is at home on that of its hosts which is the home of the fewest.
+/// Writes the targets. Each target's home is the candidate host that has the fewest targets so far.
 fn targets<'a>(
     text: &mut Text,
     site: Site<'a>,
@@ -98,7 +104,8 @@ fn targets<'a>(
     }
 }
 
-/// A server runs one MGS (`server_start_mgs` in `lustre/target/tgt_mount.c`), so one that may be on these hosts is used.
+/// Returns a file system whose MGS may run on `hosts`, so that the new file system can share it. A server can
+/// run only one MGS (`server_start_mgs` in `lustre/target/tgt_mount.c`).
 fn shared_mgs<'a>(site: Site<'a>, hosts: &[&HostId], warnings: &mut Vec<String>) -> Option<&'a FileSystem> {
     let mut owners = site.config.file_systems.values().filter(|system| system.targets.contains(&system.mgs));
     let owner = owners.find(|system| system.mgs.hosts.iter().any(|host| hosts.contains(&host)));
@@ -107,20 +114,23 @@ fn shared_mgs<'a>(site: Site<'a>, hosts: &[&HostId], warnings: &mut Vec<String>)
         .filter(|mount| mount.is_mgs() && site.hosts(mount).iter().any(|host| hosts.contains(&host)));
     warnings.extend(running.next().filter(|_| owner.is_none()).map(|mgs| {
         format!(
-            "{} has an MGS, and no server runs two: `fs import` its file system, and name that as `mgs`",
+            "{} already runs an MGS, and a server can run only one; import that file system with \
+                 `ctool fs import`, and share its MGS with `mgs: NAME`",
             mgs.host
         )
     }));
     owner.map(|owner| &**owner)
 }
 
-/// Above all OSTs that the file, the MGS or a label knows: a gap may be where one was retired.
+/// Returns the OST index above all indexes in the configuration, on the MGS and in device labels. Gaps are
+/// not reused, because they may belong to retired OSTs.
 fn next_index(site: Site<'_>, system: &FileSystem, registered: &Registered) -> u16 {
     let devices = site.answers().flat_map(|(_, survey)| &survey.devices);
     let labels = devices.filter_map(|device| Some(&device.signature.as_ref()?.label));
     let labels = labels.chain(site.mounts().map(|mount| &mount.target.label));
     let names = system.targets.iter().map(|target| &target.name).chain(registered.keys()).chain(labels);
-    // A label has another sign for its `-` before its first mount and after a writeconf: then the MGS does not know it.
+    // Before the first mount and after a writeconf, a label has another character in place of `-`. The MGS
+    // does not list such a target.
     let names: Vec<String> = names.map(|name| name.replace([':', '=', '+'], "-")).collect();
     let own = names
         .iter()
@@ -129,7 +139,8 @@ fn next_index(site: Site<'_>, system: &FileSystem, registered: &Registered) -> u
     own.map(|(.., index)| index + 1).max().unwrap_or(0)
 }
 
-/// Those that another file system uses, else all that a host has.
+/// Returns the NIDs of each host: those configured for another file system, or else all NIDs that the host
+/// reports.
 fn nids<'a>(
     site: Site<'a>,
     hosts: BTreeSet<&'a HostId>,
@@ -139,20 +150,25 @@ fn nids<'a>(
         hosts.into_iter().map(|host| (host, written(host).map_or(site.nids(host), Vec::as_slice))).collect();
     let missing = all.iter().filter(|(_, nids)| nids.is_empty());
     let missing: Vec<_> = missing
-        .map(|(host, _)| format!("{host} tells no NID: start LNet there (`modprobe lnet; lctl network up`)"))
+        .map(|(host, _)| {
+            format!("{host} reports no NIDs; start LNet on it (`modprobe lnet; lctl network up`)")
+        })
         .collect();
     if missing.is_empty() { Ok(all) } else { Err(missing) }
 }
 
-fn doubts(free: &Free<'_>, name: &str) -> Vec<String> {
+fn failover_warnings(free: &Free<'_>, name: &str) -> Vec<String> {
     let other = free.elsewhere.iter().map(|(host, device)| {
         format!(
-            "{name} cannot fail over to {host}, which calls its device {}: give that one name on all hosts",
+            "{name} cannot fail over to {host}, where its device is named {}; give the device the \
+                 same name on all hosts",
             device.path
         )
     });
     let file = free.serial.strip_prefix("loop:").filter(|_| free.hosts.len() > 1);
     other
-        .chain(file.map(|file| format!("{name} can only fail over if {file} is the same file on its hosts")))
+        .chain(
+            file.map(|file| format!("{name} can fail over only if {file} is the same file on all its hosts")),
+        )
         .collect()
 }

@@ -1,4 +1,5 @@
-//! A file system as it is mounted. Nothing of it is ours to format.
+//! Drafts the configuration of an existing file system from its mounted targets. No target gets `format:
+//! true`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,13 +11,13 @@ use crate::file_system::service_nodes::ServiceNodes;
 use crate::file_system::site::{Mount, Site};
 use crate::ids::HostId;
 
-/// Drafts a file system that the configuration does not have.
+/// Drafts a file system that is mounted but not configured.
 ///
 /// # Errors
-/// What stands in the way, a line each.
+/// Returns the reasons why no draft is possible, one per line.
 pub fn from_mounted(site: Site<'_>, name: &str, registered: &Registered) -> Result<Draft, Vec<String>> {
     if site.config.file_systems.contains_key(name) {
-        return Err(vec![format!("the configuration has {name} already")]);
+        return Err(vec![format!("{name} is already in the configuration")]);
     }
     let mut warnings = site.silences();
     let mut mounts = site.targets(name);
@@ -26,23 +27,30 @@ pub fn from_mounted(site: Site<'_>, name: &str, registered: &Registered) -> Resu
     }
     mounts.dedup_by(|second, first| {
         let is_same = first.target.label == second.target.label;
-        warnings
-            .extend(is_same.then(|| {
-                format!("{} is mounted on {} AND on {}", first.name(name), first.host, second.host)
-            }));
+        warnings.extend(is_same.then(|| {
+            format!(
+                "double mount: {} is mounted on both {} and {}",
+                first.name(name),
+                first.host,
+                second.host
+            )
+        }));
         is_same
     });
     let missing = registered.keys().filter(|known| mounts.iter().all(|mount| mount.target.label != **known));
     warnings.extend(
-        missing.map(|target| format!("{target} is known to the MGS but not mounted: add it by hand")),
+        missing.map(|target| format!("{target} is registered with the MGS but not mounted; add it manually")),
     );
     let nodes = service_nodes(site, name, &mounts, registered);
-    warnings.extend(mounts.iter().flat_map(|mount| doubts(site, mount, &mount.name(name), &nodes)));
+    warnings
+        .extend(mounts.iter().flat_map(|mount| failover_warnings(site, mount, &mount.name(name), &nodes)));
 
     let mut text = Text::default();
     text.comments([
-        format!("{name} as it was mounted. Each target's first host is its home."),
-        "Nothing else may mount them: `ha validate --host-checks` looks for that on a server.".to_owned(),
+        format!("Generated from the mounted targets of {name}. Each target's first host is its home host."),
+        "Only the HA manager may mount these targets. Run `ctool ha validate --host-checks` on \
+             each server to verify that."
+            .to_owned(),
     ]);
     text.comments(&warnings);
     text.top("name", name);
@@ -76,7 +84,8 @@ fn obstacles(site: Site<'_>, name: &str, mounts: &[Mount<'_>]) -> Vec<String> {
         mounts.iter().filter(|mount| !mount.target.device.starts_with('/') && site.resource(mount).is_none());
     let dataset = |mount: &Mount<'_>| {
         format!(
-            "{} is on ZFS ({}): it needs its resource in ha.yaml, below that of its pool; `ha discover {}` writes both",
+            "{} is on ZFS ({}), so it needs a resource in ha.yaml that depends on its pool's \
+                 resource; `ctool fs discover {}` generates both",
             mount.name(name),
             mount.target.device,
             mount.host
@@ -90,7 +99,7 @@ fn obstacles(site: Site<'_>, name: &str, mounts: &[Mount<'_>]) -> Vec<String> {
         None => all.push(format!("the MGS of {name} is not mounted on any of the hosts")),
         Some(mgs @ Mount { system: Some(other), .. }) if other != name && site.owner(&mgs).is_none() => {
             all.push(format!(
-                "the MGS of {name} is on {}: `fs import {other}` comes first",
+                "the MGS of {name} is on {}; run `ctool fs import {other}` first",
                 mgs.target.label
             ));
         }
@@ -99,7 +108,8 @@ fn obstacles(site: Site<'_>, name: &str, mounts: &[Mount<'_>]) -> Vec<String> {
     all
 }
 
-/// The NIDs of the hosts, and those at which clients look for the targets. A separate MGT is expected where MDT0000 looks for it.
+/// Collects the NIDs of the hosts and the registered NIDs of the targets. For a separate MGT, it uses the MGS
+/// NIDs that MDT0000 was mounted with.
 fn service_nodes(site: Site<'_>, name: &str, mounts: &[Mount<'_>], registered: &Registered) -> ServiceNodes {
     let mut targets = registered.clone();
     let mgt = mounts.iter().find(|mount| mount.role == Role::Mgt);
@@ -112,7 +122,8 @@ fn service_nodes(site: Site<'_>, name: &str, mounts: &[Mount<'_>], registered: &
     ServiceNodes { targets, hosts }
 }
 
-/// Whether a host that sees the device of a target is left out of its `hosts`.
+/// Returns whether a host that sees a target's device is omitted from the target's `hosts`, because it is not
+/// a service node.
 fn is_left_out(site: Site<'_>, mount: &Mount<'_>, name: &str, host: &HostId, nodes: &ServiceNodes) -> bool {
     site.config.settings.check_service_nodes
         && site.resource(mount).is_none()
@@ -121,8 +132,8 @@ fn is_left_out(site: Site<'_>, mount: &Mount<'_>, name: &str, host: &HostId, nod
         && nodes.is_unreachable(name, host, &BTreeMap::new())
 }
 
-/// What may keep a target from failing over.
-fn doubts(site: Site<'_>, mount: &Mount<'_>, name: &str, nodes: &ServiceNodes) -> Vec<String> {
+/// Returns warnings about conditions that may prevent a target from failing over.
+fn failover_warnings(site: Site<'_>, mount: &Mount<'_>, name: &str, nodes: &ServiceNodes) -> Vec<String> {
     let hosts = site.hosts(mount);
     let mut all = Vec::new();
     if site.resource(mount).is_none() {
@@ -130,24 +141,30 @@ fn doubts(site: Site<'_>, mount: &Mount<'_>, name: &str, nodes: &ServiceNodes) -
         all.extend(
             serial
                 .is_none()
-                .then(|| format!("{name} has no serial, so it is not known which other hosts see it")),
+                .then(|| format!("{name} has no serial, so its failover hosts cannot be determined")),
         );
         let file = serial.and_then(|serial| serial.strip_prefix("loop:")).filter(|_| hosts.len() > 1);
         all.extend(
-            file.map(|file| format!("{name} can only fail over if {file} is the same file on its hosts")),
+            file.map(|file| format!("{name} can fail over only if {file} is the same file on all its hosts")),
         );
         for (host, paths) in site.others(mount).into_iter().filter(|(host, _)| !hosts.contains(host)) {
             let paths = paths.join(", ");
-            all.push(format!("{name} cannot fail over to {host}, which calls its device {paths}: give that one name on all hosts"));
+            all.push(format!(
+                "{name} cannot fail over to {host}, where its device is named {paths}; give the device \
+                 the same name on all hosts"
+            ));
         }
     }
     for host in hosts.iter().filter(|host| nodes.is_unreachable(name, host, &BTreeMap::new())) {
         let advice = if is_left_out(site, mount, name, host, nodes) {
-            ", so it is left out of its hosts: to fail over to it, add it there and run `fs nids`"
+            ", so that host is omitted from `hosts`; to fail over to it, add it and run `ctool fs \
+                 nids`"
         } else {
-            ": `fs nids` tells them"
+            "; run `ctool fs nids` to register that host's NIDs"
         };
-        all.push(format!("clients do not look for {name} on {host}{advice}"));
+        all.push(format!(
+            "clients cannot reach {name} on {host}, which is not one of its service nodes{advice}"
+        ));
     }
     all
 }

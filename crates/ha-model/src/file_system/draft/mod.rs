@@ -1,4 +1,4 @@
-//! Drafts of `ha.d/NAME.yaml`, for a person to read: of free devices, or of what is mounted.
+//! Generates drafts of `ha.d/NAME.yaml` from free devices or mounted targets, for an administrator to review.
 
 mod append;
 mod free;
@@ -17,17 +17,17 @@ pub use from_mounted::from_mounted;
 use serde::{Deserialize, Serialize};
 pub use text::scalar;
 
-/// What [`super::llog::targets`] makes of a file system's client log.
+/// The NIDs of each target that is registered with the MGS, as returned by [`super::llog::targets`].
 pub type Registered = BTreeMap<String, Vec<String>>;
 
-/// A draft.
+/// A generated file system configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Draft {
     /// YAML, with comments.
     pub text: String,
-    /// What its reader must know.
+    /// Warnings for the administrator who reviews the draft.
     pub warnings: Vec<String>,
-    /// The file system is there already: the text is what to add to its file, see [`append()`].
+    /// The file system already exists, and `text` is to be added to its file with [`append()`].
     pub extends: bool,
 }

@@ -1,3 +1,5 @@
+//! Tests that generate drafts from mock surveys and load them.
+
 use super::*;
 use crate::config::{Config, File, load_with};
 use crate::file_system::device::{Device, HostSurvey, MountedTarget, Signature, Survey};
@@ -26,7 +28,8 @@ fn config(texts: &[&str]) -> Config {
         .config
 }
 
-/// Devices between `;`: the hosts that see one, its serial, then `KEY=VALUE`. What has a `label` is mounted on its first host.
+/// Builds surveys from a `;`-separated device list. Each entry has the hosts that see the device, its serial,
+/// and `KEY=VALUE` options. A device with a `label` is mounted on its first host.
 fn surveys(devices: &str) -> Vec<HostSurvey> {
     let host = |(name, number): (&str, u8)| {
         let mut survey = Survey { nids: vec![format!("10.0.0.{number}@tcp")], ..Survey::default() };
@@ -70,7 +73,8 @@ fn surveys(devices: &str) -> Vec<HostSurvey> {
     [("a", 1), ("b", 2), ("c", 3)].map(host).into()
 }
 
-/// The file system that a draft loads as, in short, and then the draft's text; or why there is none.
+/// Loads a draft and returns a summary of the file system followed by the draft's text, or the reasons why
+/// there is no draft.
 fn outcome(files: &[&str], name: &str, draft: Result<Draft, Vec<String>>) -> String {
     let draft = match draft {
         Ok(draft) => draft,
@@ -96,7 +100,7 @@ fn outcome(files: &[&str], name: &str, draft: Result<Draft, Vec<String>>) -> Str
 #[test]
 fn free_devices_become_a_file_system_that_loads() {
     let pair = "ab 1; ab 2 mib=1024; ab 3; ab 4";
-    for (files, name, devices, wanted, said) in [
+    for (files, name, devices, wanted, expected) in [
         (
             &[][..],
             "fs",
@@ -107,13 +111,13 @@ fn free_devices_become_a_file_system_that_loads() {
         (&[], "fs", pair, "b", "fs-MDT0000=2!@b fs-OST0000=1!@b "),
         (&[], "1234", "ab 1; c 2 mib=512", "", "1234-MDT0000=1!@ab 1234-OST0000=2!@c."),
         (&[], "fs", "ab 1", "", "OST: only one device"),
-        (&[], "fs", "ab 1; c silent", "", "# what c has is not known: lost"),
+        (&[], "fs", "ab 1; c silent", "", "# cannot read the devices and mounts of c: lost"),
         (
             &[],
             "fs",
             "ab 1; c 1 path=/dev/sdb",
             "",
-            "MDT0000 cannot fail over to c, which calls its device /dev/sdb",
+            "MDT0000 cannot fail over to c, where its device is named /dev/sdb",
         ),
         (&[], "fs", "a 1 path=/dev/sda; a 1; b 1", "", "fs-MDT0000=1!@ab."),
         (
@@ -123,8 +127,8 @@ fn free_devices_become_a_file_system_that_loads() {
             "",
             "/dev/vdb on b: its path is taken by the device 1",
         ),
-        (&[], "fs", "ab loop:x", "", "only fail over if x is the same file"),
-        (&[], "fs", "ab 1; ab 2 label=MGS", "", "a has an MGS, and no server runs two"),
+        (&[], "fs", "ab loop:x", "", "fail over only if x is the same file"),
+        (&[], "fs", "ab 1; ab 2 label=MGS", "", "a already runs an MGS, and a server can run only one"),
         (
             &[],
             "fs",
@@ -137,13 +141,13 @@ fn free_devices_become_a_file_system_that_loads() {
             "fs",
             "ab 1 holds=data",
             "",
-            "refused: no device is free; /dev/m/1 on a, b: it holds data (ext4)",
+            "refused: no device is free; /dev/m/1 on a, b: it contains data (ext4)",
         ),
         (&[], "fs", "a -", "", "refused: no device is free; /dev/m/- on a: it has no serial"),
         (&[], "fs", "a 1 mib=1", "", "too small"),
         (&[], "fs", "a 1 mib=64; b 1", "", "different sizes"),
-        (&[], "fs", "ab 1; b nolnet", "", "refused: b tells no NID"),
-        (&[], "fs", "ab 1; a 2 label=fs-OST0000", "", "refused: fs is mounted already"),
+        (&[], "fs", "ab 1; b nolnet", "", "refused: b reports no NIDs"),
+        (&[], "fs", "ab 1; a 2 label=fs-OST0000", "", "refused: fs is already mounted"),
         (&[OLD], "fs", "ab 1; ab 2", "", "old-MDT0000: fs-MDT0000=1!@ba fs-OST0000=2!@ba."),
         (&[OLD], "fs", "bc 1", "", "fs-MDT0000: "),
         (
@@ -151,26 +155,26 @@ fn free_devices_become_a_file_system_that_loads() {
             "fs",
             "a old; a gone",
             "",
-            "its path is taken by old-OST0001; /dev/m/old on a: it is old-MDT0000",
+            "its path is taken by old-OST0001; /dev/m/old on a: it belongs to the target old-MDT0000",
         ),
         (&[OLD], "old", "ab 1; ab 2", "", "old-OST0001=-@a old-OST0004=1!@ba old-OST0005=2!@ba."),
         (&[OLD], "old", "a 1; c 2 holds=old-OST0009; c 3 holds=x-OST0010", "", " old-OST000a=1!@a."),
         (&[OLD], "old", "a 1; c 2 holds=old=OST0009", "", " old-OST000a=1!@a."),
-        (&[OLD], "old", "a 1; c 2 holds=old-OSTffdf", "", "refused: old has no indexes left"),
+        (&[OLD], "old", "a 1; c 2 holds=old-OSTffdf", "", "refused: old has too few OST indexes left"),
     ] {
         let site = Site { config: &config(files), surveys: &surveys(devices) };
         let wanted: Vec<HostId> = wanted.split_terminator(' ').map(HostId::from).collect();
         let registered = Registered::from([("old-OST0003".to_owned(), Vec::new())]);
         let found = outcome(files, name, from_devices(site, name, &wanted, &registered));
-        assert!(found.contains(said), "{devices}: {said}:\n{found}");
+        assert!(found.contains(expected), "{devices}: {expected}:\n{found}");
     }
 }
 
 #[test]
-fn what_is_mounted_becomes_a_file_system_that_loads() {
+fn mounted_targets_become_a_file_system_that_loads() {
     let mdt = "ba 1 label=fs-MDT0000";
     let both = "ab 1 label=fs-MDT0000 mgs";
-    for (files, first, more, said) in [
+    for (files, first, more, expected) in [
         (&[][..], both, "cb 2 label=fs-OST000a", "fs-MDT0000: fs-MDT0000=1@ab fs-OST000a=2@cb."),
         (
             &[],
@@ -183,30 +187,36 @@ fn what_is_mounted_becomes_a_file_system_that_loads() {
             &[],
             both,
             "c - label=fs-OST0000 path=tank/x",
-            "refused: fs-OST0000 is on ZFS (tank/x): it needs its resource in ha.yaml",
+            "refused: fs-OST0000 is on ZFS (tank/x), so it needs a resource in ha.yaml",
         ),
         (&[], both, "c 1 path=/dev/sdb", "# fs-MDT0000 cannot fail over to c"),
         (&[], both, "c - label=fs-OST0000", "# fs-OST0000 has no serial"),
-        (&[], both, "c 2 label=fs-MDT0000 mgs", "# fs-MDT0000 is mounted on a AND on c"),
-        (&[], both, "c silent", "# fs-OST0007 is known to the MGS but not mounted"),
-        (&[], both, "ab 2 label=fs-OST0007", "# clients do not look for fs-OST0007 on b"),
+        (&[], both, "c 2 label=fs-MDT0000 mgs", "# double mount: fs-MDT0000 is mounted on both a and c"),
+        (&[], both, "c silent", "# fs-OST0007 is registered with the MGS but not mounted"),
+        (&[], both, "ab 2 label=fs-OST0007", "# clients cannot reach fs-OST0007 on b"),
         (&[], both, "ab 2 label=fs-OST0007", " fs-OST0007=2@a."),
         (&[], both, "cba 2 label=fs-OST0007", " fs-OST0007=2@ca."),
         (&[], both, "ab 2 label=fs-OST0007; b nolnet", " fs-OST0007=2@a."),
-        (&[], mdt, "ab 2 label=MGS", "# clients do not look for fs-MGT on b: "),
+        (
+            &[],
+            mdt,
+            "ab 2 label=MGS",
+            "# clients cannot reach fs-MGT on b, which is not one of its service nodes; run",
+        ),
         (&[], mdt, "c 2 label=MGS; a 3 label=MGS", "fs-MGT: fs-MGT=3@a fs-MDT0000=1@ba."),
         (&[], "b 1 label=fs-MDT0000 node=0@lo", "a 2 label=MGS; b 3 label=MGS", "fs-MGT=3@b "),
         (
             &[],
             mdt,
             "c 2 label=MGS; a silent",
-            "refused: the MGS of fs is not mounted on any of the hosts; what a has",
+            "refused: the MGS of fs is not mounted on any of the hosts; cannot read the devices \
+                 and mounts of a",
         ),
         (
             &[],
             mdt,
             "a old label=old-MDT0000 mgs",
-            "refused: the MGS of fs is on old-MDT0000: `fs import old`",
+            "refused: the MGS of fs is on old-MDT0000; run `ctool fs import old`",
         ),
         (&[OLD], mdt, "a old label=old-MDT0000 mgs", "old-MDT0000: fs-MDT0000=1@ba."),
         (&[], "a 1 label=MGS", "a 2 label=fs-OST0000", "refused: fs-MDT0000 is not mounted"),
@@ -215,15 +225,15 @@ fn what_is_mounted_becomes_a_file_system_that_loads() {
         let site = Site { config: &config(files), surveys: &surveys(&format!("{first}; {more}")) };
         let registered = Registered::from([("fs-OST0007".to_owned(), vec!["10.0.0.1@tcp".to_owned()])]);
         let found = outcome(files, "fs", from_mounted(site, "fs", &registered));
-        assert!(found.contains(said), "{more}: {said}:\n{found}");
+        assert!(found.contains(expected), "{more}: {expected}:\n{found}");
     }
 }
 
 #[test]
-fn what_is_only_mounted_is_listed() {
+fn unconfigured_mounted_file_systems_are_listed() {
     let devices = "ab 1 label=fs-OST0000 on=/alias; ba 2 label=fs-MDT0000; a 3 label=MGS; c 4 label=x-OST0000 node=9@kfi";
     let all = Site { config: &config(&[]), surveys: &surveys(devices) }.complete(Vec::new());
-    let told = all.iter().map(|system| {
+    let lines = all.iter().map(|system| {
         let targets =
             system.targets.iter().map(|target| format!(" {}@{}", target.name, target.hosts.concat()));
         format!("{:?} {:?}{}", system.source, system.mgs, targets.collect::<String>())
@@ -232,5 +242,5 @@ fn what_is_only_mounted_is_listed() {
         r#"Some("10.0.0.1@tcp0:/fs") Some("fs-MGT") fs-MGT@a fs-MDT0000@ba fs-OST0000@ba"#,
         r#"Some("9@kfi:/x") None x-OST0000@c"#,
     ];
-    assert_eq!(told.collect::<Vec<_>>(), expected);
+    assert_eq!(lines.collect::<Vec<_>>(), expected);
 }

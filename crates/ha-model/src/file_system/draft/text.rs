@@ -1,8 +1,8 @@
-//! A draft as YAML.
+//! Writes a draft as YAML.
 
 use crate::ids::HostId;
 
-/// A text as YAML: plain where that cannot be misread, else with quotes.
+/// Formats a string as a YAML scalar, with quotes if it could be misread without them.
 pub fn scalar(text: &str) -> String {
     let plain = text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '/')
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte))
@@ -15,12 +15,13 @@ fn list<'a>(items: impl IntoIterator<Item = &'a str>) -> String {
     format!("[{}]", items.into_iter().map(scalar).collect::<Vec<_>>().join(", "))
 }
 
-/// What is written, line by line.
+/// A YAML document that is built line by line.
 #[derive(Default)]
 pub(super) struct Text(pub String);
 
 impl Text {
-    /// Labels and models are whatever somebody has written on a disk: they must not end their line.
+    /// Appends a line with control characters replaced. Labels and model names come from disks and must not
+    /// be able to inject lines.
     pub fn line(&mut self, line: &str) {
         self.0.extend(line.chars().map(|c| if c.is_control() { ' ' } else { c }).chain(['\n']));
     }

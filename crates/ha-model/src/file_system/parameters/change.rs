@@ -1,39 +1,42 @@
-//! The calls of `lctl` that set a parameter, or take a setting away.
+//! Plans the `lctl` calls that set or unset a parameter.
 
 use std::collections::BTreeMap;
 
 use super::logs::{Logged, Logs};
 use super::status::{LiveValue, Method, Permanent, Side};
 use super::value::{self, Kind};
-use super::{Parameters, catalog, conf_param, holding};
+use super::{Parameters, catalog, conf_param, effective_setting};
 use crate::command::{Denied, DeniedKind};
 use crate::file_system::llog;
 use crate::file_system::parameters::name;
 use crate::ids::HostId;
 use crate::jobs::order::{ParameterOrder, Setting};
 
-/// What is to be done.
+/// A planned parameter change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// For the engine.
+    /// The command for the engine.
     pub order: ParameterOrder,
-    /// What an operator should know besides, in sentences.
+    /// Notes and warnings for the operator.
     pub notes: Vec<String>,
 }
 
-/// Whether a call of a [`Plan`] has failed only because it was made before. An MGS answers `ENOENT` when there is nothing to delete
-/// (`mgs_modify_param` in `lustre/mgs/mgs_llog.c`, `llog_cancel_arr_rec`), and `lctl` tells that only in words.
+/// Returns whether a call of a [`Plan`] failed only because the setting was already removed. The MGS returns
+/// `ENOENT` in that case (`mgs_modify_param` in `lustre/mgs/mgs_llog.c`, `llog_cancel_arr_rec`), which `lctl`
+/// reports only as text.
 pub fn was_removed_already(arguments: &[String], error: &str) -> bool {
     arguments.iter().any(|word| word == "-d" || word == "llog_cancel")
         && error.contains("No such file or directory")
 }
 
 impl Parameters {
-    /// Sets a parameter on the MGS, and at once on the servers that have another value. `neighbours` are the other file systems of
-    /// the MGS. With `force`, name and value need not be known.
+    /// Plans setting a parameter on the MGS, and immediately on the servers that have a different value.
+    /// `neighbours` are the other file systems of the MGS. `force` accepts an unknown name or an out-of-range
+    /// value.
     ///
     /// # Errors
-    /// If name or value are wrong, which Lustre itself never says, or the logs of the MGS were not read.
+    /// Fails if the name or value is invalid, which Lustre itself would not report, or if the MGS logs could
+    /// not be read.
     pub fn set(&self, name: &str, typed: &str, force: bool, neighbours: &[String]) -> Result<Plan, Denied> {
         let value = self
             .checked(name, typed, force)
@@ -44,7 +47,8 @@ impl Parameters {
         let mut on_mgs = Vec::new();
         if logs.method() == Method::SetParam {
             on_mgs.push(call(["set_param", "-P", &format!("{name}={value}")]));
-            // One setting is to hold, whichever log a node has read last.
+            // Remove the replaced settings, so that the result does not depend on which log a node reads
+            // last.
             for old in
                 replaced.iter().filter(|old| old.setting.conf_param.is_some() || old.setting.name != name)
             {
@@ -54,12 +58,14 @@ impl Parameters {
             let names = conf_param::names(name, &self.system, &logs.targets);
             if names.is_empty() {
                 return Err(conflict(format!(
-                    "the MGS is older than 2.12, and `conf_param` cannot set {name}"
+                    "the MGS is older than Lustre 2.12 and needs `conf_param`, which cannot set \
+                         {name}"
                 )));
             }
             on_mgs.extend(names.iter().map(|own| call(["conf_param", &format!("{own}={value}")])));
         }
-        // The MGS leaves a record in its place if it has the value already, so that later ones still hold.
+        // If the MGS already has this value, it keeps the old record in place, so later overlapping records
+        // still override it.
         let new = Permanent { name: name.to_owned(), value: value.clone(), conf_param: None };
         let later: Vec<&Permanent> = self
             .settings()
@@ -68,25 +74,29 @@ impl Parameters {
             .filter(|old| name::overlap(name, &old.name))
             .collect();
         let on_servers = self.corrections(name, |live| {
-            Some(holding(later.iter().copied(), live).map_or(&*value, |other| &other.value))
+            Some(effective_setting(later.iter().copied(), live).map_or(&*value, |other| &other.value))
         });
 
         let mut notes: Vec<String> = later
             .iter()
-            .map(|other| format!("{}={} was set later, and still holds", other.name, other.value))
+            .map(|other| format!("{}={} was set later and still takes precedence", other.name, other.value))
             .collect();
         let overridden = kept
             .iter()
             .map(|old| &old.setting)
             .filter(|old| name::overlap(name, &old.name) && !later.contains(old));
         notes.extend(overridden.map(|old| {
-            format!("{}={} stays in the logs, and gives way where both apply", old.name, old.value)
+            format!(
+                "{}={} stays in the MGS logs, but the new setting overrides it where both apply",
+                old.name, old.value
+            )
         }));
         if logs.method() == Method::SetParam {
             notes.extend(also_for(name, neighbours));
             if name::is_squash_of_mdts(name) {
                 notes.push(
-                    "clients older than Lustre 2.15.2 ignore this name; the short name reaches them too"
+                    "clients older than Lustre 2.15.2 ignore this name; use the short name to \
+                         reach them too"
                         .to_owned(),
                 );
             }
@@ -95,10 +105,10 @@ impl Parameters {
         Ok(self.plan(setting, on_mgs, on_servers, notes))
     }
 
-    /// Takes a setting off the MGS, and gives the servers what they had before it, or the default.
+    /// Plans removing a setting from the MGS, and restoring the servers' previous value or the default.
     ///
     /// # Errors
-    /// If there is nothing to undo, or the logs of the MGS were not read.
+    /// Fails if the parameter is not set, or if the MGS logs could not be read.
     pub fn unset(&self, name: &str, neighbours: &[String]) -> Result<Plan, Denied> {
         let logs = self.logs_for_change()?;
         let concerned = logs.settings.iter().filter(|old| name::overlap(name, &old.setting.name));
@@ -110,29 +120,33 @@ impl Parameters {
         let before = recorded.and_then(|setting| setting.before.clone());
         let back = before.as_deref().or_else(|| entry?.default());
         let on_servers = self.corrections(name, |live| {
-            holding(kept.iter().copied(), live).map(|other| &*other.value).or(back)
+            effective_setting(kept.iter().copied(), live).map(|other| &*other.value).or(back)
         });
 
         let mut notes: Vec<String> = kept
             .iter()
-            .map(|other| format!("{}={} stays: it is unset by that name", other.name, other.value))
+            .map(|other| {
+                format!("{}={} remains set; to remove it, unset that exact name", other.name, other.value)
+            })
             .collect();
         if removed.is_empty() && recorded.is_none() && (on_servers.is_empty() || !kept.is_empty()) {
             self.knows(name).map_err(|why| Denied { kind: DeniedKind::NotFound, message: why.join("; ") })?;
             return Err(conflict([vec![format!("{name} is not set")], notes].concat().join("; ")));
         }
         if on_mgs.is_empty() && on_servers.is_empty() {
-            // Only the record is to change, and that takes a job: this one changes nothing.
+            // Only the manager's history must change. That needs a job, so add a read-only one.
             on_mgs.push(llog::list());
         }
-        let until = if name.contains('.') { "mount again" } else { "load Lustre's modules again" };
-        if back.is_none() && self.values_of(name).any(|live| holding(kept.iter().copied(), live).is_none()) {
+        let until = if name.contains('.') { "remount" } else { "reload the Lustre modules" };
+        if back.is_none()
+            && self.values_of(name).any(|live| effective_setting(kept.iter().copied(), live).is_none())
+        {
             notes.push(format!(
-                "its earlier value is not known: servers keep the present one until they {until}"
+                "the previous value is unknown, so servers keep the current value until they {until}"
             ));
         }
         if entry.is_none_or(|entry| entry.side != Side::Server) {
-            notes.push(format!("clients keep their value until they {until}"));
+            notes.push(format!("clients keep the current value until they {until}"));
         }
         if removed.iter().any(|old| old.setting.conf_param.is_none()) {
             notes.extend(also_for(name, neighbours));
@@ -140,13 +154,13 @@ impl Parameters {
         Ok(self.plan(Setting { name: name.to_owned(), value: None, before }, on_mgs, on_servers, notes))
     }
 
-    /// The value as it is written.
+    /// Validates a name and value, and returns the value in the form to write.
     fn checked(&self, name: &str, typed: &str, force: bool) -> Result<String, String> {
         name::check_length(name)?;
         value::check(typed)?;
         let typed = typed.trim();
         let forced = |why: String| {
-            if force { Ok(typed.to_owned()) } else { Err(format!("{why} (--force sets it all the same)")) }
+            if force { Ok(typed.to_owned()) } else { Err(format!("{why} (use --force to set it anyway)")) }
         };
         let Some(entry) = catalog::find(name, &self.system) else {
             if self.values_of(name).next().is_some() {
@@ -154,13 +168,13 @@ impl Parameters {
             }
             return forced([vec![name::unknown(name)], self.warnings.clone()].concat().join("; "));
         };
-        match entry.kind.normal(typed) {
-            // A size holds for clients with pages of any size.
+        match entry.kind.normalize(typed) {
+            // Keep the value as entered: a size in bytes is correct for clients with any page size.
             Some(_) if entry.kind == Kind::Pages => Ok(typed.to_owned()),
             Some(normal) => Ok(normal),
             None => {
                 let unit = if entry.unit.is_empty() { String::new() } else { format!(" ({})", entry.unit) };
-                forced(format!("{} takes {}{unit}, not `{typed}`", entry.name, entry.kind.range()))
+                forced(format!("{} accepts {}{unit}, not `{typed}`", entry.name, entry.kind.range()))
             }
         }
     }
@@ -169,7 +183,7 @@ impl Parameters {
         self.logs.as_ref().ok_or_else(|| conflict(self.warnings.join("; ")))
     }
 
-    /// The last change of exactly this name, if that has set it.
+    /// Returns the last recorded change of exactly this name, unless that change was an unset.
     fn recorded(&self, name: &str) -> Option<&Setting> {
         self.changes
             .iter()
@@ -178,20 +192,23 @@ impl Parameters {
             .filter(|setting| setting.value.is_some())
     }
 
-    /// What the servers have, or had, while it is not set.
+    /// Returns the value that the servers have, or had, while the parameter is not set.
     fn before(&self, name: &str) -> Option<String> {
         if let Some(recorded) = self.recorded(name) {
             return recorded.before.clone();
         }
         let active = || self.values_of(name).filter(|live| !self.standbys.contains(&live.host));
         let first = &active().next()?.value;
-        let is_common = active().all(|live| live.value == *first && holding(self.settings(), live).is_none());
-        // A choice reads back as `crc32 adler [crc32c]`, which cannot be written.
+        let is_common =
+            active().all(|live| live.value == *first && effective_setting(self.settings(), live).is_none());
+        // A multiple-choice parameter reads back as `crc32 adler [crc32c]`, which is not a valid value to
+        // write.
         (is_common && !first.contains(" [") && !first.contains("] ")).then(|| first.clone())
     }
 
-    /// For each server a call that gives it the values that are `wanted`. Servers take a new setting from the MGS only after some
-    /// seconds, none at all if the MGS had it already, and nothing tells them that one was removed.
+    /// Returns one `lctl set_param` call per server whose values differ from `wanted`. Servers apply a new
+    /// MGS setting only after a few seconds, do not apply it at all if the MGS already had it, and are never
+    /// notified of a removal.
     fn corrections<'a>(
         &self,
         name: &str,
@@ -203,8 +220,8 @@ impl Parameters {
             else {
                 continue;
             };
-            // What is read, such as `stopped`, is not always what is written.
-            let normal = catalog::find(name, &self.system).and_then(|entry| entry.kind.normal(value));
+            // Normalize, because a value that was read, such as `stopped`, is not always valid to write.
+            let normal = catalog::find(name, &self.system).and_then(|entry| entry.kind.normalize(value));
             let assignment = format!("{}={}", live.name, normal.as_deref().unwrap_or(value));
             calls.entry(live.host.clone()).or_insert_with(|| call(["set_param"])).push(assignment);
         }
@@ -224,14 +241,14 @@ impl Parameters {
     }
 }
 
-/// The calls that take a setting out of the logs.
+/// Returns the `lctl` calls that remove a setting from the logs.
 fn removal(Logged { setting, records }: &Logged) -> Result<Vec<Vec<String>>, Denied> {
     Ok(match &setting.conf_param {
         None => vec![call(["set_param", "-P", "-d", &setting.name])],
         // See `PARAM_ACTIVE` in `mgs_write_log_param`.
         Some(own) if own.ends_with(".active") => {
             return Err(conflict(format!(
-                "{own} is left alone: deleting it would deactivate its target for good"
+                "refusing to remove {own}: that would deactivate its target permanently"
             )));
         }
         Some(own) if conf_param::cannot_be_deleted(own) => {
@@ -248,7 +265,7 @@ fn removal(Logged { setting, records }: &Logged) -> Result<Vec<Vec<String>>, Den
 fn also_for(name: &str, neighbours: &[String]) -> Option<String> {
     let others: Vec<&str> =
         neighbours.iter().map(String::as_str).filter(|other| name::concerns(name, other)).collect();
-    (!others.is_empty()).then(|| format!("this holds for {} as well, by the same MGS", others.join(", ")))
+    (!others.is_empty()).then(|| format!("this change also applies to {} on the same MGS", others.join(", ")))
 }
 
 fn call<const N: usize>(words: [&str; N]) -> Vec<String> {

@@ -1,16 +1,16 @@
-//! Where the record, the logs of the MGS and the servers disagree.
+//! Finds differences between the manager's recorded changes, the MGS logs and the servers' live values.
 
 use std::collections::BTreeMap;
 
 use super::catalog::{self, Entry, Unset};
 use super::logs::Logs;
 use super::status::{Difference, DifferenceKind, LiveValue, ParameterStatus, ParametersStatus, Permanent};
-use super::{Parameters, holding};
+use super::{Parameters, effective_setting};
 use crate::file_system::parameters::name;
 use crate::jobs::order::ParameterChange;
 
 impl Parameters {
-    /// All that is known of these parameters.
+    /// Returns the status of the named parameters.
     pub fn status(&self, names: &[String]) -> ParametersStatus {
         ParametersStatus {
             file_system: self.system.clone(),
@@ -20,10 +20,11 @@ impl Parameters {
         }
     }
 
-    /// Whether there is such a parameter.
+    /// Checks that a parameter exists.
     ///
     /// # Errors
-    /// If neither the catalog, the MGS, the record nor any server knows it: with a suggestion, and with who could not be asked.
+    /// Fails if it is in none of the catalog, the MGS logs, the recorded changes and the live values. The
+    /// error includes a suggestion and lists the hosts that could not be queried.
     pub fn knows(&self, name: &str) -> Result<(), Vec<String>> {
         let ParameterStatus { description, settings, values, changes, .. } = self.parameter(name);
         let is_known =
@@ -63,7 +64,7 @@ impl Parameters {
         );
         let mut unset = Vec::new();
         for live in values {
-            match holding(settings.iter(), live) {
+            match effective_setting(settings.iter(), live) {
                 None => unset.push(live),
                 Some(_) if self.standbys.contains(&live.host) => {}
                 Some(setting) if self.same(&live.name, &setting.value, &live.value) == Some(false) => {
@@ -91,7 +92,7 @@ impl Parameters {
             None => String::new(),
         };
         let how = conf_param.as_ref().map_or("set_param -P".to_owned(), |own| format!("conf_param {own}"));
-        let message = format!("{name} was set to {value} by hand, with {how}{recorded}");
+        let message = format!("{name} was set to {value} manually with {how}{recorded}");
         Some(Difference { kind: DifferenceKind::SetByHand, host: None, message })
     }
 }
@@ -107,11 +108,11 @@ fn removed_by_hand(
     (!is_replaced && !settings.iter().any(|setting| setting.belongs_to(name))).then(|| Difference {
         kind: DifferenceKind::RemovedByHand,
         host: None,
-        message: format!("{name} was removed from the MGS by hand; {} had set {value}", change.by),
+        message: format!("{name} was removed from the MGS manually; {} had set {value}", change.by),
     })
 }
 
-/// Of values for which nothing is set.
+/// Finds unexpected values among live `values` to which no setting applies.
 fn changed_by_hand(entry: &Entry, values: &[&LiveValue]) -> Vec<Difference> {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for live in values {
@@ -120,15 +121,19 @@ fn changed_by_hand(entry: &Entry, values: &[&LiveValue]) -> Vec<Difference> {
     let differs = |live: &&LiveValue| {
         let instead = match entry.unset {
             Unset::Varies => return None,
-            Unset::Fixed(default) if entry.kind.normal(default) == entry.kind.normal(&live.value) => {
+            Unset::Fixed(default) if entry.kind.normalize(default) == entry.kind.normalize(&live.value) => {
                 return None;
             }
-            Unset::Fixed(default) => format!("it is not set, and its default is {default}"),
-            // Where no value is the most common, nobody can tell which was changed: all are named.
-            Unset::Alike => {
+            Unset::Fixed(default) => format!("it is not set on the MGS, and its default is {default}"),
+            // If no single value is the most common, the changed one cannot be identified, so all are
+            // reported.
+            Unset::Uniform => {
                 let own = counts.get(live.value.as_str())?;
                 let others = counts.iter().filter(|(value, count)| **value != live.value && *count >= own);
-                format!("it is not set, and others have {}", others.max_by_key(|(_, count)| **count)?.0)
+                format!(
+                    "it is not set on the MGS, and the value elsewhere is {}",
+                    others.max_by_key(|(_, count)| **count)?.0
+                )
             }
         };
         Some(on_server(DifferenceKind::ChangedByHand, live, &instead))

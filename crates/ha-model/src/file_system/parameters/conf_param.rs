@@ -1,18 +1,18 @@
-//! The names of `lctl conf_param`, `scratch-OST0003.osc.max_dirty_mb`, and how they relate to those of `get_param`
-//! (`mgs_write_log_param` in `lustre/mgs/mgs_llog.c`).
+//! Translates between the names of `lctl conf_param`, such as `scratch-OST0003.osc.max_dirty_mb`, and those
+//! of `get_param` (`mgs_write_log_param` in `lustre/mgs/mgs_llog.c`).
 
-use super::name::{covers, overlap, partial_name, widen};
+use super::name::{covers, overlap, partial_name, with_devices};
 use crate::file_system::llog::Assignment;
 
-/// What `sys.` takes besides `jobid_var` (`mgs_write_log_sys`).
+/// The numeric `sys.` parameters. The only other one is `jobid_var` (`mgs_write_log_sys`).
 const SYS_NUMBERS: [&str; 7] =
     ["timeout", "ldlm_timeout", "at_min", "at_max", "at_extra", "at_early_margin", "at_history"];
 
-/// What is set for all MDTs at once, and copied to `llite`.
-pub(super) const SQUASH: [&str; 2] = ["root_squash", "nosquash_nids"];
+/// Parameters that are set for all MDTs together and copied to `llite`.
+pub(super) const SQUASH_PARAMETERS: [&str; 2] = ["root_squash", "nosquash_nids"];
 
-/// What is set target by target: the subsystem for `conf_param` and for `get_param`, the kind of the targets, and what follows
-/// their names in those of the devices.
+/// Subsystems that are set per target. Columns: the name for `conf_param`, the name for `get_param`, the
+/// target type, and the suffix that follows the target's name in device names.
 const BY_TARGET: [(&str, &str, &str, &str); 8] = [
     ("osc", "osc", "-OST", "-*"),
     ("mdc", "mdc", "-MDT", "-*"),
@@ -24,40 +24,42 @@ const BY_TARGET: [(&str, &str, &str, &str); 8] = [
     ("osd", "osd-*", "-", ""),
 ];
 
-/// The target with whose name that of a device or a log begins.
+/// Returns the target name at the start of a device or log name.
 pub(super) fn target<'a>(device: &'a str, system: &str) -> Option<&'a str> {
     let own = device.strip_prefix(system)?;
     let index = own.strip_prefix("-MDT").or_else(|| own.strip_prefix("-OST"))?.get(..4)?;
     index.bytes().all(|digit| digit.is_ascii_hexdigit()).then(|| &device[..system.len() + "-MDT0000".len()])
 }
 
-/// The name by which a record was made. `None` for the copies that the MGS makes for other devices.
+/// Returns the `conf_param` name that created a record, or `None` for a copy that the MGS made for another
+/// device.
 pub(super) fn of_record(record: &Assignment, system: &str) -> Option<String> {
     let device = match record.name.split_once('.')? {
-        ("llite", leaf) if SQUASH.contains(&leaf) => return None,
-        ("mdt", leaf) if SQUASH.contains(&leaf) => system,
+        ("llite", leaf) if SQUASH_PARAMETERS.contains(&leaf) => return None,
+        ("mdt", leaf) if SQUASH_PARAMETERS.contains(&leaf) => system,
         ("sys" | "quota" | "llite", _) => system,
         _ => target(record.device, system)?,
     };
     Some(format!("{device}.{}", record.name))
 }
 
-/// The name for `get_param`.
+/// Translates a `conf_param` name to a `get_param` name.
 pub(super) fn translate(name: &str, system: &str) -> Option<String> {
     let (device, short) = name.split_once('.')?;
     let (subsystem, leaf) = short.split_once('.')?;
     if device == system {
-        return Some(if subsystem == "sys" { leaf.to_owned() } else { widen(short, system) });
+        return Some(if subsystem == "sys" { leaf.to_owned() } else { with_devices(short, system) });
     }
     let (_, subsystem, _, ending) = BY_TARGET.iter().find(|(own, ..)| *own == subsystem)?;
     Some(format!("{subsystem}.{}{ending}.{leaf}", target(device, system)?))
 }
 
-/// The names for `conf_param` that set a parameter on these targets; none if it cannot.
+/// Returns the `conf_param` names that set a parameter on these targets. The list is empty if `conf_param`
+/// cannot set it.
 pub(super) fn names(name: &str, system: &str, targets: &[String]) -> Vec<String> {
-    let whole = |short: &str| covers(name, &widen(short, system)).then(|| format!("{system}.{short}"));
+    let whole = |short: &str| covers(name, &with_devices(short, system)).then(|| format!("{system}.{short}"));
     let is_name_of = |short: &&str| {
-        let full = widen(short, system);
+        let full = with_devices(short, system);
         full == name || partial_name(&full).is_some_and(|partial| partial == name)
     };
     if let Some(quota) = ["quota.mdt", "quota.ost"].into_iter().find(is_name_of) {
@@ -66,7 +68,7 @@ pub(super) fn names(name: &str, system: &str, targets: &[String]) -> Vec<String>
     match name.splitn(3, '.').collect::<Vec<_>>()[..] {
         [leaf] if leaf == "jobid_var" || SYS_NUMBERS.contains(&leaf) => vec![format!("{system}.sys.{leaf}")],
         ["llite", _, leaf] => whole(&format!("llite.{leaf}")).into_iter().collect(),
-        ["mdt" | "*", _, leaf] if SQUASH.contains(&leaf) => {
+        ["mdt" | "*", _, leaf] if SQUASH_PARAMETERS.contains(&leaf) => {
             let is_for_all = covers(name, &format!("mdt.{system}-*.{leaf}"));
             is_for_all.then(|| format!("{system}.mdt.{leaf}")).into_iter().collect()
         }
@@ -86,8 +88,8 @@ pub(super) fn names(name: &str, system: &str, targets: &[String]) -> Vec<String>
     }
 }
 
-/// Whether `conf_param -d` fails for it with `EINVAL`. It sends an empty value, which `mgs_write_log_sys` takes for a number before it
-/// looks whether there is one (since 2.13, commit 30239b4aec).
+/// Returns whether `conf_param -d` fails with `EINVAL` for this name. It sends an empty value, which
+/// `mgs_write_log_sys` parses as a number before it checks for emptiness (since 2.13, commit 30239b4aec).
 pub(super) fn cannot_be_deleted(name: &str) -> bool {
     name.split_once(".sys.").is_some_and(|(_, leaf)| SYS_NUMBERS.contains(&leaf))
 }
@@ -97,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_go_there_and_back() {
+    fn names_round_trip_between_both_forms() {
         let targets = ["fs-MDT0000", "fs-OST0000", "fs-OST000a"].map(str::to_owned);
         for (name, expected) in [
             ("timeout", "fs.sys.timeout"),

@@ -1,26 +1,27 @@
-//! What the logs of an MGS have set for one file system.
+//! Extracts the settings of one file system from the MGS logs.
 
 use super::conf_param;
 use super::status::{Method, Permanent};
 use crate::file_system::llog;
 use crate::file_system::parameters::name;
 
-/// A version of Lustre: major and minor.
+/// A Lustre version: major and minor.
 pub type Version = (u32, u32);
 
-/// From here on `llog_print` can show what `set_param -P` has set (commit 320e736191).
+/// The first version whose `llog_print` shows `set_param -P` settings (commit 320e736191).
 const SHOWS_SET_PARAM: Version = (2, 12);
-/// From here on it leaves out what was replaced or deleted (commit 2a5b50d207).
+/// The first version whose `llog_print` omits replaced and deleted settings (commit 2a5b50d207).
 const HIDES_REMOVED: Version = (2, 15);
 
-/// The version in what `lctl get_param version` prints: `version=2.17.0`, or several lines with `lustre: 2.5.3` first.
+/// Parses the output of `lctl get_param version`: `version=2.17.0`, or several lines that start with `lustre:
+/// 2.5.3`.
 pub fn version(printed: &str) -> Option<Version> {
     let mut numbers = printed.split(|c: char| !c.is_ascii_digit()).filter(|digits| !digits.is_empty());
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
 
-/// The logs that hold parameters of a file system, given what `llog_catlist` prints. That of `set_param -P` is the last, since a node
-/// reads it last (`mgc_process_config` in `lustre/mgc/mgc_request.c`).
+/// Selects the logs with a file system's parameters from the output of `llog_catlist`. The `set_param -P` log
+/// comes last, because nodes read it last (`mgc_process_config` in `lustre/mgc/mgc_request.c`).
 pub fn wanted(system: &str, version: Version, listed: &str) -> Vec<String> {
     let is_own = |log: &&str| {
         log.strip_prefix(system) == Some("-client") || conf_param::target(log, system) == Some(log)
@@ -31,7 +32,7 @@ pub fn wanted(system: &str, version: Version, listed: &str) -> Vec<String> {
     logs
 }
 
-/// A setting, and the logs and indexes of its records.
+/// A setting, with the log name and index of each of its records.
 #[derive(Debug, Clone)]
 pub(super) struct Logged {
     pub setting: Permanent,
@@ -44,12 +45,12 @@ pub struct Logs {
     version: Version,
     /// The targets that have a log.
     pub(super) targets: Vec<String>,
-    /// Where two overlap, the later one holds.
+    /// If two settings overlap, the later one takes precedence.
     pub(super) settings: Vec<Logged>,
 }
 
 impl Logs {
-    /// Reads the logs that are [`wanted`], each a name and what `llog_print` prints.
+    /// Parses the logs that [`wanted`] selected. Each is given as its name and its `llog_print` output.
     pub fn read(system: &str, version: Version, logs: &[(String, String)]) -> Self {
         let mut settings: Vec<Logged> = Vec::new();
         for (log, text) in logs {
@@ -72,18 +73,19 @@ impl Logs {
         Self { version, targets, settings }
     }
 
-    /// Leaves out that a target is inactive: `fs retire-ost` has done that, and it is no parameter to keep an eye on.
+    /// Hides the `osc.active` setting of a retired target. `ctool fs retire-ost` made that setting, so it
+    /// must not be reported as a manual change.
     pub fn pass_over_retired(&mut self, target: &str) {
         let own = format!("{target}.osc.active");
         self.settings.retain(|logged| logged.setting.conf_param.as_ref() != Some(&own));
     }
 
-    /// How parameters are set with this MGS.
+    /// Returns the command that sets parameters on this MGS version.
     pub(super) fn method(&self) -> Method {
         if self.version >= SHOWS_SET_PARAM { Method::SetParam } else { Method::ConfParam }
     }
 
-    /// Whether a setting that was deleted looks like one that holds.
+    /// Returns whether this MGS version lists deleted settings as if they were active.
     pub(super) fn shows_removed(&self) -> bool {
         self.version < HIDES_REMOVED
     }

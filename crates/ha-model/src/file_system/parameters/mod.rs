@@ -1,7 +1,7 @@
-//! Lustre's parameters: what the logs of the MGS hold, what the servers have, and how both are changed.
+//! Lustre parameters: the settings in the MGS logs, the live values on the servers, and how to change both.
 //!
-//! [`Parameters`] is what was read of one file system. `comparison` finds where that disagrees, `change` makes the calls of `lctl` that
-//! set or unset something.
+//! [`Parameters`] holds the data that was read for one file system. `comparison` finds inconsistencies in it,
+//! and `change` plans the `lctl` calls that set or unset a parameter.
 
 mod catalog;
 mod change;
@@ -25,22 +25,23 @@ use self::status::{LiveValue, Permanent};
 use crate::ids::HostId;
 use crate::jobs::order::ParameterChange;
 
-/// What is known of the parameters of one file system.
+/// The known parameter settings, values and history of one file system.
 #[derive(Debug, Clone)]
 pub struct Parameters {
     system: String,
-    /// `None`: the MGS could not be asked.
+    /// `None` if the MGS could not be queried.
     logs: Option<Logs>,
     /// Oldest first.
     changes: Vec<ParameterChange>,
     values: Vec<LiveValue>,
-    /// Servers that run no target of the file system now, but can after a failover.
+    /// Servers that currently run no target of the file system, but can after a failover.
     standbys: BTreeSet<HostId>,
     warnings: Vec<String>,
 }
 
 impl Parameters {
-    /// Begins with the logs, and with the changes that are recorded for all file systems of the MGS.
+    /// Creates the state from the MGS logs and the recorded changes. `changes` may cover all file systems of
+    /// the MGS, and is filtered to `system`.
     pub fn new(system: &str, logs: Option<Logs>, mut changes: Vec<ParameterChange>) -> Self {
         changes.retain(|change| name::concerns(&change.setting.name, system));
         let mut known = Self {
@@ -57,27 +58,30 @@ impl Parameters {
             });
             known.logs = Some(logs);
             known.warn(
-                "the MGS is older than 2.15: it still shows settings that were removed by hand".to_owned(),
+                "the MGS is older than Lustre 2.15, so it still lists settings that were removed \
+                     manually"
+                    .to_owned(),
             );
         }
         known
     }
 
-    /// Notes that something could not be read.
+    /// Adds a warning that some data could not be read.
     pub fn warn(&mut self, warning: String) {
         self.warnings.push(warning);
     }
 
-    /// Marks servers as standbys. A standby keeps node-wide values such as `at_max` from the time when it ran a target. It
-    /// reads the logs only at its next mount, so it need not have the values that are set.
+    /// Marks servers as standbys. A standby keeps node-wide values such as `at_max` from the time when it ran
+    /// a target. It reads the logs only at its next mount, so its values may differ from the current
+    /// settings.
     pub fn set_standbys(&mut self, hosts: BTreeSet<HostId>) {
         self.standbys = hosts;
     }
 
-    /// The names of the catalog, then those of other parameters that are set or were.
+    /// Returns the names in the catalog, followed by other parameters that are set or have recorded changes.
     pub fn names(&self) -> Vec<String> {
         let mut names: Vec<String> =
-            CATALOG.iter().map(|entry| name::widen(entry.name, &self.system)).collect();
+            CATALOG.iter().map(|entry| name::with_devices(entry.name, &self.system)).collect();
         let recorded = self.changes.iter().map(|change| &change.setting.name);
         for other in self.settings().map(|setting| &setting.name).chain(recorded) {
             let other = name::for_all(other, &self.system);
@@ -88,13 +92,15 @@ impl Parameters {
         names
     }
 
-    /// The arguments of `lctl` that read what may be read of these, if there is any.
+    /// Returns the `lctl` arguments that query the readable parameters among `names`, or `None` if none is
+    /// readable.
     pub fn question(names: &[String]) -> Option<Vec<String>> {
         let readable: Vec<String> = names.iter().filter(|name| name::is_readable(name)).cloned().collect();
         (!readable.is_empty()).then(|| [vec!["get_param".to_owned()], readable].concat())
     }
 
-    /// Takes in what a server has printed for that. Only values of one line are kept; old versions put a long one below its name.
+    /// Adds a server's output of that query. Only single-line values are kept; old Lustre versions print a
+    /// long value on the line after its name.
     pub fn answered(&mut self, host: &HostId, names: &[String], printed: &str) {
         let is_asked = |found: &str| names.iter().any(|name| name::covers(name, found));
         let mut found: Vec<(&str, Vec<&str>)> = Vec::new();
@@ -105,13 +111,13 @@ impl Parameters {
                 (None, None) => {}
             }
         }
-        // Two patterns may stand for one file.
+        // Two patterns may match the same parameter file.
         found.sort();
         found.dedup();
         for (name, mut lines) in found {
             lines.retain(|line| !line.trim().is_empty());
             if let [value] = lines[..]
-                && value.len() <= value::LONGEST
+                && value.len() <= value::MAX_VALUE_BYTES
             {
                 self.values.push(LiveValue {
                     host: host.clone(),
@@ -130,19 +136,20 @@ impl Parameters {
         self.values.iter().filter(move |live| name::covers(name, &live.name))
     }
 
-    /// The last change that has written or removed a setting.
+    /// Returns the last recorded change that wrote or removed a setting.
     fn last_change(&self, setting: &Permanent) -> Option<&ParameterChange> {
         self.changes.iter().rfind(|change| setting.belongs_to(&change.setting.name))
     }
 
-    /// Whether two values of a parameter are the same; `None` where that cannot be told.
+    /// Returns whether two values of a parameter are equivalent, or `None` if that cannot be determined.
     fn same(&self, name: &str, one: &str, other: &str) -> Option<bool> {
         value::same(catalog::find(name, &self.system).map(|entry| entry.kind), one, other)
     }
 }
 
 impl Permanent {
-    /// Whether setting or unsetting a name replaces it. `conf_param` has a setting for each target where `set_param` has one pattern.
+    /// Returns whether setting or unsetting `name` replaces this setting. `conf_param` has one setting per
+    /// target where `set_param` has a single pattern.
     fn belongs_to(&self, name: &str) -> bool {
         if self.conf_param.is_some() {
             return name::covers(name, &self.name);
@@ -151,8 +158,8 @@ impl Permanent {
     }
 }
 
-/// The setting that holds for one file of a server.
-fn holding<'a>(
+/// Returns the setting that applies to a live value: the last one whose pattern matches.
+fn effective_setting<'a>(
     mut settings: impl DoubleEndedIterator<Item = &'a Permanent>,
     live: &LiveValue,
 ) -> Option<&'a Permanent> {

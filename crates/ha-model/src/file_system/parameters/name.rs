@@ -1,21 +1,22 @@
-//! Names of parameters. They are paths with dots for slashes, `osc.scratch-OST0003-osc-ffff8881205a3800.max_dirty_mb`, and each
-//! part may be a pattern of `glob(3)` (`jt_clean_path` in `lustre/utils/lustre_param.c`). Braces are not understood here.
+//! Parameter names. A name is a path with dots instead of slashes, such as
+//! `osc.scratch-OST0003-osc-ffff8881205a3800.max_dirty_mb`, and each part may be a `glob(3)` pattern
+//! (`jt_clean_path` in `lustre/utils/lustre_param.c`). Brace patterns are not supported here.
 
 use coordinatool_base::config::suggest::did_you_mean;
 use glob::Pattern;
 
 use super::catalog::CATALOG;
-use super::conf_param::{self, SQUASH};
+use super::conf_param::{self, SQUASH_PARAMETERS};
 
-/// The longest name, in bytes. The MGS finds a setting again by a marker that holds no more (`cm_comment` of `struct cfg_marker`).
-const LONGEST: usize = 63;
+/// The MGS identifies a setting by a marker of at most this length (`cm_comment` in `struct cfg_marker`).
+const MAX_NAME_BYTES: usize = 63;
 
-/// Subsystems with a folder for each target or mount, whose name begins with that of the file system.
+/// Subsystems with one directory per target or mount, whose name starts with the file system's name.
 const WITH_DEVICES: [&str; 11] =
     ["llite", "lmv", "lod", "lov", "mdc", "mdd", "mdt", "obdfilter", "osc", "osp", "qmt"];
 
-/// Files that list requests, clients, files or keys, by parts of their names.
-const DUMPS: [&str; 15] = [
+/// Substrings of parameter files that are not settings, but list requests, clients, files or keys.
+const DUMP_NAME_PARTS: [&str; 15] = [
     "actions",
     "active_requests",
     "agents",
@@ -33,56 +34,58 @@ const DUMPS: [&str; 15] = [
     "stats",
 ];
 
-/// The full name that somebody means, for one file system: `max_dirty_mb` and `osc.max_dirty_mb` are `osc.scratch-*.max_dirty_mb`.
-/// A name that has its devices already stays as it is; one of `conf_param` is translated.
+/// Expands a user-entered name to the full name for one file system: `max_dirty_mb` and `osc.max_dirty_mb`
+/// become `osc.scratch-*.max_dirty_mb`. A name with devices is unchanged, and a `conf_param` name is
+/// translated.
 ///
 /// # Errors
-/// If it is no name, stands for several, or is of another file system.
+/// Fails if the name is malformed or ambiguous, or belongs to another file system.
 pub fn resolve(typed: &str, system: &str) -> Result<String, String> {
     let is_part = |part: &str| {
         part.starts_with(|first| first != '-')
             && part.chars().all(|c| c.is_ascii_alphanumeric() || "_-*?[]".contains(c))
             && Pattern::new(part).is_ok()
     };
-    if typed.len() > 2 * LONGEST || !typed.split('.').all(is_part) {
-        let shown: String = typed.chars().take(LONGEST).collect();
+    if typed.len() > 2 * MAX_NAME_BYTES || !typed.split('.').all(is_part) {
+        let shown: String = typed.chars().take(MAX_NAME_BYTES).collect();
         return Err(format!(
-            "{shown:?} is no name of a parameter: letters, digits, `_`, `-` and wildcards, with dots between"
+            "{shown:?} is not a valid parameter name; use dot-separated parts of letters, digits, \
+                 `_`, `-` and wildcards"
         ));
     }
     let shorts = || CATALOG.iter().map(|entry| entry.name);
     let ending = format!(".{typed}");
-    let meant: Vec<&str> = shorts().filter(|short| short.ends_with(&ending)).collect();
-    let name = match meant[..] {
-        _ if shorts().any(|short| short == typed) => widen(typed, system),
-        [] => conf_param::translate(typed, system).unwrap_or_else(|| widen(typed, system)),
-        [short] => widen(short, system),
-        _ => return Err(format!("`{typed}` may be `{}`: say which", meant.join("` or `"))),
+    let candidates: Vec<&str> = shorts().filter(|short| short.ends_with(&ending)).collect();
+    let name = match candidates[..] {
+        _ if shorts().any(|short| short == typed) => with_devices(typed, system),
+        [] => conf_param::translate(typed, system).unwrap_or_else(|| with_devices(typed, system)),
+        [short] => with_devices(short, system),
+        _ => return Err(format!("`{typed}` is ambiguous; use `{}`", candidates.join("` or `"))),
     };
-    if concerns(&name, system) { Ok(name) } else { Err(format!("`{name}` is no parameter of {system}")) }
+    if concerns(&name, system) { Ok(name) } else { Err(format!("`{name}` is not a parameter of {system}")) }
 }
 
-/// Whether the MGS can keep a setting of this name.
+/// Checks that the MGS can store a setting with this name.
 ///
 /// # Errors
-/// Says why not.
+/// Fails if the name is too long.
 pub(super) fn check_length(name: &str) -> Result<(), String> {
-    if name.len() > LONGEST {
-        Err(format!("`{name}` is longer than the {LONGEST} bytes that an MGS takes"))
+    if name.len() > MAX_NAME_BYTES {
+        Err(format!("`{name}` is longer than the {MAX_NAME_BYTES} bytes that an MGS accepts"))
     } else {
         Ok(())
     }
 }
 
-/// The sentence for a name that nobody knows.
+/// Returns the error message for an unknown parameter, with a suggestion.
 pub(super) fn unknown(name: &str) -> String {
     let leaf = |name| str::rsplit(name, '.').next().unwrap_or_default();
     let suggestion = did_you_mean(leaf(name), CATALOG.iter().map(|entry| leaf(entry.name)));
-    format!("neither the catalog nor any server has a value `{name}`{suggestion}")
+    format!("the catalog and the servers have no parameter `{name}`{suggestion}")
 }
 
-/// Puts the devices of a file system into a name that has none.
-pub(super) fn widen(short: &str, system: &str) -> String {
+/// Inserts the device pattern of a file system into a name that has no devices.
+pub(super) fn with_devices(short: &str, system: &str) -> String {
     let Some((subsystem, rest)) = short.split_once('.') else { return short.to_owned() };
     let second = rest.split_once('.').map_or("", |(second, _)| second);
     if second.contains(['-', '*', '?', '[']) || ["OSS", "MDS", "namespaces", "services"].contains(&second) {
@@ -93,7 +96,7 @@ pub(super) fn widen(short: &str, system: &str) -> String {
         // MDTs enforce block quota too, for Data-on-MDT (`qsd_init` in `lustre/quota/qsd_lib.c`).
         ("quota", "ost") => format!("osd-*.{system}-*.quota_slave_dt.enabled"),
         // Clients have these under `llite`. Before 2.15.2 they ignore a setting that begins with `mdt` (LU-15625).
-        ("mdt", leaf) if SQUASH.contains(&leaf) => format!("*.{system}-*.{leaf}"),
+        ("mdt", leaf) if SQUASH_PARAMETERS.contains(&leaf) => format!("*.{system}-*.{leaf}"),
         ("ost", _) if !second.is_empty() => format!("ost.OSS.{rest}"),
         ("mds", _) => format!("mds.MDS.{rest}"),
         ("ldlm", _) => format!("ldlm.namespaces.{system}-*.{rest}"),
@@ -103,8 +106,9 @@ pub(super) fn widen(short: &str, system: &str) -> String {
     }
 }
 
-/// The name that reaches only some of the devices that need a setting: the OSTs for block quota, the MDTs for root squash.
-/// Administrators and earlier versions of this program have set these names, and a setting of the full name replaces them.
+/// Returns the narrower name that reaches only some of the devices that need a setting: the OSTs for block
+/// quota, the MDTs for root squash. Administrators and earlier versions of this program have set such names,
+/// and setting the full name replaces them.
 pub(super) fn partial_name(name: &str) -> Option<String> {
     match name.split('.').collect::<Vec<_>>()[..] {
         // On an OST, `quota_slave` is a link to `quota_slave_dt`.
@@ -116,21 +120,21 @@ pub(super) fn partial_name(name: &str) -> Option<String> {
             };
             Some(format!("{subsystem}.{osts}.quota_slave.{leaf}"))
         }
-        ["*", devices, leaf] if SQUASH.contains(&leaf) => Some(format!("mdt.{devices}.{leaf}")),
+        ["*", devices, leaf] if SQUASH_PARAMETERS.contains(&leaf) => Some(format!("mdt.{devices}.{leaf}")),
         _ => None,
     }
 }
 
-/// Whether a name sets root squash on MDTs only.
+/// Returns whether a name sets root squash on MDTs only.
 pub(super) fn is_squash_of_mdts(name: &str) -> bool {
-    matches!(name.split('.').collect::<Vec<_>>()[..], ["mdt", _, leaf] if SQUASH.contains(&leaf))
+    matches!(name.split('.').collect::<Vec<_>>()[..], ["mdt", _, leaf] if SQUASH_PARAMETERS.contains(&leaf))
 }
 
 fn has_devices(subsystem: &str) -> bool {
     WITH_DEVICES.contains(&subsystem) || subsystem.starts_with("osd-")
 }
 
-/// The same parameter for all devices of a file system.
+/// Returns the name of the same parameter for all devices of a file system.
 pub(super) fn for_all(name: &str, system: &str) -> String {
     match name.splitn(3, '.').collect::<Vec<_>>()[..] {
         [subsystem, _, rest] if has_devices(subsystem) || subsystem == "*" => {
@@ -140,19 +144,20 @@ pub(super) fn for_all(name: &str, system: &str) -> String {
     }
 }
 
-/// Whether a name stands for anything of a file system, or of its servers.
+/// Returns whether a name matches any parameter of a file system or its servers.
 pub(super) fn concerns(name: &str, system: &str) -> bool {
     overlap(name, &for_all(name, system))
 }
 
-/// Whether `pattern` stands for all that `name` does.
+/// Returns whether `pattern` matches every parameter that `name` matches.
 pub(super) fn covers(pattern: &str, name: &str) -> bool {
     let is_of_osts = name.split('.').nth(1).is_some_and(|devices| devices.contains("-OST"));
     all_parts(pattern, name, matches)
         || (is_of_osts && partial_name(name).is_some_and(|linked| all_parts(pattern, &linked, matches)))
 }
 
-/// Whether something may have both names. Of two patterns only the beginnings and the ends are compared.
+/// Returns whether some parameter may match both names. For two patterns, only their literal prefixes and
+/// suffixes are compared.
 pub(super) fn overlap(one: &str, other: &str) -> bool {
     let through_link =
         |one, other| partial_name(one).is_some_and(|partial| patterns_overlap(&partial, other));
@@ -172,7 +177,7 @@ fn patterns_overlap(one: &str, other: &str) -> bool {
 }
 
 fn all_parts(one: &str, other: &str, agree: impl Fn(&str, &str) -> bool) -> bool {
-    // From the end, where most names differ.
+    // Compare from the end, where most names differ.
     one.split('.').count() == other.split('.').count()
         && one.rsplit('.').zip(other.rsplit('.')).all(|(a, b)| agree(a, b))
 }
@@ -183,8 +188,9 @@ fn matches(pattern: &str, part: &str) -> bool {
             && Pattern::new(pattern).is_ok_and(|pattern| pattern.matches(part)))
 }
 
-/// Whether servers are asked for it. Whoever may only read can name any parameter, so that is only one file by its full name, in
-/// the folders that hold settings: nothing of Kerberos, shared keys, nodemaps or exports.
+/// Returns whether a parameter may be queried on the servers. A viewer can request any name, so the last part
+/// must be literal and the directory must hold settings. This excludes Kerberos, shared keys, nodemaps and
+/// exports.
 pub(super) fn is_readable(name: &str) -> bool {
     let is_word =
         |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
@@ -206,7 +212,7 @@ pub(super) fn is_readable(name: &str) -> bool {
         }
         _ => return false,
     };
-    is_word(leaf) && !DUMPS.iter().any(|dump| leaf.contains(dump))
+    is_word(leaf) && !DUMP_NAME_PARTS.iter().any(|dump| leaf.contains(dump))
 }
 
 #[cfg(test)]
@@ -230,14 +236,17 @@ mod tests {
             ("lru_size", "ldlm.namespaces.fs-*.lru_size"),
             ("fs.sys.timeout", "timeout"),
             ("fs-OST0001.osc.max_dirty_mb", "osc.fs-OST0001-*.max_dirty_mb"),
-            ("max_rpcs_in_flight", "`max_rpcs_in_flight` may be `osc.max_rpcs_in_flight` or `mdc."),
-            ("osc.home-*.max_dirty_mb", "`osc.home-*.max_dirty_mb` is no parameter of fs"),
-            ("-P", "\"-P\" is no name"),
-            ("", "\"\" is no name"),
-            ("a..b", "\"a..b\" is no name"),
-            ("/etc/shadow", "\"/etc/shadow\" is no name"),
-            ("a=1", "\"a=1\" is no name"),
-            ("a b", "\"a b\" is no name"),
+            (
+                "max_rpcs_in_flight",
+                "`max_rpcs_in_flight` is ambiguous; use `osc.max_rpcs_in_flight` or `mdc.",
+            ),
+            ("osc.home-*.max_dirty_mb", "`osc.home-*.max_dirty_mb` is not a parameter of fs"),
+            ("-P", "\"-P\" is not a valid"),
+            ("", "\"\" is not a valid"),
+            ("a..b", "\"a..b\" is not a valid"),
+            ("/etc/shadow", "\"/etc/shadow\" is not a valid"),
+            ("a=1", "\"a=1\" is not a valid"),
+            ("a b", "\"a b\" is not a valid"),
         ] {
             match resolve(typed, "fs") {
                 Ok(name) => assert_eq!(name, expected),
@@ -286,8 +295,9 @@ mod tests {
         ] {
             assert!(!is_readable(name), "{name}");
         }
-        let unread = CATALOG.iter().map(|entry| entry.name).filter(|short| !is_readable(&widen(short, "fs")));
-        // `lru_size` reads back as the number of locks.
+        let unread =
+            CATALOG.iter().map(|entry| entry.name).filter(|short| !is_readable(&with_devices(short, "fs")));
+        // `lru_size` is excluded because it reads back as the current number of locks.
         assert_eq!(unread.collect::<Vec<_>>(), ["ldlm.lru_size"]);
     }
 }

@@ -1,4 +1,4 @@
-//! The parameters of a file system, for people and programs.
+//! The status of a file system's parameters, for the API and the command line.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,43 +6,44 @@ pub use crate::file_system::llog::Method;
 use crate::ids::HostId;
 use crate::jobs::order::ParameterChange;
 
-/// The answer to `GET file-systems/{name}/parameters`.
+/// The response to `GET file-systems/{name}/parameters`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ParametersStatus {
     /// Lustre's `fsname`.
     pub file_system: String,
-    /// How parameters are set with this MGS. `None`: its logs could not be read, so nothing was compared.
+    /// The command that sets parameters on this MGS. `None` if its logs could not be read, in which case
+    /// `differences` are not computed.
     pub method: Option<Method>,
-    /// Those of the catalog, then others that are set; or the one that was asked for.
+    /// The catalog's parameters followed by others that are set, or only the requested parameter.
     pub parameters: Vec<ParameterStatus>,
-    /// What is missing here, and why: hosts that did not answer, targets that are not mounted.
+    /// Reasons why the data is incomplete, such as unresponsive hosts and unmounted targets.
     pub warnings: Vec<String>,
 }
 
-/// One parameter.
+/// The status of one parameter.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ParameterStatus {
-    /// As `lctl get_param` takes it: `osc.scratch-*.max_dirty_mb`.
+    /// The name for `lctl get_param`, such as `osc.scratch-*.max_dirty_mb`.
     pub name: String,
-    /// What the catalog says of it.
+    /// The catalog entry, if there is one.
     pub description: Option<Description>,
-    /// What the logs of the MGS hold for it or for a part of it. Where two overlap, the later one holds.
+    /// The settings in the MGS logs that overlap this name. If two overlap, the later one takes precedence.
     pub settings: Vec<Permanent>,
-    /// What the servers have.
+    /// The live values on the servers.
     pub values: Vec<LiveValue>,
-    /// Who has set it, when and why, oldest first.
+    /// The changes made through the manager, oldest first.
     pub changes: Vec<ParameterChange>,
-    /// Where these three disagree.
+    /// Inconsistencies between `settings`, `values` and `changes`.
     pub differences: Vec<Difference>,
 }
 
 impl ParameterStatus {
-    /// Whether it is more than an entry of the catalog: it is set, or something differs.
+    /// Returns whether the parameter is set or has a difference.
     pub fn is_notable(&self) -> bool {
         !self.settings.is_empty() || !self.differences.is_empty()
     }
 
-    /// The values that the servers have, each once.
+    /// Returns the distinct live values.
     pub fn live(&self) -> Vec<&str> {
         let mut values: Vec<&str> = self.values.iter().map(|live| live.value.as_str()).collect();
         values.sort_unstable();
@@ -50,8 +51,8 @@ impl ParameterStatus {
         values
     }
 
-    /// The value from which an edit begins: the last that is set for all that the name stands for, else the one that all servers
-    /// have, else the default. What only some targets have is none.
+    /// Returns the initial value for an edit form: the last setting that covers the whole name, else the
+    /// value that all servers share, else the default. A value that only some targets have is not used.
     pub fn present(&self) -> Option<&str> {
         let whole = self.settings.iter().rfind(|setting| super::name::covers(&setting.name, &self.name));
         match (whole, self.live().as_slice()) {
@@ -66,64 +67,59 @@ impl ParameterStatus {
 /// An entry of the catalog.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Description {
-    /// `osc.max_dirty_mb`.
+    /// For example `osc.max_dirty_mb`.
     pub short_name: String,
-    /// What it does, in one line.
+    /// A one-line description.
     pub help: String,
-    /// Which values it takes, in words: `1 to 256`.
+    /// A description of the valid values, such as `1 to 256`.
     pub range: String,
-    /// `seconds`, `MiB`; empty for a count or a word.
+    /// For example `seconds` or `MiB`. Empty for a count or a keyword.
     pub unit: String,
-    /// Where Lustre has one that depends neither on the machine nor on the version.
+    /// The default, if it depends on neither the machine nor the Lustre version.
     pub default: Option<String>,
-    /// Who uses it.
     pub side: Side,
-    /// Its name for `lctl conf_param`, where it has one; `xxxx` stands for an index.
+    /// The name for `lctl conf_param`, if there is one. `xxxx` is a placeholder for a target index.
     pub conf_param: Option<String>,
 }
 
-/// Who uses a parameter.
+/// The kind of node that a parameter applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Side {
-    /// Servers.
     Server,
-    /// Clients. A server has it only where it mounts the file system as well.
+    /// A server has a client parameter only if it also mounts the file system.
     Client,
-    /// Both.
     Both,
 }
 
-/// A setting in the logs of the MGS.
+/// A setting in the MGS logs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Permanent {
-    /// As `lctl get_param` takes it, also if `conf_param` has set it.
+    /// The name for `lctl get_param`, even if the setting was made with `conf_param`.
     pub name: String,
-    /// As it was typed.
+    /// The value as the administrator entered it.
     pub value: String,
-    /// Its name for `lctl conf_param`, if that has set it.
+    /// The `lctl conf_param` name, if the setting was made with that command.
     pub conf_param: Option<String>,
 }
 
-/// What a server has.
+/// The current value of a parameter on one server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LiveValue {
-    /// Which server.
     pub host: HostId,
-    /// Without wildcards: `mdt.scratch-MDT0000.hsm_control`.
+    /// The name without wildcards, such as `mdt.scratch-MDT0000.hsm_control`.
     pub name: String,
-    /// As `lctl get_param` prints it.
+    /// The value as `lctl get_param` prints it.
     pub value: String,
 }
 
-/// Something that is not as it was set.
+/// An inconsistency between the recorded changes, the MGS logs and the live values.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Difference {
-    /// Of what kind.
     pub kind: DifferenceKind,
-    /// The server, where it is about one.
+    /// The affected server, if the difference concerns one.
     pub host: Option<HostId>,
-    /// In a sentence that names the parameter and both values.
+    /// A description that names the parameter and both values.
     pub message: String,
 }
 
@@ -131,12 +127,12 @@ pub struct Difference {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DifferenceKind {
-    /// A server has another value than the logs of the MGS.
+    /// A server's value differs from the MGS logs.
     NotAsLogged,
-    /// The logs hold a setting that was not made through the manager.
+    /// The logs contain a setting that was not made through the manager.
     SetByHand,
-    /// A setting that was made through the manager is gone from the logs.
+    /// A setting that was made through the manager is missing from the logs.
     RemovedByHand,
-    /// It is not set, and a server has another value than the default, or than the others.
+    /// The parameter is not set, and a server's value differs from the default or from other servers.
     ChangedByHand,
 }

@@ -1,4 +1,4 @@
-//! Comparisons and changes, from what `lctl` prints.
+//! Tests of parameter comparison and change planning, based on `lctl` output.
 
 use super::status::DifferenceKind;
 use super::*;
@@ -7,8 +7,9 @@ use crate::jobs::order::Setting;
 const REAL_PARAMS: &str = include_str!("../../../../../tests/data/lustre/llog_print.params.txt");
 const LISTED: &str = "config_log: fs-OST0001\nconfig_log: fs-MDT0000\nconfig_log: fs-client\nconfig_log: fs2-client\nconfig_log: fs-sptlrpc\n";
 
-/// A file system `fs`, from lines such as `P name=value`, `LOG DEVICE name=value` (of `conf_param`), `on HOST name=value`,
-/// `set name=value BEFORE` and `unset name`.
+/// Builds the parameters of a file system `fs` from lines of these forms: `P name=value` (`set_param -P`),
+/// `LOG DEVICE name=value` (`conf_param`), `on HOST name=value` (a live value), and the recorded changes `set
+/// name=value BEFORE` and `unset name`.
 fn site(version: logs::Version, facts: &[&str]) -> Parameters {
     let mut texts: Vec<_> =
         logs::wanted("fs", version, LISTED).into_iter().map(|log| (log, String::new())).collect();
@@ -47,7 +48,7 @@ fn differences(known: &Parameters) -> Vec<status::Difference> {
     known.status(&known.names()).parameters.into_iter().flat_map(|parameter| parameter.differences).collect()
 }
 
-/// The calls and notes of `NAME=VALUE`, or of unsetting `NAME`; or the refusal.
+/// Plans setting `NAME=VALUE` or unsetting `NAME`. Returns the calls and notes, or the error.
 fn outcome(known: &Parameters, typed: &str) -> String {
     let plan = match typed.split_once('=') {
         Some((name, value)) => known.set(&resolve(name, "fs").unwrap(), value, false, &["fs2".to_owned()]),
@@ -98,7 +99,7 @@ fn only_values_of_one_line_are_kept() {
 }
 
 #[test]
-fn what_was_done_by_hand_is_found_and_nothing_else() {
+fn exactly_the_manual_changes_are_reported() {
     for (facts, expected) in [
         (&["set at_max=400", "P at_max=400", "on a at_max=400"][..], ""),
         (
@@ -107,26 +108,27 @@ fn what_was_done_by_hand_is_found_and_nothing_else() {
         ),
         (
             &["set at_max=400", "P at_max=500", "on a at_max=500"],
-            "at_max was set to 500 by hand, with set_param -P; anna had set 400",
+            "at_max was set to 500 manually with set_param -P; anna had set 400",
         ),
-        (&["set at_max=400"], "at_max was removed from the MGS by hand; anna had set 400"),
+        (&["set at_max=400"], "at_max was removed from the MGS manually; anna had set 400"),
         (&["set at_max=400", "unset at_max", "on a at_max=600"], ""),
         (
             &["unset at_max", "P at_max=1"],
-            "at_max was set to 1 by hand, with set_param -P; anna had unset it",
+            "at_max was set to 1 manually with set_param -P; anna had unset it",
         ),
         (
             &["fs-client - sys.at_max=9", "fs-MDT0000 - sys.at_max=9"],
-            "at_max was set to 9 by hand, with conf_param fs.sys.at_max",
+            "at_max was set to 9 manually with conf_param fs.sys.at_max",
         ),
-        (&["on a at_max=500"], "at_max is 500 on a; it is not set, and its default is 600"),
+        (&["on a at_max=500"], "at_max is 500 on a; it is not set on the MGS, and its default is 600"),
         (
             &["on a at_min=5", "on b at_min=9", "on c at_min=5"],
-            "at_min is 9 on b; it is not set, and others have 5",
+            "at_min is 9 on b; it is not set on the MGS, and the value elsewhere is 5",
         ),
         (
             &["on a at_min=5", "on b at_min=9"],
-            "at_min is 5 on a; it is not set, and others have 9 | at_min is 9 on b; it is not set, and others have 5",
+            "at_min is 5 on a; it is not set on the MGS, and the value elsewhere is 9 | at_min is \
+                 9 on b; it is not set on the MGS, and the value elsewhere is 5",
         ),
         (&["on a ldlm_timeout=6", "on b ldlm_timeout=20", "on a mdt.fs-MDT0000.hsm_control=stopped"], ""),
         (&["P osc.fs2-*.max_dirty_mb=1", "set osc.fs2-*.checksums=0"], ""),
@@ -163,15 +165,16 @@ fn settings_are_checked_and_reach_all_servers() {
         (
             &[],
             "max_dirty_mb=4096",
-            "osc.max_dirty_mb takes 0 to 2047 (MiB), not `4096` (--force sets it all the same)",
+            "osc.max_dirty_mb accepts 0 to 2047 (MiB), not `4096` (use --force to set it anyway)",
         ),
         (
             &[],
             "osc.max_drity_mb=1",
-            "neither the catalog nor any server has a value `osc.fs-*.max_drity_mb`, did you mean `max_dirty_mb`? (--force sets it all the same)",
+            "the catalog and the servers have no parameter `osc.fs-*.max_drity_mb`, did you mean \
+                 `max_dirty_mb`? (use --force to set it anyway)",
         ),
-        (&[], "at_max=", "the value is empty; `param unset` removes a setting"),
-        (&[], "jobid_name=a'b", "a value holds neither apostrophes nor control characters"),
+        (&[], "at_max=", "the value is empty; to remove a setting, use `ctool fs param unset`"),
+        (&[], "jobid_name=a'b", "a value cannot contain single quotes or control characters"),
         (
             &["on a mdt.fs-MDT0000.x=1"],
             "mdt.x=2",
@@ -180,7 +183,8 @@ fn settings_are_checked_and_reach_all_servers() {
         (
             &["P at_max=400", "on a at_max=400", "on b at_max=1"],
             "at_max=400",
-            "set_param -P at_max=400 | b: set_param at_max=400 | note: this holds for fs2 as well, by the same MGS",
+            "set_param -P at_max=400 | b: set_param at_max=400 | note: this change also applies to \
+                 fs2 on the same MGS",
         ),
         (
             &["fs-client fs-OST0001-osc osc.checksums=1"],
@@ -190,7 +194,8 @@ fn settings_are_checked_and_reach_all_servers() {
         (
             &["P mdt.fs-*.x=1", "P mdt.fs-MDT0001.x=2", "on a mdt.fs-MDT0001.x=2"],
             "mdt.x=1",
-            "set_param -P mdt.fs-*.x=1 | note: mdt.fs-MDT0001.x=2 was set later, and still holds",
+            "set_param -P mdt.fs-*.x=1 | note: mdt.fs-MDT0001.x=2 was set later and still takes \
+                 precedence",
         ),
     ] {
         assert_eq!(outcome(&site((2, 17), facts), typed), expected);
@@ -213,7 +218,7 @@ fn the_first_value_is_remembered_through_later_changes() {
 }
 
 #[test]
-fn unsetting_leads_back() {
+fn unsetting_restores_the_previous_value() {
     for (facts, typed, expected) in [
         (
             &[
@@ -232,12 +237,14 @@ fn unsetting_leads_back() {
         (
             &["P osc.fs-*.checksums=0"],
             "checksums",
-            "set_param -P -d osc.fs-*.checksums | note: clients keep their value until they mount again",
+            "set_param -P -d osc.fs-*.checksums | note: clients keep the current value until they \
+                 remount",
         ),
         (
             &["P ldlm_timeout=9", "on a ldlm_timeout=9"],
             "ldlm_timeout",
-            "set_param -P -d ldlm_timeout | note: its earlier value is not known: servers keep the present one until they load Lustre's modules again",
+            "set_param -P -d ldlm_timeout | note: the previous value is unknown, so servers keep \
+                 the current value until they reload the Lustre modules",
         ),
         (
             &["fs-client - sys.at_extra=9", "fs-MDT0000 - sys.at_extra=9", "on a at_extra=9"],
@@ -250,12 +257,13 @@ fn unsetting_leads_back() {
         (
             &["P osc.*.checksums=0"],
             "checksums",
-            "osc.fs-*.checksums is not set; osc.*.checksums=0 stays: it is unset by that name",
+            "osc.fs-*.checksums is not set; osc.*.checksums=0 remains set; to remove it, unset \
+                 that exact name",
         ),
         (
             &["fs-client fs-OST0001-osc osc.active=1"],
             "osc.active",
-            "fs-OST0001.osc.active is left alone: deleting it would deactivate its target for good",
+            "refusing to remove fs-OST0001.osc.active: that would deactivate its target permanently",
         ),
     ] {
         assert_eq!(outcome(&site((2, 17), facts), typed), expected);
@@ -263,7 +271,7 @@ fn unsetting_leads_back() {
 }
 
 #[test]
-fn an_old_mgs_gets_conf_param_and_shows_what_was_removed() {
+fn old_mgs_uses_conf_param_and_lists_removed_settings() {
     assert_eq!(logs::version("version=\nlustre: 2.5.3\nkernel: patchless_client\n"), Some((2, 5)));
     let known = site(
         (2, 10),
@@ -281,12 +289,12 @@ fn an_old_mgs_gets_conf_param_and_shows_what_was_removed() {
     );
     assert_eq!(
         outcome(&known, "jobid_name=%j"),
-        "the MGS is older than 2.12, and `conf_param` cannot set jobid_name"
+        "the MGS is older than Lustre 2.12 and needs `conf_param`, which cannot set jobid_name"
     );
 }
 
 #[test]
-fn only_a_removal_may_find_nothing() {
+fn enoent_is_tolerated_only_for_removals() {
     let call = |line: &str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
     let missing = "error: executing set_param: No such file or directory";
     assert!(was_removed_already(&call("set_param -P -d at_max"), missing));
@@ -298,7 +306,7 @@ fn only_a_removal_may_find_nothing() {
 }
 
 #[test]
-fn an_edit_does_not_begin_from_what_only_some_targets_have() {
+fn edit_does_not_start_from_a_value_of_only_some_targets() {
     let one = "P osp.fs-OST0000-*.max_create_count=0";
     let own = "on a osp.fs-OST0000-osc-MDT0000.max_create_count=0";
     let other = "on a osp.fs-OST0001-osc-MDT0000.max_create_count=64";
@@ -342,8 +350,9 @@ fn block_quota_and_root_squash_reach_every_device_that_enforces_them() {
         (
             &["fs-MDT0000 fs-MDT0000 mdt.root_squash=9:9"],
             "mdt.fs-*.root_squash=7:7",
-            "set_param -P mdt.fs-*.root_squash=7:7 | note: *.fs-*.root_squash=9:9 stays in the logs, and gives way where both apply \
-             | note: clients older than Lustre 2.15.2 ignore this name; the short name reaches them too",
+            "set_param -P mdt.fs-*.root_squash=7:7 | note: *.fs-*.root_squash=9:9 stays in the MGS \
+                 logs, but the new setting overrides it where both apply | note: clients older than \
+                 Lustre 2.15.2 ignore this name; use the short name to reach them too",
         ),
     ] {
         assert_eq!(outcome(&site((2, 17), facts), typed), expected);
@@ -365,7 +374,7 @@ fn a_standby_may_lack_a_setting_but_may_not_keep_a_removed_one() {
         (&["set at_max=400", "P at_max=400", "on a at_max=400", "on b at_max=600"][..], ""),
         (
             &["on a at_max=600", "on b at_max=400"],
-            "at_max is 400 on b; it is not set, and its default is 600",
+            "at_max is 400 on b; it is not set on the MGS, and its default is 600",
         ),
     ] {
         let mut known = site((2, 17), facts);

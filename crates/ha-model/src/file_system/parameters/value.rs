@@ -1,90 +1,94 @@
-//! The values that parameters take, and how they read back.
+//! Validates and normalizes parameter values, so that entered and read-back values can be compared.
 
-/// The longest value, in bytes: a quarter of a record (`MTI_PARAM_MAXLEN`).
-pub(super) const LONGEST: usize = 1024;
+/// A quarter of a log record (`MTI_PARAM_MAXLEN`).
+pub(super) const MAX_VALUE_BYTES: usize = 1024;
 
 const MIB: i64 = 1 << 20;
-/// Servers with larger pages read [`Kind::Pages`] back in another number.
-const PAGE: i64 = 4096;
-/// The most that an RPC holds, in pages: 64 MiB (`PTLRPC_MAX_BRW_PAGES` in `lustre/include/lustre_net.h`).
-const MOST_PAGES: i64 = 16384;
+/// The assumed page size. Servers with larger pages report a different number for [`Kind::Pages`].
+const PAGE_BYTES: i64 = 4096;
+/// The maximum RPC size, 64 MiB (`PTLRPC_MAX_BRW_PAGES` in `lustre/include/lustre_net.h`).
+const MAX_RPC_PAGES: i64 = 16384;
 
-/// What a parameter takes. Ranges include their ends.
+/// The type of a parameter's value. Ranges are inclusive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// A whole number.
+    /// An integer in a range.
     Number(i64, i64),
-    /// The same, or 0.
+    /// An integer in a range, or 0.
     ZeroOr(i64, i64),
-    /// A number of which only the half is kept.
+    /// A number that Lustre stores halved, so it reads back rounded down to even.
     Even,
-    /// 0 or 1, or a word for that.
+    /// 0 or 1, or a synonym such as `on`.
     Switch,
     /// MiB, or a size with a suffix.
     Mebibytes(i64, i64),
     /// Bytes, or a size with a suffix.
     Bytes,
-    /// Pages of an RPC, or a size.
+    /// The number of pages in an RPC, or a size.
     Pages,
-    /// With or without the sign.
+    /// A percentage, with or without `%`.
     Percent,
-    /// A state of the HSM coordinator.
+    /// A state of the MDT's HSM coordinator.
     HsmControl,
-    /// Kinds of quota.
+    /// A set of quota types.
     Quota,
     /// `UID:GID`.
     Ids,
-    /// At most so many bytes.
+    /// A string of at most this many bytes.
     Text(usize),
 }
 
 impl Kind {
-    /// What it takes, in words.
+    /// Describes the valid values.
     pub(super) fn range(self) -> String {
         match self {
-            Self::Number(least, most) | Self::Mebibytes(least, most) if most >= i32::MAX.into() => {
-                format!("{least} or more")
+            Self::Number(min, max) | Self::Mebibytes(min, max) if max >= i32::MAX.into() => {
+                format!("{min} or more")
             }
-            Self::Number(least, most) | Self::Mebibytes(least, most) => format!("{least} to {most}"),
-            Self::ZeroOr(least, most) => format!("0, or {least} to {most}"),
+            Self::Number(min, max) | Self::Mebibytes(min, max) => format!("{min} to {max}"),
+            Self::ZeroOr(min, max) => format!("0, or {min} to {max}"),
             Self::Even => "0 or more".to_owned(),
             Self::Switch => "0 or 1".to_owned(),
             Self::Bytes => "a size such as 32M".to_owned(),
-            Self::Pages => format!("16 to {MOST_PAGES}, or a size from 64K to 64M"),
+            Self::Pages => format!("16 to {MAX_RPC_PAGES}, or a size from 64K to 64M"),
             Self::Percent => "0 to 100".to_owned(),
             Self::HsmControl => "enabled, disabled or shutdown".to_owned(),
-            Self::Quota => "none, or some of the letters u, g and p".to_owned(),
+            Self::Quota => "none, or any of the letters u, g and p".to_owned(),
             Self::Ids => "UID:GID".to_owned(),
-            Self::Text(most) => format!("a text of up to {most} bytes"),
+            Self::Text(max) => format!("a string of up to {max} bytes"),
         }
     }
 
-    /// One spelling for all that mean the same, whether typed or read back; Lustre takes it. `None`: it is none of its values.
-    pub(super) fn normal(self, text: &str) -> Option<String> {
-        let within = |least, most, number: i64| (least..=most).contains(&number).then(|| number.to_string());
+    /// Converts an entered or read-back value to a canonical form that Lustre accepts. Returns `None` for an
+    /// invalid value.
+    pub(super) fn normalize(self, text: &str) -> Option<String> {
+        let within = |min, max, number: i64| (min..=max).contains(&number).then(|| number.to_string());
         match self {
             Self::ZeroOr(..) if text == "0" => Some(text.to_owned()),
-            Self::Number(least, most) | Self::ZeroOr(least, most) => within(least, most, number(text)?),
+            Self::Number(min, max) | Self::ZeroOr(min, max) => within(min, max, number(text)?),
             Self::Even => within(0, i32::MAX.into(), number(text)? & !1),
-            // As `kstrtobool` has them.
+            // These are the spellings that the kernel's `kstrtobool` accepts.
             Self::Switch => match text.to_lowercase().as_str() {
                 "1" | "on" | "y" | "yes" | "true" => Some("1".to_owned()),
                 "0" | "off" | "n" | "no" | "false" => Some("0".to_owned()),
                 _ => None,
             },
-            Self::Mebibytes(least, most) => {
-                within(least, most, size(text, MIB).filter(|bytes| bytes % MIB == 0)? / MIB)
+            Self::Mebibytes(min, max) => {
+                within(min, max, size(text, MIB).filter(|bytes| bytes % MIB == 0)? / MIB)
             }
-            // The default is the largest number of 64 bits, which must come back as it is.
+            // The default is `u64::MAX`, which does not fit the `i64` of `size` but must be accepted.
             Self::Bytes => size(text, 1)
                 .and_then(|bytes| u64::try_from(bytes).ok())
                 .or_else(|| text.parse().ok())
                 .map(|bytes| bytes.to_string()),
-            // A small number counts pages, a large one bytes (`max_rpc_store` in `lustre/obdclass/lprocfs_status.c`).
+            // A small number means pages, and a large one means bytes (`max_rpc_store` in
+            // `lustre/obdclass/lprocfs_status.c`).
             Self::Pages => within(
                 16,
-                MOST_PAGES,
-                number(text).filter(|pages| *pages <= MOST_PAGES).or_else(|| Some(size(text, 1)? / PAGE))?,
+                MAX_RPC_PAGES,
+                number(text)
+                    .filter(|pages| *pages <= MAX_RPC_PAGES)
+                    .or_else(|| Some(size(text, 1)? / PAGE_BYTES))?,
             ),
             Self::Percent => within(0, 100, number(text.strip_suffix('%').unwrap_or(text))?),
             Self::HsmControl => match text {
@@ -101,17 +105,19 @@ impl Kind {
                 let id = |text| within(0, u32::MAX.into(), number(text)?);
                 text.split_once(':').and_then(|(user, group)| Some(format!("{}:{}", id(user)?, id(group)?)))
             }
-            Self::Text(most) => (text.len() <= most).then(|| text.to_owned()),
+            Self::Text(max) => (text.len() <= max).then(|| text.to_owned()),
         }
     }
 }
 
-/// A decimal number. One with a leading zero is none: the kernel reads it as octal in some places.
+/// Parses a decimal number. Leading zeros are rejected, because the kernel reads them as octal in some
+/// places.
 fn number(text: &str) -> Option<i64> {
     text.parse().ok().filter(|number: &i64| number.to_string() == text)
 }
 
-/// In bytes. Suffixes are powers of two, with or without `B` or `iB` (`sysfs_memparse` in `lustre/obdclass/lprocfs_status.c`).
+/// Parses a size into bytes; `unit` applies if there is no suffix. Suffixes are powers of two, with or
+/// without `B` or `iB` (`sysfs_memparse` in `lustre/obdclass/lprocfs_status.c`).
 fn size(text: &str, unit: i64) -> Option<i64> {
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let unit = match text[digits.len()..].to_uppercase().as_str() {
@@ -125,30 +131,31 @@ fn size(text: &str, unit: i64) -> Option<i64> {
     number(digits)?.checked_mul(unit)
 }
 
-/// Whether two values are the same; `None` where that cannot be told. Of a parameter that is not in the catalog only two numbers or
-/// two words are compared, since `4M`, `on` or `+NRA` may read back as anything.
+/// Returns whether two values are equivalent, or `None` if that cannot be determined. For a parameter that is
+/// not in the catalog, only two numbers or two words are compared, because values like `4M`, `on` or `+NRA`
+/// can read back in another form.
 pub(super) fn same(kind: Option<Kind>, one: &str, other: &str) -> Option<bool> {
     let is_word = |text: &str| text.chars().all(|c| c.is_ascii_lowercase() || "_/".contains(c));
-    match kind.map(|kind| (kind.normal(one), kind.normal(other))) {
+    match kind.map(|kind| (kind.normalize(one), kind.normalize(other))) {
         _ if one == other => Some(true),
         Some((Some(one), Some(other))) => Some(one == other),
         _ => (number(one).and(number(other)).is_some() || (is_word(one) && is_word(other))).then_some(false),
     }
 }
 
-/// Whether a text can be the value of anything.
+/// Applies the checks that hold for the values of all parameters.
 ///
 /// # Errors
-/// Says why not.
+/// Fails if the value is empty, is too long, or contains a single quote or control character.
 pub(super) fn check(value: &str) -> Result<(), String> {
     if value.trim().is_empty() {
-        // To the MGS that means "delete" (`mgs_set_param` in `lustre/mgs/mgs_llog.c`).
-        Err("the value is empty; `param unset` removes a setting".to_owned())
-    } else if value.len() > LONGEST {
-        Err(format!("the value is longer than {LONGEST} bytes"))
+        // The MGS treats an empty value as a deletion (`mgs_set_param` in `lustre/mgs/mgs_llog.c`).
+        Err("the value is empty; to remove a setting, use `ctool fs param unset`".to_owned())
+    } else if value.len() > MAX_VALUE_BYTES {
+        Err(format!("the value is longer than {MAX_VALUE_BYTES} bytes"))
     } else if value.contains(|c: char| c.is_control() || c == '\'') {
-        // Each node passes it to `lctl` between apostrophes (`lustre/conf/99-lustre.rules`).
-        Err("a value holds neither apostrophes nor control characters".to_owned())
+        // Each node passes the value to `lctl` in single quotes (`lustre/conf/99-lustre.rules`).
+        Err("a value cannot contain single quotes or control characters".to_owned())
     } else {
         Ok(())
     }
@@ -160,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_have_one_spelling_or_none() {
+    fn values_are_normalized_or_rejected() {
         for (kind, typed, expected) in [
             (Number(1, 256), "256", "256"),
             (Number(1, 256), "257", ""),
@@ -192,12 +199,12 @@ mod tests {
             (Ids, "99", ""),
             (Text(3), "abcd", ""),
         ] {
-            assert_eq!(kind.normal(typed).unwrap_or_default(), expected, "{kind:?} {typed}");
+            assert_eq!(kind.normalize(typed).unwrap_or_default(), expected, "{kind:?} {typed}");
         }
     }
 
     #[test]
-    fn what_may_read_back_otherwise_is_not_called_different() {
+    fn values_that_may_read_back_differently_are_not_reported() {
         for (kind, one, other, expected) in [
             (Some(Pages), "4M", "1024", Some(true)),
             (Some(Pages), "4M", "256", Some(false)),
