@@ -1,5 +1,5 @@
-//! Where the coordinator's effects wait: those for a peer in its [`Outbox`], so that no peer waits for the commits of
-//! another; all others in the gate.
+//! Holds effects back until their commit is durable. An effect for a peer waits in that peer's [`Outbox`], so
+//! that one peer never waits for the commits of another. All other effects wait in the commit gate.
 
 use coordinatool_base::commit::{Gate, Route};
 use coordinatool_hsm_protocol::message::{Reply, StatusCursor};
@@ -8,12 +8,14 @@ use coordinatool_hsm_protocol::wire::{write_reply, write_work};
 
 use crate::{ConnId, Effect};
 
-/// The connections of a daemon.
+/// The daemon's open connections.
 pub trait Peers {
-    /// Has `push` add to a peer's outbox what waits for `commit`. Returns whether the peer is there.
+    /// Calls `push` on the outbox of `conn` to add output that must wait for `commit`. Returns `false` if the
+    /// peer has disconnected.
     fn post(&mut self, conn: ConnId, commit: u64, push: impl FnOnce(&mut Outbox)) -> bool;
 
-    /// Begins to find out whether a peer still answers. That shows it nothing, so it waits for no commit.
+    /// Starts to probe whether a peer is still alive. A probe reveals no state, so it does not wait for a
+    /// commit.
     fn probe(&mut self, conn: ConnId);
 }
 
@@ -23,8 +25,8 @@ impl<P: Peers> Route<P> for Effect {
     #[inline]
     fn route(self, gate: &mut Gate<Self>, commit: u64, fsname: &str, peers: &mut P) -> Option<StatusCursor> {
         match self {
-            // Also where nothing is to be stored: what a `queue` skips because another has just sent it must be durable
-            // before it is acknowledged.
+            // Wait for the latest commit even if this `queue` stored nothing. It may have skipped duplicates
+            // that another client has just sent, and those must be durable before they are acknowledged.
             Effect::Reply { conn, reply: reply @ Reply::Queue { .. } } => {
                 peers.post(conn, gate.last(), |outbox| outbox.push_queue(gate.last(), reply));
             }

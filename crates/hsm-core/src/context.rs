@@ -1,4 +1,5 @@
-//! What all parts of the coordinator work with: the configuration, the time, the requests.
+//! State shared by all parts of the coordinator: the configuration, the time, the counters and the request
+//! table.
 
 use std::time::Duration;
 
@@ -9,23 +10,23 @@ use super::config::HsmConfig;
 use super::counters::Counters;
 use super::table::Table;
 
-/// Requests handled in one step of work that is cut into slices.
-pub(super) const SLICE: usize = 1024;
+/// The maximum number of requests that sliced background work handles in one step.
+pub(super) const SLICE_SIZE: usize = 1024;
 
-/// Lent to a part for each call. It leads to no other part.
+/// Shared state that is lent to a part for each call. It gives no access to other parts.
 #[derive(Debug)]
 pub(super) struct Context {
     pub config: HsmConfig,
-    /// Counts configurations, from 1.
+    /// Starts at 1 and is incremented by each configuration reload.
     pub config_version: u32,
-    /// `active_request_timeout` as Lustre has it.
+    /// The value of `active_request_timeout` that was read from Lustre.
     pub lustre_timeout: Option<Duration>,
     pub now: Now,
     pub lock: Lock,
     pub store_full: bool,
     pub table: Table,
     pub counts: Counters,
-    /// Set while work that was cut into slices needs another tick.
+    /// Set while sliced work needs another tick.
     next_slice: Option<Mono>,
     random_state: u64,
     last_timestamp: i64,
@@ -48,22 +49,22 @@ impl Context {
         }
     }
 
-    /// Asks for a tick at once.
+    /// Requests an immediate tick, so that sliced work continues.
     pub fn slice_later(&mut self) {
         self.next_slice = Some(self.now.mono);
     }
 
-    /// When [`Self::slice_later`] was last called, if its tick is still to come.
+    /// Returns when [`Self::slice_later`] was last called, if its tick is still pending.
     pub fn next_slice(&self) -> Option<Mono> {
         self.next_slice
     }
 
-    /// The tick that [`Self::slice_later`] requested has come.
+    /// Clears the pending tick that [`Self::slice_later`] requested.
     pub fn begin_slice(&mut self) {
         self.next_slice = None;
     }
 
-    /// `active_request_timeout`, zero when nothing is to be kept alive.
+    /// Returns the effective `active_request_timeout`, or zero if keepalives are disabled.
     pub fn request_timeout(&self) -> Duration {
         if self.config.request_timeout.is_zero() {
             return Duration::ZERO;
@@ -71,32 +72,33 @@ impl Context {
         self.lustre_timeout.unwrap_or(self.config.request_timeout)
     }
 
-    /// How often a request is kept alive; `None` for never.
+    /// Returns the time between two keepalives for a request, or `None` if keepalives are disabled.
     pub fn keepalive_interval(&self) -> Option<Duration> {
         let interval = self.request_timeout() / 4;
         (!interval.is_zero()).then_some(interval)
     }
 
-    /// The wall clock, but later than any timestamp before.
+    /// Returns the wall-clock time in nanoseconds, raised if necessary so that timestamps strictly increase.
     pub fn next_timestamp(&mut self) -> i64 {
         self.last_timestamp = self.now.wall.0.max(self.last_timestamp.saturating_add(1));
         self.last_timestamp
     }
 
-    /// The last timestamp given out or recovered.
+    /// Returns the latest timestamp that was issued or recovered.
     pub fn last_timestamp(&self) -> i64 {
         self.last_timestamp
     }
 
-    /// Notes a timestamp of an earlier run.
+    /// Ensures that new timestamps are later than one recovered from the store.
     pub fn recovered_timestamp(&mut self, timestamp: i64) {
-        // One from a clock that was far ahead must not stop time.
+        // Accept at most one day in the future. Otherwise a timestamp from a wrong clock would freeze all
+        // later timestamps.
         const DAY: i64 = 86_400_000_000_000;
         let latest = self.now.wall.0.saturating_add(DAY);
         self.last_timestamp = self.last_timestamp.max(timestamp.min(latest));
     }
 
-    /// A number below `limit` (splitmix64).
+    /// Returns a pseudo-random number below `limit` (splitmix64).
     pub fn random(&mut self, limit: usize) -> usize {
         self.random_state = self.random_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.random_state;

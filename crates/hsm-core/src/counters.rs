@@ -1,30 +1,31 @@
-//! What the coordinator has counted since it started.
+//! Counters and gauges of the coordinator.
 
 use serde::{Deserialize, Serialize};
 
-/// A snapshot of the counters; also what the API and the command line show of them.
+/// A snapshot of the counters since the daemon started. The API and the command line show it.
 ///
-/// Per-kind arrays are in the order restore, remove, archive. They are not in the JSON: a status has them by name.
+/// Per-kind arrays are in the order restore, remove, archive. They are not serialized, because the status
+/// reports them by name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Counters {
-    /// Requests taken: from Lustre, `queue`, movers' `hai_list` and the store.
+    /// Requests accepted from Lustre, `queue` messages, movers' `hai_list` and the store.
     pub admitted: u64,
-    /// Requests that were known already.
+    /// Received requests that were already known.
     pub duplicates: u64,
-    /// Requests forgotten, for whatever reason.
+    /// Requests that left the coordinator, with any outcome.
     pub ended: u64,
-    /// Cancels that were acknowledged, by a mover or by the MDT.
+    /// Cancels that a mover or the MDT acknowledged.
     pub done_cancel: u64,
-    /// Cancels for requests that nobody knows.
+    /// Cancels for unknown requests.
     pub unknown_cancels: u64,
-    /// `done` for what the sender does not run.
+    /// `done` messages for requests that the sender was not running.
     pub foreign_dones: u64,
-    /// Deliveries of what a mover was running.
+    /// Duplicate deliveries of requests that were running.
     pub redeliveries: u64,
-    /// Requests that went back to the queue from a mover.
+    /// Requests that were taken from a mover and requeued.
     pub requeued: u64,
-    /// Times that a request had to wait for another of the same file.
+    /// Times that a request had to wait for another request for the same file.
     pub held: u64,
     /// Times that a request was too large for a mover's buffer.
     pub oversized: u64,
@@ -32,75 +33,77 @@ pub struct Counters {
     pub limited: u64,
     /// Times that a mover was put into quarantine.
     pub quarantines: u64,
-    /// Times that a mover could not write to an archive.
+    /// Times that an archive was paused because a mover could not write to it.
     pub archive_pauses: u64,
-    /// Failed requests for which another attempt was planned.
+    /// Failed requests for which a retry was scheduled.
     pub retries_planned: u64,
-    /// Failed requests that the MDT took once more.
+    /// Failed requests that were resubmitted and accepted by the MDT.
     pub retried: u64,
-    /// Failed requests that were given up because there were too many.
+    /// Failed requests that were dropped from the list because it was full.
     pub letters_dropped: u64,
-    /// REMOVEs ended because their file was released since.
+    /// REMOVEs that were refused because their file had been released in the meantime.
     pub refused_removes: u64,
-    /// REMOVEs that were ended with success here because a mover had removed the copy before.
+    /// REMOVEs that the coordinator completed successfully itself, because a mover had already removed the
+    /// copy.
     pub removes_told: u64,
-    /// ARCHIVEs ended because another had archived the file.
+    /// ARCHIVEs that were skipped because another request had already archived the file.
     pub needless_archives: u64,
-    /// Restores ended and requested again because they were bound to a mover that was gone.
+    /// Restores that were failed and resubmitted because they were bound to a mover that is gone.
     pub unbound: u64,
-    /// Requests dropped because they were delivered again after their end.
+    /// Duplicate deliveries of completed requests that were dropped.
     pub late_deliveries: u64,
     /// Keepalives sent.
     pub keepalives: u64,
-    /// Requests that users had cancelled, as keepalives found out.
+    /// Requests for which a keepalive revealed that a user had cancelled them.
     pub found_cancelled: u64,
-    /// Requests that the MDT had forgotten: once for each time that this was certain.
+    /// Times that an MDT was confirmed to have forgotten a request.
     pub forgotten_at_mdt: u64,
-    /// Of these, those that the MDT took again under a new cookie.
+    /// Forgotten requests that were resubmitted and accepted under a new cookie.
     pub requested_again: u64,
-    /// Of these, those that were given up: it does not want them any more, or did not hand them over again.
+    /// Forgotten requests that were dropped, because the MDT rejected them or did not deliver them again.
     pub given_up: u64,
-    /// Requests that an MDT listed and that were not known here.
+    /// Unknown requests that were adopted from an MDT's listing.
     pub adopted: u64,
-    /// Requests that were ended because no mover could take them.
+    /// Requests that were failed because they had no eligible mover.
     pub stranded_ended: u64,
-    /// Keepalives, and other questions about what it may have forgotten, that the MDT could not answer.
+    /// Keepalives and other queries about possibly forgotten requests that the MDT could not answer.
     pub unanswered: u64,
-    /// Of `pending`: not handed out because the MDT may have forgotten them.
+    /// Pending requests that are not dispatched because the MDT may have forgotten them.
     pub doubtful: u64,
-    /// Of `pending`: queued, and nobody who is connected can take them, when this was last looked at.
+    /// Pending requests that had no eligible mover at the last scan.
     pub stranded: u64,
-    /// Failed requests that are kept for an operator or for another attempt.
+    /// Failed requests that are kept for an operator or for a retry.
     pub letters: u64,
-    /// Requests that failed for good and are not kept since there were too many, until an operator forgets all of them.
+    /// Permanently failed requests that did not fit into the list. Reset when an operator forgets all failed
+    /// requests.
     pub letters_unlisted: u64,
-    /// Requests that the store does not have because it was full.
+    /// Requests that are not in the store because it was full.
     pub unpersisted: u64,
-    /// Cancels that wait for their mover.
+    /// Cancels that have not been sent to their mover yet.
     pub pending_cancel: u64,
-    /// Ends that the MDT has not taken yet.
+    /// Completions that the MDT has not accepted yet.
     pub ending: u64,
-    /// Connections.
+    /// Open connections.
     pub connected: u64,
-    /// Of `pending`: waiting for another request of the same file.
+    /// Pending requests that wait for another request for the same file.
     pub waiting_for_file: u64,
-    /// Different data in use.
+    /// Distinct data strings in use.
     pub different_data: u64,
-    /// Queues in use.
+    /// Classes (queues) in use.
     pub classes: u64,
-    /// Shares that are remembered.
+    /// Fair-share owners that are tracked.
     pub shares: u64,
-    /// Tapes that are known.
+    /// Tapes that are tracked.
     pub tapes: u64,
-    /// Requests about which an MDT is asked before they are sent.
+    /// Requests whose pre-dispatch check is waiting for an MDT.
     pub asking: u64,
-    /// Requests of each kind that movers ended, cancelled ones excepted.
+    /// Requests that movers completed, by kind. Cancelled requests are not counted.
     #[serde(skip)]
     pub done: [u64; 3],
-    /// Requests of each kind that wait, for whatever reason.
+    /// Requests that are waiting for any reason, by kind.
     #[serde(skip)]
     pub pending: [u64; 3],
-    /// Requests of each kind that movers have.
+    /// Requests that are running on movers, by kind.
     #[serde(skip)]
     pub running: [u64; 3],
 }

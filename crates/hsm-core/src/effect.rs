@@ -1,4 +1,4 @@
-//! What the coordinator wants done.
+//! The output of the coordinator: actions that the shell must carry out.
 
 use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
 use coordinatool_hsm_protocol::lustre_call::LustreCall;
@@ -9,25 +9,25 @@ use super::event::ConnId;
 use super::lookup::{Sought, Wanted};
 use super::operator::{AskId, OperatorReply};
 
-/// What one call of [`super::Coordinator::handle`] asks for.
+/// The output of one call of [`super::Coordinator::handle`].
 ///
-/// The shell gives `store` to the store as one commit and carries out `visible` once that commit is durable (at once if
-/// `store` is empty), in order, and never before what an earlier call sent to the same connection.
+/// The shell writes `store` as one commit and carries out `visible` in order once that commit is durable
+/// (immediately if `store` is empty). An effect never overtakes an earlier one for the same connection.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// Changes to what must survive a crash, in order.
+    /// Changes to the persistent state, in order.
     pub store: Vec<StoreOp>,
-    /// What others can see.
+    /// Externally visible effects, in order.
     pub visible: Vec<Effect>,
 }
 
 impl Effects {
-    /// Whether there is nothing to do.
+    /// Returns whether there are no effects.
     pub fn is_empty(&self) -> bool {
         self.store.is_empty() && self.visible.is_empty()
     }
 
-    /// Forgets everything but keeps the memory.
+    /// Removes all effects and keeps the allocated memory.
     pub fn clear(&mut self) {
         self.store.clear();
         self.visible.clear();
@@ -45,73 +45,77 @@ impl Effects {
         self.visible.push(Effect::AskLustre(call));
     }
 
-    /// Writes a persistent record; `None` removes it.
+    /// Writes a store record, or deletes it if `value` is `None`.
     pub(super) fn record(&mut self, name: String, value: Option<String>) {
         self.store.push(StoreOp::Note { name, value });
     }
 }
 
-/// Something visible.
+/// An externally visible action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// Answer a peer.
+    /// Send a reply to a peer.
     Reply {
-        /// Whom.
+        /// The peer's connection.
         conn: ConnId,
-        /// What.
+        /// The reply to send.
         reply: Reply,
     },
-    /// Answer a peer's `recv`.
+    /// Send work in reply to a mover's `recv`.
     Work {
-        /// Whom.
+        /// The mover's connection.
         conn: ConnId,
-        /// What to do.
+        /// The requests or cancels to send.
         list: WorkList,
     },
-    /// Answer `status`: the shell pulls the answer from [`super::Coordinator::status_chunk`] at the reader's pace.
+    /// Reply to `status`. The shell fetches the reply from [`super::Coordinator::status_chunk`] as fast as
+    /// the peer reads it.
     Status {
-        /// Whom.
+        /// The peer's connection.
         conn: ConnId,
-        /// The running answer.
+        /// Identifies the reply in progress.
         cursor: StatusCursor,
     },
     /// Close a connection; [`super::Event::Disconnected`] follows.
     Close {
-        /// Which.
+        /// The connection to close.
         conn: ConnId,
-        /// For the log.
+        /// The reason, for the log.
         reason: &'static str,
     },
-    /// A new connection claims the id of a live one. The shell finds out within 3 s whether the first peer still
-    /// answers, and closes it if not; the core answers the second one when it knows.
+    /// Probe a connection because a new connection claims the same mover id. The shell determines within 3 s
+    /// whether the first peer is alive, and closes the connection if it is not. The coordinator replies to
+    /// the second peer afterwards.
     Probe {
         /// The connection to probe.
         conn: ConnId,
     },
-    /// Tell the MDT that a request has ended without a mover: `HSM_COPY_END` with this error and no retry.
+    /// Complete a request at the MDT without a mover: `HSM_COPY_END` with this error and no retry.
     /// [`super::Event::LustreEnded`] follows.
     EndAtLustre {
         /// The request as the MDT knows it.
         item: Box<ActionItem>,
-        /// Positive errno.
+        /// A positive errno, or 0 for a REMOVE whose copy a mover has already removed.
         errno: i32,
     },
-    /// Ask the MDT something. [`super::Event::LustreAnswered`] follows.
+    /// Send a query or a resubmission to the MDT. [`super::Event::LustreAnswered`] follows.
     AskLustre(LustreCall),
-    /// Find out whose files these are. [`super::Event::LookedUp`] follows within a bounded time, whatever happens.
+    /// Look up the owners and sizes of files. [`super::Event::LookedUp`] always follows within a bounded
+    /// time.
     LookUp {
-        /// Requests for the files.
+        /// The requests whose files are to be looked up.
         keys: Vec<RequestKey>,
-        /// What is wanted beside user and group.
+        /// The attributes that are needed in addition to user and group.
         wanted: Wanted,
     },
-    /// Ask the locator where these lie. [`super::Event::Located`] follows within a bounded time, whatever happens.
+    /// Query the locator for the locations of these requests. [`super::Event::Located`] always follows within
+    /// a bounded time.
     Locate(Vec<Sought>),
-    /// Answer an operator's order.
+    /// Reply to an operator's command.
     Operator {
-        /// Whose.
+        /// The id of the command.
         ask: AskId,
-        /// What came of it.
+        /// The result of the command.
         reply: OperatorReply,
     },
     /// Append a line to a reporting file.
@@ -126,6 +130,6 @@ pub enum Effect {
         /// Name of the file.
         name: String,
     },
-    /// Nothing runs any more after `lock` 2: stop.
+    /// Stop the daemon: `lock` 2 (lock and quit) is in effect and no request is running.
     Terminate,
 }

@@ -1,4 +1,4 @@
-//! What happens to the coordinator.
+//! The input of the coordinator.
 
 use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
 use coordinatool_hsm_protocol::lustre_call::LustreAnswer;
@@ -9,95 +9,101 @@ use super::config::HsmConfig;
 use super::lookup::{Attributes, Located};
 use super::operator::{AskId, Order};
 
-/// One TCP connection. The shell never uses a number twice.
+/// Identifies a TCP connection. The shell never reuses an id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnId(pub u64);
 
-/// Something that happened outside.
+/// An external event that the coordinator handles.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// A peer connected; `peer` is `host:port`, shown in status until it says who it is.
+    /// A peer connected. The status shows it as `peer` until it identifies itself.
     Connected {
         /// The new connection.
         conn: ConnId,
         /// `host:port`.
         peer: String,
     },
-    /// The name of a peer was found out after it connected.
+    /// The host name of a peer was resolved after it connected.
     PeerNamed {
         /// The connection.
         conn: ConnId,
         /// `host:port`.
         peer: String,
     },
-    /// A connection is gone, whoever closed it.
+    /// A connection was closed by either side.
     Disconnected {
         /// The connection.
         conn: ConnId,
     },
     /// A message from a peer.
     Message {
-        /// Where it came from.
+        /// The sender's connection.
         conn: ConnId,
-        /// What it says.
+        /// The parsed message.
         message: Message,
     },
-    /// The MDT handed over requests, cancels among them.
+    /// The MDT delivered requests, which may include cancels.
     Lustre {
-        /// In the order of the list; flags and archive id of the list are in each item.
+        /// The items in list order. Each carries the flags and the archive id of its list.
         items: Vec<ActionItem>,
     },
-    /// The answer to [`super::Effect::EndAtLustre`].
+    /// The result of [`super::Effect::EndAtLustre`].
     LustreEnded {
-        /// Which request.
+        /// The completed request.
         key: RequestKey,
         /// 0 or a positive errno.
         errno: i32,
     },
-    /// What a store held from before, in the order in which it was first admitted; may come in several parts, all of
-    /// them before any other event, or before [`Event::RecoveryEnded`] where [`super::Coordinator::read_store_first`] was called.
+    /// Requests read from the store, in their original order of admission. They may arrive in several events.
+    /// All of these precede every other event, or precede [`Event::RecoveryEnded`] if
+    /// [`super::Coordinator::read_store_first`] was called.
     Recovered {
         /// The requests, and the mover each was assigned to.
         requests: Vec<(ActionItem, Option<String>)>,
-        /// Whether unassigned requests may be held by a mover all the same (the last run did not stop cleanly and its
-        /// store does not order assignments), so that they are held back for the settling time.
+        /// Whether a mover may be running requests that the store lists as unassigned. This is possible after
+        /// an unclean stop with a store that does not order assignments. Such requests are held back for the
+        /// settling time.
         suspect: bool,
     },
-    /// Records that a store held, by name; after all [`Event::Recovered`], before anything else.
+    /// Store records as (name, value) pairs. This follows all [`Event::Recovered`] and precedes every other
+    /// event.
     RecoveredNotes(Vec<(String, String)>),
-    /// The store was read, after [`super::Coordinator::read_store_first`].
+    /// The store has been read completely. Sent only after [`super::Coordinator::read_store_first`].
     RecoveryEnded,
-    /// The answer to [`super::Effect::AskLustre`].
+    /// The result of [`super::Effect::AskLustre`].
     LustreAnswered(LustreAnswer),
-    /// An operator wants something done; [`super::Effect::Operator`] follows.
+    /// An operator issued a command; [`super::Effect::Operator`] follows.
     Operator {
-        /// Chosen by the shell, once for each.
+        /// A unique id that the shell assigns to the command.
         ask: AskId,
-        /// Who: a user or a role, for history and logs.
+        /// The user or role that issued the command, for the history and logs.
         who: String,
-        /// What.
+        /// The command.
         order: Order,
     },
-    /// The answer to [`super::Effect::LookUp`]: `None` where nothing could be found out. Every key is answered, though not
-    /// all at once.
+    /// Results of [`super::Effect::LookUp`], with `None` for a failed lookup. Every key gets a result,
+    /// possibly in a later event.
     LookedUp(Vec<(RequestKey, Option<Attributes>)>),
-    /// The answer to [`super::Effect::Locate`]. Every request is answered, though not all at once.
+    /// Results of [`super::Effect::Locate`]. Every request gets a result, possibly in a later event.
     Located(Vec<(RequestKey, Located)>),
-    /// How full the file system is, in percent.
+    /// The used space of the file system, in percent.
     SpaceUsed(u8),
-    /// A step of a comparison with what the MDTs list; [`super::Effect::Operator`] follows the last.
+    /// One step of a reconciliation with the MDTs' request listing; [`super::Effect::Operator`] follows the
+    /// last step.
     Reconcile {
-        /// Chosen by the shell, once for each listing.
+        /// A unique id that the shell assigns to the listing.
         ask: AskId,
-        /// Which step.
+        /// The step to process.
         step: Reconcile,
     },
-    /// The smallest `active_request_timeout` of the MDTs, as read from Lustre: it goes before the configuration's.
+    /// The smallest `active_request_timeout` of the MDTs, as read from Lustre. It overrides the configured
+    /// value.
     RequestTimeout(std::time::Duration),
-    /// The store cannot take more, or can again.
+    /// The store became full (`true`) or has free space again (`false`).
     StoreFull(bool),
-    /// The configuration was loaded again.
+    /// The configuration was reloaded.
     Reconfigured(Box<HsmConfig>),
-    /// A deadline of [`super::Coordinator::next_deadline`] has come. Harmless at any other time.
+    /// The time returned by [`super::Coordinator::next_deadline`] has arrived. A tick is harmless at any
+    /// other time.
     Tick,
 }

@@ -13,12 +13,12 @@ pub trait Id: Copy + Ord {
 
     fn index(self) -> usize;
 
-    /// The id `count` places later.
+    /// Returns the id `count` positions after this one.
     fn advanced(self, count: u32) -> Self {
         Self::new(self.raw().saturating_add(count))
     }
 
-    /// The ids from this one up to `end`, which is excluded.
+    /// Iterates over the ids from this one up to `end`, which is excluded.
     fn until(self, end: Self) -> impl Iterator<Item = Self> {
         (self.raw()..end.raw()).map(Self::new)
     }
@@ -73,7 +73,7 @@ ids! {
     DataId,
     /// A connected peer, or a disconnected mover.
     MoverId,
-    /// A name under which a mover is, was or may be connected.
+    /// A mover name. It can exist while no mover of that name is connected.
     HostId,
     /// The set of hosts that a host mapping names.
     HostSetId,
@@ -81,7 +81,7 @@ ids! {
     ClassId,
     /// The tag of a batch.
     TagId,
-    /// The share of one user, group, project, job or hint value.
+    /// The fair share of one user, group, project, job or hint value.
     ShareId,
     /// A tape or other medium that the locator named.
     TapeId,
@@ -90,8 +90,8 @@ ids! {
 }
 
 impl TapeId {
-    /// The tape of requests that the locator has not located yet.
+    /// Placeholder for requests that the locator has not located yet.
     pub const PENDING: Self = Self::FIRST;
-    /// The tape of a request that was located under an older configuration.
+    /// Placeholder for a request whose location is outdated, for example after a configuration change.
     pub const LAPSED: Self = Self(NIL - 1);
 }

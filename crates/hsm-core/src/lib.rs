@@ -1,15 +1,29 @@
-//! The coordinator: which request goes to which mover, and when.
+//! The HSM coordinator: decides which request goes to which mover, and when.
 //!
-//! [`Coordinator`] is a pure state machine. The shell hands it [`Event`]s with the time and carries out the
-//! [`Effect`]s it answers with; the simulator does the same with a virtual clock. Nothing here reads a socket, a file or a
-//! clock.
+//! [`Coordinator`] is a pure state machine. The shell (the daemon's I/O code) passes it [`Event`]s with the
+//! current time and carries out the [`Effect`]s that it returns. The simulator does the same with a virtual
+//! clock. This crate never reads a socket, a file or a clock.
 //!
-//! Its parts are layered: `table`, then `mdt` and `dispatch` (which contains the movers), then `views`, then `coordinator`.
-//! Each part keeps its state and its timers in private fields. Only the coordinator owns the parts, and it lends a part
-//! nothing but lower layers. The other modules define types that all parts share.
+//! The parts are layered: `table`, then `mdt` and `dispatch` (which contains the movers), then `views`, then
+//! `coordinator`. Each part keeps its state and its timers in private fields. The coordinator owns all parts
+//! and lends a part only the layers below it. The other modules define shared types.
 //!
-//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
-//! stable names.
+//! Terms used throughout the crate:
+//!
+//! - A *mover* is a connected copytool.
+//! - A *step* is one call of [`Coordinator::handle`]. Work that is too large for one step is done in
+//!   *slices*.
+//! - A request's *data* is the string that the user passed with `lfs hsm_* --data`. A *hint* is one
+//!   `NAME=VALUE` item in it.
+//! - A request's *kind* is restore, remove or archive.
+//! - A *class* is a FIFO queue of requests that every scheduling decision treats alike.
+//! - A request is *detached* while it is neither queued nor running. This state never outlasts a step.
+//! - To *complete* a request at the MDT is to send `HSM_COPY_END`. To *resubmit* it is to create a new
+//!   request at the MDT.
+//! - A *store record* is a named value that the store (journal or redis) keeps next to the requests.
+//!
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
+//! has the stable names.
 
 pub mod bucket;
 mod collections;
@@ -20,6 +34,7 @@ mod coordinator;
 pub mod counters;
 mod dispatch;
 pub mod effect;
+mod errno;
 pub mod event;
 mod ids;
 mod lookup;
@@ -54,12 +69,12 @@ pub mod paused {
     pub use super::dispatch::movers::PausedArchive;
 }
 
-/// Movers that fail too often.
+/// Quarantine of movers that fail too often.
 pub mod quarantine {
     pub use super::config::QuarantineConfig;
 }
 
-/// Copytools that are refused since another one has their id.
+/// Copytools that are refused because another copytool uses the same id.
 pub mod refused {
     pub use super::dispatch::movers::RefusedMover;
 }

@@ -1,62 +1,64 @@
-//! What the shell finds out about requests: whose files they are, and where their data lies.
+//! Results of lookups that the shell performs: the owner of a request's file and the location of its archived
+//! copy.
 
 use coordinatool_hsm_protocol::action::{Action, RequestKey};
 
-/// What is known of a file.
+/// Attributes of a file.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Attributes {
-    /// User.
+    /// The owner's user id.
     pub uid: u32,
-    /// Group.
+    /// The owner's group id.
     pub gid: u32,
-    /// Project, 0 for none.
+    /// The project id, or 0 for none.
     pub project: u32,
-    /// Bytes.
+    /// The file size in bytes.
     pub size: u64,
-    /// Job that made the file, if Lustre recorded it.
+    /// The job that created the file, if Lustre recorded it.
     pub job: Option<Box<str>>,
 }
 
-/// What costs more to find out than user and group.
+/// Selects the optional attributes, which are more expensive to look up than user and group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Wanted {
-    /// The project.
+    /// Look up the project id.
     pub project: bool,
-    /// The job.
+    /// Look up the job name.
     pub job: bool,
 }
 
-/// Something to be located.
+/// A request that the locator is to locate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sought {
-    /// Which request.
+    /// The request's cookie and FID.
     pub key: RequestKey,
-    /// What it is about to do.
+    /// The request's action.
     pub action: Action,
-    /// In which archive.
+    /// The request's archive id.
     pub archive_id: u32,
-    /// A connected mover with the least work, among equals any: of several good hosts, this one.
+    /// One of the least loaded connected movers. The locator should prefer it if several hosts are equally
+    /// suitable.
     pub focus: Option<String>,
-    /// Its data.
+    /// The data that the user passed with the request.
     pub data: Box<[u8]>,
 }
 
-/// Where something lies. Names are 1 to 255 bytes.
+/// The location of an archived copy. Names are 1 to 255 bytes long.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Location {
     /// The tape or other medium.
     pub tape: Option<String>,
-    /// The mover that can read it best.
+    /// The mover that is best placed to read the copy.
     pub host: Option<String>,
-    /// Where on the medium: lower is nearer to its begin.
+    /// The position on the medium; lower values are nearer to its start.
     pub position: Option<u64>,
 }
 
-/// What a locator says.
+/// The locator's result for one request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Located {
-    /// It lies here; nothing known is as good as no answer.
+    /// The location of the copy. An empty location is treated as if there were no locator.
     At(Location),
-    /// The locator failed, or took too long.
+    /// The locator failed or timed out.
     Failed,
 }

@@ -1,111 +1,115 @@
-//! What operators order, and what they are answered.
+//! Operator commands and their replies.
 
 use coordinatool_hsm_protocol::reconcile::Reconciled;
 
 use super::selection::{RequestView, Select};
 
-/// One order of an operator. The shell never uses a number twice.
+/// Identifies an operator command. The shell never reuses an id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AskId(pub u64);
 
-/// What an operator wants done.
+/// A command from an operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Order {
-    /// `lock`, as in the mover protocol.
+    /// Lock or unlock dispatch, like `lock` in the mover protocol.
     Lock(coordinatool_hsm_protocol::message::Lock),
-    /// Cancel requests, those that wait at once and those that run through their movers. The answer is
-    /// [`OperatorReply::Cancel`], once all requests that were there at the time of the order were looked at; until then
-    /// [`super::Coordinator::orders`] shows how far it is.
+    /// Cancel requests: waiting ones immediately, running ones through their movers. The reply,
+    /// [`OperatorReply::Cancel`], is sent once all requests that existed when the command arrived have been
+    /// scanned. Until then, [`super::Coordinator::orders`] reports the progress.
     Cancel {
-        /// Which requests.
+        /// The requests to cancel.
         select: Select,
-        /// Only count them and show some.
+        /// Only count the matching requests and return examples.
         preview: bool,
-        /// How many to show at most.
+        /// The maximum number of examples to return.
         examples: usize,
     },
-    /// A mover gets nothing new and finishes what it has, or gets work again. Survives restarts.
+    /// Drain or undrain a mover. A drained mover finishes its running requests and gets no new ones. Survives
+    /// restarts.
     Drain {
         /// The mover's id; it need not be connected.
         mover: String,
-        /// Whether it is drained from now on.
+        /// `true` to drain, `false` to undrain.
         on: bool,
     },
-    /// A mover runs at most so many requests at the same time, whatever it asks for. Survives restarts.
+    /// Limit the number of concurrent requests on a mover, regardless of its own limits. Survives restarts.
     Limit {
         /// The mover's id; it need not be connected.
         mover: String,
-        /// How many; `None` for as many as it asks for, within the configuration's limits.
+        /// The new limit. `None` removes it, so that only the mover's own and the configured limits apply.
         most: Option<u32>,
     },
-    /// A mover in quarantine gets work again at once.
+    /// End a mover's quarantine immediately.
     Release {
         /// The mover's id.
         mover: String,
     },
-    /// Archives are made for this archive again, though movers could not write to it.
+    /// Resume an archive that was paused because movers could not write to it.
     Resume {
-        /// Which.
+        /// The id of the paused archive.
         archive_id: u32,
     },
-    /// Ask the MDT again for failed requests. The answer is [`OperatorReply::Letters`].
+    /// Resubmit failed requests to the MDT. The reply is [`OperatorReply::Letters`].
     Retry {
-        /// Which of [`super::Coordinator::dead_letters`].
+        /// Selects among [`super::Coordinator::dead_letters`].
         select: Select,
     },
-    /// Forget failed requests. The answer is [`OperatorReply::Letters`].
+    /// Delete failed requests from the list. The reply is [`OperatorReply::Letters`].
     Forget {
-        /// Which of [`super::Coordinator::dead_letters`].
+        /// Selects among [`super::Coordinator::dead_letters`].
         select: Select,
     },
 }
 
-/// What came of an order.
+/// The result of an operator command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OperatorReply {
-    /// It was done.
+    /// The command succeeded.
     Done,
-    /// It was not, and why.
+    /// The command was rejected with this error message.
     Refused(String),
-    /// What came of comparing a listing with what is here.
+    /// The result of a reconciliation.
     Reconciled(Box<Reconciled>),
-    /// Of [`Order::Cancel`].
+    /// The result of [`Order::Cancel`].
     Cancel(CancelReport),
-    /// Of [`Order::Retry`] and [`Order::Forget`]: how many failed requests it was about.
+    /// The number of failed requests that [`Order::Retry`] or [`Order::Forget`] affected.
     Letters(u64),
 }
 
-/// Why the coordinator rejects an order or a listing. [`OperatorReply::Refused`] carries its text.
+/// Why the coordinator rejects a command or a listing. [`OperatorReply::Refused`] carries the message.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OrderError {
-    #[error("an empty hint is in no data")]
+    #[error("cannot filter by hint: the hint is empty")]
     EmptyHint,
-    #[error("no mover has an empty id")]
+    #[error("cannot filter by mover: the mover id is empty")]
     EmptyMover,
-    #[error("whose files requests are about is not known here")]
+    #[error(
+        "cannot filter by user: owner lookup is off (set `fair_share uid`, `limit_user` or \
+         `count_bytes on`)"
+    )]
     OwnersUnknown,
-    #[error("{0} cancels are going on already: wait for one to end")]
+    #[error("cannot cancel requests: {0} cancel commands are already in progress; wait for one to finish")]
     TooManyCancels(usize),
-    #[error("failed requests neither wait nor run")]
+    #[error("cannot filter failed requests by state: they are neither waiting nor running")]
     FailedByState,
-    #[error("users of failed requests are not kept")]
+    #[error("cannot filter failed requests by user: their owners are not recorded")]
     FailedByUser,
-    #[error("a mover without an id cannot be drained")]
+    #[error("cannot drain a mover that has no id")]
     DrainAnonymous,
-    #[error("a mover without an id cannot be limited")]
+    #[error("cannot limit a mover that has no id")]
     LimitAnonymous,
-    #[error("{0} movers are drained or limited already")]
+    #[error("cannot drain or limit another mover: the maximum of {0} drained or limited movers is reached")]
     TooManyPolicies(usize),
     #[error("mover {0} is not in quarantine")]
     NotQuarantined(String),
     #[error("archive {0} is not paused")]
     NotPaused(u32),
-    /// Holds the reason that the reader of the listing gave.
+    /// Holds the error that occurred while the listing was read.
     #[error("{0}")]
     ListingAborted(String),
-    #[error("the listing of {0} is still being looked into")]
+    #[error("cannot reconcile: the reconciliation with {0} is still in progress; try again later")]
     ListingInProgress(String),
-    #[error("another listing came before this one had ended")]
+    #[error("reconciliation aborted: another one started before this listing was complete")]
     ListingReplaced,
 }
 
@@ -115,21 +119,22 @@ impl From<OrderError> for OperatorReply {
     }
 }
 
-/// What a cancel by an operator hits.
+/// The requests that an operator's cancel command affects.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CancelReport {
-    /// Nothing was done.
+    /// Whether this was only a preview, in which nothing was cancelled.
     pub preview: bool,
-    /// Requests that were selected.
+    /// Requests that matched the selection.
     pub selected: u64,
-    /// Of those, waiting: ended at the MDT now.
+    /// Selected requests that were waiting. They are completed at the MDT immediately.
     pub waiting: u64,
-    /// Of those, running: a cancel goes to their movers. A mover that cannot cancel finishes them.
+    /// Selected requests that were running. Their movers get a cancel; a mover that cannot cancel finishes
+    /// them.
     pub running: u64,
-    /// Of those running, how many had a cancel already.
+    /// Selected running requests that were already being cancelled.
     pub cancelling: u64,
-    /// Parts of a thousand of all requests that were looked at; 1000 at the end.
+    /// The scanned fraction of all requests in thousandths; 1000 when the command has finished.
     pub progress: u32,
-    /// The first ones.
+    /// The first selected requests.
     pub examples: Vec<RequestView>,
 }

@@ -1,20 +1,21 @@
-//! How requests end.
+//! Outcomes of requests and of individual attempts.
 
 use coordinatool_base::time::Wall;
 
-/// How a request ended.
+/// How a request completed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Outcome {
-    /// A mover finished it; the status is the mover's.
+    /// A mover completed the request. The status is the one that the mover reported.
     Done,
-    /// It was cancelled, by a user at the MDT or by an operator here.
+    /// A user cancelled the request at the MDT, or an operator cancelled it in the coordinator.
     Cancelled,
-    /// It was dropped: the MDT no longer had it, or it was ended for another reason; the status says which.
+    /// The coordinator dropped the request, for example because the MDT no longer had it. The status gives
+    /// the reason.
     Dropped,
 }
 
 impl Outcome {
-    /// One word for it.
+    /// Returns the name that logs and the API use.
     pub fn name(self) -> &'static str {
         match self {
             Self::Done => "done",
@@ -24,39 +25,39 @@ impl Outcome {
     }
 }
 
-/// An attempt that failed.
+/// A failed attempt to run a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Attempt {
-    /// The request of that time.
+    /// The cookie that the request had in this attempt.
     pub cookie: u64,
-    /// Who tried; empty when it was given up before anybody did.
+    /// The mover that ran the attempt; empty if the request failed before it was dispatched.
     pub mover: String,
-    /// What it said: a positive errno.
+    /// The reported error, as a positive errno.
     pub errno: i32,
-    /// When it was sent there.
+    /// When the request was dispatched.
     pub sent: Wall,
-    /// When it failed.
+    /// When the attempt failed.
     pub failed: Wall,
 }
 
-/// Whether a mover is left that could look for a copy which other movers did not find.
+/// Whether another mover could search for a copy that the movers tried so far did not find.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum UntriedMover {
-    /// One is connected and accepts requests.
+    /// An untried mover is connected and accepts requests.
     Available,
-    /// All of them are disconnected, drained or in quarantine.
+    /// All untried movers are disconnected, drained or in quarantine.
     Unavailable,
     /// Every known mover of the archive has been tried.
     NoneLeft,
 }
 
-/// What the error of a mover says of the archive.
+/// Whether a mover's error is attributed to the archive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Blame {
-    /// Nothing.
+    /// The error is unrelated to the archive.
     No,
-    /// It may be what failed.
+    /// The archive may be the cause.
     Perhaps,
-    /// It has failed, not the request.
+    /// The archive is the cause, not the request.
     Yes,
 }

@@ -1,5 +1,5 @@
-//! Restore ahead: which files are asked for before anybody reads them, and how many at a time. Which files are a set is for the
-//! shell to find out; what it requests comes back from the MDT as any other restore.
+//! Restore-ahead: decides which files of a set are restored before they are read, and how many at a time. The
+//! shell determines which files form a set. The restores that it submits arrive from the MDT like any others.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -10,29 +10,29 @@ use lustreapi_sys::Fid;
 
 use super::table::{hint_value, without_nuls};
 
-/// The data of a restore that nobody waits for yet.
+/// The data of a speculative restore, for which no process is waiting yet.
 pub const HINT: &str = "ahead=1";
-/// The data of a restore that names its files and must not count as a read.
+/// The data of an explicitly requested restore, which must not count as a read.
 pub const EXPLICIT_HINT: &str = "ahead=0";
-/// The most files of one set that are looked at in one go.
+/// The maximum number of files of one set that are considered each time the set is restored.
 pub const MAX_FILES: usize = 10_000;
-/// Reads of a set count together for so long, and it is restored once in that time.
-const WINDOW: Duration = Duration::from_secs(3600);
-/// Sets whose reads are counted; the oldest is forgotten for a new one.
-const MAX_COUNTED: usize = 10_000;
-/// Sets that are being restored; reads of others begin nothing meanwhile.
+/// Reads of a set are counted together over this period, and the set is restored at most once in it.
+const READ_WINDOW: Duration = Duration::from_secs(3600);
+/// The maximum number of sets whose reads are counted. A new set evicts the oldest.
+const MAX_COUNTED_SETS: usize = 10_000;
+/// The maximum number of sets being restored. At this limit, reads do not trigger further sets.
 const MAX_SETS: usize = 100;
 
-/// When a set is restored, and how much of it.
+/// The trigger and the limits of restore-ahead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pace {
-    /// After so many of its files were read.
+    /// A set is restored once this many of its files have been read.
     pub after: usize,
-    /// Requests under way, of all sets together.
+    /// The maximum number of outstanding requests, across all sets.
     pub requests: usize,
-    /// Bytes of one set.
+    /// The maximum number of bytes restored from one set.
     pub bytes: u64,
-    /// Nothing is restored while so many per cent of the file system are used.
+    /// Restore-ahead stops while at least this percentage of the file system is used.
     pub full: u8,
 }
 
@@ -42,12 +42,13 @@ impl Default for Pace {
     }
 }
 
-/// Whether a request may be that of a reader, which never has data (Lustre `ll_layout_restore`).
+/// Returns whether a request may have been triggered by a read. Such restores never carry data (Lustre
+/// `ll_layout_restore`).
 pub fn is_read(item: &ActionItem) -> bool {
     item.action == Action::Restore && without_nuls(&item.data).is_empty()
 }
 
-/// The value of the hint `NAME=` with which a file is archived.
+/// Returns the value of the hint `prefix` (`NAME=`) if `item` is an ARCHIVE that carries it.
 pub fn archived_with<'a>(item: &'a ActionItem, prefix: &str) -> Option<&'a [u8]> {
     let data = (item.action == Action::Archive).then(|| without_nuls(&item.data))?;
     hint_value(data, prefix.as_bytes()).filter(|value| !value.is_empty())
@@ -59,29 +60,30 @@ struct Set {
     bytes_left: u64,
 }
 
-/// What is to be restored ahead.
+/// Tracks reads and the files that remain to be restored ahead.
 #[derive(Debug, Default)]
 pub struct Plan {
     pace: Pace,
-    /// The first files that were read of each set.
+    /// For each set, the first files that were read.
     reads: BTreeMap<String, BTreeSet<Fid>>,
-    /// Its keys, the oldest first.
+    /// The keys of `reads` with the time of their first read, oldest first.
     first_reads: VecDeque<(Mono, String)>,
-    /// Whose turn it is comes first.
+    /// The sets being restored, in round-robin order.
     sets: VecDeque<Set>,
     under_way: VecDeque<Fid>,
 }
 
 impl Plan {
-    /// With nothing to do.
+    /// Creates an empty plan.
     pub fn new(pace: Pace) -> Self {
         Self { pace, ..Self::default() }
     }
 
-    /// A released file of a set is read. True if the set is to be restored now: [`Self::add`] follows.
+    /// Records a read of a released file. Returns `true` if its set should be restored now; the caller then
+    /// calls [`Self::add`].
     pub fn read(&mut self, now: Mono, set: &str, file: Fid) -> bool {
         while let Some((at, oldest)) = self.first_reads.front()
-            && (now.since(*at) >= WINDOW || self.reads.len() > MAX_COUNTED)
+            && (now.since(*at) >= READ_WINDOW || self.reads.len() > MAX_COUNTED_SETS)
         {
             self.reads.remove(oldest);
             self.first_reads.pop_front();
@@ -96,7 +98,8 @@ impl Plan {
         reads.len() < self.pace.after && reads.insert(file) && reads.len() == self.pace.after
     }
 
-    /// The files of a set, in their order. Those behind the one that was read `last` come first.
+    /// Adds the ordered files of a set. Restores start after `last`, the most recently read file, and wrap
+    /// around.
     pub fn add(&mut self, set: &str, mut files: Vec<Fid>, last: Fid) {
         let at = files.iter().position(|file| *file == last).unwrap_or(0);
         files.rotate_left(at);
@@ -108,13 +111,15 @@ impl Plan {
         }
     }
 
-    /// The file to look at next, if there is room for a request: [`Self::looked`] follows.
+    /// Returns the next file to check, unless too many requests are outstanding. The caller then calls
+    /// [`Self::looked`].
     pub fn candidate(&self) -> Option<Fid> {
         let set = self.sets.front().filter(|_| self.under_way.len() < self.pace.requests)?;
         set.files.front().copied()
     }
 
-    /// The candidate is released and has so many bytes, or needs no restore. True if it is to be requested.
+    /// Consumes the candidate. `released` is its size in bytes, or `None` if it needs no restore. Returns
+    /// `true` if the caller should submit a restore.
     pub fn looked(&mut self, released: Option<u64>) -> bool {
         let Some(mut set) = self.sets.pop_front() else { return false };
         let file = set.files.pop_front().filter(|file| !self.under_way.contains(file));
@@ -129,22 +134,23 @@ impl Plan {
         wanted.is_some()
     }
 
-    /// So many per cent of the file system are used. True if sets are given up for that.
+    /// Drops all sets if `percent`, the used space of the file system, has reached the limit. Returns whether
+    /// any were dropped.
     pub fn space_used(&mut self, percent: u8) -> bool {
         percent >= self.pace.full && !std::mem::take(&mut self.sets).is_empty()
     }
 
-    /// Files that are requested and not known to be back.
+    /// Returns the files whose restores were submitted and are not known to have completed.
     pub fn under_way(&self) -> Vec<Fid> {
         self.under_way.iter().copied().collect()
     }
 
-    /// The request of a file is over, however it went.
+    /// Records that the restore of a file has completed, with any outcome.
     pub fn ended(&mut self, file: Fid) {
         self.under_way.retain(|other| *other != file);
     }
 
-    /// Whether nothing is left to request or to wait for.
+    /// Returns whether no restores remain to be submitted or awaited.
     pub fn is_idle(&self) -> bool {
         self.sets.is_empty() && self.under_way.is_empty()
     }
@@ -162,7 +168,7 @@ mod tests {
         numbers.into_iter().map(fid).collect()
     }
 
-    /// All that is requested now, where each file has 10 bytes.
+    /// Returns all files that the plan submits now, assuming 10 bytes per file.
     fn requested(plan: &mut Plan) -> Vec<Fid> {
         let mut files = Vec::new();
         while let Some(file) = plan.candidate() {
@@ -172,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_is_begun_once_an_hour_by_different_files() {
+    fn reads_of_distinct_files_trigger_a_set_once_per_hour() {
         let mut plan = Plan::default();
         for (minute, set, file, begins) in [
             (0, "a", 1, false),
@@ -190,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn sets_take_turns_from_where_they_were_read() {
+    fn sets_take_turns_starting_after_the_last_read_file() {
         let mut plan = Plan::new(Pace { after: 1, requests: 3, ..Pace::default() });
         for (set, files, last) in [("a", 1..5, 3), ("b", 11..14, 11)] {
             assert!(plan.read(Mono(0), set, fid(last)));
@@ -202,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_and_space_set_an_end() {
+    fn byte_and_space_limits_stop_restores() {
         let mut plan = Plan::new(Pace { bytes: 25, ..Pace::default() });
         plan.add("a", fids(1..9), fid(1));
         assert!(!plan.looked(None) && !plan.looked(Some(26)) && !plan.space_used(79));

@@ -1,4 +1,4 @@
-//! Which requests an order or a question is about, and what its answer shows of each.
+//! Request filters for commands and queries, and the view of a request that replies contain.
 
 use std::time::Duration;
 
@@ -6,75 +6,77 @@ use coordinatool_base::time::Wall;
 use coordinatool_hsm_protocol::action::{Action, RequestKey};
 use lustreapi_sys::Fid;
 
-/// Which requests an order or a question is about: everything that is given must fit. Nothing given fits everything.
+/// A filter for requests. A request matches if it meets every criterion that is set, so the default matches
+/// all requests.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Select {
-    /// Of one of these files; empty for any.
+    /// Matches requests for any of these files; empty matches all files.
     pub fids: Vec<Fid>,
-    /// With this cookie.
+    /// Matches this cookie.
     pub cookie: Option<u64>,
-    /// With this hint in the data: a whole one (`tag=n0`), or one up to its `=` (`tag=`) for any value.
+    /// Matches a hint in the data: either a whole hint (`tag=n0`), or a name with any value (`tag=`).
     pub hint: Option<String>,
-    /// Of files of this user.
+    /// Matches files owned by this user id.
     pub user: Option<u32>,
-    /// That this mover runs, or that wait for it alone. For failed requests: on which they failed.
+    /// Matches requests that run on this mover or that only it may run. For failed requests, matches the
+    /// mover on which they last failed.
     pub mover: Option<String>,
-    /// Of this archive.
+    /// Matches this archive id.
     pub archive_id: Option<u32>,
-    /// Of this action.
+    /// Matches this action.
     pub action: Option<Action>,
-    /// Only those that wait (`false`) or run (`true`).
+    /// Matches only waiting (`false`) or only running (`true`) requests.
     pub running: Option<bool>,
 }
 
-/// What an answer shows of a request.
+/// A request as shown to operators.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestView {
-    /// Its identity.
+    /// The request's cookie and FID.
     pub key: RequestKey,
-    /// What is to be done.
+    /// The HSM action.
     pub action: Action,
     /// Archive id.
     pub archive_id: u32,
     /// `hal_flags`.
     pub flags: u64,
-    /// What the user passed with it.
+    /// The data that the user passed with the request.
     pub data: Box<[u8]>,
-    /// When it was admitted.
+    /// When the request was admitted.
     pub queued: Wall,
-    /// How long ago that was.
+    /// The time since admission.
     pub age: Duration,
-    /// Where it is.
+    /// The current state.
     pub state: RequestState,
-    /// The mover that runs it, or that it waits for because no other may have it.
+    /// The mover that runs the request, or the only mover that may run it.
     pub mover: Option<String>,
 }
 
-/// Where a request is.
+/// The state of a request as shown to operators.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RequestState {
     /// In a queue.
     Queued,
-    /// Set aside: larger than the buffer of a mover that met it.
+    /// Too large for the receive buffer of a mover; waiting for a mover with a larger one.
     Oversized,
-    /// Set aside until another request of its file has ended.
+    /// Waiting for another request for the same file to complete.
     Held,
-    /// Set aside until a limit has room.
+    /// Waiting because a configured limit is reached.
     Limited,
-    /// Set aside until the MDT says whether it still knows it.
+    /// Waiting for the MDT to confirm that it still knows the request.
     Doubtful,
-    /// Set aside until the MDT says whether it may still be done.
+    /// Waiting for the result of the pre-dispatch check with the MDT.
     Asking,
-    /// A restore bound to a mover that is gone: it is ended at its MDT and requested again.
+    /// A restore that is bound to a mover that is gone. It is failed at its MDT and resubmitted.
     Bound,
-    /// Recovered; waits until movers have had time to claim it.
+    /// Recovered from the store, and held back until movers have had time to claim it.
     Settling,
-    /// With a mover.
+    /// Running on a mover.
     Running,
 }
 
 impl RequestState {
-    /// One word for it.
+    /// Returns the name that the API uses.
     pub fn name(self) -> &'static str {
         match self {
             Self::Queued => "queued",

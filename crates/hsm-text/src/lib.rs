@@ -1,7 +1,7 @@
-//! Describes HSM requests in words, so that the command line and the web UI show the same text.
+//! Formats HSM requests as text, so that the command line and the web UI show the same descriptions.
 //!
-//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
-//! stable names.
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
+//! has the stable names.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use coordinatool_base::duration::{ago, span};
 use coordinatool_base::text::one_line;
 use coordinatool_hsm_core::ops::{AtMdt, Attempt, Data, Ended, Explanation, FileReport};
 
-/// Longest data in a table, in characters.
-const DATA: usize = 40;
+/// The maximum number of characters of request data in a table cell.
+const MAX_DATA_CHARS: usize = 40;
 
-/// An error by its name and meaning.
+/// Formats an errno with its name and description, or as `ok` for 0.
 pub fn errno(number: i32) -> String {
     match number {
         0 => "ok".to_owned(),
@@ -20,10 +20,10 @@ pub fn errno(number: i32) -> String {
     }
 }
 
-/// Data on one line, cut where it is long.
+/// Formats request data on one line, truncating it if it is long.
 pub fn data(data: &Data) -> String {
     let line = one_line(&data.text);
-    match line.char_indices().nth(DATA) {
+    match line.char_indices().nth(MAX_DATA_CHARS) {
         Some((end, _)) => format!("{}...", &line[..end]),
         None => line,
     }
@@ -34,7 +34,8 @@ pub fn milliseconds(time: u64) -> String {
     span(Duration::from_millis(time))
 }
 
-/// How long something took, more exactly when it was short.
+/// Formats the time between two timestamps in nanoseconds. Durations under 10 s are shown with tenths of a
+/// second.
 pub fn took(from: i64, to: i64) -> String {
     let time = Duration::from_nanos(to.saturating_sub(from).max(0).unsigned_abs());
     if time.as_secs() < 10 { format!("{:.1} s", time.as_secs_f64()) } else { span(time) }
@@ -48,13 +49,13 @@ pub fn report(report: &FileReport, name: &str, moment: fn(i64) -> String) -> Str
     if let (true, Some(at_mdt)) = (report.requests.is_empty(), &report.at_mdt) {
         waits_at_mdt(at_mdt, &title, &mut out);
     } else if report.requests.is_empty() {
-        out.push_str(&format!("{title}: no request is here\n"));
+        out.push_str(&format!("{title}: the coordinator has no request for this file\n"));
     }
     for explanation in &report.requests {
         explain(explanation, &title, report.now, moment, &mut out);
     }
     if !report.history.is_empty() {
-        out.push_str("  ended before:\n");
+        out.push_str("  completed requests:\n");
         for ended in &report.history {
             out.push_str(&format!("    {}\n", ended_line(ended, report.now)));
         }
@@ -62,21 +63,25 @@ pub fn report(report: &FileReport, name: &str, moment: fn(i64) -> String) -> Str
     out
 }
 
-/// What no daemon was told of yet.
+/// Describes a request that the MDT has but the coordinator does not.
 fn waits_at_mdt(at: &AtMdt, title: &str, out: &mut String) {
     let action = one_line(&at.action);
     if at.started {
-        let text = "was handed to a copytool, and is not here: `coordinatool-client reconcile` finds what is missing";
+        let text = "was sent to a copytool, but the coordinator does not have it; run `ctool hsm reconcile` \
+             to find missing requests";
         return out.push_str(&format!("{title}: {action} {text}\n"));
     }
-    out.push_str(&format!("{title}: {action} waits at its MDT, which has not handed it over\n"));
+    out.push_str(&format!(
+        "{title}: {action} is waiting at its MDT and has not been delivered to the coordinator\n"
+    ));
     for obstacle in &at.obstacles {
-        out.push_str(&format!("  perhaps: {}\n", one_line(obstacle)));
+        out.push_str(&format!("  possible cause: {}\n", one_line(obstacle)));
     }
     if at.obstacles.is_empty() {
         out.push_str(
-            "  perhaps: its coordinator is disabled, its max_requests are in use, or no copytool serves the archive: see `lctl \
-             get_param mdt.*.hsm_control mdt.*.hsm.max_requests mdt.*.hsm.agents` on its server\n",
+            "  possible cause: the MDT's coordinator is disabled, max_requests is reached, or no \
+                 copytool serves the archive; run `lctl get_param mdt.*.hsm_control \
+                 mdt.*.hsm.max_requests mdt.*.hsm.agents` on the MDS\n",
         );
     }
 }
@@ -97,7 +102,7 @@ fn explain(of: &Explanation, title: &str, now: i64, moment: fn(i64) -> String, o
         } else if request.state == "running" {
             "now"
         } else {
-            "waits"
+            "waiting"
         };
         let until = reason.until.filter(|until| *until > now);
         let until = until.map(|until| format!(" (until {})", moment(until))).unwrap_or_default();
@@ -105,7 +110,7 @@ fn explain(of: &Explanation, title: &str, now: i64, moment: fn(i64) -> String, o
     }
     if let Some(at) = of.position {
         let about = if at.exact { "" } else { "about " };
-        out.push_str(&format!("  position: {about}{} before it, of {} in its queue\n", at.ahead, at.of));
+        out.push_str(&format!("  position: {about}{} ahead in a queue of {}\n", at.ahead, at.of));
     }
     if let Some(tag) = &of.tag {
         out.push_str(&format!("  batch: {}\n", data(tag)));
@@ -114,18 +119,21 @@ fn explain(of: &Explanation, title: &str, now: i64, moment: fn(i64) -> String, o
         out.push_str(&format!("  data: {}\n", one_line(&request.data.text)));
     }
     match of.cancel.as_str() {
-        "waiting" => out.push_str("  a cancel waits for its mover to ask for work\n"),
-        "sent" => out.push_str("  a cancel was sent to its mover\n"),
+        "waiting" => out.push_str("  a cancel will be sent when the mover next requests work\n"),
+        "sent" => out.push_str("  a cancel was sent to the mover\n"),
         _ => {}
     }
     if of.redelivered {
-        out.push_str("  the MDT sent it again while it ran: it runs again if its mover fails\n");
+        out.push_str(
+            "  the MDT delivered the request again while it was running; it will be rerun if the mover \
+             fails\n",
+        );
     }
     if !of.durable {
-        out.push_str("  the store does not have it: a crash of the daemon forgets it\n");
+        out.push_str("  the request is not in the store and would be lost if the daemon crashed\n");
     }
     for attempt in &of.attempts {
-        out.push_str(&format!("  tried: {}\n", attempt_line(attempt, now)));
+        out.push_str(&format!("  failed attempt: {}\n", attempt_line(attempt, now)));
     }
 }
 
@@ -139,7 +147,7 @@ fn attempt_line(attempt: &Attempt, now: i64) -> String {
     )
 }
 
-/// The outcome of a completed request, with its error if it failed.
+/// Formats the outcome of a completed request, with its error if it failed.
 pub fn result(ended: &Ended) -> String {
     match (ended.outcome.as_str(), ended.status) {
         ("done", 0) => "done".to_owned(),
@@ -167,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_explanation_says_why_first() {
+    fn an_explanation_starts_with_the_reason() {
         let request = Request {
             fid: "0x1:0x2:0x0".parse().unwrap(),
             cookie: "0x10".parse().unwrap(),
@@ -190,12 +198,12 @@ mod tests {
         let fid = "0x1:0x2:0x0".parse().unwrap();
         let file = FileReport { fid, now: 0, requests: vec![explanation], ..FileReport::default() };
         let want = "/mnt/f [0x1:0x2:0x0]: ARCHIVE for archive 2, cookie 0x10, queued for 1 min 30 s\n\
-            \x20 waits: no mover\n  position: about 3 before it, of 9 in its queue\n  data: tag=a [2J\n";
+            \x20 waiting: no mover\n  position: about 3 ahead in a queue of 9\n  data: tag=a [2J\n";
         assert_eq!(report(&file, "/mnt/f", |at| at.to_string()), want);
         let nothing = FileReport { fid, ..FileReport::default() };
         assert_eq!(
             report(&nothing, "[0x1:0x2:0x0]", |at| at.to_string()),
-            "[0x1:0x2:0x0]: no request is here\n"
+            "[0x1:0x2:0x0]: the coordinator has no request for this file\n"
         );
     }
 

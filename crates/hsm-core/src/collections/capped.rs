@@ -1,8 +1,8 @@
-//! Counts by keys that come from outside.
+//! Bounds the size of maps whose keys come from untrusted input.
 
 use std::collections::BTreeMap;
 
-/// Under which key to count: beyond so many different ones they are somebody's invention, and counted together as `rest`.
-pub fn capped<K: Ord, V>(counts: &BTreeMap<K, V>, most: usize, key: K, rest: K) -> K {
-    if counts.len() < most || counts.contains_key(&key) { key } else { rest }
+/// Returns `key`, or `overflow` if `key` is new and `counts` already has `max_keys` entries.
+pub fn key_or_overflow<K: Ord, V>(counts: &BTreeMap<K, V>, max_keys: usize, key: K, overflow: K) -> K {
+    if counts.len() < max_keys || counts.contains_key(&key) { key } else { overflow }
 }

@@ -1,10 +1,10 @@
-//! What is due when.
+//! A priority queue of deadlines.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_base::time::Mono;
 
-/// At most one deadline for each key. Keys that are due at the same time come in their own order.
+/// Holds at most one deadline per key. Keys with equal deadlines expire in key order.
 #[derive(Debug)]
 pub struct Deadlines<K> {
     by_time: BTreeSet<(Mono, K)>,
@@ -26,7 +26,8 @@ impl<K: Ord + Clone> Deadlines<K> {
         self.by_time.insert((at, key));
     }
 
-    /// Sets a deadline, or clears it for `None`: one timer follows the [`Self::next`] of many deadlines.
+    /// Sets a deadline, or clears it if `at` is `None`. This lets one timer track the [`Self::next`] of
+    /// another queue.
     pub fn arm(&mut self, key: K, at: Option<Mono>) {
         if let Some(at) = at {
             self.set(key, at);
@@ -35,7 +36,7 @@ impl<K: Ord + Clone> Deadlines<K> {
         }
     }
 
-    /// Returns whether there was one.
+    /// Removes the deadline of `key`. Returns whether it had one.
     pub fn clear(&mut self, key: &K) -> bool {
         self.by_key.remove_entry(key).is_some_and(|(key, at)| self.by_time.remove(&(at, key)))
     }
@@ -52,17 +53,17 @@ impl<K: Ord + Clone> Deadlines<K> {
         self.by_key.len()
     }
 
-    /// The first deadline.
+    /// Returns the earliest deadline.
     pub fn next(&self) -> Option<Mono> {
         self.by_time.first().map(|(at, _)| *at)
     }
 
-    /// The first deadline and its key.
+    /// Returns the earliest deadline and its key.
     pub fn first(&self) -> Option<(Mono, K)> {
         self.by_time.first().cloned()
     }
 
-    /// Takes a key that is due.
+    /// Removes and returns the key with the earliest deadline, if that has expired.
     pub fn pop(&mut self, now: Mono) -> Option<K> {
         self.next().filter(|&at| at <= now)?;
         let (_, key) = self.by_time.pop_first()?;

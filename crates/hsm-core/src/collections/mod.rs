@@ -1,4 +1,4 @@
-//! Containers that know nothing of what they hold.
+//! Generic containers.
 
 mod capped;
 mod deadlines;
@@ -6,8 +6,8 @@ mod recent;
 mod slab;
 mod window;
 
-pub(super) use capped::capped;
+pub(super) use capped::key_or_overflow;
 pub(super) use deadlines::Deadlines;
 pub(super) use recent::Recent;
 pub(super) use slab::{Interned, SideTable, Slab};
-pub(super) use window::{PACE, Window};
+pub(super) use window::{RATE_WINDOW, Window};

@@ -1,19 +1,20 @@
-//! What was noted last: so many keys, each with the latest value noted for it.
+//! A bounded map of the most recently added keys, each with its latest value.
 
 use std::collections::VecDeque;
 
 use coordinatool_hsm_protocol::index::{Index, Near};
 
-/// How many are remembered.
-pub const MOST: usize = 65_536;
+/// The number of insertions that are remembered.
+pub const MAX_ENTRIES: usize = 65_536;
 
-/// The keys, in the order in which they were noted.
+/// A ring buffer of entries in insertion order, with an index by key.
 #[derive(Debug)]
 pub struct Recent<K, V> {
     ring: VecDeque<(K, V)>,
-    /// The number of the first in the ring; numbers count on from there, and wrap.
+    /// The serial number of the oldest entry in `ring`. Later entries are numbered consecutively, with
+    /// wraparound.
     first: u32,
-    /// The numbers under which keys were noted last.
+    /// Maps each key to the serial number of its latest entry.
     index: Index,
 }
 
@@ -29,7 +30,7 @@ impl<K: Near + Eq, V: Copy> Recent<K, V> {
         self.index.find(key.near(), |number| at(number).0 == *key)
     }
 
-    /// Notes a key. Returns what was noted before all others when that is forgotten for it.
+    /// Adds an entry. If this evicts the oldest entry, returns the evicted value.
     pub fn add(&mut self, key: K, value: V) -> Option<V> {
         let hash = key.near();
         if let Some(old) = self.number(&key) {
@@ -37,17 +38,17 @@ impl<K: Near + Eq, V: Copy> Recent<K, V> {
         }
         self.index.insert(hash, self.first.wrapping_add(self.ring.len() as u32));
         self.ring.push_back((key, value));
-        if self.ring.len() <= MOST {
+        if self.ring.len() <= MAX_ENTRIES {
             return None;
         }
         let (key, value) = self.ring.pop_front()?;
-        // Unless it was noted again, or taken out.
+        // This does nothing if the key was added again or removed in the meantime.
         self.index.remove(key.near(), self.first);
         self.first = self.first.wrapping_add(1);
         Some(value)
     }
 
-    /// Takes a key out. Returns whether it was there.
+    /// Removes a key. Returns whether it was present.
     pub fn remove(&mut self, key: &K) -> bool {
         let found = self.number(key);
         if let Some(number) = found {
@@ -56,7 +57,7 @@ impl<K: Near + Eq, V: Copy> Recent<K, V> {
         found.is_some()
     }
 
-    /// What was noted last for a key.
+    /// Returns the latest value of a key.
     pub fn get(&self, key: &K) -> Option<V> {
         let number = self.number(key)?;
         Some(self.ring[number.wrapping_sub(self.first) as usize].1)
@@ -74,10 +75,10 @@ mod tests {
     }
 
     #[test]
-    fn the_last_are_known_with_their_last_value() {
-        // Numbers wrap on the way.
+    fn recent_keys_keep_their_latest_value() {
+        // Start near the maximum, so that serial numbers wrap during the test.
         let mut recent = Recent { first: u32::MAX - 10, ..Recent::<Fid, u32>::default() };
-        let most = MOST as u32;
+        let most = MAX_ENTRIES as u32;
         for oid in 0..most {
             assert_eq!(recent.add(fid(oid), oid), None);
         }
@@ -85,7 +86,8 @@ mod tests {
         assert_eq!(recent.add(fid(1), 77), Some(0));
         assert_eq!((recent.get(&fid(0)), recent.get(&fid(1))), (None, Some(77)));
         assert!(recent.remove(&fid(3)) && !recent.remove(&fid(3)));
-        // The first note of 1 goes, its last one stays; so does what is noted again after it was taken out.
+        // Evicting the first entry of key 1 keeps its latest value. The same holds for key 3, which is added
+        // again after its removal.
         assert_eq!(recent.add(fid(3), 88), Some(1));
         for oid in most..most + 2 {
             recent.add(fid(oid), oid);

@@ -1,4 +1,4 @@
-//! Tables whose entries are known by small numbers.
+//! Tables whose entries are addressed by small integer ids.
 
 use std::borrow::Borrow;
 use std::hash::Hash;
@@ -9,7 +9,8 @@ use rustc_hash::FxHashMap;
 
 use crate::ids::Id;
 
-/// Entries by id. The id that was freed last is used again first; until then its entry can still be read.
+/// Stores entries by id. The most recently freed id is reused first; until then, its old entry remains
+/// readable.
 #[derive(Debug)]
 pub struct Slab<I, T> {
     entries: Vec<T>,
@@ -51,7 +52,7 @@ impl<I: Id, T> Slab<I, T> {
     }
 }
 
-/// A slab whose entries are found by a key as well.
+/// A slab with an additional index by key.
 #[derive(Debug)]
 pub struct Interned<I, K, T> {
     slab: Slab<I, T>,
@@ -80,7 +81,7 @@ impl<I: Id, K: Hash + Eq, T> Interned<I, K, T> {
         self.index.get(key).copied()
     }
 
-    /// Adds an entry for a key that has none.
+    /// Adds an entry. `key` must not be present yet.
     pub fn insert(&mut self, key: K, entry: T) -> I {
         let id = self.slab.insert(entry);
         self.index.insert(key, id);
@@ -101,18 +102,18 @@ impl<I: Id, K: Hash + Eq, T> Interned<I, K, T> {
         self.index.len()
     }
 
-    /// Ids below this were given out at some time.
+    /// Returns an exclusive upper bound of all ids allocated so far.
     pub fn end(&self) -> I {
         I::new(self.slab.entries.len() as u32)
     }
 
-    /// Ids in use, in order.
+    /// Iterates over the ids in use, in ascending order.
     pub fn ids(&self) -> impl Iterator<Item = I> {
         I::new(0).until(self.end()).filter(|&id| self.in_use(id))
     }
 }
 
-/// What one module keeps for ids that another gives out. Each entry is the default until it is changed.
+/// Extra data for ids that another table allocates. Each entry has the default value until it is modified.
 #[derive(Debug, Default)]
 pub struct SideTable<I, T> {
     entries: Vec<T>,
@@ -127,7 +128,7 @@ impl<I: Id, T: Default> SideTable<I, T> {
 
     pub fn at_mut(&mut self, id: I) -> &mut T {
         if self.entries.len() <= id.index() {
-            assert!(id.raw() < NIL, "there is no entry for nobody");
+            assert!(id.raw() < NIL, "cannot modify the entry for the id NONE");
             self.entries.resize_with(id.index() + 1, T::default);
         }
         &mut self.entries[id.index()]

@@ -1,26 +1,28 @@
-//! Limits on what runs at the same time, by mover, hint and user.
+//! Concurrency and rate limits by mover, hint and user.
 
 use crate::bucket::Rate;
 
-/// One limit.
+/// The values of one `limit_*` line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Limit {
-    /// Requests at the same time (`max=`).
+    /// The maximum number of concurrent requests (`max=`).
     pub max: Option<u32>,
-    /// Bytes of files at the same time, where sizes are known; one request may always run (`bytes=`).
+    /// The maximum total size of the files in progress, counting known sizes only (`bytes=`). One request may
+    /// always run.
     pub bytes: Option<u64>,
-    /// Requests begun per time (`rate=`).
+    /// The maximum rate at which requests start (`rate=`).
     pub rate: Option<Rate>,
 }
 
-/// All limits of the configuration.
+/// All configured limits.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Limits {
-    /// `limit_mover ID`; `*` for each of the others.
+    /// `limit_mover ID`. The id `*` applies separately to each mover without its own line.
     pub movers: Vec<(String, Limit)>,
-    /// `limit_hint NAME=VALUE`: the name with its `=`, and the value; `None` (`*`) for each of the others.
+    /// `limit_hint NAME=VALUE` as (name including `=`, value, limit). `None` (`*`) applies separately to each
+    /// other value.
     pub hints: Vec<(String, Option<String>, Limit)>,
-    /// `limit_user UID`; `None` (`*`) for each of the others.
+    /// `limit_user UID`. `None` (`*`) applies separately to each user without a line of their own.
     pub users: Vec<(Option<u32>, Limit)>,
 }
 

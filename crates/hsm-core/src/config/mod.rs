@@ -1,4 +1,4 @@
-//! What an administrator decides about placement, batching and reporting.
+//! The configuration of the coordinator: placement, batching, limits, retries and reporting.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,78 +16,85 @@ pub use tapes::{HostRule, Locating, TapeRules};
 
 pub use super::bucket::Rate;
 
-/// Configuration of the coordinator's core, already checked.
+/// The validated configuration of the coordinator's core.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HsmConfig {
-    /// Name of the file system: goes into every list, and `queue` requests for another are refused.
+    /// The file system's name. It is sent with every work list, and `queue` messages for another file system
+    /// are refused.
     pub fsname: String,
-    /// Archive ids that we registered for; empty for any.
+    /// The archive ids for which the daemon registers; empty for all.
     pub archive_ids: Vec<u32>,
-    /// How long a mover that lost its connection keeps its work (`client_grace_ms`).
+    /// The grace period: how long a disconnected mover keeps its requests (`client_grace_ms`).
     pub client_grace: Duration,
-    /// Lease granted to movers that understand leases, at most `client_grace`.
+    /// The lease granted to movers that support leases. It is capped at `client_grace`.
     pub lease: Duration,
-    /// `archive_on_hosts` and `archive_on_hosts_ch` in the order of the file. The **last** one is tried first (C 0.4).
+    /// `archive_on_hosts` and `archive_on_hosts_ch` in file order. The **last** mapping is tried first, as in
+    /// the C coordinatool 0.4.
     pub host_mappings: Vec<HostMapping>,
     /// `batch_archives_slices_sec`; `None` turns batching off.
     pub batch: Option<BatchConfig>,
-    /// `reporting_hint`, normalised to end in `=`; `None` when reporting is off.
+    /// `reporting_hint`, normalized to end in `=`; `None` when reporting is off.
     pub reporting_hint: Option<String>,
-    /// `reporting_schedule_interval_ms`; zero writes no progress and removes no file.
+    /// `reporting_schedule_interval_ms`. Zero disables progress lines and the removal of reporting files.
     pub reporting_interval: Duration,
-    /// How much later a remove may be served than a restore that came at the same time, and an archive than a remove.
-    /// A request that has waited this much longer goes first, so nothing starves.
+    /// The delays by which removes and archives yield to restores. A request that has waited longer than its
+    /// delay overtakes new restores, which prevents starvation.
     pub ageing: Ageing,
-    /// How long a request that was recovered without a mover is held so that its mover may claim it.
+    /// How long a recovered request without an assigned mover is held back, so that a mover that runs it can
+    /// claim it.
     pub settle: Duration,
-    /// `priorities on`; `None` makes all restores alike.
+    /// `priorities on`. With `None`, all restores have the same priority.
     pub priorities: Option<Priorities>,
-    /// `fair_share`: within a priority class whose requests take turns.
+    /// `fair_share`: the attribute by which requests take turns within a priority class.
     pub fair_share: Option<ShareBy>,
-    /// `share_weight NAME N`: turns of a share for each turn of one that is not named.
+    /// `share_weight NAME N`: the named share gets N turns for each turn of a share without a weight.
     pub share_weights: BTreeMap<String, u32>,
-    /// `locator`: how restores find the medium and the host of their data.
+    /// `locator`: how restores find the medium and the host of their archived copy.
     pub locating: Option<Locating>,
     /// `archives_first_when_full`, in percent.
     pub archives_first_when_full: Option<u8>,
-    /// Whether there is a Lustre to ask about requests before they are sent. Without one nobody could tell, so all are sent.
+    /// Whether the daemon is connected to Lustre and can query the MDTs. If not, requests are dispatched
+    /// without checks.
     pub ask_lustre: bool,
-    /// `active_request_timeout` of the MDTs, unless the shell reads it from Lustre ([`super::Event::RequestTimeout`]). Each
-    /// request is kept alive every quarter of it; zero keeps nothing alive.
+    /// The MDTs' `active_request_timeout`, unless the shell reads it from Lustre
+    /// ([`super::Event::RequestTimeout`]). Each request gets a keepalive every quarter of this time. Zero
+    /// disables keepalives.
     pub request_timeout: Duration,
-    /// How long a request that runs is kept alive: what runs longer and reports no progress is timed out by the MDT.
+    /// How long a running request gets keepalives. After that, the MDT times it out unless the mover reports
+    /// progress.
     pub keepalive_running_max: Duration,
-    /// Keepalives sent in a second at most, 0 for no limit.
+    /// The maximum number of keepalives per second; 0 for no limit.
     pub keepalive_rate: u32,
-    /// How many requests of one class may wait although no mover can take them; 0 for any number.
+    /// The maximum number of requests of one class that may wait without an eligible mover; 0 for no limit.
     pub stranded_max: u32,
-    /// After how long without a mover that can take it a request is ended with an error; zero for never.
+    /// How long a request may wait without an eligible mover before it fails; zero for no limit.
     pub stranded_timeout: Duration,
-    /// How many ended requests are remembered (`history_size`).
+    /// How many completed requests the history keeps (`history_size`).
     pub history_size: usize,
     /// Whether the sizes of all files are looked up, to count bytes (`count_bytes`).
     pub count_bytes: bool,
-    /// How many failed requests are kept for an operator (`dead_letters`); 0 keeps none and tries none again.
+    /// How many failed requests are kept (`dead_letters`). 0 keeps none, which also disables retries.
     pub dead_letters: usize,
-    /// How often the MDT is asked again for a request that failed (`retry_limit`); 0 for never, as in C.
+    /// How many times a failed request is resubmitted (`retry_limit`). 0 disables retries, as in the C
+    /// coordinatool.
     pub retry_limit: u32,
-    /// How long after the first failure that is; twice as long after each further one (`retry_backoff_ms`).
+    /// The delay before the first retry (`retry_backoff_ms`). It doubles after each further failure.
     pub retry_backoff: Duration,
-    /// For how long a mover gets nothing for an archive to which it could not write, at first (`archive_pause_ms`); zero for
-    /// no such pauses.
+    /// The initial pause after a mover failed to write to an archive (`archive_pause_ms`). Zero disables
+    /// pauses.
     pub archive_pause: Duration,
-    /// When movers that fail get nothing for a while.
+    /// When failing movers are quarantined.
     pub quarantine: QuarantineConfig,
     /// `limit_mover`, `limit_hint` and `limit_user`.
     pub limits: Limits,
 }
 
-/// Head start of the more urgent kinds of requests.
+/// The head start that restores have over other kinds of requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ageing {
-    /// Of restores before removes.
+    /// The head start of restores over removes.
     pub remove: Duration,
-    /// Of restores before archives.
+    /// The head start of restores over archives.
     pub archive: Duration,
 }
 
@@ -97,12 +104,12 @@ impl Default for Ageing {
     }
 }
 
-/// Requests with a tag go to certain hosts only.
+/// Restricts archive requests with a given tag to certain hosts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostMapping {
-    /// The tag to look for in the data: a whole hint (`tag=n0`), or one up to its `=` (`grouping=`).
+    /// The tag to match in the data: either a whole hint (`tag=n0`), or a name with any value (`grouping=`).
     pub tag: String,
-    /// Mover ids that may take the request; never empty.
+    /// The ids of the movers that may run the request; never empty.
     pub hosts: Vec<String>,
     /// How a host is chosen.
     pub choice: HostChoice,
@@ -111,12 +118,12 @@ pub struct HostMapping {
 /// How a mapping chooses among its hosts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HostChoice {
-    /// `archive_on_hosts`: any of them, online ones first.
+    /// `archive_on_hosts`: any of the hosts, preferring connected ones.
     Any,
-    /// `archive_on_hosts_ch`: always the same one, by the djb2 hash of the tag's value. With a modulus the value is first
-    /// replaced by hash % modulus in what movers see.
+    /// `archive_on_hosts_ch`: a fixed host, chosen by the djb2 hash of the tag's value. With a modulus, the
+    /// value is first replaced by hash % modulus, and movers receive the replaced value.
     Hash {
-        /// `None` (0 in the file) keeps the value.
+        /// `None` (0 in the configuration file) leaves the value unchanged.
         modulus: Option<u64>,
     },
 }
@@ -124,11 +131,11 @@ pub enum HostChoice {
 /// Batching of archives with the same data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchConfig {
-    /// A slot without work for this long is given to another tag.
+    /// A slot that has been idle for this long can be given to another tag.
     pub idle: Duration,
-    /// A slot is given up after this long even if there is work; `None` for no such limit.
+    /// After this time, a busy slot is handed over if another tag is waiting; `None` for no limit.
     pub max: Option<Duration>,
-    /// Slots of each mover (`batch_archives_slots_per_client`), at least 1.
+    /// The number of slots per mover (`batch_archives_slots_per_client`); at least 1.
     pub slots: u32,
 }
 
@@ -155,7 +162,7 @@ impl Default for HsmConfig {
             keepalive_running_max: Duration::from_secs(7 * 86_400),
             keepalive_rate: 2000,
             stranded_max: 100_000,
-            // A mover that dies on Friday evening is back on Monday.
+            // Three days, so that requests survive a mover outage over a weekend.
             stranded_timeout: Duration::from_secs(3 * 86_400),
             history_size: 10_000,
             count_bytes: false,
@@ -169,14 +176,14 @@ impl Default for HsmConfig {
     }
 }
 
-/// When movers that fail get nothing.
+/// The rules for putting a failing mover into quarantine, where it gets no requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QuarantineConfig {
-    /// So many errors (`quarantine_errors`); 0 for never.
+    /// The number of errors that triggers a quarantine (`quarantine_errors`); 0 disables it.
     pub errors: u32,
-    /// In so much time (`quarantine_window_ms`).
+    /// The period over which errors are counted (`quarantine_window_ms`).
     pub window: Duration,
-    /// How long it lasts at first (`quarantine_ms`).
+    /// The duration of the first quarantine (`quarantine_ms`).
     pub time: Duration,
 }
 
@@ -187,7 +194,7 @@ impl Default for QuarantineConfig {
 }
 
 impl HsmConfig {
-    /// The rules of batching when it is on.
+    /// Returns the batching configuration if batching is enabled.
     pub(super) fn batching(&self) -> Option<BatchConfig> {
         self.batch.filter(|batch| batch.slots > 0 && !batch.idle.is_zero())
     }
@@ -196,7 +203,7 @@ impl HsmConfig {
         self.locating.as_ref().map(|locating| locating.tapes).unwrap_or_default()
     }
 
-    /// Whether requests of this kind are located.
+    /// Returns whether requests of this kind are passed to the locator.
     pub(super) fn locates(&self, kind: Kind) -> bool {
         let removes = self.locating.as_ref().map(|locating| locating.removes);
         match kind {
@@ -206,7 +213,7 @@ impl HsmConfig {
         }
     }
 
-    /// Whether a limit, or the count of bytes, needs to know whose file a request is for, or how large it is.
+    /// Returns whether a limit or `count_bytes` needs the owners or sizes of files.
     pub(super) fn limits_want_files(&self) -> bool {
         let limits = &self.limits;
         let bytes = |limit: &Limit| limit.bytes.is_some();
@@ -216,12 +223,12 @@ impl HsmConfig {
             || limits.movers.iter().any(|(_, limit)| bytes(limit))
     }
 
-    /// Whether shares are by what is known of files.
+    /// Returns whether fair share depends on file attributes.
     pub(super) fn shares_by_file(&self) -> bool {
         !matches!(self.fair_share, None | Some(ShareBy::Hint(_)))
     }
 
-    /// Whether the users of files are looked up at all.
+    /// Returns whether the owners of files are looked up.
     pub(super) fn knows_users(&self) -> bool {
         self.fair_share == Some(ShareBy::User) || self.limits_want_files()
     }

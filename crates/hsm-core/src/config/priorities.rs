@@ -1,10 +1,10 @@
-//! Which requests are more urgent than others, and whose take turns.
+//! Configuration of priorities and fair share.
 
 use std::time::Duration;
 
 use coordinatool_hsm_protocol::action::Kind;
 
-/// How urgent a request is, the most urgent first.
+/// The priority class of a request, from most to least urgent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Priority {
@@ -12,7 +12,7 @@ pub enum Priority {
     Blocked,
     /// Any other restore.
     Restore,
-    /// A restore of many.
+    /// A restore that is part of a bulk operation.
     Bulk,
     /// A remove.
     Remove,
@@ -20,7 +20,7 @@ pub enum Priority {
     Archive,
 }
 
-/// How many priority classes there are.
+/// The number of priority classes.
 pub(crate) const PRIORITIES: usize = 5;
 
 /// All priority classes, the most urgent first.
@@ -28,7 +28,7 @@ pub(crate) const ALL_PRIORITIES: [Priority; PRIORITIES] =
     [Priority::Blocked, Priority::Restore, Priority::Bulk, Priority::Remove, Priority::Archive];
 
 impl Priority {
-    /// The priority class of requests of which nothing more is known.
+    /// Returns the default priority class for a kind of request.
     pub(crate) fn of(kind: Kind) -> Self {
         match kind {
             Kind::Restore => Self::Restore,
@@ -37,7 +37,7 @@ impl Priority {
         }
     }
 
-    /// The priority classes of requests of one kind.
+    /// Returns the priority classes that requests of this kind can have.
     pub(crate) fn all_of(kind: Kind) -> impl Iterator<Item = Self> {
         let by_priority: &[Self] = match kind {
             Kind::Restore => &[Self::Blocked, Self::Restore, Self::Bulk],
@@ -51,12 +51,12 @@ impl Priority {
         self as usize
     }
 
-    /// The priority class of this name in the configuration.
+    /// Parses the name that the configuration uses for a priority class.
     pub fn from_name(name: &str) -> Option<Self> {
         ALL_PRIORITIES.into_iter().find(|priority| priority.name() == name)
     }
 
-    /// Its name in the configuration.
+    /// Returns the name that the configuration uses.
     pub fn name(self) -> &'static str {
         match self {
             Self::Blocked => "blocked",
@@ -68,21 +68,24 @@ impl Priority {
     }
 }
 
-/// `priorities on` and what goes with it. Without, all restores are alike (C 0.4).
+/// The settings that `priorities on` enables. Without it, all restores have the same priority, as in the C
+/// coordinatool 0.4.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Priorities {
-    /// How much later a restore is due than one for which somebody is blocked (`ageing_restore_ms`).
+    /// How much later an ordinary restore is due than one that blocks a process (`ageing_restore_ms`).
     pub restore: Duration,
-    /// The same for a restore of many (`ageing_bulk_ms`).
+    /// How much later a bulk restore is due than one that blocks a process (`ageing_bulk_ms`).
     pub bulk: Duration,
-    /// A restore without data counts as one for which a process is blocked (`blocked_without_data`): before Lustre 2.17
-    /// nothing else tells a read from an `lfs hsm_restore`.
+    /// Treat a restore without data as one that blocks a process (`blocked_without_data`). Before Lustre
+    /// 2.17, this is the only way to distinguish a read from an `lfs hsm_restore`.
     pub blocked_without_data: bool,
-    /// A restore is one of many when its share has this many already (`bulk_restores`); 0 for never.
+    /// A new restore counts as bulk if its share already has this many restores (`bulk_restores`); 0 disables
+    /// the rule.
     pub bulk_restores: u32,
-    /// A restore with this hint is one of many (`bulk_hint NAME=VALUE`).
+    /// A restore with this hint counts as bulk (`bulk_hint NAME=VALUE`).
     pub bulk_hint: Option<String>,
-    /// Requests of a hundred that a priority class gets at least while it has any (`priority_weight`).
+    /// The minimum percentage of dispatches that each priority class gets while it has queued requests
+    /// (`priority_weight`).
     pub weights: [u32; PRIORITIES],
 }
 
@@ -99,7 +102,7 @@ impl Default for Priorities {
     }
 }
 
-/// What makes requests one share (`fair_share`).
+/// The attribute that groups requests into shares (`fair_share`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ShareBy {
     /// The file's user.
@@ -108,8 +111,8 @@ pub enum ShareBy {
     Group,
     /// The file's project.
     Project,
-    /// The job that made the file (extended attribute `user.job`, Lustre 2.16).
+    /// The job that created the file (extended attribute `user.job`, Lustre 2.16).
     Job,
-    /// The value of this hint in the request's data, which needs no look at the file.
+    /// The value of this hint in the request's data. This needs no file lookup.
     Hint(String),
 }

@@ -1,20 +1,21 @@
-//! How requests are located, and how tapes are used.
+//! Configuration of the locator and of tape scheduling.
 
 use std::time::Duration;
 
 /// How requests are located.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Locating {
-    /// How tapes are used.
+    /// The tape scheduling rules.
     pub tapes: TapeRules,
     /// How long a request waits to be located (`locator_wait_ms`).
     pub wait: Duration,
-    /// Removes are located as well (`locate_removes`).
+    /// Whether removes are located in addition to restores (`locate_removes`).
     pub removes: bool,
-    /// What the host that the locator names means (`locator_host`).
+    /// How the host that the locator returns is used (`locator_host`).
     pub host: HostRule,
-    /// After a failure the locator is asked again after `client_grace_ms`, for ever, as C 0.4 does with phobos; otherwise the
-    /// request is placed without it (`locator_failure`).
+    /// The handling of a locator failure (`locator_failure`). If `true`, the locator is queried again every
+    /// `client_grace_ms` without limit, as the C coordinatool 0.4 does with phobos. If `false`, the request
+    /// is queued without a location.
     pub retry: bool,
 }
 
@@ -30,27 +31,29 @@ impl Default for Locating {
     }
 }
 
-/// What the host that the locator names means.
+/// How the host that the locator returns is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HostRule {
-    /// Nothing.
+    /// The host is ignored.
     Ignore,
-    /// That mover gets the request while it is connected.
+    /// The request goes to that mover if it is connected.
     Soft,
-    /// Nobody else gets it; the locator is asked again when that mover has been away for `client_grace_ms`.
+    /// Only that mover may run the request. The locator is queried again once the mover has been disconnected
+    /// for `client_grace_ms`.
     Strict,
 }
 
-/// How tapes are used.
+/// The tape scheduling rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TapeRules {
-    /// How long a tape waits for more requests before it is mounted (`tape_wait_ms`); as long it stays when it has no more.
+    /// How long requests for a tape are collected before it is mounted (`tape_wait_ms`). An idle tape stays
+    /// mounted for the same time.
     pub wait: Duration,
-    /// With so many requests it waits no longer (`tape_wait_most`).
+    /// Collecting stops early once this many requests are queued for the tape (`tape_wait_most`).
     pub wait_most: u32,
-    /// How long a mover keeps a tape while another tape waits (`tape_max_ms`); zero for as long as there is work.
+    /// How long a mover keeps a tape while another tape waits (`tape_max_ms`); zero for no limit.
     pub max: Duration,
-    /// Tapes that one mover has at a time (`tapes_per_mover`); 0 for any number.
+    /// The maximum number of tapes that one mover holds (`tapes_per_mover`); 0 for no limit.
     pub per_mover: u32,
 }
 

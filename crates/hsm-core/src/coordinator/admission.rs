@@ -1,4 +1,4 @@
-//! How requests come in: from Lustre, from `queue`, from a mover that still runs them.
+//! Admission of requests from Lustre, from `queue` messages, and from movers that are already running them.
 
 use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind};
 use coordinatool_hsm_protocol::message::{Queue, Reply};
@@ -6,13 +6,15 @@ use coordinatool_hsm_protocol::message::{Queue, Reply};
 use super::Coordinator;
 use crate::dispatch::At;
 use crate::effect::Effects;
+use crate::errno::{EINVAL, ENOSPC};
 use crate::event::ConnId;
 use crate::ids::Handle;
 use crate::table::{LISTED, RECOVERED, REDELIVERED, State};
 use crate::views::Line;
 use crate::views::feed::RequestChange;
 
-/// Whether the client that read a request from `active_requests` saw only the first bytes of its data.
+/// Returns whether the request's data is truncated, as it is when a client read the request from
+/// `active_requests`.
 fn is_truncated(item: &ActionItem) -> bool {
     const MARK: &str = "\"hai_data_truncated\"";
     if item.extra.is_empty() {
@@ -25,7 +27,8 @@ fn is_truncated(item: &ActionItem) -> bool {
 }
 
 impl Coordinator {
-    /// Requests of a KUC list. They are taken even when the store is full: the MDT has no other coordinator.
+    /// Handles a list from Lustre's kernel pipe (KUC). Its requests are accepted even when the store is full,
+    /// because the MDT has no other coordinator to send them to.
     pub(super) fn lustre(&mut self, items: Vec<ActionItem>, effects: &mut Effects) {
         for mut item in items {
             if item.action == Action::Cancel {
@@ -37,44 +40,49 @@ impl Coordinator {
         }
     }
 
-    /// `queue`: the good items are kept even when others are bad.
+    /// Handles a `queue` message. Valid items are admitted even if other items are invalid.
     pub(super) fn queue(&mut self, conn: ConnId, queue: Queue, effects: &mut Effects) {
         let mut reply = |enqueued, skipped, status, error| {
             let reply = Reply::Queue { enqueued, skipped, status, error };
             effects.reply(conn, reply);
         };
         let Some(items) = queue.items else {
-            return reply(0, 0, 22, "No hsm_action_items set");
+            return reply(0, 0, EINVAL, "No hsm_action_items set");
         };
         if queue.fsname.is_some_and(|name| name != self.cx.config.fsname) {
-            return reply(0, 0, 22, "Bad fsname");
+            return reply(0, 0, EINVAL, "Bad fsname");
         }
         if self.cx.store_full {
-            return reply(0, 0, -28, "No space left on device");
+            return reply(0, 0, -ENOSPC, "No space left on device");
         }
         let mut bad = queue.bad_items;
         let mut enqueued = 0;
         let mut skipped = 0;
         for mut item in items {
-            // Cancels belong to the MDT; only a remove may lack its archive.
+            // Only the MDT may send cancels, and only a remove may lack an archive id.
             if item.action == Action::Cancel || (item.archive_id == 0 && item.action != Action::Remove) {
                 bad += 1;
                 continue;
             }
             item.timestamp = 0;
-            // Without a Lustre, what clients queue is what an MDT would have sent.
+            // Without Lustre, queued requests stand in for the MDT's deliveries, so they are not marked as
+            // coming from a list.
             let marks = if self.cx.config.ask_lustre { RECOVERED | LISTED } else { RECOVERED };
             let new = self.admit_and_queue(item, marks, effects);
             *(if new { &mut enqueued } else { &mut skipped }) += 1;
         }
-        let (status, error) = if bad > 0 { (-22, "Error while parsing hsm action items") } else { (0, "") };
+        let (status, error) =
+            if bad > 0 { (-EINVAL, "Error while parsing hsm action items") } else { (0, "") };
         let reply = Reply::Queue { enqueued, skipped, status, error };
         effects.reply(conn, reply);
     }
 
-    /// Returns whether the request is new. `marks` say where it comes from: none for one that the MDT handed over just now,
-    /// [`RECOVERED`] for one that may be from before we started. [`LISTED`] is for a list that somebody has saved, which may be
-    /// old, or cut, or another file system's: it tells nothing of a request that is here.
+    /// Admits and queues a request, or handles it as a duplicate. Returns whether it was new.
+    ///
+    /// `marks` gives its origin. It is 0 for a fresh delivery from the MDT, and includes [`RECOVERED`] if the
+    /// request may predate the daemon's start. [`LISTED`] means that it comes from a saved list, which may be
+    /// outdated, truncated or from another file system. Such an entry therefore does not count as a new
+    /// delivery of a known request.
     pub(super) fn admit_and_queue(&mut self, item: ActionItem, marks: u16, effects: &mut Effects) -> bool {
         let Some(known) = self.cx.table.find(item.key()) else {
             let Some(new) = self.admit(item, marks, effects) else { return false };
@@ -86,20 +94,20 @@ impl Coordinator {
         if marks & LISTED == 0 {
             self.delivered_again(known, item.dfid, effects);
         } else {
-            tracing::info!(key = %item.key(), "duplicate: listed, and known here");
+            tracing::info!(key = %item.key(), "skipping a request from a queued list: it is already known");
         }
         false
     }
 
-    /// A new request enters its queue.
+    /// Queues a newly admitted request, or sets it aside if it cannot be dispatched yet.
     fn enqueue_admitted(&mut self, handle: Handle, effects: &mut Effects) {
         self.report(handle, Line::Assign, effects);
-        if self.mdt.came_bound(&mut self.cx, handle) {
+        if self.mdt.hold_if_bound(&mut self.cx, handle) {
             return;
         }
         let request = self.cx.table.at(handle);
-        // Not to be found at the head of its queue by each mover in turn.
-        if self.cx.table.is_kept_by_file(request.fid, request.kind) {
+        // Set a blocked request aside now, so that movers do not have to skip it at the head of the queue.
+        if self.cx.table.is_blocked_by_file(request.fid, request.kind) {
             self.wait_for_file(handle);
         } else if !self.mdt.check_if_copy_gone(&mut self.cx, handle, effects)
             && !self.dispatch.joins_limited(&mut self.cx, handle)
@@ -112,18 +120,18 @@ impl Coordinator {
         let request = self.cx.table.at(handle);
         let key = request.key();
         if request.state == State::Running {
-            // The MDT wants it run again, should the attempt that is under way fail.
+            // The MDT expects the request to run again if the current attempt fails.
             self.cx.table.set(handle, REDELIVERED, true);
             self.cx.counts.redeliveries += 1;
-            tracing::info!(%key, "duplicate of a running request");
+            tracing::info!(%key, "received a duplicate of a running request");
         } else {
-            tracing::info!(%key, "duplicate of a queued request");
+            tracing::info!(%key, "received a duplicate of a queued request");
         }
         let decision = self.mdt.redelivered(&mut self.cx, handle, dfid, effects);
         self.carry_out(decision, effects);
     }
 
-    /// Takes a request that is not known; it is loose. Its timestamp is kept when it has one.
+    /// Adds a new request to the table and the store, and leaves it detached. An existing timestamp is kept.
     pub(super) fn admit(
         &mut self,
         mut item: ActionItem,
@@ -133,8 +141,8 @@ impl Coordinator {
         let kind = Kind::of(item.action)?;
         let key = item.key();
         if key.fid.seq == u64::MAX {
-            // Stores keep records under such FIDs.
-            tracing::error!(%key, "no MDT gives out such a FID: refused");
+            // The stores reserve this FID sequence for their own records.
+            tracing::error!(%key, "refusing a request with an invalid FID: no MDT uses this sequence");
             return None;
         }
         if item.timestamp <= 0 {
@@ -144,8 +152,9 @@ impl Coordinator {
         self.cx.table.set(handle, marks, true);
         if self.cx.store_full {
             self.cx.table.persist_later(handle);
-            // The shell has said once that it is full, and status counts them.
-            tracing::info!(%key, "the store is full: this request would not survive a crash");
+            // Only `info`: the shell has already logged that the store is full, and the status counts these
+            // requests.
+            tracing::info!(%key, "store is full; this request would be lost in a crash");
         } else {
             self.store(handle, item, effects);
         }
@@ -154,7 +163,7 @@ impl Coordinator {
         Some(handle)
     }
 
-    /// Adds a request that is not there; it is loose.
+    /// Adds a new request to all in-memory state and leaves it detached.
     pub(super) fn insert(&mut self, item: &ActionItem, kind: Kind) -> Handle {
         let handle = self.dispatch.admit(&mut self.cx, item, kind, is_truncated(item));
         self.mdt.admitted(&mut self.cx, handle);

@@ -1,4 +1,4 @@
-//! Cancels by operators: a walk over all requests, in slices.
+//! Operators' cancel commands, which scan all requests in slices.
 
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
 
@@ -11,26 +11,28 @@ use crate::selection::Select;
 use crate::table::{CANCELLING, Cursor, State};
 use crate::views::Line;
 
-/// How many cancels may go on at the same time, and examples that one may show.
-const MOST_CANCELS: usize = 16;
-const MOST_EXAMPLES: usize = 1000;
+/// The maximum number of concurrent cancel commands.
+const MAX_BULK_CANCELS: usize = 16;
+/// The maximum number of example requests in one report.
+const MAX_EXAMPLES: usize = 1000;
 
-/// Requests looked at count for that many of a slice's steps that change something.
-const LOOKS: usize = 8;
+/// Scanning is cheaper than the other sliced work: this many scanned requests use one unit of a slice's
+/// budget.
+const SCANS_PER_SLICE_UNIT: usize = 8;
 
-/// A cancel that goes on.
+/// A cancel command in progress.
 #[derive(Debug)]
 pub(super) struct BulkCancel {
     select: Select,
     examples: usize,
-    /// What came later is not meant.
+    /// The timestamp of the newest request when the command arrived. Later requests are not cancelled.
     up_to: i64,
     at: Cursor,
     report: CancelReport,
 }
 
 impl BulkCancel {
-    /// Prepares the cancel of the selected requests that are known now.
+    /// Validates the selection and prepares to cancel the matching requests that exist now.
     pub(super) fn new(
         cx: &Context,
         select: Select,
@@ -48,7 +50,7 @@ impl BulkCancel {
         }
         Ok(Self {
             select,
-            examples: examples.min(MOST_EXAMPLES),
+            examples: examples.min(MAX_EXAMPLES),
             up_to: cx.last_timestamp(),
             at: Cursor::default(),
             report: CancelReport { preview, ..CancelReport::default() },
@@ -57,22 +59,22 @@ impl BulkCancel {
 }
 
 impl Coordinator {
-    /// Begins a cancel. Returns the reply, or `None` if the reply follows later.
+    /// Starts a cancel command. Returns the reply, or `None` if the reply is sent later.
     pub(super) fn start_bulk_cancel(
         &mut self,
         ask: AskId,
         mut cancel: BulkCancel,
         effects: &mut Effects,
     ) -> Result<Option<OperatorReply>, OrderError> {
-        if self.bulk_cancels.len() >= MOST_CANCELS {
-            return Err(OrderError::TooManyCancels(MOST_CANCELS));
+        if self.bulk_cancels.len() >= MAX_BULK_CANCELS {
+            return Err(OrderError::TooManyCancels(MAX_BULK_CANCELS));
         }
         if cancel.select.fids.is_empty() {
             self.bulk_cancels.insert(ask, cancel);
             self.cx.slice_later();
             return Ok(None);
         }
-        // Files are found without a walk.
+        // Requests selected by FID are found through the index, without a scan.
         let mut fids = cancel.select.fids.clone();
         fids.sort_unstable();
         fids.dedup();
@@ -85,17 +87,17 @@ impl Coordinator {
         Ok(Some(OperatorReply::Cancel(cancel.report)))
     }
 
-    /// Goes on with the cancels of operators.
+    /// Continues the cancel commands in progress, within the budget `left`.
     pub(super) fn bulk_cancel_slice(&mut self, left: &mut usize, effects: &mut Effects) {
         while *left > 0 {
             let Some((ask, mut cancel)) = self.bulk_cancels.pop_first() else {
                 return;
             };
-            let mut looks = *left * LOOKS;
-            while let Some(handle) = cancel.at.next(&self.cx.table, &mut looks) {
+            let mut scan_budget = *left * SCANS_PER_SLICE_UNIT;
+            while let Some(handle) = cancel.at.next(&self.cx.table, &mut scan_budget) {
                 self.cancel_if_selected(handle, &mut cancel, effects);
             }
-            *left = looks / LOOKS;
+            *left = scan_budget / SCANS_PER_SLICE_UNIT;
             if cancel.at.rest(&self.cx.table).is_some() {
                 cancel.report.progress =
                     (u64::from(cancel.at.0) * 1000 / u64::from(self.cx.table.capacity())) as u32;
@@ -109,7 +111,7 @@ impl Coordinator {
                 waiting = report.waiting,
                 running = report.running,
                 preview = report.preview,
-                "an operator's cancel is through"
+                "operator's cancel command finished"
             );
             effects.visible.push(Effect::Operator { ask, reply: OperatorReply::Cancel(cancel.report) });
         }
@@ -142,7 +144,8 @@ impl Coordinator {
         }
     }
 
-    /// An operator cancels what a mover runs: nobody else gets it, and the mover is told.
+    /// Cancels a running request for an operator. Its mover is sent a cancel, and the request is never
+    /// dispatched again.
     fn cancel_running(&mut self, handle: Handle) {
         if self.cx.table.at(handle).has(CANCELLING) {
             return;
@@ -154,19 +157,22 @@ impl Coordinator {
             ..self.cx.table.item(handle, true)
         };
         let owner = self.cx.table.at(handle).owner;
-        tracing::info!(key = %item.key(), mover = %self.dispatch.movers.at(owner).id, "an operator's cancel goes to the mover");
+        tracing::info!(
+            key = %item.key(), mover = %self.dispatch.movers.at(owner).id,
+            "sending an operator's cancel to the mover"
+        );
         self.dispatch.cancel(&mut self.cx, handle, item, true);
     }
 
-    /// An operator cancels what waits: the MDT is told at once.
+    /// Cancels a waiting request for an operator and completes it at the MDT immediately.
     fn cancel_waiting(&mut self, handle: Handle, effects: &mut Effects) {
         let item = self.cx.table.item(handle, true);
-        tracing::info!(key = %item.key(), "an operator cancelled it while it waited");
+        tracing::info!(key = %item.key(), "operator cancelled a waiting request");
         self.report(handle, Line::Cancel, effects);
         self.end_waiting(handle, item, true, effects);
     }
 
-    /// Cancels that are going on, and how far they are.
+    /// Returns the cancel commands in progress, with their results so far.
     pub fn orders(&self) -> Vec<(AskId, CancelReport)> {
         self.bulk_cancels.iter().map(|(&ask, cancel)| (ask, cancel.report.clone())).collect()
     }

@@ -1,7 +1,8 @@
-//! Cancels from the MDT.
+//! Cancels that arrive from the MDT.
 //!
-//! A cancel of a request that waits ends both at once. One of a running request goes to its mover, ahead of everything else;
-//! whatever the mover then says ends both, unless it says that it cannot cancel.
+//! Cancelling a waiting request completes the request and the cancel immediately. The cancel of a running
+//! request is sent to its mover before any other work. The mover's next `done` completes both, unless the
+//! mover reports that it cannot cancel.
 
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use coordinatool_hsm_protocol::errno::{EALREADY, ECANCELED};
@@ -14,21 +15,22 @@ use crate::table::{CANCELLING, State};
 use crate::views::Line;
 
 impl Coordinator {
-    /// A cancel in a KUC list. Its cookie and FID are those of its victim.
+    /// Handles a cancel from the MDT. Its cookie and FID identify the request to cancel.
     pub(super) fn cancel(&mut self, item: ActionItem, effects: &mut Effects) {
         let key = item.key();
         let table = &self.cx.table;
         let known = table.find_any(key.cookie, key.fid).or_else(|| table.find_alias(key.cookie, item.dfid));
         let Some(handle) = known else {
-            tracing::info!(%key, "cancel of a request that is not here");
+            tracing::info!(%key, "received a cancel for an unknown request");
             self.cx.counts.unknown_cancels += 1;
-            // It may be an ARCHIVE, whose file was archived and released since: see `harmless_error`.
+            // The unknown request may be an ARCHIVE whose file has since been archived and released. Only
+            // EALREADY is safe then; see `harmless_error`.
             let errno = if self.cx.config.ask_lustre { EALREADY } else { ECANCELED };
             self.mdt.end(&self.cx, item, errno, effects);
             return;
         };
         if self.cx.table.at(handle).has(CANCELLING) {
-            tracing::info!(%key, "the same cancel again");
+            tracing::info!(%key, "ignoring a duplicate cancel");
             return;
         }
         self.report(handle, Line::Cancel, effects);
@@ -36,15 +38,16 @@ impl Coordinator {
         let state = request.state;
         let owner = request.owner;
         if state == State::Running {
-            tracing::info!(%key, mover = %self.dispatch.movers.at(owner).id, "cancel goes to the mover");
+            tracing::info!(%key, mover = %self.dispatch.movers.at(owner).id, "sending a cancel to the mover");
             self.dispatch.cancel(&mut self.cx, handle, item, false);
             return;
         }
-        tracing::info!(%key, "cancelled while it waited");
+        tracing::info!(%key, "cancelled a waiting request");
         self.end_waiting(handle, item, false, effects);
     }
 
-    /// A request that waits is cancelled, by a user or an operator: the MDT is told at once, under the names of `item`.
+    /// Cancels a waiting request for a user or an operator. It is completed at the MDT immediately, using the
+    /// cookie and FIDs of `item`.
     pub(super) fn end_waiting(
         &mut self,
         handle: Handle,
@@ -53,16 +56,19 @@ impl Coordinator {
         effects: &mut Effects,
     ) {
         if self.mdt.is_copy_gone(&self.cx, handle) {
-            tracing::info!(key = %item.key(), "the cancel comes too late: the copy is gone");
+            tracing::info!(
+                key = %item.key(),
+                "too late to cancel the REMOVE: the copy has already been removed"
+            );
             return;
         }
         let errno = self.mdt.cancel_error(&self.cx, handle, by_operator);
         self.withdraw(handle);
-        self.end_loose(handle, item, errno, effects);
+        self.complete_cancelled(handle, item, errno, effects);
     }
 
-    /// A loose request has ended by a cancel.
-    fn end_loose(&mut self, handle: Handle, item: ActionItem, errno: i32, effects: &mut Effects) {
+    /// Completes a detached request as cancelled.
+    fn complete_cancelled(&mut self, handle: Handle, item: ActionItem, errno: i32, effects: &mut Effects) {
         let fid = self.cx.table.at(handle).fid;
         self.views.set_outcome(handle, Outcome::Cancelled, ECANCELED);
         self.mdt.clear_failure(self.cx.table.target(handle), effects);
@@ -71,17 +77,18 @@ impl Coordinator {
         self.dispatch.release_file(&mut self.cx, fid);
     }
 
-    /// A running request with a cancel has lost its mover: nobody else gets it.
+    /// Completes a request that was being cancelled when its mover stopped running it. It is not dispatched
+    /// again.
     pub(super) fn end_cancelled(&mut self, handle: Handle, effects: &mut Effects) {
         let cancel = self.dispatch.movers.drop_cancel(&mut self.cx, handle);
         let by_operator = cancel.as_ref().is_some_and(|cancel| cancel.by_operator);
         let item = cancel.map_or_else(|| self.cx.table.item(handle, true), |cancel| cancel.item);
         let errno = self.mdt.cancel_error(&self.cx, handle, by_operator);
         self.stop(handle);
-        self.end_loose(handle, item, errno, effects);
+        self.complete_cancelled(handle, item, errno, effects);
     }
 
-    /// The MDT calls it cancelled, though no cancel has come.
+    /// Cancels a request that the MDT reports as cancelled although the cancel itself has not arrived.
     pub(super) fn cancelled_at_mdt(&mut self, handle: Handle, effects: &mut Effects) {
         if self.cx.table.at(handle).has(CANCELLING) {
             return;

@@ -1,4 +1,4 @@
-//! A restore or a remove whose copy one mover did not find goes to the other movers of the archive.
+//! Passes a restore or remove to the archive's other movers when one mover does not find the copy.
 
 use coordinatool_hsm_protocol::action::{Kind, Target};
 use coordinatool_hsm_protocol::errno::{ENOENT, NO_COPY};
@@ -14,7 +14,8 @@ use crate::outcome::{Blame, Outcome, UntriedMover};
 use crate::table::REDELIVERED;
 use crate::views::Line;
 
-/// Returns the rule for whether another mover is left. `locator_host strict` forbids every mover but the located one.
+/// Returns a function that reports whether an untried mover is left. `locator_host strict` allows only the
+/// located mover.
 fn untried<'a>(
     config: &HsmConfig,
     movers: &'a Movers,
@@ -27,7 +28,7 @@ fn untried<'a>(
 }
 
 impl Coordinator {
-    /// The movers that a running request has been given to in this search, the present one last.
+    /// Returns the movers that have been tried for a running request, with its current mover last.
     pub(super) fn tried_movers(&self, handle: Handle) -> Vec<String> {
         let present = &*self.dispatch.movers.at(self.cx.table.at(handle).owner).id;
         let earlier = self.dispatch.tried_movers(handle).iter().map(String::as_str);
@@ -39,7 +40,7 @@ impl Coordinator {
             == UntriedMover::Available
     }
 
-    /// Keeps a new, loose request away from the movers that did not find its copy in earlier attempts.
+    /// Redirects a new, detached request away from the movers that did not find its copy in earlier attempts.
     pub(super) fn avoid_tried_movers(&mut self, handle: Handle) {
         let tried = self.mdt.movers_without_copy(&self.cx, handle);
         if !tried.is_empty() && self.can_try_another(handle, tried) {
@@ -48,8 +49,8 @@ impl Coordinator {
         }
     }
 
-    /// A mover found no copy to restore, and has not reported that to the MDT. The request goes to another mover, or the
-    /// coordinator reports the error.
+    /// Handles a restore for which the mover found no copy and withheld the error from the MDT. The request
+    /// goes to another mover, or the coordinator reports the error to the MDT.
     pub(super) fn withheld(&mut self, peer: Peer, done: Done, effects: &mut Effects) {
         let is_restore = |handle: &Handle| self.cx.table.at(*handle).kind == Kind::Restore;
         let handle = self.cx.table.find_running(done.cookie, done.dfid, peer.mover).filter(is_restore);
@@ -67,11 +68,14 @@ impl Coordinator {
     fn restore_found_no_copy(&mut self, handle: Handle, mover: MoverId, done: Done, effects: &mut Effects) {
         let key = self.cx.table.at(handle).key();
         let tried = self.tried_movers(handle);
-        self.dispatch.movers.said_done(&mut self.cx, handle, false);
-        self.judge_mover(handle, done.status, Blame::No);
+        self.dispatch.movers.record_done(&mut self.cx, handle, false);
+        self.update_mover_health(handle, done.status, Blame::No);
         let search = CopySearch { handle, tried: &tried, status: done.status };
         if self.can_try_another(handle, &tried) {
-            tracing::info!(%key, mover = %self.dispatch.movers.at(mover).id, status = done.status, "no usable copy found: trying another mover");
+            tracing::info!(
+                %key, mover = %self.dispatch.movers.at(mover).id, status = done.status,
+                "mover found no usable copy; trying another mover"
+            );
             self.mdt.record_tried_movers(&mut self.cx, search, effects);
             self.dispatch.redirect(&self.cx, handle, tried);
             self.cx.table.set(handle, REDELIVERED, false);
@@ -82,12 +86,13 @@ impl Coordinator {
         self.stop(handle);
         self.views.set_outcome(handle, Outcome::Done, done.status);
         self.dispatch.movers.count_done(&mut self.cx, mover, Kind::Restore);
-        self.mdt.look_for_copy(&mut self.cx, search, effects);
+        self.mdt.check_missing_copy(&mut self.cx, search, effects);
         self.forget(handle, effects);
         self.dispatch.release_file(&mut self.cx, key.fid);
     }
 
-    /// If a running REMOVE found no copy and another mover may find it: how the request is to be submitted again.
+    /// Prepares to resubmit a running REMOVE that found no copy. Returns `None` unless another mover may find
+    /// the copy.
     pub(super) fn remove_elsewhere(
         &mut self,
         handle: Handle,
@@ -107,7 +112,7 @@ impl Coordinator {
         self.mdt.repeat_remove(&mut self.cx, handle, &tried, effects)
     }
 
-    /// `finder` has completed a request, so the movers that reported its copy as missing were wrong.
+    /// Counts a miss against each mover that reported the copy as missing, now that `finder` has found it.
     pub(super) fn blame_for_missed_copy(&mut self, handle: Handle, finder: MoverId) {
         for name in self.mdt.movers_proved_wrong(&self.cx, handle) {
             let Some(mover) = self.dispatch.movers.mover_named(&name).filter(|&mover| mover != finder) else {
@@ -119,7 +124,7 @@ impl Coordinator {
         }
     }
 
-    /// A restore found no copy, and its file is still released.
+    /// Decides how to continue after a restore found no copy of a file that is still released.
     pub(super) fn copy_is_missing(&mut self, file: ReleasedFile, effects: &mut Effects) {
         let untried = untried(&self.cx.config, &self.dispatch.movers);
         self.mdt.decide_missing_copy(&self.cx, file, untried, effects);

@@ -1,26 +1,27 @@
-//! Answers of the MDTs, and what is done about them.
+//! Handles replies from the MDTs and carries out the resulting decisions.
 
 use coordinatool_hsm_protocol::errno::ECANCELED;
 use coordinatool_hsm_protocol::lustre_call::LustreAnswer;
 
 use super::Coordinator;
-use crate::context::SLICE;
+use crate::context::SLICE_SIZE;
 use crate::dispatch::At;
 use crate::effect::Effects;
 use crate::ids::Handle;
-use crate::mdt::{AHEAD, Decision, MdtTimer};
+use crate::mdt::{CHECK_AHEAD_COUNT, Decision, MdtTimer};
 use crate::outcome::Outcome;
 use crate::table::{RECOVERED, State};
 use crate::views::Line;
 
 impl Coordinator {
-    /// Two may have the same question about one request at the same time: the check before dispatch hears an answer first.
+    /// Handles a reply from an MDT. A pre-dispatch check and another query may both wait for the same reply;
+    /// the check gets it first.
     pub(super) fn answered(&mut self, answer: LustreAnswer, effects: &mut Effects) {
-        tracing::debug!(?answer, "the MDT has answered");
+        tracing::debug!(?answer, "received a reply from the MDT");
         if let Some(checked) = self.mdt.check_answered(&mut self.cx, &answer) {
             let class = self.cx.table.at(checked.handle).class;
             self.carry_out(checked.decision, effects);
-            // A mover that was not given this one may have the next.
+            // A mover that was waiting for this request may now be able to take the next one in the class.
             self.dispatch.wake_class(class);
             if checked.has_room_again {
                 self.dispatch.wake_everyone();
@@ -51,10 +52,10 @@ impl Coordinator {
                 self.unassign(handle, effects);
                 self.queue_again(handle, At::Back, effects);
             }
-            Decision::LookInto(handle, lost) => {
+            Decision::Investigate(handle, lost) => {
                 let fid = self.cx.table.at(handle).fid;
                 self.withdraw(handle);
-                self.mdt.look_into(&mut self.cx, handle, lost);
+                self.mdt.investigate(&mut self.cx, handle, lost);
                 if self.cx.table.clear_released(handle) {
                     self.dispatch.release_file(&mut self.cx, fid);
                 }
@@ -76,12 +77,12 @@ impl Coordinator {
                 let target = self.cx.table.target(handle);
                 self.views.set_outcome(handle, Outcome::Done, status);
                 self.drop_waiting(handle, effects);
-                self.mdt.not_alive(&self.cx, target, effects);
+                self.mdt.retry_was_not_started(&self.cx, target, effects);
             }
             Decision::NoCopy(file) => self.copy_is_missing(file, effects),
             Decision::End(handle, errno) => {
                 self.report(handle, Line::Done(self.cx.table.dfid(handle), errno), effects);
-                self.end_undone(handle, errno, effects);
+                self.fail_waiting(handle, errno, effects);
             }
         }
     }
@@ -89,28 +90,28 @@ impl Coordinator {
     fn back_from_check(&mut self, handle: Handle) {
         if self.cx.table.at(handle).state == State::Checking {
             self.unqueue(handle);
-            self.dispatch.enqueue(&mut self.cx, handle, At::InOrder(AHEAD));
+            self.dispatch.enqueue(&mut self.cx, handle, At::InOrder(CHECK_AHEAD_COUNT));
         }
     }
 
-    /// A request that waits ends with an error, here and at its MDT.
-    pub(super) fn end_undone(&mut self, handle: Handle, errno: i32, effects: &mut Effects) {
+    /// Fails a waiting request with `errno`, both in the coordinator and at its MDT.
+    pub(super) fn fail_waiting(&mut self, handle: Handle, errno: i32, effects: &mut Effects) {
         let outcome = if errno == ECANCELED { Outcome::Cancelled } else { Outcome::Dropped };
         self.views.set_outcome(handle, outcome, errno);
-        self.mdt.end_undone(&self.cx, handle, errno, effects);
+        self.mdt.fail_waiting(&self.cx, handle, errno, effects);
         self.drop_waiting(handle, effects);
     }
 
     pub(super) fn mdt_due(&mut self, timer: MdtTimer, effects: &mut Effects) {
         let now = self.cx.now.mono;
-        for _ in 0..SLICE {
+        for _ in 0..SLICE_SIZE {
             let lives = |mover| self.dispatch.movers.lives(mover, now);
             let Some(decision) = self.mdt.due(&mut self.cx, timer, lives, effects) else { break };
             self.carry_out(decision, effects);
         }
     }
 
-    /// A request that waits is not the MDT's any more, or not under this name.
+    /// Drops a waiting request that the MDT no longer has, or has only under a new cookie.
     fn drop_waiting(&mut self, handle: Handle, effects: &mut Effects) {
         self.withdraw(handle);
         self.views.set_unknown_at_mdt(handle);

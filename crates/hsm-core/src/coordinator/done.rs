@@ -1,4 +1,4 @@
-//! `done`: a mover has finished.
+//! Handles `done`, with which a mover reports that it has finished a request.
 
 use coordinatool_hsm_protocol::action::Kind;
 use coordinatool_hsm_protocol::errno::ENOSYS;
@@ -14,7 +14,8 @@ use crate::table::REDELIVERED;
 use crate::views::Line;
 
 impl Coordinator {
-    /// `unacknowledged`: the copytool succeeded, but the MDT did not take its end.
+    /// Handles a `done` message. `unacknowledged` means that the copytool succeeded but the MDT rejected the
+    /// completion.
     pub(super) fn done(
         &mut self,
         Peer { conn, mover }: Peer,
@@ -23,7 +24,7 @@ impl Coordinator {
         effects: &mut Effects,
     ) {
         match self.cx.table.find_running(done.cookie, done.dfid, mover) {
-            Some(handle) if unacknowledged && self.keeps_removed(handle) => {
+            Some(handle) if unacknowledged && self.must_remember_success(handle) => {
                 self.removed_unacknowledged(handle, done, effects);
             }
             Some(handle) => self.finished(handle, done, unacknowledged, effects),
@@ -31,35 +32,36 @@ impl Coordinator {
                 self.cx.counts.foreign_dones += 1;
                 tracing::info!(
                     mover = %self.dispatch.movers.at(mover).id, fid = %done.dfid, cookie = done.cookie, status = done.status,
-                    "done for what this mover does not run: ignored"
+                    "ignoring `done` for a request that this mover is not running"
                 );
             }
         }
         effects.reply(conn, Reply::Done);
     }
 
-    /// Whether it matters that the work of a request is done though the MDT does not know: an archive is made again, a
-    /// restore is sent again, but nobody can remove a copy twice.
-    fn keeps_removed(&self, handle: Handle) -> bool {
+    /// Returns whether a success that the MDT rejected must be remembered. This applies only to removes: an
+    /// archive or a restore can be repeated, but a copy cannot be removed twice.
+    fn must_remember_success(&self, handle: Handle) -> bool {
         self.cx.config.ask_lustre && self.cx.table.at(handle).kind == Kind::Remove
     }
 
-    /// The copy is gone and the MDT did not take the end: the request stays until the MDT knows. A cancel came too late.
+    /// Handles a REMOVE that succeeded but whose completion the MDT rejected. The request is kept until the
+    /// MDT accepts the completion. A pending cancel is dropped, because it is too late.
     fn removed_unacknowledged(&mut self, handle: Handle, done: Done, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
         let key = request.key();
         let mover = request.owner;
         tracing::info!(
             %key, status = done.status, mover = %self.dispatch.movers.at(mover).id,
-            "the copy is removed, and the MDT has not taken the end: it is told again"
+            "copy was removed, but the MDT rejected the completion; reporting it again"
         );
         self.report(handle, Line::Done(done.dfid, done.status), effects);
-        self.dispatch.movers.said_done(&mut self.cx, handle, true);
-        self.judge_mover(handle, 0, Blame::No);
+        self.dispatch.movers.record_done(&mut self.cx, handle, true);
+        self.update_mover_health(handle, 0, Blame::No);
         self.cx.table.set(handle, REDELIVERED, false);
         match self.mdt.unacknowledged_remove(&self.cx, handle, done.status, effects) {
-            Some(lost) => self.look_into_end(handle, lost, effects),
-            // When its turn comes it is found to be done.
+            Some(lost) => self.investigate_completion(handle, lost, effects),
+            // The pre-dispatch check will find that the copy is gone and complete the request.
             None => self.requeue(handle, effects),
         }
     }
@@ -71,12 +73,15 @@ impl Coordinator {
         let mover = request.owner;
         let cancelled = self.dispatch.movers.cancel_of(handle).map(|cancel| cancel.sent);
         if cancelled == Some(true) && done.status == ENOSYS {
-            tracing::info!(%key, mover = %self.dispatch.movers.at(mover).id, "the mover cannot cancel: it goes on");
+            tracing::info!(
+                %key, mover = %self.dispatch.movers.at(mover).id,
+                "mover cannot cancel the request; the request keeps running"
+            );
             return;
         }
         tracing::debug!(%key, mover = %self.dispatch.movers.at(mover).id, status = done.status, "done");
         self.report(handle, Line::Done(done.dfid, done.status), effects);
-        self.dispatch.movers.said_done(&mut self.cx, handle, done.status == 0);
+        self.dispatch.movers.record_done(&mut self.cx, handle, done.status == 0);
         if cancelled.is_some() {
             self.mdt.clear_failure(self.cx.table.target(handle), effects);
         } else if !self.is_final(handle, done.status, unacknowledged, effects) {
@@ -91,14 +96,15 @@ impl Coordinator {
             self.views.set_outcome(handle, Outcome::Done, done.status);
             self.dispatch.movers.count_done(&mut self.cx, mover, kind);
         }
-        // The MDT refused the end of what an operator wanted to be cancelled: it may wait still.
+        // The MDT rejected the completion of a request that was being cancelled, so it may still be waiting
+        // for one.
         if unacknowledged && cancelled.is_some() && self.cx.config.ask_lustre {
             let errno = self.mdt.cancel_error(&self.cx, handle, true);
             self.mdt.end(&self.cx, self.cx.table.item(handle, true), errno, effects);
         }
         if cancelled.is_none() {
             let search = CopySearch { handle, tried: &tried, status: done.status };
-            self.mdt.look_for_copy(&mut self.cx, search, effects);
+            self.mdt.check_missing_copy(&mut self.cx, search, effects);
         }
         self.forget(handle, effects);
         if kind == Kind::Remove && done.status == 0 {
@@ -107,7 +113,8 @@ impl Coordinator {
         self.dispatch.release_file(&mut self.cx, key.fid);
     }
 
-    /// Judges the end of a request that nobody cancelled. Where that is not final, the request has left its mover.
+    /// Evaluates the result of a request that was not cancelled. Returns `false` if the request needs further
+    /// handling; in that case it has already been taken from its mover.
     fn is_final(&mut self, handle: Handle, status: i32, unacknowledged: bool, effects: &mut Effects) -> bool {
         let mover = self.cx.table.at(handle).owner;
         let acknowledgement = if unacknowledged {
@@ -117,33 +124,35 @@ impl Coordinator {
         } else {
             Acknowledgement::Unknown
         };
-        // First: an MDT that restarted knows nothing of a request whose list came twice before that.
+        // Check this before the redelivery flag: a restarted MDT has forgotten a request even if it delivered
+        // it twice before the restart.
         let lost = self.mdt.unacknowledged_end(&self.cx, handle, status, acknowledgement);
         if let Some(lost) = self.remove_elsewhere(handle, status, effects).or(lost) {
-            // It is not the mover's error that it could not say that it succeeded.
+            // A success that the MDT rejected does not count as an error of the mover.
             if !unacknowledged {
-                self.judge_mover(handle, status, Blame::No);
+                self.update_mover_health(handle, status, Blame::No);
             }
-            self.look_into_end(handle, lost, effects);
+            self.investigate_completion(handle, lost, effects);
             return false;
         }
-        let blame = if unacknowledged { Blame::No } else { self.judge_archive(handle, status, effects) };
-        self.judge_mover(handle, status, blame);
+        let blame =
+            if unacknowledged { Blame::No } else { self.update_archive_health(handle, status, effects) };
+        self.update_mover_health(handle, status, blame);
         if status == 0 {
             self.blame_for_missed_copy(handle, mover);
         }
         let completion = Completion { handle, mover: &self.dispatch.movers.at(mover).id, status };
         match self.mdt.ended_by_mover(&mut self.cx, completion, blame, effects) {
             AfterEnd::Final => return true,
-            AfterEnd::LookInto(lost) => self.look_into_end(handle, lost, effects),
+            AfterEnd::Investigate(lost) => self.investigate_completion(handle, lost, effects),
             AfterEnd::Requeue => self.requeue(handle, effects),
             AfterEnd::Unbind => self.unbind(handle, effects),
         }
         false
     }
 
-    /// A mover has ended a request, and more is to be done about it.
-    fn look_into_end(&mut self, handle: Handle, lost: LostRequest, effects: &mut Effects) {
+    /// Takes a finished request from its mover and starts to investigate its state at the MDT.
+    fn investigate_completion(&mut self, handle: Handle, lost: LostRequest, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
         let fid = request.fid;
         let kind = request.kind;
@@ -153,7 +162,7 @@ impl Coordinator {
         self.dispatch.renew_class(&mut self.cx, handle);
         self.unassign(handle, effects);
         self.dispatch.movers.count_done(&mut self.cx, mover, kind);
-        self.mdt.look_into(&mut self.cx, handle, lost);
+        self.mdt.investigate(&mut self.cx, handle, lost);
         self.dispatch.release_file(&mut self.cx, fid);
     }
 }

@@ -1,13 +1,13 @@
-//! Invariants, checked over everything: for tests and simulations.
+//! Checks the coordinator's invariants, for tests and simulations.
 
 use super::Coordinator;
 use crate::table::State;
 
 impl Coordinator {
-    /// Checks every invariant; looks at everything, so it is slow.
+    /// Checks every invariant. This scans the whole state, so it is slow.
     ///
     /// # Panics
-    /// When an invariant is broken.
+    /// If an invariant is violated.
     pub fn check(&self) {
         self.check_counts();
         self.cx.table.check();
@@ -24,7 +24,9 @@ impl Coordinator {
             total += 1;
             match request.state {
                 State::Running => running[request.kind.at()] += 1,
-                State::Loose | State::Free => unreachable!("{} is nowhere", request.key()),
+                State::Detached | State::Free => {
+                    unreachable!("request {} is neither waiting nor running", request.key())
+                }
                 _ => pending[request.kind.at()] += 1,
             }
         }

@@ -1,4 +1,4 @@
-//! Requests that start on a mover, stop, go back, and are forgotten.
+//! State transitions of a request: start, stop, requeue and removal.
 
 use coordinatool_hsm_protocol::store_op::StoreOp;
 
@@ -11,7 +11,7 @@ use crate::views::Line;
 use crate::views::feed::RequestChange;
 
 impl Coordinator {
-    /// A loose request starts on a mover.
+    /// Starts a detached request on a mover.
     pub(super) fn start(&mut self, handle: Handle, mover: MoverId, effects: &mut Effects) {
         let kind = self.cx.table.at(handle).kind.at();
         self.dispatch.start(&mut self.cx, handle, mover);
@@ -22,7 +22,8 @@ impl Coordinator {
         self.assign(handle, effects);
     }
 
-    /// A running request stops; it is loose then, and counted as waiting. Whoever calls this lets go what waits for the file.
+    /// Takes a running request from its mover, leaving it detached and counted as pending. The caller must
+    /// release the requests that wait for the same file.
     pub(super) fn stop(&mut self, handle: Handle) {
         let kind = self.cx.table.at(handle).kind;
         self.views.stopped(&self.cx, &self.dispatch.movers, handle);
@@ -32,7 +33,7 @@ impl Coordinator {
         self.cx.counts.pending[kind.at()] += 1;
     }
 
-    /// A running request goes back to the end of its queue.
+    /// Moves a running request back to the end of its queue.
     pub(super) fn requeue(&mut self, handle: Handle, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
         let fid = request.fid;
@@ -45,18 +46,18 @@ impl Coordinator {
         self.cx.counts.requeued += 1;
         self.unassign(handle, effects);
         self.views.request_changed(&self.cx, handle, Some(&mover), RequestChange::Requeued);
-        if self.must_settle(handle) {
-            self.cx.table.let_settle(handle);
-        } else if !lost_at_mdt || !self.mdt.look_into_requeued(&mut self.cx, handle) {
+        if self.must_hold_for_claims(handle) {
+            self.cx.table.hold_for_claims(handle);
+        } else if !lost_at_mdt || !self.mdt.investigate_requeued(&mut self.cx, handle) {
             self.dispatch.enqueue(&mut self.cx, handle, At::Back);
         }
         self.report(handle, Line::Assign, effects);
         self.dispatch.release_file(&mut self.cx, fid);
     }
 
-    /// Forgets a loose request: it has ended.
+    /// Removes a completed, detached request from all state and from the store.
     pub(super) fn forget(&mut self, handle: Handle, effects: &mut Effects) {
-        let let_go = self.cx.table.clear_released(handle);
+        let was_next_for_file = self.cx.table.clear_released(handle);
         self.views.ended(&self.cx, &self.dispatch, self.mdt.view(), handle);
         let request = self.cx.table.at(handle);
         let key = request.key();
@@ -70,12 +71,12 @@ impl Coordinator {
         self.mdt.removed(&mut self.cx, handle, key);
         self.cx.counts.pending[kind.at()] -= 1;
         self.cx.counts.ended += 1;
-        if let_go {
+        if was_next_for_file {
             self.dispatch.release_file(&mut self.cx, key.fid);
         }
     }
 
-    /// Ends a running restore at its MDT and has it requested again.
+    /// Fails a running restore at its MDT and resubmits it.
     pub(super) fn unbind(&mut self, handle: Handle, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
         let key = request.key();
@@ -83,7 +84,7 @@ impl Coordinator {
         tracing::warn!(
             %key,
             mover = %self.dispatch.movers.at(request.owner).id,
-            "this restore is bound to a mover that is gone: ended with an error, and requested again"
+            "restore is bound to a mover that is gone; failing it at the MDT and resubmitting it"
         );
         let mover = self.dispatch.movers.at(request.owner).id.to_string();
         self.stop(handle);
@@ -95,15 +96,15 @@ impl Coordinator {
         self.views.report(&self.cx, &self.dispatch, handle, line, effects);
     }
 
-    /// A loose request waits for its file.
+    /// Sets a detached request aside until the other requests for its file have completed.
     pub(super) fn wait_for_file(&mut self, handle: Handle) {
         self.cx.table.wait_for_file(handle);
         self.cx.counts.held += 1;
-        // What it waits for may change what was said of its file.
+        // The other requests may change the file, so earlier check results become stale.
         self.mdt.forget_check(handle);
     }
 
-    /// Takes a request out of wherever it waits. It is loose then.
+    /// Detaches a waiting request from its queue, or from the set in which it waits.
     pub(super) fn unqueue(&mut self, handle: Handle) {
         match self.cx.table.at(handle).state {
             State::Queued | State::Oversized | State::Limited => self.dispatch.take_out(&mut self.cx, handle),
@@ -112,7 +113,7 @@ impl Coordinator {
         }
     }
 
-    /// The same for one that may have been the first of its class.
+    /// Detaches a waiting request and updates its class's position, in case it was the first of the class.
     pub(super) fn withdraw(&mut self, handle: Handle) {
         self.unqueue(handle);
         self.dispatch.refresh_class(&self.cx, self.cx.table.at(handle).class);
@@ -123,22 +124,23 @@ impl Coordinator {
         while let Some(due) = self.dispatch.due(&mut self.cx, timer, &mut step) {
             match due {
                 Overdue::Unlocated(handle, rank) => self.reclassify(handle, rank, effects),
-                Overdue::Unserved(handle, errno) => {
+                Overdue::NoEligibleMover(handle, errno) => {
                     self.mdt.given_up(&mut self.cx, handle, errno, effects);
-                    self.end_undone(handle, errno, effects);
+                    self.fail_waiting(handle, errno, effects);
                 }
             }
         }
     }
 
-    /// A loose request that was here before goes to wherever it has to wait.
+    /// Puts an already admitted, detached request into its queue, or sets it aside if it cannot be dispatched
+    /// yet.
     pub(super) fn queue_again(&mut self, handle: Handle, at: At, effects: &mut Effects) {
         self.report(handle, Line::Assign, effects);
-        if self.must_settle(handle) {
-            return self.cx.table.let_settle(handle);
+        if self.must_hold_for_claims(handle) {
+            return self.cx.table.hold_for_claims(handle);
         }
         let request = self.cx.table.at(handle);
-        if self.cx.table.is_kept_by_file(request.fid, request.kind) {
+        if self.cx.table.is_blocked_by_file(request.fid, request.kind) {
             self.wait_for_file(handle);
         } else if !self.mdt.check_if_copy_gone(&mut self.cx, handle, effects) {
             self.dispatch.enqueue(&mut self.cx, handle, at);

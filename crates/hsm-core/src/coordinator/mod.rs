@@ -1,4 +1,5 @@
-//! The state machine: who handles which event. It alone has all parts, and carries what one decides to the others.
+//! The top-level state machine. It owns all parts, routes events to them, and passes the decisions of one
+//! part to the others.
 
 mod admission;
 mod bulk_cancel;
@@ -24,20 +25,21 @@ use std::collections::BTreeMap;
 use bulk_cancel::BulkCancel;
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_hsm_protocol::message::{Message, Reply};
-use startup::Reading;
+use startup::StoreRecovery;
 use timers::CoordinatorTimer;
 
 use crate::collections::Deadlines;
 use crate::config::HsmConfig;
-use crate::context::{Context, SLICE};
+use crate::context::{Context, SLICE_SIZE};
 use crate::dispatch::Dispatch;
 use crate::effect::Effects;
+use crate::errno::EINVAL;
 use crate::event::{ConnId, Event};
 use crate::mdt::Mdt;
 use crate::operator::AskId;
 use crate::views::Views;
 
-/// The coordinator: which request goes to which mover, and when.
+/// The HSM coordinator: decides which request goes to which mover, and when.
 #[derive(Debug)]
 pub struct Coordinator {
     cx: Context,
@@ -46,8 +48,8 @@ pub struct Coordinator {
     views: Views,
     timers: Deadlines<CoordinatorTimer>,
     /// Set while the store is still being read.
-    reading: Option<Box<Reading>>,
-    /// Cancels of operators that are going on.
+    store_recovery: Option<Box<StoreRecovery>>,
+    /// Operators' cancel commands that are in progress.
     bulk_cancels: BTreeMap<AskId, BulkCancel>,
     /// A mover became available or unavailable in this step.
     availability_changed: bool,
@@ -55,7 +57,8 @@ pub struct Coordinator {
 }
 
 impl Coordinator {
-    /// A coordinator that knows nothing yet. `seed` feeds its only randomness, the choice among equal hosts.
+    /// Creates an empty coordinator. `seed` determines its only random decision, the choice among equally
+    /// suitable hosts.
     pub fn new(config: HsmConfig, seed: u64, now: Now) -> Self {
         let cx = Context::new(config, seed, now);
         Self {
@@ -64,26 +67,26 @@ impl Coordinator {
             mdt: Mdt::default(),
             views: Views::default(),
             timers: Deadlines::default(),
-            reading: None,
+            store_recovery: None,
             bulk_cancels: BTreeMap::new(),
             availability_changed: false,
             terminated: false,
         }
     }
 
-    /// Takes one event and appends to `effects` what follows from it.
+    /// Handles one event and appends the resulting effects to `effects`.
     pub fn handle(&mut self, now: Now, event: Event, effects: &mut Effects) {
         self.cx.now = now;
-        let event = if self.reading.is_none() {
+        let event = if self.store_recovery.is_none() {
             event
         } else {
-            let Some(event) = self.while_reading(event, effects) else { return };
+            let Some(event) = self.handle_during_recovery(event, effects) else { return };
             event
         };
         if self.first_deadline().is_some_and(|due| due <= now.mono) {
             self.expire(effects);
         }
-        // What is asked while the store is read is not carried out.
+        // The shell does not carry out lookups while it reads the store, so they are postponed.
         let may_ask = !matches!(event, Event::Recovered { .. } | Event::RecoveredNotes(_));
         match event {
             Event::Connected { conn, peer } => self.dispatch.connect(&mut self.cx, conn, peer),
@@ -101,7 +104,7 @@ impl Coordinator {
             Event::LustreAnswered(answer) => self.answered(answer, effects),
             Event::Operator { ask, who, order } => self.operator(ask, &who, order, effects),
             Event::Reconcile { ask, step } => self.mdt.reconcile(&self.cx, ask, step, effects),
-            Event::RequestTimeout(timeout) => self.mdt.told_timeout(&mut self.cx, timeout),
+            Event::RequestTimeout(timeout) => self.mdt.set_lustre_timeout(&mut self.cx, timeout),
             Event::StoreFull(full) => self.set_store_full(full),
             Event::LookedUp(found) => self.looked_up(found, effects),
             Event::Located(found) => self.located(found, effects),
@@ -115,8 +118,8 @@ impl Coordinator {
         self.work_slice(effects);
         self.dispatch.review(&mut self.cx);
         self.dispatch(effects);
-        // What was just given out may leave a tape without work, which lets its mover have another, or be the one request that
-        // shows whether an archive takes anything.
+        // Dispatching can leave a tape without work, which frees its mover for another tape. It can also
+        // start the trial request of a paused archive. Both need another review.
         if self.dispatch.review(&mut self.cx) {
             self.dispatch(effects);
         }
@@ -130,15 +133,15 @@ impl Coordinator {
         self.quit_if_idle(effects);
     }
 
-    /// When [`Event::Tick`] is wanted at the latest; `None` when nothing is pending.
+    /// Returns the latest time at which [`Event::Tick`] must be sent, or `None` if no timer is set.
     pub fn next_deadline(&self) -> Option<Mono> {
-        // What is due waits for the end of reading.
-        if self.reading.is_some() { None } else { self.first_deadline() }
+        // Timers do not fire until the store has been read.
+        if self.store_recovery.is_some() { None } else { self.first_deadline() }
     }
 
     fn message(&mut self, conn: ConnId, message: Message, effects: &mut Effects) {
         let Some(peer) = self.dispatch.movers.peer(conn) else {
-            tracing::debug!(conn = conn.0, "message from a connection that is gone");
+            tracing::debug!(conn = conn.0, "ignoring a message from a closed connection");
             return;
         };
         match message {
@@ -155,12 +158,15 @@ impl Coordinator {
             Message::Unheard(done) => self.done(peer, done, true, effects),
             Message::Withheld(done) => self.withheld(peer, done, effects),
             Message::GoesOn => {
-                tracing::info!(mover = %self.dispatch.movers.at(peer.mover).id, "the mover cannot cancel: it goes on");
+                tracing::info!(
+                    mover = %self.dispatch.movers.at(peer.mover).id,
+                    "mover cannot cancel the request; the request keeps running"
+                );
                 effects.reply(conn, Reply::Done);
             }
             Message::DoneIncomplete => {
                 let error = "cookie or fid not set -- old client?";
-                effects.refuse(conn, "done", 22, error);
+                effects.refuse(conn, "done", EINVAL, error);
             }
             Message::Queue(queue) => self.queue(conn, queue, effects),
             Message::Lock(lock) => self.set_lock(conn, lock, effects),
@@ -176,9 +182,9 @@ impl Coordinator {
         self.dispatch.reconfigure(&mut self.cx, &old);
     }
 
-    /// Does a part of what is too much for one step.
+    /// Runs one slice of the background work that is too large for a single step.
     fn work_slice(&mut self, effects: &mut Effects) {
-        let mut left = SLICE;
+        let mut left = SLICE_SIZE;
         self.retire_slice(&mut left, effects);
         self.settle_slice(&mut left, effects);
         self.reclassify_slice(&mut left, effects);

@@ -1,4 +1,4 @@
-//! Movers that may be given more, or less, from now on.
+//! Applies changes in the health and the policy of movers.
 
 use coordinatool_hsm_protocol::errno::ENOENT;
 
@@ -27,7 +27,8 @@ impl Coordinator {
         }
     }
 
-    /// A mover has gone or is drained: those in quarantine that are needed now come back.
+    /// Ends the quarantine of movers that are now needed, because another mover has disconnected or was
+    /// drained.
     pub(super) fn review_quarantines(&mut self) {
         for mover in self.dispatch.movers.quarantined() {
             if self.dispatch.release_if_needed(mover) {
@@ -36,21 +37,28 @@ impl Coordinator {
         }
     }
 
-    /// What the end of a request that nobody cancelled says of its mover.
-    pub(super) fn judge_mover(&mut self, handle: Handle, errno: i32, blame: Blame) {
+    /// Updates a mover's error statistics and quarantine with the result of a request that was not cancelled.
+    pub(super) fn update_mover_health(&mut self, handle: Handle, errno: i32, blame: Blame) {
         let mover = self.cx.table.at(handle).owner;
-        if let Some(change) = self.dispatch.judge_mover(&mut self.cx, handle, errno, blame) {
+        if let Some(change) = self.dispatch.update_mover_health(&mut self.cx, handle, errno, blame) {
             self.policy_changed(&self.dispatch.movers.at(mover).id.clone(), Some(change));
         }
     }
 
-    /// What it says of the archive.
-    pub(super) fn judge_archive(&mut self, handle: Handle, errno: i32, effects: &mut Effects) -> Blame {
-        // Whether the file is there has been looked at before, where that can be known.
-        if errno == ENOENT && !self.mdt.can_look_into(&self.cx) {
+    /// Updates the pause state of an archive with the result of a request. Returns whether the archive is to
+    /// blame for an error.
+    pub(super) fn update_archive_health(
+        &mut self,
+        handle: Handle,
+        errno: i32,
+        effects: &mut Effects,
+    ) -> Blame {
+        // ENOENT can mean that the file was deleted. It counts against the archive only if the MDT could be
+        // queried to rule that out.
+        if errno == ENOENT && !self.mdt.can_investigate(&self.cx) {
             return Blame::No;
         }
-        match self.dispatch.movers.judge_archive(&mut self.cx, handle, errno) {
+        match self.dispatch.movers.update_archive_health(&mut self.cx, handle, errno) {
             ArchiveHealth::Unchanged(blame) => blame,
             ArchiveHealth::Failed(requests) => {
                 self.mdt.retry_given_up(&self.cx, &requests, effects);

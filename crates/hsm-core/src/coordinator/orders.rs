@@ -1,4 +1,4 @@
-//! What operators order.
+//! Executes operator commands.
 
 use coordinatool_hsm_protocol::message::{Lock, Reply};
 
@@ -6,23 +6,24 @@ use super::Coordinator;
 use super::bulk_cancel::BulkCancel;
 use crate::dispatch::movers::MoverChange;
 use crate::effect::{Effect, Effects};
+use crate::errno::EINVAL;
 use crate::event::ConnId;
 use crate::operator::{AskId, OperatorReply, Order, OrderError};
 
-/// Name of the record that is in a store while nothing is to be handed out.
+/// The name of the store record that exists while dispatch is locked.
 pub(super) const LOCKED: &str = "locked";
 
 impl Coordinator {
     pub(super) fn operator(&mut self, ask: AskId, who: &str, order: Order, effects: &mut Effects) {
-        tracing::info!(who, ?order, "order of an operator");
-        if let Some(reply) = self.obey(ask, order, effects).transpose() {
+        tracing::info!(who, ?order, "received an operator command");
+        if let Some(reply) = self.execute_order(ask, order, effects).transpose() {
             let reply = reply.unwrap_or_else(OperatorReply::from);
             effects.visible.push(Effect::Operator { ask, reply });
         }
     }
 
-    /// Returns the answer unless it follows later, or why the order is refused.
-    fn obey(
+    /// Executes a command. Returns its reply, or `None` if the reply is sent later.
+    fn execute_order(
         &mut self,
         ask: AskId,
         order: Order,
@@ -75,14 +76,15 @@ impl Coordinator {
 
     pub(super) fn set_lock(&mut self, conn: ConnId, lock: Option<Lock>, effects: &mut Effects) {
         let Some(lock) = lock else {
-            effects.refuse(conn, "lock", -22, "invalid locked value");
+            effects.refuse(conn, "lock", -EINVAL, "invalid locked value");
             return;
         };
         effects.reply(conn, Reply::Lock);
         self.set_lock_to(lock, effects);
     }
 
-    /// A lock lasts until somebody ends it, whatever happens to the daemon; one that ends the daemon has then done its work.
+    /// Changes the lock. A plain lock is stored and survives restarts. A lock-and-quit is not stored, because
+    /// it is fulfilled when the daemon exits.
     fn set_lock_to(&mut self, lock: Lock, effects: &mut Effects) {
         let was = self.cx.lock == Lock::Locked;
         let is = lock == Lock::Locked;
@@ -98,7 +100,7 @@ impl Coordinator {
         }
     }
 
-    /// After `lock` 2: stops as soon as nothing runs.
+    /// Requests termination if `lock` 2 (lock and quit) is in effect and no request is running.
     pub(super) fn quit_if_idle(&mut self, effects: &mut Effects) {
         if self.cx.lock == Lock::LockedQuit && !self.terminated && self.cx.counts.running == [0; 3] {
             self.terminated = true;

@@ -1,4 +1,4 @@
-//! What the store is told of requests, and what it should hold.
+//! Writes requests and their assignments to the store, and enumerates its expected contents.
 
 use coordinatool_hsm_protocol::action::ActionItem;
 use coordinatool_hsm_protocol::store_op::StoreOp;
@@ -8,13 +8,14 @@ use crate::effect::Effects;
 use crate::ids::{Handle, MoverId};
 use crate::table::{ASSIGNED, Cursor, LISTED, STORED, State};
 
-/// The most entries looked at in one slice.
-const LOOK: usize = 8192;
+/// The maximum number of table entries that one call of `stored_slice` scans.
+const MAX_SCANNED_ENTRIES: usize = 8192;
 
-/// Member of an item in a store whose request came from a list and was not known to its MDT yet.
+/// A JSON field that marks a stored request which came from a saved list and which its MDT has not confirmed
+/// yet.
 const FROM_LIST: &str = "\"hai_from_list\":true";
 
-/// Takes the mark of [`FROM_LIST`] off an item. Returns whether it was there.
+/// Removes the [`FROM_LIST`] field from an item. Returns whether it was present.
 pub(super) fn take_from_list(item: &mut ActionItem) -> bool {
     let Some(before) = item.extra.strip_suffix(FROM_LIST) else { return false };
     item.extra = before.trim_end_matches(',').into();
@@ -22,10 +23,12 @@ pub(super) fn take_from_list(item: &mut ActionItem) -> bool {
 }
 
 impl Coordinator {
-    /// Appends some of the requests that the store should hold after all operations given out so far, with the mover each is
-    /// assigned to, and returns where to go on; `None` when that was all. Begins at 0.
+    /// Appends up to `limit` of the requests that the store should hold after all operations issued so far,
+    /// each with its assigned mover. Pass 0 as `from` in the first call. Returns `from` for the next call, or
+    /// `None` at the end.
     ///
-    /// A request that is there all the time is given once, however much changes between the calls.
+    /// A request that exists throughout the scan is returned exactly once, regardless of changes between the
+    /// calls.
     pub fn stored_slice(
         &self,
         from: u32,
@@ -33,7 +36,7 @@ impl Coordinator {
         out: &mut Vec<(ActionItem, Option<String>)>,
     ) -> Option<u32> {
         let mut cursor = Cursor(from);
-        let mut left = LOOK;
+        let mut left = MAX_SCANNED_ENTRIES;
         let full = out.len().saturating_add(limit.max(1));
         while out.len() < full
             && let Some(handle) = cursor.next(&self.cx.table, &mut left)
@@ -56,7 +59,7 @@ impl Coordinator {
         out.push((self.cx.table.item(handle, true), mover));
     }
 
-    /// Gives a request to the store.
+    /// Writes a request to the store.
     pub(super) fn store(&mut self, handle: Handle, mut item: ActionItem, effects: &mut Effects) {
         self.cx.table.set(handle, STORED, true);
         if self.cx.table.at(handle).has(LISTED) {
@@ -66,7 +69,7 @@ impl Coordinator {
         effects.store.push(StoreOp::Put(item));
     }
 
-    /// The store forgets the request's mover.
+    /// Removes a request's mover assignment from the store.
     pub(super) fn unassign(&mut self, handle: Handle, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
         if request.has(ASSIGNED) {
@@ -82,7 +85,7 @@ impl Coordinator {
         }
     }
 
-    /// Gives the store what it could not take when it was full.
+    /// Stores the requests that were admitted while the store was full.
     pub(super) fn persist_slice(&mut self, left: &mut usize, effects: &mut Effects) {
         while !self.cx.store_full
             && *left > 0
@@ -94,7 +97,8 @@ impl Coordinator {
         }
     }
 
-    /// The store learns the mover of a request that it has, unless that has no name to come back under.
+    /// Stores the mover assignment of a stored request. Anonymous movers are skipped, because they cannot be
+    /// recognized when they reconnect.
     pub(super) fn assign(&mut self, handle: Handle, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
         if request.state == State::Running

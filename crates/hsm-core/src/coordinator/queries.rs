@@ -1,4 +1,4 @@
-//! What the shell may ask between two events. Nothing here changes what is handed out.
+//! Queries that the shell can make between two events. They do not affect scheduling.
 
 use std::collections::BTreeMap;
 
@@ -20,70 +20,77 @@ use crate::views::overview::Overview;
 use crate::views::{Ended, Explanation, Find, HistoryQuery, Inspector, TopWalk};
 
 impl Coordinator {
-    /// Why these requests are where they are; empty when there are none. Costs the number of movers, not of requests.
+    /// Explains why the matching requests are waiting or where they run. The cost depends on the number of
+    /// movers, not of requests.
     pub fn explain(&self, find: &Find) -> Vec<Explanation> {
         self.inspect().explain(find)
     }
 
-    /// The next part of all requests that are selected: at most `most` of them.
+    /// Returns the next part of the selected requests, with at most `most` entries.
     pub fn list_requests(&self, from: ListCursor, select: &Select, most: usize) -> ListPart {
         self.inspect().list_requests(from, select, most)
     }
 
-    /// Adds the next part of all requests to these counts. Returns where the part after it begins.
+    /// Adds the next part of the requests to `counts`. Returns the cursor for the following part, or `None`
+    /// at the end.
     pub fn count_by_sequence(&self, from: ListCursor, counts: &mut BySequence) -> Option<ListCursor> {
         self.inspect().count_by_sequence(from, counts)
     }
 
-    /// Goes on with a walk. Returns whether it is over.
+    /// Performs one step of a scan for `top`. Returns whether the scan is complete.
     pub fn top_step(&self, walk: &mut TopWalk, now: Now) -> bool {
         self.inspect().top_step(walk, now)
     }
 
-    /// Copytools that were refused lately.
+    /// Returns the copytools that were recently refused because their id was in use.
     pub fn refused_movers(&self, now: Now) -> Vec<RefusedMover> {
         self.dispatch.movers.view().refused_movers(now)
     }
 
-    /// Names of drained movers.
+    /// Returns the names of the drained movers.
     pub fn drained(&self) -> Vec<String> {
         let drained = self.dispatch.movers.view().policies.after(None).filter(|(_, policy)| policy.drained);
         drained.map(|(name, _)| name.to_owned()).collect()
     }
 
-    /// Archives to which movers cannot write.
+    /// Returns the archives to which movers cannot write.
     pub fn paused_archives(&self) -> Vec<PausedArchive> {
         self.dispatch.movers.view().paused_archives(&self.cx)
     }
 
-    /// Requests that no connected mover can take, by class; those that have been so only since the last look are missing.
+    /// Returns the classes of requests that have no eligible mover. Classes that lost their movers after the
+    /// last periodic scan are not included yet.
     pub fn stranded(&self) -> Vec<NoEligibleMover> {
-        self.dispatch.view().unserved(&self.cx)
+        self.dispatch.view().no_mover(&self.cx)
     }
 
-    /// Requests that the MDTs had not handed over when they were compared last, by the sequence of their FIDs and action.
+    /// Returns how many requests were still undelivered at the MDTs in the last reconciliation, by FID
+    /// sequence and action.
     pub fn waiting_at_mdts(&self) -> &BTreeMap<(u64, Action), u64> {
         self.mdt.view().waiting_at_mdts()
     }
 
-    /// Released files whose copies are missing, as far as restores have shown it. Costs the number of failed requests.
+    /// Returns the released files for which restores found no copy. Takes time in proportion to the number of
+    /// failed requests.
     pub fn missing_copies(&self) -> MissingCopies {
         self.mdt.view().missing_copies()
     }
 
-    /// Released files whose copies were not found while some movers of the archive could not be tried. Takes time in proportion
-    /// to the number of failed requests.
+    /// Returns the released files whose copies were not found while some movers of the archive could not be
+    /// tried. Takes time in proportion to the number of failed requests.
     pub fn unconfirmed_copies(&self) -> MissingCopies {
         self.mdt.view().unconfirmed_copies()
     }
 
-    /// How many failed requests are given up, and how many are kept in all; those that are tried right now left out.
+    /// Returns the number of permanently failed requests, and the number of all failed requests whose retry
+    /// is not in progress.
     pub fn letter_counts(&self) -> (u64, u64) {
         self.mdt.view().failed_counts()
     }
 
-    /// A part of the failed requests that are selected, the oldest failure first, from behind `after` (0 for the first),
-    /// and where the next part begins. With `trying` also those for which there is a request again.
+    /// Returns a part of the selected failed requests, oldest first, and the value of `after` for the next
+    /// part. Pass 0 as `after` in the first call. With `trying`, requests whose retry is in progress are
+    /// included.
     pub fn letters_part(
         &self,
         after: u64,
@@ -93,52 +100,57 @@ impl Coordinator {
         self.mdt.view().failed_part(&self.cx, after, select, trying)
     }
 
-    /// Requests that ended, the last first. Costs the length of the history.
+    /// Returns completed requests, newest first. Takes time in proportion to the length of the history.
     pub fn history(&self, query: &HistoryQuery) -> Vec<Ended> {
         self.inspect().history(query)
     }
 
-    /// How many ended requests are remembered, and how many at most.
+    /// Returns the current and the maximum number of entries in the history.
     pub fn history_kept(&self) -> (usize, usize) {
         self.inspect().history_kept()
     }
 
-    /// What went through, by action and archive id (`u32::MAX` for those beyond 4096).
+    /// Returns statistics by action and archive id. Beyond 4096 pairs, further archive ids are combined under
+    /// `u32::MAX`.
     pub fn flows(&self) -> Vec<(Action, u32, Flow)> {
         self.inspect().flows()
     }
 
-    /// Requests that failed on movers, by errno.
+    /// Returns how many requests failed on movers, by errno.
     pub fn errors(&self) -> Vec<(i32, u64)> {
         self.inspect().errors()
     }
 
-    /// Has each end kept for a record; [`Self::unrecorded`] must be emptied after each event then.
+    /// Starts to collect completed requests for the record files. The caller must then drain
+    /// [`Self::unrecorded`] after each event.
     pub fn record_ends(&mut self) {
         self.views.record_ends()
     }
 
-    /// What has ended since this was last emptied, where there is a record.
+    /// Returns the completed requests that have not been written to the record files, or `None` if recording
+    /// is off.
     pub fn unrecorded(&mut self) -> Option<&mut Vec<Ended>> {
         self.views.unrecorded()
     }
 
-    /// Whether what happens is to be collected; [`Self::take_happened`] must follow each event then.
+    /// Turns the event feed on or off. While it is on, the caller must call [`Self::take_happened`] after
+    /// each event.
     pub fn watch(&mut self, on: bool) {
         self.views.watch(on)
     }
 
-    /// What has happened since this was last asked.
+    /// Drains the event feed.
     pub fn take_happened(&mut self) -> std::vec::Drain<'_, Happening> {
         self.views.take_happened()
     }
 
-    /// Forgets a running answer whose reader is gone.
+    /// Discards a `status` reply in progress whose reader has disconnected.
     pub fn status_drop(&mut self, cursor: StatusCursor) {
         self.views.resume_status(&mut self.cx, cursor);
     }
 
-    /// All requests that failed and may be asked for again, the oldest failure first. Costs their number.
+    /// Returns all failed requests that can be retried, oldest first. Takes time in proportion to their
+    /// number.
     pub fn dead_letters(&self) -> Vec<FailedRequest> {
         let mut all = Vec::new();
         let mut after = Some(0);
@@ -150,7 +162,7 @@ impl Coordinator {
         all
     }
 
-    /// The state as a whole.
+    /// Returns the global state of the coordinator.
     pub fn overview(&self, now: Now) -> Overview {
         Overview {
             now: now.wall.0,
@@ -160,7 +172,7 @@ impl Coordinator {
         }
     }
 
-    /// What was counted so far.
+    /// Returns the current counters and gauges.
     pub fn counters(&self) -> Counters {
         let mut counts =
             Counters { connected: self.dispatch.movers.view().connected.len() as u64, ..self.cx.counts };
@@ -184,8 +196,8 @@ impl Coordinator {
         }
     }
 
-    /// Appends the next part of a running answer to `status`, about `limit` bytes of it. Returns whether the answer is
-    /// complete; the cursor is gone then.
+    /// Appends about `limit` bytes of a `status` reply to `out`. Returns whether the reply is complete, in
+    /// which case the cursor becomes invalid.
     pub fn status_chunk(&mut self, now: Now, cursor: StatusCursor, limit: usize, out: &mut Vec<u8>) -> bool {
         let Some(mut run) = self.views.resume_status(&mut self.cx, cursor) else { return true };
         self.inspect().write_status(now, &mut run, limit, out);

@@ -1,4 +1,4 @@
-//! Requests that move to another class, wherever they wait.
+//! Moves waiting requests between classes.
 
 use coordinatool_hsm_protocol::action::RequestKey;
 
@@ -11,7 +11,7 @@ use crate::table::{Request, State};
 use crate::views::Line;
 
 impl Coordinator {
-    /// Moves a request into the class where it belongs with this rank.
+    /// Moves a request into the class that matches `rank`.
     pub(super) fn reclassify(&mut self, handle: Handle, rank: Rank, effects: &mut Effects) {
         let Some(new) = self.dispatch.other_class(&mut self.cx, handle, rank) else { return };
         let Request { state, fid, .. } = *self.cx.table.at(handle);
@@ -20,15 +20,15 @@ impl Coordinator {
         }
         let place = self.dispatch.key_of(&self.cx, handle).place;
         self.withdraw(handle);
-        let let_go = self.cx.table.clear_released(handle);
+        let was_next_for_file = self.cx.table.clear_released(handle);
         self.dispatch.set_class(&mut self.cx, handle, new);
         match state {
             State::WaitsForFile => {
                 self.wait_for_file(handle);
-                // What kept it may have been the one before it in its old class.
+                // The request may have been blocked only by its predecessor in the old class.
                 self.dispatch.release_file(&mut self.cx, fid);
             }
-            State::Settling => self.cx.table.let_settle(handle),
+            State::Settling => self.cx.table.hold_for_claims(handle),
             State::Checking => self.mdt.check_first(&mut self.cx, handle, effects),
             State::Limited if self.dispatch.set_aside_if_limited(&mut self.cx, handle) => {}
             _ => {
@@ -38,12 +38,12 @@ impl Coordinator {
                 }
             }
         }
-        if let_go {
+        if was_next_for_file {
             self.dispatch.release_file(&mut self.cx, fid);
         }
     }
 
-    /// After a new configuration: puts requests that wait into the queues where they belong now.
+    /// Moves waiting requests into their current classes, for example after a configuration reload.
     pub(super) fn reclassify_slice(&mut self, left: &mut usize, effects: &mut Effects) {
         while *left > 0
             && let Some((handle, rank)) = self.dispatch.next_to_reclassify(&mut self.cx)
@@ -53,7 +53,7 @@ impl Coordinator {
         }
     }
 
-    /// Asks for the owners and locations of some requests.
+    /// Emits the next owner lookups and locator queries.
     pub(super) fn look_up(&mut self, effects: &mut Effects) {
         if let Some((keys, wanted)) = self.dispatch.look_up(&mut self.cx) {
             effects.visible.push(Effect::LookUp { keys, wanted });
@@ -62,7 +62,7 @@ impl Coordinator {
     }
 
     pub(super) fn looked_up(&mut self, found: Vec<(RequestKey, Option<Attributes>)>, effects: &mut Effects) {
-        tracing::debug!(files = found.len(), "owners looked up");
+        tracing::debug!(files = found.len(), "received file owners");
         for (key, attributes) in found {
             if let Some((handle, rank)) = self.dispatch.looked_up(&self.cx, key, attributes) {
                 self.reclassify(handle, rank, effects);

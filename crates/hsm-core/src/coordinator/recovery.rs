@@ -1,4 +1,4 @@
-//! Requests of an earlier run.
+//! Recovers requests and records from the store after a restart.
 
 use coordinatool_hsm_protocol::action::{ActionItem, Kind};
 use coordinatool_hsm_protocol::message::Lock;
@@ -14,15 +14,15 @@ use crate::ids::Handle;
 use crate::table::{ASSIGNED, CLAIMED, LISTED, RECOVERED, STORED};
 
 impl Coordinator {
-    /// What a store held. Assigned requests belong to their mover, which has its full grace to come back; the others are
-    /// queued in the order in which they came.
+    /// Admits requests from the store. An assigned request stays with its mover, which gets a full grace
+    /// period to reconnect. The other requests are queued in their original order.
     pub(super) fn recovered(
         &mut self,
         requests: Vec<(ActionItem, Option<String>)>,
         suspect: bool,
         effects: &mut Effects,
     ) {
-        // While nobody was here, nobody kept them alive.
+        // The requests got no keepalives while the daemon was down.
         self.mdt.keep_alive_soon(&self.cx);
         let suspect = suspect && !self.cx.config.settle.is_zero();
         if suspect && !requests.is_empty() && !self.timers.is_set(&CoordinatorTimer::Settle) {
@@ -32,12 +32,12 @@ impl Coordinator {
         for (mut item, mover) in requests {
             let key = item.key();
             let Some(kind) = Kind::of(item.action) else {
-                tracing::error!(%key, "the store held a cancel: dropped");
+                tracing::error!(%key, "dropping a cancel found in the store: only requests belong there");
                 effects.store.push(StoreOp::Remove { key });
                 continue;
             };
             if self.cx.table.find(key).is_some() {
-                tracing::warn!(%key, "recovered twice");
+                tracing::warn!(%key, "store contains this request twice; ignoring the duplicate");
                 self.cx.counts.duplicates += 1;
                 continue;
             }
@@ -51,7 +51,7 @@ impl Coordinator {
             self.cx.table.set(handle, LISTED, listed);
             match mover.filter(|mover| !mover.is_empty()) {
                 Some(mover) => self.recovered_running(handle, &mover),
-                None if suspect => self.cx.table.let_settle(handle),
+                None if suspect => self.cx.table.hold_for_claims(handle),
                 None => self.queue_again(handle, At::Back, effects),
             }
         }
@@ -59,26 +59,28 @@ impl Coordinator {
 
     fn recovered_running(&mut self, handle: Handle, name: &str) {
         let mover = self.dispatch.await_named(&mut self.cx, name);
-        // The store knows already.
+        // Discard the effects: the store already has this assignment.
         let mut known = Effects::default();
         self.start(handle, mover, &mut known);
         self.cx.table.set(handle, ASSIGNED, true);
-        // Whatever let it run then.
+        // The previous run dispatched the request, so exempt it from the check of the dispatch rules.
         self.cx.table.set(handle, CLAIMED, true);
     }
 
-    /// Whether another mover than the one that a suspect store named may have it, and has not had time to say so.
-    pub(super) fn must_settle(&self, handle: Handle) -> bool {
+    /// Returns whether a recovered request must be held back, because the store's assignments are unreliable
+    /// and a mover may still claim it.
+    pub(super) fn must_hold_for_claims(&self, handle: Handle) -> bool {
         self.timers.is_set(&CoordinatorTimer::Settle) && self.cx.table.at(handle).has(RECOVERED)
     }
 
-    /// The time for claims is over.
+    /// Ends the period in which movers can claim recovered requests.
     pub(super) fn settle(&mut self, effects: &mut Effects) {
         effects.record(SETTLING.to_owned(), None);
         self.cx.slice_later();
     }
 
-    /// Lets recovered requests go, the newest first and each to the front, so that they are before what came since.
+    /// Queues the recovered requests that were held back. Each goes to the front, newest first, so that they
+    /// keep their order and precede later arrivals.
     pub(super) fn settle_slice(&mut self, left: &mut usize, effects: &mut Effects) {
         if self.cx.table.settling().is_empty() || self.timers.is_set(&CoordinatorTimer::Settle) {
             return;
@@ -91,21 +93,23 @@ impl Coordinator {
         }
     }
 
-    /// Takes up what an earlier run recorded. A record that nobody knows is of a newer version: it stays in the store.
+    /// Loads the store records of an earlier run. An unknown record was written by a newer version and stays
+    /// in the store.
     pub(super) fn recovered_records(&mut self, records: Vec<(String, String)>) {
         for (name, value) in records {
             if let Some(mover) = self.dispatch.movers.recover_policy(&self.cx, &name, &value) {
                 self.policy_changed(mover, None);
             } else if name == LOCKED {
                 tracing::warn!(
-                    "locked since before the restart: nothing is handed out (`coordinatool-client --unlock`)"
+                    "dispatch is still locked from before the restart; run `ctool hsm unlock` to \
+                         resume"
                 );
                 self.cx.lock = Lock::Locked;
             } else if name != SETTLING
                 && !self.mdt.recover(&self.cx, &name, &value)
                 && !self.dispatch.movers.recover(&self.cx, &name, &value)
             {
-                tracing::warn!(name, value, "this record of an earlier run means nothing to this version");
+                tracing::warn!(name, value, "ignoring a store record that this version does not recognize");
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Answers to movers that wait for work.
+//! Sends work to movers that are waiting in `recv`.
 
 use coordinatool_hsm_protocol::action::{ActionItem, KINDS};
 use coordinatool_hsm_protocol::message::{Lock, WorkList};
@@ -14,13 +14,14 @@ use crate::table::Request;
 use crate::views::Line;
 use crate::views::feed::RequestChange;
 
-/// What cannot be sent, and cannot be asked about now, stays in its queue.
+/// Returns a predicate for requests that must stay queued: they need a pre-dispatch check, and no further
+/// check can start now.
 fn blocked(mdt: &Mdt) -> impl Blocked {
     |cx: &Context, handle| mdt.is_blocked(cx, handle)
 }
 
 impl Coordinator {
-    /// Gives work to movers that wait.
+    /// Dispatches requests to waiting movers.
     pub(super) fn dispatch(&mut self, effects: &mut Effects) {
         let mut round = self.dispatch.begin_round();
         while let Some(mover) = self.dispatch.next_mover(&self.cx, &mut round) {
@@ -30,14 +31,15 @@ impl Coordinator {
         }
     }
 
-    /// Answers a mover that waits, if there is anything for it. Returns whether it was answered.
+    /// Sends cancels or requests to a waiting mover. Returns `false` if there were none for it.
     fn serve(&mut self, mover: MoverId, effects: &mut Effects) -> bool {
-        // Each request that it is given would move it among those that wait.
+        // Clear the waiting state first. Otherwise every dispatched request would re-sort the mover among the
+        // waiting ones.
         let Some(answer) = self.dispatch.movers.stop_waiting(&mut self.cx, mover) else { return false };
         let Answer { conn, max_bytes, since, cancels: mut items } = answer;
         self.mdt.allow_checks();
-        // A lock does not keep cancels, since they stop work. They go alone, so that nothing that is to be begun stands
-        // between them and the mover's threads.
+        // Cancels are sent even while dispatch is locked, because they stop work. They get a list of their
+        // own, so that the mover does not process new requests before them.
         if items.is_empty() && self.cx.lock == Lock::Unlocked {
             items = self.draft_work(mover, max_bytes, effects);
         }
@@ -52,7 +54,8 @@ impl Coordinator {
                 tracing::warn!(
                     key = %item.key(),
                     mover = %self.dispatch.movers.at(mover).id,
-                    "the mover's library cannot take data that is not UTF-8: it gets replacement characters"
+                    "request data is not valid UTF-8 and the mover's library does not support \
+                         binary data; sending replacement characters"
                 );
             }
         }
@@ -62,7 +65,8 @@ impl Coordinator {
         true
     }
 
-    /// Adds what fits of one archive id and flags: the kind that is due first, then restores, removes, archives.
+    /// Builds a work list whose requests share one archive id and the same flags. The kind that is due first
+    /// leads, followed by restores, removes and archives.
     fn draft_work(&mut self, mover: MoverId, max_bytes: u64, effects: &mut Effects) -> Vec<ActionItem> {
         let mut draft = Draft::new(mover, max_bytes);
         let mut items = Vec::new();
@@ -89,7 +93,10 @@ impl Coordinator {
                     self.mdt.look_ahead(&mut self.cx, head, effects);
                 }
             }
-            debug_assert!(draft.progress() > before, "what was picked first can be taken or set aside");
+            debug_assert!(
+                draft.progress() > before,
+                "the first picked request must be dispatched or set aside"
+            );
             if draft.progress() == before {
                 break;
             }
@@ -97,7 +104,8 @@ impl Coordinator {
         items
     }
 
-    /// Gives a loose request to the mover, unless it must wait for its file, a limit or the MDT.
+    /// Adds a detached request to the work list, or sets it aside if it must wait for its file, a limit or
+    /// the MDT.
     fn take(
         &mut self,
         handle: Handle,
@@ -106,7 +114,7 @@ impl Coordinator {
         effects: &mut Effects,
     ) {
         let Request { fid, kind, .. } = *self.cx.table.at(handle);
-        if self.cx.table.is_kept_by_file(fid, kind) {
+        if self.cx.table.is_blocked_by_file(fid, kind) {
             self.cx.table.clear_released(handle);
             self.wait_for_file(handle);
             return draft.set_aside();
@@ -131,7 +139,7 @@ impl Coordinator {
             RequestChange::Sent,
         );
         if items.is_empty() {
-            // For what it will have, as a rule.
+            // Reserve capacity for a typical list.
             items.reserve_exact(1 + self.dispatch.movers.at(mover).room(kind.at()).min(15) as usize);
         }
         items.push(item);

@@ -1,9 +1,9 @@
-//! Movers that come, claim what they still run, and go.
+//! Handles movers that connect, claim their running requests, and disconnect.
 
 use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind, RequestKey};
 
 use super::Coordinator;
-use crate::context::SLICE;
+use crate::context::SLICE_SIZE;
 use crate::dispatch::movers::{Hello, MoverChange, Retired};
 use crate::effect::Effects;
 use crate::event::ConnId;
@@ -12,12 +12,13 @@ use crate::table::{CANCELLING, CLAIMED, LISTED, RECOVERED, Request, State};
 use crate::views::feed::RequestChange;
 
 impl Coordinator {
-    /// What the mover says that it still runs stays its own; the rest of what it had goes back to the queue.
+    /// Completes a mover's `ehlo`. It keeps the requests that it claims to be running, and its other requests
+    /// are requeued.
     pub(super) fn welcome(&mut self, mut hello: Hello, effects: &mut Effects) {
         let mover = hello.peer.mover;
         assert!(
             !self.dispatch.view().capacities.at(mover).is_available(),
-            "a mover is available only once it is known"
+            "a mover must not be available before its ehlo is processed"
         );
         let named = self.dispatch.movers.at(mover).host.is_some();
         if named {
@@ -36,7 +37,7 @@ impl Coordinator {
         }
     }
 
-    /// Returns whether the mover may go on with this request.
+    /// Handles one request that a mover claims to be running. Returns whether the mover may continue it.
     fn claim_one(&mut self, mover: MoverId, item: ActionItem, effects: &mut Effects) -> bool {
         let key = item.key();
         let dfid = item.dfid;
@@ -45,19 +46,29 @@ impl Coordinator {
         if let Some(handle) = known {
             let Request { state, owner, kind, .. } = *self.cx.table.at(handle);
             if Kind::of(item.action) != Some(kind) {
-                tracing::warn!(%key, mover = %self.dispatch.movers.at(mover).id, "claimed, but it is another action");
+                tracing::warn!(
+                    %key, mover = %self.dispatch.movers.at(mover).id,
+                    "rejecting a mover's claim to a request: the known request has a different action"
+                );
                 return false;
             }
             if state == State::Bound && !self.mdt.may_be_claimed(handle) {
-                tracing::warn!(%key, mover = %self.dispatch.movers.at(mover).id, "claimed, but it came back too late");
+                tracing::warn!(
+                    %key, mover = %self.dispatch.movers.at(mover).id,
+                    "rejecting a mover's claim to a restore: the mover reconnected too late and the restore \
+                     is being resubmitted"
+                );
                 return false;
             }
             if state == State::Running {
                 if owner != mover {
-                    tracing::warn!(%key, mover = %self.dispatch.movers.at(mover).id, "claimed, but another mover has it");
+                    tracing::warn!(
+                        %key, mover = %self.dispatch.movers.at(mover).id,
+                        "rejecting a mover's claim to a request: another mover is running it"
+                    );
                     return false;
                 }
-                // Its `done` will name the same data FID.
+                // The mover's `done` will use this data FID.
                 self.cx.table.add_alias(handle, dfid);
                 self.dispatch.movers.relink_active(&mut self.cx, handle, mover);
                 return true;
@@ -71,11 +82,17 @@ impl Coordinator {
             return true;
         }
         if self.mdt.has_ended(key) {
-            tracing::info!(%key, mover = %self.dispatch.movers.at(mover).id, "claimed, but it has ended");
+            tracing::info!(
+                %key, mover = %self.dispatch.movers.at(mover).id,
+                "rejecting a mover's claim to a request: the request has already completed"
+            );
             return false;
         }
         if item.archive_id == 0 && item.action != Action::Remove {
-            tracing::warn!(%key, mover = %self.dispatch.movers.at(mover).id, "claimed without an archive id");
+            tracing::warn!(
+                %key, mover = %self.dispatch.movers.at(mover).id,
+                "mover claims to run an unknown request without an archive id; not tracking the request"
+            );
             return true;
         }
         if Kind::of(item.action).is_some_and(|kind| self.must_wait_for_file(mover, key, kind)) {
@@ -91,7 +108,7 @@ impl Coordinator {
     fn start_claimed(&mut self, handle: Handle, mover: MoverId, effects: &mut Effects) {
         self.start(handle, mover, effects);
         self.cx.table.set(handle, CLAIMED, true);
-        // It was handed out, whatever list it came from as well.
+        // A mover runs the request, which proves that it is real even if it also came from a saved list.
         self.cx.table.set(handle, LISTED, false);
         self.views.request_changed(
             &self.cx,
@@ -101,13 +118,16 @@ impl Coordinator {
         );
     }
 
-    /// Whether another request of the file was handed out since the mover lost its lease, so that it may not go on with this
-    /// one. A mover without a lease cannot be stopped.
+    /// Returns whether a mover must abandon a claimed request because another request for the file was
+    /// dispatched after its lease expired. A mover without lease support cannot be stopped.
     fn must_wait_for_file(&self, mover: MoverId, key: RequestKey, kind: Kind) -> bool {
         let waits =
-            self.dispatch.movers.at(mover).features.lease && self.cx.table.is_kept_by_file(key.fid, kind);
+            self.dispatch.movers.at(mover).features.lease && self.cx.table.is_blocked_by_file(key.fid, kind);
         if waits {
-            tracing::warn!(%key, mover = %self.dispatch.movers.at(mover).id, "claimed, but another request of its file runs");
+            tracing::warn!(
+                %key, mover = %self.dispatch.movers.at(mover).id,
+                "rejecting a mover's claim to a request: another request for the same file is running"
+            );
         }
         waits
     }
@@ -127,24 +147,25 @@ impl Coordinator {
         }
     }
 
-    /// A mover has been away for too long: others may have its work.
+    /// Starts to requeue the requests of a mover whose grace period has expired.
     pub(super) fn grace_ended(&mut self, mover: MoverId, effects: &mut Effects) {
         if self.dispatch.movers.at(mover).is_connected() {
             return;
         }
         if self.dispatch.movers.retire(mover, self.cx.table.sequence()) {
-            let mut left = SLICE;
+            let mut left = SLICE_SIZE;
             self.retire_slice(&mut left, effects);
             if left == 0 {
                 self.cx.slice_later();
             }
         } else {
-            self.let_go(mover, effects);
+            self.remove_expired_mover(mover, effects);
         }
     }
 
-    /// Forgets a mover that is away and has nothing left, or keeps it as the one whose requests wait for it.
-    fn let_go(&mut self, mover: MoverId, effects: &mut Effects) {
+    /// Removes a disconnected mover that runs no requests. If requests are queued for this mover alone, it is
+    /// kept for another grace period.
+    fn remove_expired_mover(&mut self, mover: MoverId, effects: &mut Effects) {
         if self.dispatch.mover_expired(&mut self.cx, mover) {
             return self.dispatch.movers.renew_grace(&self.cx, mover);
         }
@@ -159,12 +180,12 @@ impl Coordinator {
         }
     }
 
-    /// Puts requests of movers that are gone, or that came back without them, into the queue again.
+    /// Requeues the requests of movers that are gone or that reconnected without claiming them.
     pub(super) fn retire_slice(&mut self, left: &mut usize, effects: &mut Effects) {
         while *left > 0 {
             match self.dispatch.movers.next_retired(&self.cx) {
                 None => return,
-                Some(Retired::Mover(mover)) => self.let_go(mover, effects),
+                Some(Retired::Mover(mover)) => self.remove_expired_mover(mover, effects),
                 Some(Retired::Request(handle)) => {
                     *left -= 1;
                     self.retire(handle, effects);

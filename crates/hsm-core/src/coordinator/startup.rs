@@ -1,7 +1,8 @@
-//! While the store is still being read: peers are taken in and told so, and nothing is judged before all is known.
+//! Handles peers while the store is still being read. Decisions are deferred until all requests are known.
 //!
-//! A mover that comes now sees a slow server, never a refusal: its `ehlo` is answered, its `recv` waits. What it says that it
-//! still runs is remembered and judged when the last request was handed over, before anything is given out.
+//! A mover that connects during this time sees a slow server, never a refusal: its `ehlo` is answered and its
+//! `recv` waits. Its claims to running requests are kept, and are evaluated after the last request has been
+//! loaded and before any is dispatched.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -9,113 +10,118 @@ use coordinatool_hsm_protocol::message::{Ehlo, Message, Reply};
 
 use super::Coordinator;
 use crate::effect::{Effect, Effects};
+use crate::errno::EINVAL;
 use crate::event::{ConnId, Event};
 
-/// What waits for the end of reading.
+/// State that exists only while the store is being read.
 #[derive(Debug, Default)]
-pub(super) struct Reading {
-    /// Requests handed over so far.
+pub(super) struct StoreRecovery {
+    /// The number of requests loaded so far.
     requests: u64,
-    /// What peers said, in order.
-    said: VecDeque<Said>,
-    /// Whose `ehlo` is among that.
+    /// Messages from peers, in order of arrival.
+    deferred: VecDeque<DeferredMessage>,
+    /// The connections whose `ehlo` is among the deferred messages.
     introduced: BTreeSet<ConnId>,
     /// How many connections claim each id.
     claimed: BTreeMap<String, usize>,
 }
 
-/// Something that a peer said too early.
+/// A message that arrived before the store was read completely.
 #[derive(Debug)]
-struct Said {
+struct DeferredMessage {
     conn: ConnId,
     message: Message,
-    /// An `ehlo` that was answered already.
+    /// Whether this is an `ehlo` that has already been answered.
     answered: bool,
 }
 
-impl Reading {
-    fn push(&mut self, said: Said) {
-        if let Message::Ehlo(ehlo) = &said.message {
-            self.introduced.insert(said.conn);
+impl StoreRecovery {
+    fn push(&mut self, deferred: DeferredMessage) {
+        if let Message::Ehlo(ehlo) = &deferred.message {
+            self.introduced.insert(deferred.conn);
             if let Some(id) = &ehlo.id {
                 *self.claimed.entry(id.clone()).or_default() += 1;
             }
         }
-        self.said.push_back(said);
+        self.deferred.push_back(deferred);
     }
 
     fn forget(&mut self, conn: ConnId) {
-        if let Some(said) = self.said.iter().find(|said| said.conn == conn)
-            && let Message::Ehlo(Ehlo { id: Some(id), .. }) = &said.message
+        if let Some(deferred) = self.deferred.iter().find(|deferred| deferred.conn == conn)
+            && let Message::Ehlo(Ehlo { id: Some(id), .. }) = &deferred.message
             && let Some(count) = self.claimed.get_mut(id)
         {
             *count -= 1;
         }
         self.introduced.remove(&conn);
-        self.said.retain(|said| said.conn != conn);
+        self.deferred.retain(|deferred| deferred.conn != conn);
     }
 }
 
-/// Whether the answer to an `ehlo` says nothing that depends on what the store holds. A mover of ours is told which of its
-/// requests are another's by now.
+/// Returns whether the reply to an `ehlo` is independent of the store's contents. It is not for a mover with
+/// lease support that claims requests, because the reply lists the requests that it must abandon.
 fn can_be_answered(ehlo: &Ehlo) -> bool {
     !ehlo.features.lease || ehlo.hai_list.as_ref().is_none_or(Vec::is_empty)
 }
 
 impl Coordinator {
-    /// [`Event::Recovered`] and [`Event::RecoveredNotes`] will come in parts among other events, until
-    /// [`Event::RecoveryEnded`]. To be called before the first event.
+    /// Allows [`Event::Recovered`] and [`Event::RecoveredNotes`] to be interleaved with other events until
+    /// [`Event::RecoveryEnded`]. Must be called before the first event.
     pub fn read_store_first(&mut self) {
-        self.reading = Some(Box::default());
+        self.store_recovery = Some(Box::default());
     }
 
-    /// How many requests the store handed over so far, while it is being read.
+    /// Returns the number of requests loaded so far, or `None` if the store is not being read.
     pub fn read_so_far(&self) -> Option<u64> {
-        self.reading.as_ref().map(|reading| reading.requests)
+        self.store_recovery.as_ref().map(|store_recovery| store_recovery.requests)
     }
 
-    /// Whether this would be dealt with now. Otherwise it is kept until the store was read, so that whoever reads peers had
-    /// better read no more of this one until then.
+    /// Returns whether `message` would be handled immediately. If not, it is buffered until the store has
+    /// been read, and the shell should stop reading from that peer until then.
     pub fn takes_now(&self, message: &Message) -> bool {
-        self.reading.is_none()
+        self.store_recovery.is_none()
             || matches!(
                 message,
                 Message::Ehlo(_) | Message::EhloBadArchiveId | Message::Status { .. } | Message::Lease { .. }
             )
     }
 
-    /// Deals with what happens while the store is read. Gives back what is to be handled as always.
-    pub(super) fn while_reading(&mut self, event: Event, effects: &mut Effects) -> Option<Event> {
+    /// Handles an event while the store is being read. Returns the event if it needs the normal handling.
+    pub(super) fn handle_during_recovery(&mut self, event: Event, effects: &mut Effects) -> Option<Event> {
         match event {
             Event::Recovered { requests, suspect } => {
-                if let Some(reading) = &mut self.reading {
-                    reading.requests += requests.len() as u64;
+                if let Some(store_recovery) = &mut self.store_recovery {
+                    store_recovery.requests += requests.len() as u64;
                 }
                 let seen = effects.visible.len();
                 self.recovered(requests, suspect, effects);
-                // Calls on the MDTs come back with their timers, and reports were written by the run before.
+                // Discard the visible effects: timers repeat the calls to the MDTs, and the previous run
+                // already wrote the report lines.
                 effects.visible.truncate(seen);
             }
             Event::RecoveredNotes(records) => self.recovered_records(records),
             Event::Connected { conn, peer } => self.dispatch.connect(&mut self.cx, conn, peer),
             Event::PeerNamed { conn, peer } => self.dispatch.movers.peer_named(conn, peer),
             Event::Disconnected { conn } => {
-                if let Some(reading) = &mut self.reading {
-                    reading.forget(conn);
+                if let Some(store_recovery) = &mut self.store_recovery {
+                    store_recovery.forget(conn);
                 }
                 self.disconnected(conn, effects);
             }
             Event::Message { conn, message } => self.early_message(conn, message, effects),
             Event::StoreFull(full) => self.set_store_full(full),
-            Event::RequestTimeout(timeout) => self.mdt.told_timeout(&mut self.cx, timeout),
+            Event::RequestTimeout(timeout) => self.mdt.set_lustre_timeout(&mut self.cx, timeout),
             Event::Reconfigured(config) => self.reconfigure(*config),
             Event::Tick => {}
             Event::RecoveryEnded => {
-                self.judge_what_was_said(effects);
+                self.process_deferred_messages(effects);
                 return Some(Event::RecoveryEnded);
             }
             other => {
-                tracing::error!("something happened that should have waited until the store was read");
+                tracing::error!(
+                    "internal error: received an event that is not expected before the store has been \
+                     read"
+                );
                 return Some(other);
             }
         }
@@ -123,7 +129,8 @@ impl Coordinator {
     }
 
     fn early_message(&mut self, conn: ConnId, message: Message, effects: &mut Effects) {
-        let (Some(peer), Some(reading)) = (self.dispatch.movers.peer(conn), &mut self.reading) else {
+        let (Some(peer), Some(store_recovery)) = (self.dispatch.movers.peer(conn), &mut self.store_recovery)
+        else {
             return;
         };
         let mut answered = false;
@@ -133,14 +140,17 @@ impl Coordinator {
                 return self.dispatch.movers.renew_lease(&self.cx, peer, *serial, effects);
             }
             Message::EhloBadArchiveId => return self.dispatch.movers.ehlo_bad_archive_id(peer, effects),
-            Message::Ehlo(_) if reading.introduced.contains(&conn) => {
-                effects.refuse(conn, "ehlo", 22, "Client cannot send EHLO twice");
+            Message::Ehlo(_) if store_recovery.introduced.contains(&conn) => {
+                effects.refuse(conn, "ehlo", EINVAL, "Client cannot send EHLO twice");
                 return;
             }
             Message::Ehlo(ehlo) => {
-                // Of two with one id the second waits: the first may prove dead.
-                let unique =
-                    ehlo.id.as_ref().is_none_or(|id| reading.claimed.get(id).is_none_or(|&count| count == 0));
+                // If two connections claim the same id, the second waits, because the first may turn out to
+                // be dead.
+                let unique = ehlo
+                    .id
+                    .as_ref()
+                    .is_none_or(|id| store_recovery.claimed.get(id).is_none_or(|&count| count == 0));
                 if unique && can_be_answered(ehlo) {
                     answered = true;
                     self.dispatch.movers.answer_early(&self.cx, peer, ehlo, effects);
@@ -148,18 +158,18 @@ impl Coordinator {
             }
             _ => {}
         }
-        if let Some(reading) = &mut self.reading {
-            reading.push(Said { conn, message, answered });
+        if let Some(store_recovery) = &mut self.store_recovery {
+            store_recovery.push(DeferredMessage { conn, message, answered });
         }
     }
 
-    /// All is known: what peers said meanwhile is dealt with, in order.
-    fn judge_what_was_said(&mut self, effects: &mut Effects) {
-        let Some(reading) = self.reading.take() else { return };
-        for Said { conn, message, answered } in reading.said {
+    /// Processes the deferred messages in order, after the store has been read.
+    fn process_deferred_messages(&mut self, effects: &mut Effects) {
+        let Some(store_recovery) = self.store_recovery.take() else { return };
+        for DeferredMessage { conn, message, answered } in store_recovery.deferred {
             let seen = effects.visible.len();
             self.message(conn, message, effects);
-            // What one mover does not name is nobody's when the next one names it.
+            // Requeue the requests that this mover did not claim, so that the next mover can claim them.
             self.work_slice(effects);
             if answered {
                 let is_answer = |effect: &Effect| matches!(effect, Effect::Reply { conn: to, reply: Reply::Ehlo(_) } if *to == conn);

@@ -24,7 +24,7 @@ pub(super) enum CoordinatorTimer {
 /// A timer of any part.
 #[derive(Debug, Clone, Copy)]
 enum Timer {
-    /// Work that was cut into slices continues.
+    /// Sliced background work continues.
     Slice,
     Coordinator(CoordinatorTimer),
     Movers(MoverTimer),
@@ -61,7 +61,7 @@ impl Timer {
 }
 
 impl Coordinator {
-    /// The earliest deadline of all parts. This runs for every event, so it does not compare ranks.
+    /// Returns the earliest deadline of all parts. This runs for every event, so it does not compare ranks.
     pub(super) fn first_deadline(&self) -> Option<Mono> {
         let deadlines = [
             self.cx.next_slice(),
@@ -74,7 +74,7 @@ impl Coordinator {
         deadlines.into_iter().flatten().min()
     }
 
-    /// The timer that fires next, if it has expired.
+    /// Returns the timer that fires next, if it has expired.
     fn first_expired(&self) -> Option<Timer> {
         let timers = [
             self.cx.next_slice().map(|at| (at, Timer::Slice)),
@@ -88,7 +88,7 @@ impl Coordinator {
         (at <= self.cx.now.mono).then_some(timer)
     }
 
-    /// Hands each expired timer to its part.
+    /// Passes each expired timer to its part.
     pub(super) fn expire(&mut self, effects: &mut Effects) {
         for _ in 0..MAX_TIMERS_PER_EVENT {
             let Some(timer) = self.first_expired() else { return };

@@ -1,7 +1,7 @@
-//! Whose file it is: looked up by the shell, off the path of requests.
+//! Looks up the owners and sizes of files asynchronously, through the shell.
 //!
-//! Until the answer comes a request waits in the share `unknown`, which takes its turns as any other: it is never
-//! delayed by the lookup itself.
+//! Until its result arrives, a request belongs to the share `unknown`, which takes turns like any other. The
+//! lookup itself therefore never delays a request.
 
 use std::collections::VecDeque;
 
@@ -13,49 +13,50 @@ use super::fair_share::Owner;
 use super::priorities::Rank;
 use super::queues::ClassKey;
 use crate::config::ShareBy;
-use crate::context::{Context, SLICE};
+use crate::context::{Context, SLICE_SIZE};
 use crate::ids::Handle;
 use crate::lookup::{Attributes, Wanted};
 use crate::table::State;
 
-/// Lookups that the shell may have at a time.
-const MOST_ASKED: usize = 512;
-/// Of these, at least one in so many is for a request that came last: who comes after a crowd does not wait for it.
+/// The maximum number of lookups in progress.
+const MAX_LOOKUPS_IN_PROGRESS: usize = 512;
+/// Every n-th lookup is for the newest request, so that a user who arrives after a large backlog does not
+/// wait for all of its lookups.
 const NEWEST_EVERY: usize = 8;
 
-/// Lookups to be made.
+/// The state of file lookups.
 #[derive(Debug, Default)]
 pub struct Lookups {
-    /// (request, its generation), the oldest first.
+    /// Requests that need a lookup as (handle, generation), oldest first.
     pub(super) waiting: VecDeque<(Handle, u32)>,
-    asked: usize,
+    in_progress: usize,
     turn: usize,
-    /// What limits want to know, where they do.
-    pub(super) files: FxHashMap<Handle, FileOf>,
+    /// The results, kept only if a limit or `count_bytes` needs them.
+    pub(super) files: FxHashMap<Handle, FileInfo>,
 }
 
-/// What limits want to know of a request's file.
+/// The file attributes that limits need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FileOf {
+pub struct FileInfo {
     pub user: u32,
     pub size: u64,
 }
 
 impl Dispatch {
-    /// A request's owner is to be looked up.
+    /// Queues a lookup for a request's file.
     pub(super) fn look_up_later(&mut self, cx: &Context, handle: Handle) {
         let generation = cx.table.at(handle).generation;
         self.lookups.waiting.push_back((handle, generation));
     }
 
-    /// Some requests whose owners are to be asked for now.
+    /// Returns the next requests whose files should be looked up, and the attributes that are needed.
     pub fn look_up(&mut self, cx: &mut Context) -> Option<(Vec<RequestKey>, Wanted)> {
         if self.lookups.waiting.is_empty() {
             return None;
         }
         let mut keys = Vec::new();
-        let mut left = SLICE;
-        while self.lookups.asked + keys.len() < MOST_ASKED && left > 0 {
+        let mut left = SLICE_SIZE;
+        while self.lookups.in_progress + keys.len() < MAX_LOOKUPS_IN_PROGRESS && left > 0 {
             left -= 1;
             self.lookups.turn += 1;
             let newest = self.lookups.turn.is_multiple_of(NEWEST_EVERY);
@@ -73,59 +74,62 @@ impl Dispatch {
         if left == 0 {
             cx.slice_later();
         }
-        self.lookups.asked += keys.len();
+        self.lookups.in_progress += keys.len();
         let by = cx.config.fair_share.as_ref();
         let wanted = Wanted { project: by == Some(&ShareBy::Project), job: by == Some(&ShareBy::Job) };
         (!keys.is_empty()).then_some((keys, wanted))
     }
 
-    /// What came of a lookup. Returns where the request stands now, if that may be elsewhere.
+    /// Applies the result of a lookup. Returns the request's new rank if it may have to change its class.
     pub fn looked_up(
         &mut self,
         cx: &Context,
         key: RequestKey,
         attributes: Option<Attributes>,
     ) -> Option<(Handle, Rank)> {
-        self.lookups.asked = self.lookups.asked.saturating_sub(1);
+        self.lookups.in_progress = self.lookups.in_progress.saturating_sub(1);
         let handle = cx.table.find(key)?;
         let attributes = attributes?;
         if cx.config.limits_want_files() {
-            self.lookups.files.insert(handle, FileOf { user: attributes.uid, size: attributes.size });
+            self.lookups.files.insert(handle, FileInfo { user: attributes.uid, size: attributes.size });
         }
         if !self.lacks_share(cx, handle) {
             return None;
         }
         let Some(share) = self.share_of_file(cx, &attributes) else {
-            tracing::debug!(%key, "nobody is known to own this file");
+            tracing::debug!(
+                %key,
+                "file has no owner for fair share; leaving the request in the share `unknown`"
+            );
             return None;
         };
         let request = cx.table.at(handle);
         let class = *self.key_of(cx, handle);
         if request.state == State::Running {
-            // It had its turn already.
+            // The request is already running, so charge that turn to its real share.
             self.charge_share(&ClassKey { share, ..class });
             self.shares.rest(share);
             return None;
         }
         let priority = self.priority_of(cx, class.list_key(), request.data, share);
-        let (tape, place) = self.location_again(cx, &class, handle);
+        let (tape, place) = self.recompute_location(cx, &class, handle);
         Some((handle, Rank { priority, share, tape, place }))
     }
 
-    /// Whether it is worth a look whose file the request is for.
+    /// Returns whether the request still needs a lookup of its file.
     pub(super) fn lacks_owner(&self, cx: &Context, handle: Handle) -> bool {
         self.lacks_share(cx, handle)
             || (cx.config.limits_want_files() && !self.lookups.files.contains_key(&handle))
     }
 
-    /// What limits want to know of the request's file.
-    pub(super) fn file_of(&self, handle: Handle) -> Option<FileOf> {
+    /// Returns the owner and size of the request's file, if they were kept.
+    pub(super) fn file_info(&self, handle: Handle) -> Option<FileInfo> {
         self.lookups.files.get(&handle).copied()
     }
 
-    /// The user of the request's file, if it is known.
+    /// Returns the user id of the request's file, if it is known.
     pub fn user_of(&self, cx: &Context, handle: Handle) -> Option<u32> {
-        if let Some(file) = self.file_of(handle) {
+        if let Some(file) = self.file_info(handle) {
             return Some(file.user);
         }
         let share = self.key_of(cx, handle).share;

@@ -1,9 +1,10 @@
-//! Batching: archives with the same data (a tag) go to one slot of one mover, so that they end up together, and other
-//! tags keep out of that slot.
+//! Batching: archive requests with the same data (a tag) go to one slot of one mover, so that they are stored
+//! together. Other tags cannot use that slot.
 //!
-//! A tag takes a slot when its first request comes, from the mover with the fewest slots in use. It keeps the slot until it
-//! has had no work for the idle time, or, when another tag wants it, until the maximal time is over. Tags without a
-//! slot wait in order. The empty tag is no reason to keep requests together: it may hold a slot for each request.
+//! When its first request arrives, a tag gets a slot on the mover that has the fewest slots in use. It keeps
+//! the slot until it has been idle for the idle time, or until the maximum time has passed and another tag is
+//! waiting. Tags without a slot wait in FIFO order. Requests with an empty tag need not stay together, so the
+//! empty tag may hold one slot per request.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,59 +18,59 @@ use crate::context::Context;
 use crate::ids::{ClassId, DataId, Id, MoverId, TagId};
 use crate::table::Place;
 
-/// How many tags or movers are passed over in one search.
-const PASSED_OVER: usize = 64;
+/// The maximum number of tags or movers that one search examines.
+const MAX_SEARCH_CANDIDATES: usize = 64;
 
-/// What makes requests one batch.
+/// Identifies a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct TagKey {
-    /// Interned data as movers see it, without NULs at the end.
+    /// The interned data as movers receive it, without trailing NULs.
     pub label: DataId,
     pub archive_id: u32,
     pub place: Place,
 }
 
-/// A batch.
+/// The state of one batch.
 #[derive(Debug, Default)]
 pub struct Tag {
     pub key: TagKey,
-    /// What is queued.
+    /// The batch's queued requests.
     pub run_queue: RunQueue,
-    /// Its classes with requests.
+    /// The batch's non-empty classes.
     pub classes: BTreeSet<ClassId>,
-    /// Classes that refer to it.
+    /// The number of classes that refer to this tag.
     pub refs: u32,
     pub queued: u64,
     pub running: u64,
-    /// Its slots: mover and number.
+    /// The slot number that the tag holds on each mover.
     pub slots: BTreeMap<MoverId, u32>,
-    /// Since when it waits for a slot (sequence number).
+    /// The sequence number at which the tag started to wait for a slot.
     pub waiting: Option<u64>,
-    /// When its slots last changed (sequence number).
+    /// The sequence number at which `slots` last changed.
     pub moved: u64,
-    /// Whether it may hold several slots.
+    /// Whether the tag may hold several slots.
     pub spread: bool,
 }
 
 impl Tag {
-    /// As many of its slots as are looked at in one go: mover and number.
+    /// Returns a bounded number of the tag's slots as (mover, slot number).
     fn first_slots(&self) -> Vec<(MoverId, usize)> {
-        self.slots.iter().take(PASSED_OVER).map(|(&mover, &slot)| (mover, slot as usize)).collect()
+        self.slots.iter().take(MAX_SEARCH_CANDIDATES).map(|(&mover, &slot)| (mover, slot as usize)).collect()
     }
 
-    /// Whether it has work for another slot.
+    /// Returns whether the tag has enough queued requests to need another slot.
     pub(super) fn wants_slot(&self) -> bool {
         let slots = self.slots.len() as u64;
         if self.spread { self.queued > slots } else { self.queued > 0 && slots == 0 }
     }
 }
 
-/// A place for one tag on a mover.
+/// A batch slot on a mover. It holds one tag.
 #[derive(Debug, Clone, Copy)]
 pub struct Slot {
-    /// Its tag, `NONE` for none.
+    /// The tag that holds the slot, or `NONE`.
     pub tag: TagId,
-    /// The tag had no work for too long: it is still shown, but any other may take the slot.
+    /// The tag has exceeded its idle time. The status still shows it, but any other tag may take the slot.
     pub lapsed: bool,
     pub idle_at: Mono,
     pub max_at: Option<Mono>,
@@ -84,12 +85,12 @@ impl Slot {
 }
 
 impl Dispatch {
-    /// Slots of a new mover.
+    /// Returns the empty slots for a new mover.
     pub(super) fn new_slots(&self, cx: &Context) -> Vec<Slot> {
         vec![Slot::FREE; cx.config.batching().map_or(0, |batch| batch.slots as usize)]
     }
 
-    /// The tag of a request, `NONE` for one that is not batched.
+    /// Returns the tag of a request, creating it if necessary, or `NONE` if the request is not batched.
     pub(super) fn tag_for(
         &mut self,
         cx: &mut Context,
@@ -117,18 +118,18 @@ impl Dispatch {
         let key = entry.key;
         assert!(
             entry.waiting.is_none() && entry.queued == 0 && entry.running == 0,
-            "an unused tag has no work"
+            "an unreferenced tag must have no requests"
         );
         self.tags.remove(&key);
         cx.table.data.release(key.label);
     }
 
-    /// A request enters (`1`) or leaves (`-1`) the tag's queue.
+    /// Updates a tag after a request entered (`1`) or left (`-1`) its queue.
     pub(super) fn count_in_tag(&mut self, cx: &mut Context, tag: TagId, change: i64) {
         let entry = self.tags.at_mut(tag);
         entry.queued = entry.queued.wrapping_add_signed(change);
         if change > 0 {
-            // There is work for the tag: its slots begin a new idle time.
+            // The tag has new work, so restart the idle timers of its slots.
             for (mover, slot) in entry.first_slots() {
                 self.refresh_slot(cx, mover, slot);
             }
@@ -142,7 +143,7 @@ impl Dispatch {
         }
     }
 
-    /// There is work for the tag in this slot.
+    /// Restarts the idle timer of a slot whose tag has work.
     pub(super) fn refresh_slot(&mut self, cx: &mut Context, mover: MoverId, slot: usize) {
         let Some(batch) = cx.config.batching() else {
             return;
@@ -163,13 +164,13 @@ impl Dispatch {
     fn arm_slot(&mut self, cx: &Context, mover: MoverId, slot: usize) {
         let entry = self.capacities.at(mover).slots[slot];
         let idle = cx.config.batching().map_or(Mono::MAX, |batch| cx.now.mono + batch.idle);
-        // A slot with work that is past its idle time is looked at again later.
+        // If the slot is still busy after its idle deadline, check it again one idle time later.
         let idle = if entry.idle_at > cx.now.mono { entry.idle_at } else { idle };
         let at = entry.max_at.map_or(idle, |max| idle.min(max));
         self.timers.set(DispatchTimer::Slot(mover, slot as u32), at);
     }
 
-    /// Whether the tag waits for a slot, after something changed.
+    /// Adds the tag to the list of tags waiting for a slot, or removes it, according to its current needs.
     fn update_waiting(&mut self, cx: &mut Context, tag: TagId) {
         let entry = self.tags.at(tag);
         let key = entry.key;
@@ -184,7 +185,7 @@ impl Dispatch {
         queues.update(key.archive_id, |run_queue| set_member(&mut run_queue.tags, (since, tag), wants));
     }
 
-    /// Gives the tag a slot if it wants one and one is free.
+    /// Assigns free slots to the tag while it needs them.
     fn place_tag(&mut self, cx: &mut Context, tag: TagId) {
         self.update_waiting(cx, tag);
         while self.tags.at(tag).waiting.is_some() {
@@ -195,26 +196,28 @@ impl Dispatch {
         }
     }
 
-    /// Whether batches for this archive may have slots of a mover.
+    /// Returns whether batches for this archive may use the mover's slots.
     pub(super) fn batches_for(&self, mover: MoverId, archive_id: u32) -> bool {
-        self.movers.at(mover).serves(archive_id) && !self.movers.leaves_batches(mover, archive_id)
+        self.movers.at(mover).serves(archive_id) && !self.movers.should_yield_batches(mover, archive_id)
     }
 
     pub(super) fn has_free_slot(&self, mover: MoverId) -> bool {
-        self.capacities.at(mover).slots.iter().any(Slot::is_free) && !self.movers.is_barred(mover)
+        self.capacities.at(mover).slots.iter().any(Slot::is_free)
+            && !self.movers.is_drained_or_quarantined(mover)
     }
 
-    /// The mover with a free slot for the tag that has the fewest slots in use, the one that connected last first, as in C.
+    /// Returns the mover with the fewest slots in use among those with a free slot for the tag. Ties go to
+    /// the most recently connected mover, as in the C coordinatool.
     fn mover_for_tag(&self, tag: TagId) -> Option<MoverId> {
         let entry = self.tags.at(tag);
         match entry.key.place {
             Place::Any => {
                 let available = self.available.for_archive(entry.key.archive_id);
                 let free = available.into_iter().flatten().filter_map(|set| {
-                    let free = set.free.iter().take(PASSED_OVER);
+                    let free = set.free.iter().take(MAX_SEARCH_CANDIDATES);
                     free.copied().find(|&(_, _, mover)| {
                         !entry.slots.contains_key(&mover)
-                            && !self.movers.leaves_batches(mover, entry.key.archive_id)
+                            && !self.movers.should_yield_batches(mover, entry.key.archive_id)
                     })
                 });
                 free.min().map(|(_, _, mover)| mover)
@@ -259,18 +262,21 @@ impl Dispatch {
         let classes = entry.classes.clone();
         // Oversized requests are in no class's queue, so no class wakes the mover for them.
         if !entry.run_queue.oversized[Kind::Archive.at()].by_cost.is_empty() {
-            self.fresh_movers.insert(mover);
+            self.changed_movers.insert(mover);
         }
         self.update_waiting(cx, tag);
         self.arm_slot(cx, mover, slot);
         self.refresh_mover(cx, mover);
-        self.fresh_classes.extend(classes);
+        self.changed_classes.extend(classes);
         let label =
             String::from_utf8_lossy(&cx.table.data.at(self.tags.at(tag).key.label).bytes).into_owned();
-        tracing::info!(mover = %self.movers.at(mover).id, slot, tag = %label, "new batch");
+        tracing::info!(
+            mover = %self.movers.at(mover).id, slot, tag = %label,
+            "assigned a batch slot to a tag"
+        );
     }
 
-    /// Takes a slot from its tag, if it has one.
+    /// Frees a slot if a tag holds it.
     fn take_slot(&mut self, cx: &mut Context, mover: MoverId, slot: usize) {
         let tag = self.capacities.at(mover).slots[slot].tag;
         if tag.is_none() {
@@ -287,19 +293,19 @@ impl Dispatch {
         self.refresh_mover(cx, mover);
     }
 
-    /// The next tag that waits for a slot on this mover.
+    /// Returns the tag that has waited longest for a slot and can use this mover.
     fn tag_for_mover(&self, mover: MoverId) -> Option<TagId> {
-        let mut without = self.movers.kept_from(mover);
-        without.retain(|&archive_id| self.movers.leaves_batches(mover, archive_id));
-        let run_queues = self.run_queues_but(mover, &without);
+        let mut without = self.movers.paused_archives_for(mover);
+        without.retain(|&archive_id| self.movers.should_yield_batches(mover, archive_id));
+        let run_queues = self.run_queues_except(mover, &without);
         let first = |run_queue: &RunQueue| {
-            let tags = run_queue.tags.iter().take(PASSED_OVER);
+            let tags = run_queue.tags.iter().take(MAX_SEARCH_CANDIDATES);
             tags.copied().find(|&(_, tag)| !self.tags.at(tag).slots.contains_key(&mover))
         };
         run_queues.into_iter().filter_map(first).min().map(|(_, tag)| tag)
     }
 
-    /// Gives the free slots of a mover to tags that wait.
+    /// Assigns the free slots of a mover to waiting tags.
     pub(super) fn fill_slots(&mut self, cx: &mut Context, mover: MoverId) {
         while self.has_free_slot(mover) {
             let Some(tag) = self.tag_for_mover(mover) else {
@@ -309,7 +315,7 @@ impl Dispatch {
         }
     }
 
-    /// Looks at a slot after its time has come or its tag's work has changed.
+    /// Re-evaluates a slot after its timer has expired or its tag's requests have changed.
     pub(super) fn slot_expired(&mut self, cx: &mut Context, mover: MoverId, slot: usize) {
         let now = cx.now.mono;
         let Some(&entry) = self.capacities.at(mover).slots.get(slot) else {
@@ -329,7 +335,7 @@ impl Dispatch {
         if entry.max_at.is_some_and(|max| max <= now) {
             let connected = self.movers.at(mover).is_connected();
             if connected && let Some(rival) = self.tag_for_mover(mover) {
-                // The tag waits again, behind those that wait already.
+                // The evicted tag goes to the end of the waiting list.
                 self.take_slot(cx, mover, slot);
                 self.give_slot(cx, mover, rival);
                 self.place_tag_if_used(cx, entry.tag);
@@ -347,7 +353,7 @@ impl Dispatch {
         }
     }
 
-    /// The tag lost work: its slot may be free for others.
+    /// Re-evaluates the slots of a tag that has fewer requests now, because they may have become idle.
     pub(super) fn review_tag(&mut self, cx: &mut Context, tag: TagId) {
         for (mover, slot) in self.tags.at(tag).first_slots() {
             let entry = self.capacities.at(mover).slots[slot];
@@ -357,19 +363,19 @@ impl Dispatch {
         }
     }
 
-    /// How many archives of one tag this mover may run at a time.
+    /// Returns how many archive requests of one tag this mover may run concurrently.
     pub fn slot_limit(&self, mover: MoverId) -> u32 {
         let entry = self.movers.at(mover);
         let slots = self.capacities.at(mover).slots.len().max(1) as u32;
         entry.recv.and_then(|recv| recv.max_archive).map_or(u32::MAX, |max| max.div_ceil(slots))
     }
 
-    /// Takes the slots of a mover away from tags that it cannot serve, all of them when it is gone for good; those tied to
-    /// its host stay if `keep_own`.
+    /// Frees the slots of tags that the mover cannot serve. A disconnected mover loses all its slots, except
+    /// that with `keep_own` it keeps those of tags that are mapped to its host.
     pub(super) fn give_up_slots(&mut self, cx: &mut Context, mover: MoverId, keep_own: bool) {
         let host = self.movers.at(mover).host;
         let connected = self.movers.at(mover).is_connected();
-        let mut homeless = Vec::new();
+        let mut evicted = Vec::new();
         for slot in 0..self.capacities.at(mover).slots.len() {
             let tag = self.capacities.at(mover).slots[slot].tag;
             if tag.is_none() {
@@ -378,21 +384,21 @@ impl Dispatch {
             let key = self.tags.at(tag).key;
             let own = host.is_some() && key.place == Place::Host(host);
             let keep = match connected {
-                true if self.movers.is_barred(mover) => own,
+                true if self.movers.is_drained_or_quarantined(mover) => own,
                 true => self.batches_for(mover, key.archive_id),
                 false => keep_own && own,
             };
             if !keep {
                 self.take_slot(cx, mover, slot);
-                homeless.push(tag);
+                evicted.push(tag);
             }
         }
-        for tag in homeless {
+        for tag in evicted {
             self.place_tag_if_used(cx, tag);
         }
     }
 
-    /// After a change of the rules: nobody has a slot, every tag with work wants one.
+    /// Frees and reassigns all slots after the batching configuration has changed.
     pub(super) fn reset_slots(&mut self, cx: &mut Context) {
         for mover in self.movers.everyone() {
             for slot in 0..self.capacities.at(mover).slots.len() {

@@ -1,4 +1,5 @@
-//! Movers as dispatch sees them: the batch slots and tapes of each, and who is available for what.
+//! The scheduler's view of movers: their batch slots and tapes, and indexes of the movers that are available
+//! for work.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,12 +12,12 @@ use super::movers::Mover;
 use crate::context::Context;
 use crate::ids::{HostId, Id, MoverId, TagId, TapeId};
 
-/// What a mover has of batches and tapes.
+/// The batch slots and tapes of a mover.
 #[derive(Debug, Default)]
 pub struct Capacity {
     pub slots: Vec<Slot>,
     pub(super) tapes: Vec<TapeId>,
-    /// What it runs of each tag.
+    /// The number of requests that the mover is running for each tag.
     pub(super) tag_running: BTreeMap<TagId, u32>,
     listed: Availability,
 }
@@ -31,7 +32,8 @@ impl Capacity {
     }
 }
 
-/// Where a mover stands among the available ones; what was put there must be found again.
+/// The keys under which a mover is currently indexed in [`AvailableMovers`]. They are needed to remove it
+/// again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct Availability {
     connected: bool,
@@ -39,14 +41,14 @@ struct Availability {
     free: Option<(u64, u64)>,
 }
 
-/// Movers by what they can do now. Keys are (load, since when or in which order, mover).
+/// Indexes of movers by their current availability. Each entry is (load, tie-breaker, mover).
 #[derive(Debug, Default)]
 pub struct MoverSet {
-    /// How many are connected.
+    /// The number of connected movers.
     pub connected: u32,
-    /// Waiting for work, with room for that kind.
+    /// For each kind of request, the movers that are waiting in `recv` and have capacity for it.
     pub waiting: [BTreeSet<(u64, u64, MoverId)>; 3],
-    /// With a free batch slot, by the number of those taken.
+    /// The movers with a free batch slot, ordered by the number of slots in use.
     pub free: BTreeSet<(u64, u64, MoverId)>,
 }
 
@@ -56,20 +58,20 @@ impl MoverSet {
     }
 }
 
-/// All movers that are connected.
+/// The connected movers, indexed by the archives that they serve.
 #[derive(Debug, Default)]
 pub struct AvailableMovers {
     /// Every mover.
     pub everyone: MoverSet,
-    /// Those that serve all archives.
+    /// Movers that serve all archives.
     pub all: MoverSet,
-    /// Those that serve some, by archive id.
+    /// Movers that serve specific archives, by archive id.
     pub by_id: BTreeMap<u32, MoverSet>,
 }
 
 impl AvailableMovers {
-    /// How many connected movers serve this archive. Archive 0 is served by movers of all archives, and by everyone when
-    /// there is none: then the MDT knew only that we take any.
+    /// Returns how many connected movers serve this archive. Archive id 0 means that the MDT did not specify
+    /// one. It is served by the movers that serve all archives, or by every mover if there are none of those.
     pub(super) fn serving(&self, archive_id: u32) -> u32 {
         if archive_id == 0 && self.all.connected == 0 {
             return self.everyone.connected;
@@ -77,12 +79,13 @@ impl AvailableMovers {
         self.all.connected + self.by_id.get(&archive_id).map_or(0, |set| set.connected)
     }
 
-    /// Whether `mover` serves this archive. Every mover serves archive 0 while no connected mover serves all archives.
+    /// Returns whether `mover` serves this archive. Every mover serves archive 0 while no connected mover
+    /// serves all archives.
     pub(super) fn is_served_by(&self, mover: &Mover, archive_id: u32) -> bool {
         mover.serves(archive_id) || (archive_id == 0 && self.all.connected == 0)
     }
 
-    /// The sets whose members serve this archive.
+    /// Returns the sets whose members serve this archive.
     pub(super) fn for_archive(&self, archive_id: u32) -> [Option<&MoverSet>; 2] {
         if archive_id == 0 && self.all.connected == 0 {
             return [Some(&self.everyone), None];
@@ -92,23 +95,23 @@ impl AvailableMovers {
 }
 
 impl Dispatch {
-    /// Whether a mover serves an archive now. See [`AvailableMovers::is_served_by`].
+    /// Returns whether a mover currently serves an archive. See [`AvailableMovers::is_served_by`].
     pub fn serves_archive(&self, mover: MoverId, archive_id: u32) -> bool {
         self.available.is_served_by(self.movers.at(mover), archive_id)
     }
 
-    /// There is a new peer.
+    /// Initializes the capacity of a new peer.
     pub(super) fn mover_added(&mut self, cx: &Context, mover: MoverId) {
         *self.capacities.at_mut(mover) = Capacity { slots: self.new_slots(cx), ..Capacity::default() };
     }
 
-    /// The mover of this name. An unknown one is added as disconnected, with its full grace period.
+    /// Returns the mover with this name. An unknown mover is added as disconnected, with a full grace period.
     pub fn await_named(&mut self, cx: &mut Context, name: &str) -> MoverId {
         let host = self.movers.intern_host(name);
         self.await_mover(cx, host)
     }
 
-    /// The mover of a host that has work; it is waited for if it is not known.
+    /// Returns the mover of a host that has requests. An unknown mover is added as disconnected.
     pub(super) fn await_mover(&mut self, cx: &mut Context, host: HostId) -> MoverId {
         if self.movers.host(host).mover.is_none() {
             let mover = self.movers.add_absent(cx, host);
@@ -117,7 +120,7 @@ impl Dispatch {
         self.movers.host(host).mover
     }
 
-    /// Puts a mover where it belongs by what it serves and may be given.
+    /// Updates a mover's allowance, availability and batch slots from its archive ids and its policy.
     pub fn place_mover(&mut self, cx: &mut Context, mover: MoverId) {
         self.review_allowance(cx, mover);
         if self.movers.at(mover).is_present() {
@@ -126,7 +129,7 @@ impl Dispatch {
         }
     }
 
-    /// The same after a change, and lets each have what it may.
+    /// Calls [`Self::place_mover`] for each changed mover, reviews its tapes and schedules it to be served.
     pub fn capacities_changed(&mut self, cx: &mut Context, changed: impl IntoIterator<Item = MoverId>) {
         for mover in changed {
             self.place_mover(cx, mover);
@@ -149,22 +152,22 @@ impl Dispatch {
         self.refresh_mover(cx, mover);
     }
 
-    /// A mover that may be given nothing does not keep tapes from others.
+    /// Reviews the tapes of a mover whose allowance is zero, so that it does not keep them from other movers.
     pub(super) fn review_if_exhausted(&mut self, mover: MoverId) {
         if self.movers.at(mover).allowance == Some(0) {
             self.review_tapes_of(mover);
         }
     }
 
-    /// It has been away for too long, and runs nothing. Returns whether requests still wait for it; else nothing refers to it
-    /// any more.
+    /// Handles a mover whose grace period has expired and that runs no requests. Returns `true` if requests
+    /// are still queued for it. Otherwise, all scheduling references to it have been removed.
     pub fn mover_expired(&mut self, cx: &mut Context, mover: MoverId) -> bool {
         let host = self.movers.at(mover).host;
         let stays = self.shows_requests(host);
         self.give_up_slots(cx, mover, stays);
         if stays {
             if cx.config.locating.is_some() {
-                // Where its requests lie is asked again: others may be able to have them now.
+                // Locate its requests again, because other movers may be able to run them now.
                 self.reclassify_all(cx);
             }
             return true;
@@ -173,8 +176,8 @@ impl Dispatch {
             self.timers.clear(&DispatchTimer::Slot(mover, slot as u32));
         }
         self.drop_tapes(cx, mover);
-        self.fresh_movers.remove(&mover);
-        self.later_movers.remove(&mover);
+        self.changed_movers.remove(&mover);
+        self.deferred_movers.remove(&mover);
         *self.capacities.at_mut(mover) = Capacity::default();
         for &set in &self.hosts.at(host).sets {
             let set = &mut self.sets[set.index()];
@@ -185,13 +188,13 @@ impl Dispatch {
         false
     }
 
-    /// Its rank among movers with a free slot.
+    /// Returns the mover's sort key among the movers with a free slot.
     pub(super) fn free_key(&self, mover: MoverId) -> (u64, u64) {
         let used = self.capacities.at(mover).slots.iter().filter(|slot| !slot.is_free()).count();
         (used as u64, u64::MAX - self.movers.at(mover).order)
     }
 
-    /// Puts a mover where its state belongs among the available ones.
+    /// Updates the mover's entries in the availability indexes.
     pub fn refresh_mover(&mut self, cx: &mut Context, mover: MoverId) {
         let entry = self.movers.at(mover);
         let active = entry.is_present();
@@ -235,7 +238,8 @@ impl Dispatch {
         }
         self.capacities.at_mut(mover).listed = new;
         if served_all && self.available.all.connected == 0 && self.global.by_id.contains_key(&0) {
-            // Requests without an archive id are everybody's now.
+            // The last mover for all archives is gone, so every mover may now take requests with archive id
+            // 0.
             self.wake_everyone();
         }
         if old.connected != new.connected {
@@ -266,7 +270,7 @@ impl Dispatch {
     }
 }
 
-/// Moves a mover from one rank to another; with `None` it is not in the set.
+/// Moves a mover from the sort key `old` to `new`. `None` means that it is not in the set.
 fn move_mover(
     set: &mut BTreeSet<(u64, u64, MoverId)>,
     mover: MoverId,

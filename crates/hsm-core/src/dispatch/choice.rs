@@ -1,4 +1,4 @@
-//! What goes next of all that a mover may take.
+//! Chooses the next request among all that a mover may take.
 
 use coordinatool_hsm_protocol::action::{KINDS, Kind};
 
@@ -11,68 +11,69 @@ use crate::context::Context;
 use crate::ids::{ClassId, Handle, Id, MoverId, TagId, TapeId};
 use crate::table::Place;
 
-/// How many classes are passed over in one search.
-const MOST_PASSED: usize = 64;
+/// The maximum number of classes that one search examines.
+const MAX_SEARCH_CLASSES: usize = 64;
 
-/// Whether a request must stay where it is for now, for a reason that is not known here.
+/// A predicate that reports whether a request must stay queued for a reason outside the scheduler.
 pub trait Blocked: Fn(&Context, Handle) -> bool {}
 
 impl<F: Fn(&Context, Handle) -> bool> Blocked for F {}
 
-/// What a mover is to begin with.
+/// The work with which a mover's next list starts.
 #[derive(Debug, Clone, Copy)]
 pub enum Pick {
     Class(ClassId),
     Oversized(Handle),
 }
 
-/// What there is at one place.
+/// The type of a [`Source`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SourceKind {
-    /// The plain class.
+    /// A plain class, which has the default priority and no share or tape.
     Plain(ClassId),
     /// The group of classes with priorities and shares.
     Group,
     /// Tapes that are ready to be mounted.
     Ready,
-    /// A tape that the mover has.
+    /// A tape that the mover holds.
     Tape(TapeId),
 }
 
-/// Where a mover may take requests of one kind, archive id and flags.
+/// A source from which a mover may take requests with one kind, archive id and set of flags.
 pub struct Source {
-    /// Of the plain class.
+    /// The key of the plain class.
     pub key: ClassKey,
     pub what: SourceKind,
-    /// What the mover may still have of it.
+    /// How many more requests the mover may take from this source.
     pub left: u32,
 }
 
 impl Dispatch {
-    /// The run queues from which a mover may take requests that need no slot, without those of some archives.
-    pub(super) fn run_queues_but(&self, mover: MoverId, without: &[u32]) -> Vec<&RunQueue> {
+    /// Returns the run queues from which a mover may take unbatched requests, excluding the archive ids in
+    /// `without`.
+    pub(super) fn run_queues_except(&self, mover: MoverId, without: &[u32]) -> Vec<&RunQueue> {
         let entry = self.movers.at(mover);
-        let served = |queues, ids, unknown| served(queues, ids, unknown, without);
+        let served = |queues, ids, include_zero| served(queues, ids, include_zero, without);
         let connected = entry.is_connected();
         let mut run_queues = Vec::with_capacity(4);
-        let unknown = self.available.all.connected == 0;
+        let include_zero = self.available.all.connected == 0;
         if connected {
-            run_queues.extend(served(&self.global, &entry.archive_ids, unknown));
+            run_queues.extend(served(&self.global, &entry.archive_ids, include_zero));
         }
         if entry.host.is_some() {
             let host = self.hosts.at(entry.host);
-            run_queues.extend(served(&host.queues, &entry.archive_ids, unknown));
+            run_queues.extend(served(&host.queues, &entry.archive_ids, include_zero));
             if connected {
                 for &set in &host.sets {
                     let queues = &self.sets[set.index()].queues;
-                    run_queues.extend(served(queues, &entry.archive_ids, unknown));
+                    run_queues.extend(served(queues, &entry.archive_ids, include_zero));
                 }
             }
         }
         run_queues
     }
 
-    /// The tags with a slot on this mover that may run more there.
+    /// Returns the tags that hold a slot on this mover and are below their concurrency limit there.
     fn open_tags(&self, mover: MoverId) -> Vec<TagId> {
         let entry = self.capacities.at(mover);
         let limit = self.slot_limit(mover);
@@ -80,7 +81,8 @@ impl Dispatch {
         entry.slots.iter().map(|slot| slot.tag).filter(open).collect()
     }
 
-    /// What goes first of all that the mover may take and has room for, and the priority classes it was chosen from.
+    /// Returns the most urgent work that the mover may take and has capacity for, and which priority classes
+    /// had candidates.
     pub(super) fn first_pick(
         &self,
         cx: &Context,
@@ -89,7 +91,7 @@ impl Dispatch {
     ) -> (Option<Pick>, [bool; PRIORITIES]) {
         let entry = self.movers.at(mover);
         let max_bytes = entry.recv.map_or(0, |recv| recv.max_bytes);
-        let mut run_queues = self.run_queues_but(mover, &[]);
+        let mut run_queues = self.run_queues_except(mover, &[]);
         let tags = self.open_tags(mover);
         run_queues.extend(tags.iter().map(|&tag| &self.tags.at(tag).run_queue));
         let held = self.capacities.at(mover).tapes.iter().map(|&tape| self.tapes.at(tape));
@@ -99,13 +101,13 @@ impl Dispatch {
             tapes.extend(run_queues.iter().map(|run_queue| &run_queue.tapes));
         }
         let mut candidates = Candidates::new();
-        let kept = self.movers.kept_from(mover);
+        let kept = self.movers.paused_archives_for(mover);
         for kind in KINDS {
             if entry.room(kind.at()) == 0 {
                 continue;
             }
             if kind == Kind::Archive && !kept.is_empty() {
-                run_queues = self.run_queues_but(mover, &kept);
+                run_queues = self.run_queues_except(mover, &kept);
                 let tags = tags.iter().map(|&tag| self.tags.at(tag));
                 run_queues
                     .extend(tags.filter(|tag| !kept.contains(&tag.key.archive_id)).map(|tag| &tag.run_queue));
@@ -134,7 +136,7 @@ impl Dispatch {
                 if let Some(handle) = oversized.filter(|&handle| !blocked(cx, handle)) {
                     let priority = self.key_of(cx, handle).priority;
                     let due = cx.table.due(handle);
-                    // It was first once already.
+                    // Use turn 0: an oversized request has already reached the head of its queue once.
                     candidates.add(priority, due, (0, due, 0), Pick::Oversized(handle));
                 }
             }
@@ -143,7 +145,7 @@ impl Dispatch {
         (candidates.best(cx, self), waiting)
     }
 
-    /// The first class of a priority class whose next request may be sent, or asked about.
+    /// Returns the first class in `queue` whose next request is not blocked.
     fn first_open(
         &self,
         cx: &Context,
@@ -158,10 +160,10 @@ impl Dispatch {
             };
             !blocked(cx, next.unwrap_or(entry.list.head))
         };
-        queue.by_turn.iter().take(MOST_PASSED).find(open).copied()
+        queue.by_turn.iter().take(MAX_SEARCH_CLASSES).find(open).copied()
     }
 
-    /// How many movers could take the requests of this class.
+    /// Returns how many movers could take the requests of this class; at least 1.
     fn takers(&self, key: &ClassKey) -> u32 {
         let takers = match key.place {
             _ if key.tag.is_some() => self.tags.at(key.tag).slots.len() as u32,
@@ -172,7 +174,7 @@ impl Dispatch {
         takers.max(1)
     }
 
-    /// Where the mover may take requests of one kind, archive id and flags: queues of plain classes, and groups of others.
+    /// Returns the sources from which the mover may take requests with this kind, archive id and flags.
     pub(super) fn sources(
         &self,
         cx: &Context,
@@ -221,7 +223,7 @@ impl Dispatch {
         sources
     }
 
-    /// Which class goes next: the source it is in, and the class.
+    /// Returns the class that goes next, and the index of its source in `sources`.
     pub(super) fn next_of(
         &self,
         cx: &Context,
@@ -290,14 +292,15 @@ impl Dispatch {
     }
 }
 
-/// What a mover may take of a tape that it has.
+/// Returns the source for a tape that a mover holds.
 pub(super) fn tape_source(tape: TapeId, kind: Kind, archive_id: u32, flags: u64) -> Source {
     let key = ClassKey { tape, ..ClassKey::new((kind, archive_id, flags), Place::Any, TagId::NONE) };
     Source { key, what: SourceKind::Tape(tape), left: u32::MAX }
 }
 
-/// The run queues of a place for a mover of these archive ids.
-fn served<'a>(queues: &'a RunQueues, ids: &[u32], unknown: bool, without: &[u32]) -> Vec<&'a RunQueue> {
+/// Returns the run queues for a mover that serves the archive `ids` (all if empty), excluding those in
+/// `without`. With `include_zero`, the queue for archive id 0 is included.
+fn served<'a>(queues: &'a RunQueues, ids: &[u32], include_zero: bool, without: &[u32]) -> Vec<&'a RunQueue> {
     let open = |id: &&u32| !without.contains(id);
     if ids.is_empty() && without.is_empty() {
         return vec![&queues.all];
@@ -307,7 +310,7 @@ fn served<'a>(queues: &'a RunQueues, ids: &[u32], unknown: bool, without: &[u32]
     }
     let mut run_queues: Vec<&RunQueue> =
         ids.iter().filter(open).filter_map(|id| queues.by_id.get(id)).collect();
-    if unknown && !ids.contains(&0) {
+    if include_zero && !ids.contains(&0) {
         run_queues.extend(queues.by_id.get(&0));
     }
     run_queues

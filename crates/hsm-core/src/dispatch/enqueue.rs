@@ -1,4 +1,4 @@
-//! Requests that enter and leave their queues.
+//! Adds requests to their queues and removes them.
 
 use lustreapi_sys::Fid;
 
@@ -8,30 +8,30 @@ use crate::context::Context;
 use crate::ids::{ClassId, Handle, Id};
 use crate::table::{Request, State};
 
-/// Where a request enters its queue.
+/// The position at which a request enters its queue.
 #[derive(Debug, Clone, Copy)]
 pub enum At {
     Back,
     Front,
-    /// At the front if it is older than the first, else at the back.
+    /// At the front if the request is older than the current head, otherwise at the back.
     ByAge,
-    /// Near the front, behind at most so many that came before it.
+    /// Near the front, in timestamp order, but behind at most this many requests.
     InOrder(u32),
 }
 
 impl Dispatch {
-    /// Puts a loose request into its queue.
+    /// Puts a detached request into its queue.
     pub fn enqueue(&mut self, cx: &mut Context, handle: Handle, at: At) {
         let Request { state, class, timestamp, .. } = *cx.table.at(handle);
-        assert_eq!(state, State::Loose, "only a loose request can be queued");
+        assert_eq!(state, State::Detached, "only a detached request can be queued");
         let head = self.classes.at(class).list.head;
         let before = match at {
             At::Front => head,
             At::ByAge if head.is_some() && cx.table.due(handle) < cx.table.due(head) => head,
             At::Back | At::ByAge => Handle::NONE,
-            At::InOrder(most) => {
+            At::InOrder(max_ahead) => {
                 let stops = |&(other, steps): &(Handle, u32)| {
-                    steps == most || cx.table.at(other).timestamp > timestamp
+                    steps == max_ahead || cx.table.at(other).timestamp > timestamp
                 };
                 cx.table.list_from(head).zip(0..).find(stops).map_or(Handle::NONE, |(other, _)| other)
             }
@@ -43,7 +43,7 @@ impl Dispatch {
         self.count_queued(cx, class, 1);
         let key = self.classes.at(class).key;
         self.tape_queued(cx, &key, handle);
-        self.fresh_classes.insert(class);
+        self.changed_classes.insert(class);
     }
 
     fn count_queued(&mut self, cx: &mut Context, class: ClassId, change: i64) {
@@ -54,8 +54,8 @@ impl Dispatch {
         }
     }
 
-    /// Takes a request out of where it waits here. It is loose then. Its class may be in its run queues under a time that has
-    /// passed: [`Self::refresh_class`] follows.
+    /// Detaches a queued, oversized or limited request. Its class may keep an outdated sort key, so the
+    /// caller must call [`Self::refresh_class`] afterwards.
     pub fn take_out(&mut self, cx: &mut Context, handle: Handle) {
         let Request { state, class, .. } = *cx.table.at(handle);
         match state {
@@ -72,7 +72,7 @@ impl Dispatch {
         cx.table.leave(handle);
     }
 
-    /// Lets go what waits for a file, one request of each class.
+    /// Requeues the requests that were waiting for a file, one per class.
     pub fn release_file(&mut self, cx: &mut Context, fid: Fid) {
         let mut class = ClassId::FIRST;
         while let Some(handle) = cx.table.release_next(fid, class) {
@@ -81,7 +81,7 @@ impl Dispatch {
         }
     }
 
-    /// Puts an oversized request where movers find it, or takes it from there.
+    /// Adds an oversized request to the run queues, or removes it.
     fn list_oversized(&mut self, cx: &mut Context, handle: Handle, listed: bool) {
         let due = cx.table.due(handle);
         let cost = cx.table.cost(handle);
@@ -97,7 +97,8 @@ impl Dispatch {
         self.count_queued(cx, class, change);
     }
 
-    /// A loose request is too large for the buffer of a mover that met it: it waits for another.
+    /// Sets aside a detached request that does not fit into a mover's buffer, to wait for a mover with a
+    /// larger one.
     pub(super) fn set_oversized(&mut self, cx: &mut Context, handle: Handle) {
         cx.table.enter(handle, State::Oversized);
         self.list_oversized(cx, handle, true);
@@ -106,6 +107,10 @@ impl Dispatch {
         cx.counts.oversized += 1;
         self.wake_for_oversized(cx, &key, cost);
         let key = cx.table.at(handle).key();
-        tracing::warn!(%key, bytes = cost, "request is larger than a mover's buffer and waits for another mover");
+        tracing::warn!(
+            %key, bytes = cost,
+            "request does not fit into the mover's receive buffer (hal_size); waiting for a mover with a \
+             larger buffer"
+        );
     }
 }

@@ -1,9 +1,10 @@
-//! Fair share: within a priority class, users (or groups, projects, jobs, hints) take turns.
+//! Fair share: within a priority class, users (or groups, projects, jobs or hint values) take turns.
 //!
-//! Each share has a virtual time for each priority class, the time of its next turn; whoever has the lowest goes first, and a
-//! request moves its share on by one turn divided by its weight (weighted fair queueing). The clock of a priority class moves
-//! on by one turn divided by the weights of all who wait: who comes back after a pause begins there, so that pausing saves
-//! nothing up, and somebody always new cannot keep the others away.
+//! This is weighted fair queueing. For each priority class, a share has the virtual time of its next turn,
+//! and the share with the lowest time goes first. Each dispatched request advances its share by one turn
+//! divided by the share's weight. It also advances the clock of the priority class by one turn divided by the
+//! total weight of all waiting shares. A share that was idle restarts at this clock, so it cannot save up
+//! turns, and a stream of new shares cannot starve existing ones.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,10 +19,10 @@ use crate::ids::{ClassId, DataId, Handle, ShareId};
 use crate::lookup::Attributes;
 use crate::table::{hint_value, without_nuls};
 
-/// Who a share belongs to.
+/// The owner of a share.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum Owner {
-    /// Not known, or not known yet.
+    /// The owner is unknown or has not been looked up yet.
     #[default]
     Unknown,
     User(u32),
@@ -32,7 +33,7 @@ pub enum Owner {
 }
 
 impl Owner {
-    /// What it is: as `fair_share` names it.
+    /// Returns the type of the owner as the API shows it.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Unknown => "unknown",
@@ -44,7 +45,7 @@ impl Owner {
         }
     }
 
-    /// As `share_weight` names it.
+    /// Returns the name by which `share_weight` refers to the owner.
     pub fn name(&self) -> String {
         match self {
             Self::Unknown => "unknown".to_owned(),
@@ -66,36 +67,36 @@ impl Owner {
     }
 }
 
-/// One turn of a share with weight 1.
+/// The virtual time of one turn for a share with weight 1.
 const TURN: u64 = 1 << 20;
-/// What nobody could serve for a while does not go before everything else for more than this.
-const MOST_BEHIND: u64 = 4 * TURN;
-/// Shares without requests that are remembered because they had more than their turn.
-const MOST_IDLE: usize = 65_536;
+/// The maximum credit that a share can accumulate while no mover can serve it.
+const MAX_CREDIT: u64 = 4 * TURN;
+/// The maximum number of idle shares that are kept because they are still ahead of the clock.
+const MAX_IDLE_SHARES: usize = 65_536;
 
 #[derive(Debug, Default)]
 pub struct Share {
     pub owner: Owner,
     weight: u64,
-    /// The configuration that the weight is from.
+    /// The configuration version from which `weight` was read.
     version: u32,
-    /// Classes that refer to it.
+    /// The number of classes that refer to this share.
     refs: u32,
-    /// Its restores that wait or run.
+    /// The number of the share's restores that are waiting or running.
     pub restores: u32,
     turns: [u64; PRIORITIES],
     queued: [u32; PRIORITIES],
-    /// In the list of idle shares.
+    /// Whether the share is in the list of idle shares.
     idle: bool,
 }
 
-/// All shares.
+/// All shares, and the virtual clock of each priority class.
 #[derive(Debug)]
 pub struct Shares {
     entries: Interned<ShareId, Owner, Share>,
     idle: VecDeque<ShareId>,
     clock: [u64; PRIORITIES],
-    /// Weights of all that wait.
+    /// For each priority class, the total weight of the shares with queued requests.
     active: [u64; PRIORITIES],
 }
 
@@ -119,12 +120,12 @@ impl Shares {
         self.entries.at_mut(share)
     }
 
-    /// How many are remembered.
+    /// Returns the number of tracked shares.
     pub(super) fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// When the share's next turn in this priority class is.
+    /// Returns the virtual time of the share's next turn in this priority class.
     pub(super) fn turn(&self, share: ShareId, priority: Priority) -> u64 {
         if share.is_none() { 0 } else { self.at(share).turns[priority.at()] }
     }
@@ -137,8 +138,8 @@ impl Shares {
         self.entries.insert(owner, share)
     }
 
-    /// Takes up a weight from another configuration.
-    fn weigh(&mut self, share: ShareId, version: u32, weights: &BTreeMap<String, u32>) {
+    /// Updates the share's weight if the configuration has changed.
+    fn update_weight(&mut self, share: ShareId, version: u32, weights: &BTreeMap<String, u32>) {
         if self.at(share).version == version {
             return;
         }
@@ -165,11 +166,11 @@ impl Shares {
         }
     }
 
-    /// One of its requests is given to a mover.
+    /// Charges the share for one dispatched request.
     fn charge(&mut self, share: ShareId, priority: usize) {
         let entry = self.entries.at_mut(share);
         let others = if entry.queued[priority] > 0 { 0 } else { entry.weight };
-        let floor = self.clock[priority].saturating_sub(MOST_BEHIND);
+        let floor = self.clock[priority].saturating_sub(MAX_CREDIT);
         entry.turns[priority] = entry.turns[priority].max(floor) + TURN / entry.weight;
         self.clock[priority] += TURN / (self.active[priority] + others).max(1);
     }
@@ -183,7 +184,7 @@ impl Shares {
         self.rest(share);
     }
 
-    /// Begins to forget a share that nothing refers to.
+    /// Marks the share as idle if no class refers to it, and cleans up some idle shares.
     pub(super) fn rest(&mut self, share: ShareId) {
         let entry = self.at_mut(share);
         if entry.refs == 0 && !entry.idle {
@@ -191,41 +192,42 @@ impl Shares {
             self.idle.push_back(share);
         }
         for _ in 0..2 {
-            self.tidy();
+            self.clean_up_idle_share();
         }
     }
 
-    /// Compares the counts with what was counted otherwise: by share and priority class, and by share.
+    /// Compares the shares' counters with counts that the caller computed independently.
     ///
     /// # Panics
-    /// When they differ.
+    /// If they differ.
     pub(super) fn check(&self, queued: &BTreeMap<(ShareId, usize), u32>, restores: &BTreeMap<ShareId, u32>) {
         let mut active = [0; PRIORITIES];
         for id in self.entries.ids() {
             let share = self.at(id);
-            assert_eq!(self.entries.find(&share.owner), Some(id), "every share is found");
+            assert_eq!(self.entries.find(&share.owner), Some(id), "every share must be indexed by its owner");
             assert_eq!(
                 restores.get(&id).copied().unwrap_or(0),
                 share.restores,
-                "restores of {:?}",
+                "restore count of {:?}",
                 share.owner
             );
             for (priority, active) in active.iter_mut().enumerate() {
                 let known = queued.get(&(id, priority)).copied().unwrap_or(0);
                 assert_eq!(
                     known, share.queued[priority],
-                    "what waits of {:?} in priority class {priority}",
+                    "queued count of {:?} in priority class {priority}",
                     share.owner
                 );
                 *active += if known > 0 { share.weight } else { 0 };
             }
-            assert!(share.refs > 0 || share.idle, "{:?} is referred to or idle", share.owner);
+            assert!(share.refs > 0 || share.idle, "share {:?} must be referenced or idle", share.owner);
         }
-        assert_eq!(active, self.active, "weights of those who wait");
+        assert_eq!(active, self.active, "total weight of the shares with queued requests");
     }
 
-    /// Looks at one idle share: it is forgotten once the others have caught up with it.
-    fn tidy(&mut self) {
+    /// Examines one idle share, and removes it if the clock has caught up with it or too many shares are
+    /// idle.
+    fn clean_up_idle_share(&mut self) {
         let Some(share) = self.idle.pop_front() else {
             return;
         };
@@ -235,7 +237,7 @@ impl Shares {
             return;
         }
         let caught_up = entry.turns.iter().zip(&self.clock).all(|(turn, clock)| turn <= clock);
-        if caught_up || self.idle.len() >= MOST_IDLE {
+        if caught_up || self.idle.len() >= MAX_IDLE_SHARES {
             let owner = std::mem::take(&mut self.at_mut(share).owner);
             self.entries.remove(&owner);
         } else {
@@ -245,7 +247,7 @@ impl Shares {
 }
 
 impl Dispatch {
-    /// The share of a request that comes in.
+    /// Returns the share of a newly admitted request.
     pub(super) fn share_of_new(&mut self, cx: &Context, data: DataId) -> ShareId {
         let owner = match &cx.config.fair_share {
             None => return ShareId::NONE,
@@ -259,8 +261,8 @@ impl Dispatch {
         self.share_for(cx, owner)
     }
 
-    /// The share of a request whose class is worked out again.
-    pub(super) fn share_again(
+    /// Returns the share of a request that is being reclassified.
+    pub(super) fn recompute_share(
         &mut self,
         cx: &Context,
         key: &ClassKey,
@@ -278,7 +280,7 @@ impl Dispatch {
         }
     }
 
-    /// The share of a file with these attributes.
+    /// Returns the share of a file with these attributes.
     pub(super) fn share_of_file(&mut self, cx: &Context, attributes: &Attributes) -> Option<ShareId> {
         let owner = match cx.config.fair_share.as_ref()? {
             ShareBy::User => Owner::User(attributes.uid),
@@ -292,17 +294,17 @@ impl Dispatch {
 
     fn share_for(&mut self, cx: &Context, owner: Owner) -> ShareId {
         let share = self.shares.intern(owner);
-        self.shares.weigh(share, cx.config_version, &cx.config.share_weights);
+        self.shares.update_weight(share, cx.config_version, &cx.config.share_weights);
         share
     }
 
-    /// Whether the request is in the share of the unknown for want of a look at its file.
+    /// Returns whether the request is in the share `unknown` because its file has not been looked up.
     pub(super) fn lacks_share(&self, cx: &Context, handle: Handle) -> bool {
         let share = self.key_of(cx, handle).share;
         cx.config.shares_by_file() && share.is_some() && self.shares.at(share).owner == Owner::Unknown
     }
 
-    /// A request enters a class, which is new if `new`.
+    /// Updates the share for a request that joins a class. `new` means that the class was just created.
     pub(super) fn join_share(&mut self, key: &ClassKey, new: bool) {
         if key.share.is_none() {
             return;
@@ -315,7 +317,7 @@ impl Dispatch {
         }
     }
 
-    /// A request leaves a class, which is gone if `last`.
+    /// Updates the share for a request that leaves a class. `last` means that the class is being removed.
     pub(super) fn leave_share(&mut self, key: &ClassKey, last: bool) {
         if key.share.is_none() {
             return;
@@ -328,14 +330,14 @@ impl Dispatch {
         }
     }
 
-    /// A request enters (`1`) or leaves (`-1`) the queue of a class.
+    /// Updates the share and the group after a request entered (`1`) or left (`-1`) the queue of a class.
     pub(super) fn count_in_share(&mut self, cx: &Context, class: ClassId, change: i64) {
         let key = self.classes.at(class).key;
         if key.is_plain() {
             return;
         }
         if key.share.is_some() {
-            self.shares.weigh(key.share, cx.config_version, &cx.config.share_weights);
+            self.shares.update_weight(key.share, cx.config_version, &cx.config.share_weights);
             self.shares.count(key.share, key.priority.at(), change);
         }
         if key.tape.is_none() {
@@ -343,7 +345,7 @@ impl Dispatch {
         }
     }
 
-    /// Does something to the group of a class that is not plain.
+    /// Applies `change` to the group of a class, unless the class is plain.
     pub(super) fn update_group(&mut self, key: &ClassKey, change: impl FnOnce(&mut Group)) {
         if key.is_plain() {
             return;
@@ -356,7 +358,8 @@ impl Dispatch {
         }
     }
 
-    /// How a class with this first request stands; `None` while nobody may have its tape.
+    /// Returns the sort key of a class whose first request is `head`, or `None` while its tape is not
+    /// available to any mover.
     pub(super) fn sort_key(&self, cx: &Context, key: &ClassKey, head: Handle) -> Option<SortKey> {
         let floor = if key.tape.is_none() { 0 } else { self.tapes.at(key.tape).floor };
         let sort_key =
@@ -364,14 +367,14 @@ impl Dispatch {
         self.tapes.is_offered(key.tape).then_some(sort_key)
     }
 
-    /// Whether the share of a class has had a turn since the class was put in its run queues.
+    /// Returns whether the sort key of a class is outdated because its share has had a turn since.
     pub(super) fn is_stale(&self, class: ClassId) -> bool {
         let entry = self.classes.at(class);
         let turn = self.shares.turn(entry.key.share, entry.key.priority);
         entry.sort_key.is_some_and(|sort_key| sort_key.turn != turn)
     }
 
-    /// A request of this class is given to a mover.
+    /// Charges the share of this class for one dispatched request.
     pub(super) fn charge_share(&mut self, key: &ClassKey) {
         if key.share.is_some() {
             self.shares.charge(key.share, key.priority.at());

@@ -1,4 +1,4 @@
-//! Queues of hosts and of the sets of them that host mappings name, and where the data of a request sends it.
+//! Host mapping: queues for single hosts and for sets of hosts, and the placement of a request by its data.
 
 use coordinatool_hsm_protocol::action::Kind;
 
@@ -8,14 +8,14 @@ use crate::context::Context;
 use crate::ids::{DataId, HostId, HostSetId, Id};
 use crate::table::{Mapped, Place, map_hosts};
 
-/// What waits for one host.
+/// The requests that wait for one host.
 #[derive(Debug, Default)]
 pub struct HostQueue {
-    /// Sets that it belongs to.
+    /// The host sets that contain this host.
     pub sets: Vec<HostSetId>,
-    /// What only this host may take.
+    /// The requests that only this host may take.
     pub(super) queues: RunQueues,
-    /// Requests queued for this host alone, tags included.
+    /// The number of requests queued for this host alone, including batched ones.
     pub queued: u64,
 }
 
@@ -29,20 +29,20 @@ impl HostQueue {
 #[derive(Debug, Default)]
 pub struct HostSet {
     pub hosts: Vec<HostId>,
-    /// What any of these hosts may take.
+    /// The requests that any of these hosts may take.
     pub queues: RunQueues,
-    /// Requests queued for this set, tags included.
+    /// The number of requests queued for this set, including batched ones.
     pub queued: u64,
-    /// How many of them are connected.
+    /// The number of these hosts that are connected.
     pub connected: u32,
-    /// The host under which status shows the requests while none is connected.
+    /// The host under which the status shows the requests while none of the hosts is connected.
     pub shown_at: HostId,
-    /// When that last changed (sequence number).
+    /// The sequence number at which `shown_at` last changed.
     pub moved: u64,
 }
 
 impl Dispatch {
-    /// Works out where archives with this data go and what movers see of it.
+    /// Applies the host mappings to `data`, and caches the resulting place and the data that movers receive.
     pub(super) fn plan(&mut self, cx: &mut Context, data: DataId) {
         if cx.table.data.at(data).planned == cx.config_version {
             return;
@@ -64,7 +64,7 @@ impl Dispatch {
         cx.table.plan(data, cx.config_version, place, sent);
     }
 
-    /// Where a request of this kind with this (planned) data goes.
+    /// Returns the place of a request. [`Self::plan`] must have been called for `data`.
     pub(super) fn place_of(&self, cx: &Context, kind: Kind, data: DataId) -> Place {
         if kind == Kind::Archive { cx.table.data.at(data).place } else { Place::Any }
     }
@@ -77,8 +77,8 @@ impl Dispatch {
         }
     }
 
-    /// Counts a request that enters (`1`) or leaves (`-1`) the queues of a place, and sees to it that a host that is not
-    /// there is shown.
+    /// Counts a request that enters (`1`) or leaves (`-1`) the queues of a place. If the hosts are not
+    /// connected, ensures that the status has a mover entry under which it can show the request.
     pub(super) fn count_at_place(&mut self, cx: &mut Context, place: Place, change: i64) {
         match place {
             Place::Any => {}
@@ -99,7 +99,8 @@ impl Dispatch {
         }
     }
 
-    /// Chooses under which absent host the requests of a set are shown: one that was there, else any.
+    /// Chooses the disconnected host under which the requests of a set are shown: a known mover if possible,
+    /// otherwise a random host.
     fn show_set(&mut self, cx: &mut Context, set: HostSetId) {
         let hosts = self.sets[set.index()].hosts.clone();
         let known = hosts.iter().copied().find(|&host| self.movers.host(host).mover.is_some());
@@ -117,7 +118,7 @@ impl Dispatch {
         entry.moved = moved;
     }
 
-    /// Whether requests are shown under this host.
+    /// Returns whether the status shows queued requests under this host.
     pub(super) fn shows_requests(&self, host: HostId) -> bool {
         let entry = self.hosts.at(host);
         entry.queued > 0
@@ -147,7 +148,7 @@ impl Dispatch {
         set
     }
 
-    /// The hosts that a place names: none for [`Place::Any`].
+    /// Returns the hosts of a place; empty for [`Place::Any`].
     pub fn hosts_at<'a>(&'a self, place: &'a Place) -> &'a [HostId] {
         match place {
             Place::Any => &[],

@@ -1,4 +1,4 @@
-//! What others may read of the queues.
+//! Read-only access to the scheduler's state for other parts.
 
 use std::collections::BTreeSet;
 
@@ -15,14 +15,14 @@ use crate::counters::Counters;
 use crate::ids::{ClassId, Handle, HostId, Id, MoverId, ShareId, TagId, TapeId};
 use crate::table::Place;
 
-/// What is only shown of the queues, lent for reading.
+/// A read-only view of the queues.
 pub struct QueuesView<'a> {
     pub classes: &'a Interned<ClassId, ClassKey, Class>,
     pub tags: &'a Interned<TagId, TagKey, Tag>,
     pub capacities: &'a SideTable<MoverId, Capacity>,
     pub hosts: &'a SideTable<HostId, HostQueue>,
     pub sets: &'a [HostSet],
-    /// Classes with requests that need no batch slot: (place, kind, class).
+    /// Non-empty classes that need no batch slot, as (place, kind, class).
     pub shown: &'a BTreeSet<(Place, u8, ClassId)>,
     pub(super) dispatch: &'a Dispatch,
 }
@@ -33,12 +33,12 @@ impl Dispatch {
         QueuesView { classes, tags, capacities, hosts, sets, shown, dispatch: self }
     }
 
-    /// What the requests of this one's class have in common.
+    /// Returns the key of the request's class.
     pub fn key_of(&self, cx: &Context, handle: Handle) -> &ClassKey {
         &self.classes.at(cx.table.at(handle).class).key
     }
 
-    /// How many requests wait for this mover alone.
+    /// Returns how many requests are queued for this mover alone.
     pub fn own_queue(&self, mover: MoverId) -> u64 {
         self.hosts.at(self.movers.at(mover).host).queued
     }
@@ -53,7 +53,7 @@ impl<'a> QueuesView<'a> {
         &self.dispatch.shares.at(share).owner
     }
 
-    /// What waits at a place, for any archive.
+    /// Returns the run queue of a place across all archive ids.
     pub fn run_queue_at(&self, place: Place) -> &RunQueue {
         match place {
             Place::Any => &self.dispatch.global.all,
@@ -62,11 +62,11 @@ impl<'a> QueuesView<'a> {
         }
     }
 
-    /// Fills in the gauges of this part.
+    /// Fills in the scheduler's gauges.
     pub fn count(&self, counts: &mut Counters) {
         counts.classes = self.classes.len() as u64;
         counts.shares = self.dispatch.shares.len() as u64;
         counts.tapes = self.dispatch.tapes.len() as u64;
-        counts.stranded = self.dispatch.unserved.counted;
+        counts.stranded = self.dispatch.no_mover.counted;
     }
 }

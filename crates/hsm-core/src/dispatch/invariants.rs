@@ -1,4 +1,4 @@
-//! Invariants of the queues, checked over everything: for tests and simulations.
+//! Checks the scheduler's invariants, for tests and simulations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use crate::table::{Place, State};
 
 impl Dispatch {
     /// # Panics
-    /// When an invariant is broken.
+    /// If an invariant is violated.
     pub fn check(&self, cx: &Context) {
         self.movers.check(cx);
         self.check_classes(cx);
@@ -44,15 +44,19 @@ impl Dispatch {
         }
         groups.retain(|_, waiting| *waiting > 0);
         for (key, waiting) in &groups {
-            assert_eq!(self.groups.get(key).map(|group| group.queued), Some(*waiting), "work of a group");
+            assert_eq!(
+                self.groups.get(key).map(|group| group.queued),
+                Some(*waiting),
+                "queued count of a group"
+            );
         }
         let filled = self.groups.values().filter(|group| group.queued > 0).count();
-        assert_eq!(groups.len(), filled, "a group has work");
-        assert!(self.groups.values().all(|group| !group.is_empty()), "empty groups are gone");
+        assert_eq!(groups.len(), filled, "number of groups with queued requests");
+        assert!(self.groups.values().all(|group| !group.is_empty()), "empty groups must be removed");
         self.shares.check(&queued, &restores);
     }
 
-    /// A tape has what is queued for it, is with one mover at most, and never with one that is away and idle.
+    /// Checks that the counts of each tape match its requests, and that at most one mover holds it.
     fn check_tapes(&self, cx: &Context) {
         let mut queued: BTreeMap<TapeId, usize> = BTreeMap::new();
         let mut running: BTreeMap<TapeId, u32> = BTreeMap::new();
@@ -66,7 +70,7 @@ impl Dispatch {
         let mut mounted: BTreeMap<TapeId, MoverId> = BTreeMap::new();
         for mover in self.movers.everyone() {
             for &tape in &self.capacities.at(mover).tapes {
-                assert_eq!(mounted.insert(tape, mover), None, "a tape is with one mover");
+                assert_eq!(mounted.insert(tape, mover), None, "at most one mover may hold a tape");
             }
         }
         self.tapes.check(&queued, &running, &mounted);
@@ -85,19 +89,33 @@ impl Dispatch {
             let class = self.classes.at(id);
             assert_eq!(self.classes.find(&class.key), Some(id));
             let references = counted.get(&id).copied().unwrap_or_default();
-            assert_eq!((class.refs, class.running), references, "references to a class");
+            assert_eq!((class.refs, class.running), references, "reference and running counts of a class");
             let due = class.sort_key.map(|sort_key| sort_key.due);
             let head = class.list.head.is_some().then(|| cx.table.due(class.list.head));
             if class.key.tape.is_none() {
-                assert_eq!(due, head, "a class lies where its first request is due");
+                assert_eq!(due, head, "a class must be sorted by the due time of its first request");
             } else {
-                assert!(due.is_none() || due >= head, "nothing on a tape is due too early");
+                assert!(
+                    due.is_none() || due >= head,
+                    "a tape's class must not be due before its first request"
+                );
                 let offered = head.is_some() && self.tapes.is_offered(class.key.tape);
-                assert_eq!(due.is_some(), offered, "a class is offered while its tape may be had");
+                assert_eq!(
+                    due.is_some(),
+                    offered,
+                    "a class must be in the run queues exactly while its tape is available"
+                );
             }
-            assert_eq!(class.listed, head.is_some(), "a class with requests is listed");
+            assert_eq!(
+                class.listed,
+                head.is_some(),
+                "a class must be listed exactly while it has queued requests"
+            );
             let turn = self.shares.turn(class.key.share, class.key.priority);
-            assert!(class.sort_key.is_none_or(|sort_key| sort_key.turn <= turn), "turns go on only");
+            assert!(
+                class.sort_key.is_none_or(|sort_key| sort_key.turn <= turn),
+                "a share's turn must never decrease"
+            );
             cx.table.walk(class.list, |handle| {
                 let request = cx.table.at(handle);
                 assert_eq!((request.state, request.class), (State::Queued, id));
@@ -129,9 +147,13 @@ impl Dispatch {
         for tag in self.tags.ids() {
             let entry = self.tags.at(tag);
             let work = counted.get(&tag).copied().unwrap_or_default();
-            assert_eq!(work, (entry.queued, entry.running), "work of a tag");
-            assert_eq!(entry.waiting.is_some(), entry.wants_slot(), "a tag waits when it wants a slot");
-            assert!(entry.spread || entry.slots.len() <= 1, "a tag has one slot");
+            assert_eq!(work, (entry.queued, entry.running), "queued and running counts of a tag");
+            assert_eq!(
+                entry.waiting.is_some(),
+                entry.wants_slot(),
+                "a tag must be waiting exactly while it needs a slot"
+            );
+            assert!(entry.spread || entry.slots.len() <= 1, "a non-empty tag may hold only one slot");
             for (&mover, &slot) in &entry.slots {
                 assert_eq!(self.capacities.at(mover).slots[slot as usize].tag, tag);
             }
@@ -143,12 +165,17 @@ impl Dispatch {
                 *tags.entry(self.key_of(cx, handle).tag).or_insert(0) += 1;
             }
             tags.remove(&TagId::NONE);
-            assert_eq!(tags, self.capacities.at(mover).tag_running, "tags running on {}", entry.id);
+            assert_eq!(
+                tags,
+                self.capacities.at(mover).tag_running,
+                "running counts by tag on mover {}",
+                entry.id
+            );
             for (number, slot) in self.capacities.at(mover).slots.iter().enumerate() {
                 if slot.tag.is_some() {
                     assert_eq!(self.tags.at(slot.tag).slots.get(&mover), Some(&(number as u32)));
                 }
-                let active = entry.is_present() && !self.movers.is_barred(mover);
+                let active = entry.is_present() && !self.movers.is_drained_or_quarantined(mover);
                 let free = slot.is_free() && active;
                 if free && self.available.everyone.connected < 32 {
                     let idle = self.tags.ids().find(|&tag| {
@@ -158,7 +185,11 @@ impl Dispatch {
                             || self.hosts_at(&tag.key.place).contains(&entry.host);
                         tag.waiting.is_some() && serves && fits && !tag.slots.contains_key(&mover)
                     });
-                    assert_eq!(idle, None, "a slot of {} is free while a tag waits for it", entry.id);
+                    assert_eq!(
+                        idle, None,
+                        "mover {} has a free slot while a tag is waiting for it",
+                        entry.id
+                    );
                 }
             }
         }
@@ -171,7 +202,7 @@ impl Dispatch {
                     assert_eq!(
                         self.classes.at(class).sort_key,
                         Some(sort_key),
-                        "a class lies in its run queue"
+                        "a run queue must hold a class under its current sort key"
                     );
                 }
             }
@@ -186,7 +217,7 @@ impl Dispatch {
         let queues = |queues: &RunQueues| {
             run_queue(&queues.all);
             for other in queues.by_id.values() {
-                assert!(!other.is_empty(), "empty run queues are taken down");
+                assert!(!other.is_empty(), "empty run queues must be removed");
                 run_queue(other);
             }
             let by_priority = |run_queue: &RunQueue, at: usize| {
@@ -194,7 +225,11 @@ impl Dispatch {
             };
             for at in 0..queues.all.by_priority.len() {
                 let some: usize = queues.by_id.values().map(|other| by_priority(other, at)).sum();
-                assert_eq!(some, by_priority(&queues.all, at), "every class lies in both of its run queues");
+                assert_eq!(
+                    some,
+                    by_priority(&queues.all, at),
+                    "every class must be in both the shared and the per-archive run queue"
+                );
             }
         };
         queues(&self.global);

@@ -1,8 +1,9 @@
-//! Limits of the configuration on what runs at the same time, by mover, hint and user.
+//! Enforces the configured limits by mover, hint and user.
 //!
-//! A request whose hint or user is at its limit is set aside when its turn comes, in the order of admission, and comes
-//! back to the head of its queue when there is room: so what is behind it goes on. A request that comes later joins those
-//! that are set aside already.
+//! If a request's hint or user is at its limit when the request reaches the head of its queue, it is set
+//! aside, so that the requests behind it can proceed. Requests that are set aside keep their order of
+//! admission, and return to the head of their queues when the limit allows. A new request for the same limit
+//! joins them directly.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,49 +16,50 @@ use super::{Dispatch, QueuesView};
 use crate::bucket::Bucket;
 use crate::collections::Deadlines;
 use crate::config::Limit;
-use crate::context::{Context, SLICE};
+use crate::context::{Context, SLICE_SIZE};
 use crate::ids::{Handle, MoverId};
 use crate::table::{State, hint_value, without_nuls};
 
-/// When there is room but those who were let in have not taken it, others are let in after this time.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+/// If requests were requeued for free capacity but have not used it after this time, further requests are
+/// requeued.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Requests under one limit.
+/// The requests that share one limit.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Group {
-    /// With this hint (its name ends in `=`) and value.
+    /// Requests with this hint name (ending in `=`) and value.
     Hint(Box<str>, Box<[u8]>),
-    /// Of files of this user.
+    /// Requests for files of this user id.
     User(u32),
 }
 
-/// What runs and what waits under one limit.
+/// The running and waiting requests under one limit.
 #[derive(Debug, Default)]
 struct Usage {
     running: u32,
     bytes: u64,
     bucket: Bucket,
-    /// By age.
+    /// The requests that are set aside as (timestamp, handle), oldest first.
     waiting: BTreeSet<(i64, Handle)>,
 }
 
-/// What a running request counts for.
+/// The limits and the bytes that a running request is charged to.
 #[derive(Debug, Default)]
 struct Charge {
     groups: Box<[Group]>,
     bytes: u64,
 }
 
-/// What runs and what waits under limits.
+/// The state of all hint and user limits.
 #[derive(Debug, Default)]
 pub struct Limited {
     usage: BTreeMap<Group, Usage>,
     charges: BTreeMap<Handle, Charge>,
-    /// Where what is set aside waits.
+    /// The limit for which each request is set aside.
     waiting: BTreeMap<Handle, Group>,
-    /// When groups are looked at again.
+    /// When each group is to be re-evaluated.
     wakes: Deadlines<Group>,
-    /// Groups whose limit is gone: everybody is let in.
+    /// Groups whose limit was removed from the configuration. All their requests are being requeued.
     opening: BTreeSet<Group>,
 }
 
@@ -66,12 +68,12 @@ pub struct Limited {
 pub struct Reached {
     pub group: Group,
     pub running: u32,
-    /// When there is room again, for a rate.
+    /// For a rate limit, when the next request may start.
     pub until: Option<Mono>,
 }
 
 impl Group {
-    /// The line of the configuration that it comes from, in short.
+    /// Returns the start of the configuration line that defines the limit.
     pub fn name(&self) -> String {
         match self {
             Self::Hint(name, value) => format!("limit_hint {name}{}", String::from_utf8_lossy(value)),
@@ -81,13 +83,13 @@ impl Group {
 }
 
 impl Dispatch {
-    /// Bytes of the request's file that are to be moved, if they are known.
+    /// Returns the number of bytes that the request transfers, if it is known.
     pub fn size_of(&self, cx: &Context, handle: Handle) -> Option<u64> {
         let length = cx.table.rare(handle).map(|rare| rare.extent_length);
-        length.filter(|&length| length != u64::MAX).or_else(|| self.file_of(handle).map(|file| file.size))
+        length.filter(|&length| length != u64::MAX).or_else(|| self.file_info(handle).map(|file| file.size))
     }
 
-    /// The limits that a request counts for, those of movers apart.
+    /// Returns the hint and user limits that apply to a request.
     fn groups_of(&self, cx: &Context, handle: Handle) -> Vec<Group> {
         let limits = &cx.config.limits;
         let mut groups = Vec::new();
@@ -112,22 +114,24 @@ impl Dispatch {
         groups
     }
 
-    /// Whether a group has no room for a request, and until when where that is only a matter of time.
+    /// Returns `None` if the group may start another request. Otherwise returns `Some(until)`, where `until`
+    /// is set if a rate limit is the cause.
     fn is_full(&self, cx: &Context, group: &Group) -> Option<Option<Mono>> {
         let limit = limit_of(cx, group)?;
         let usage = self.limited.usage.get(group);
         let (running, bytes) = usage.map_or((0, 0), |usage| (usage.running, usage.bytes));
         if limit.max.is_some_and(|max| running >= max)
-            || (running > 0 && limit.bytes.is_some_and(|most| bytes >= most))
+            || (running > 0 && limit.bytes.is_some_and(|max_bytes| bytes >= max_bytes))
         {
             return Some(None);
         }
         let rate = limit.rate?;
         let bucket = usage.map_or_else(Bucket::default, |usage| usage.bucket);
-        (bucket.room(rate, cx.now.mono) == 0).then(|| Some(bucket.open_at(rate)))
+        (bucket.room(rate, cx.now.mono) == 0).then(|| Some(bucket.next_allowed_at(rate)))
     }
 
-    /// The limit that keeps a request from being sent now, and until when where that is only a matter of time.
+    /// Returns the limit that blocks a request now. For a rate limit, also returns when it allows the next
+    /// request.
     fn limit_reached(&self, cx: &Context, handle: Handle) -> Option<(Group, Option<Mono>)> {
         if cx.config.limits.hints.is_empty() && cx.config.limits.users.is_empty() {
             return None;
@@ -138,7 +142,7 @@ impl Dispatch {
         })
     }
 
-    /// Sets a loose request aside if a limit is reached. Returns whether it did.
+    /// Sets a detached request aside if one of its limits is reached. Returns whether it did.
     pub fn set_aside_if_limited(&mut self, cx: &mut Context, handle: Handle) -> bool {
         let Some((group, until)) = self.limit_reached(cx, handle) else {
             return false;
@@ -147,7 +151,8 @@ impl Dispatch {
         true
     }
 
-    /// Sets a loose request that has just come aside if others wait for the same limit. Returns whether it did.
+    /// Sets a new, detached request aside if other requests already wait for one of its limits. Returns
+    /// whether it did.
     pub fn joins_limited(&mut self, cx: &mut Context, handle: Handle) -> bool {
         if self.limited.waiting.is_empty() {
             return false;
@@ -172,15 +177,15 @@ impl Dispatch {
         self.limited.waiting.insert(handle, group.clone());
         match until {
             Some(until) => self.wake_limit_at(until, group),
-            // It joined others while there is room already.
+            // The limit has capacity again, so no completion may come to wake the group. Use a timer.
             None if self.is_full(cx, &group).is_none() && !self.limited.wakes.is_set(&group) => {
-                self.wake_limit_at(cx.now.mono + LOOK_AGAIN, group);
+                self.wake_limit_at(cx.now.mono + RECHECK_INTERVAL, group);
             }
             None => {}
         }
     }
 
-    /// Takes a request out of where it is set aside.
+    /// Removes a request from the waiting list of its limit.
     pub(super) fn leave_limited(&mut self, cx: &Context, handle: Handle) {
         let timestamp = cx.table.at(handle).timestamp;
         if let Some(group) = self.limited.waiting.remove(&handle)
@@ -203,8 +208,8 @@ impl Dispatch {
             return;
         };
         let rate = limit_of(cx, group).and_then(|limit| limit.rate);
-        // A rate is remembered as long as it is in use; the others are looked at when it is over.
-        let rested = rate.is_none_or(|rate| usage.bucket.open_at(rate) <= cx.now.mono);
+        // Keep the state of a rate limit until it has recovered. A timer removes it then.
+        let rested = rate.is_none_or(|rate| usage.bucket.next_allowed_at(rate) <= cx.now.mono);
         if usage.running > 0 || !usage.waiting.is_empty() {
             return;
         }
@@ -216,11 +221,11 @@ impl Dispatch {
         } else if !self.limited.wakes.is_set(group)
             && let Some(rate) = rate
         {
-            self.wake_limit_at(usage.bucket.open_at(rate), group.clone());
+            self.wake_limit_at(usage.bucket.next_allowed_at(rate), group.clone());
         }
     }
 
-    /// A request is being sent to a mover: it counts from now on.
+    /// Charges a request that is being dispatched to its limits and its mover.
     pub(super) fn begin_use(&mut self, cx: &Context, handle: Handle, mover: MoverId) {
         if !cx.config.limits.any() {
             self.movers.charge_mover(cx, handle, mover, 0);
@@ -244,7 +249,8 @@ impl Dispatch {
         self.review_if_exhausted(mover);
     }
 
-    /// A request has stopped on a mover: others may have its place.
+    /// Releases the charges of a request that has stopped running, and requeues requests that were waiting
+    /// for that capacity.
     pub(super) fn end_use(&mut self, cx: &mut Context, handle: Handle, mover: MoverId) {
         let Charge { groups, bytes } = self.limited.charges.remove(&handle).unwrap_or_default();
         self.movers.discharge_mover(cx, handle, mover, bytes);
@@ -259,12 +265,12 @@ impl Dispatch {
     }
 
     fn review_limit(&mut self, cx: &mut Context, group: &Group) {
-        self.let_in(cx, group);
+        self.admit_waiting(cx, group);
         self.forget_usage(cx, group);
     }
 
-    /// Lets the oldest of what waits for a limit go, one for each that it has room for.
-    fn let_in(&mut self, cx: &mut Context, group: &Group) {
+    /// Requeues the oldest requests that wait for a limit, as many as it has capacity for.
+    fn admit_waiting(&mut self, cx: &mut Context, group: &Group) {
         if self.limited.usage.get(group).is_none_or(|usage| usage.waiting.is_empty()) {
             return;
         }
@@ -283,22 +289,25 @@ impl Dispatch {
         };
         let by_max = limit.max.map_or(u32::MAX, |max| max.saturating_sub(usage.running));
         let by_rate = limit.rate.map_or(u32::MAX, |rate| usage.bucket.room(rate, cx.now.mono));
-        // By bytes nobody knows beforehand: one after the other.
+        // The sizes of the waiting requests are not considered here, so a byte limit admits one request at a
+        // time.
         let by_bytes = if limit.bytes.is_some() { 1 } else { u32::MAX };
-        let room = by_max.min(by_rate).min(by_bytes).min(SLICE as u32) as usize;
+        let room = by_max.min(by_rate).min(by_bytes).min(SLICE_SIZE as u32) as usize;
         let oldest: Vec<Handle> = usage.waiting.iter().take(room).map(|&(_, handle)| handle).collect();
-        // The oldest is to be first, and each goes to the front.
+        // Iterate newest first: each request goes to the front, so the oldest ends up first.
         for handle in oldest.into_iter().rev() {
             self.take_out(cx, handle);
             self.enqueue(cx, handle, At::Front);
         }
-        // Those who were let in may find no mover, or be cancelled: then others are to have the room.
+        // The requeued requests may find no mover or be cancelled. Check again later, so that the capacity is
+        // not left unused.
         if self.limited.usage.get(group).is_some_and(|usage| !usage.waiting.is_empty()) {
-            self.wake_limit_at(cx.now.mono + LOOK_AGAIN, group.clone());
+            self.wake_limit_at(cx.now.mono + RECHECK_INTERVAL, group.clone());
         }
     }
 
-    /// Lets in what waits for limits that are no longer in the configuration, the newest first and each to the front.
+    /// Requeues the requests whose limit was removed from the configuration. Each goes to the front, newest
+    /// first.
     pub fn limits_slice(&mut self, cx: &mut Context, left: &mut usize) {
         while *left > 0 {
             let Some(group) = self.limited.opening.first().cloned() else {
@@ -307,7 +316,7 @@ impl Dispatch {
             let newest = self.limited.usage.get(&group).and_then(|usage| usage.waiting.last().copied());
             let Some((_, handle)) = newest.filter(|_| limit_of(cx, &group).is_none()) else {
                 self.limited.opening.remove(&group);
-                self.let_in(cx, &group);
+                self.admit_waiting(cx, &group);
                 continue;
             };
             *left -= 1;
@@ -316,7 +325,7 @@ impl Dispatch {
         }
     }
 
-    /// Looks at all limits again, after a new configuration.
+    /// Re-evaluates all limits after a configuration reload.
     pub(super) fn review_limits(&mut self, cx: &mut Context) {
         let groups: Vec<Group> = self.limited.usage.keys().cloned().collect();
         for group in groups {
@@ -324,24 +333,37 @@ impl Dispatch {
         }
     }
 
-    /// What is set aside, and what counts, must be what the requests say.
+    /// Checks that the waiting lists and the charges are consistent with the state of a request.
     pub(super) fn check_limits(&self, cx: &Context, handle: Handle) {
         let limited = cx.table.at(handle).state == State::Limited;
         let group = self.limited.waiting.get(&handle);
-        assert_eq!(limited, group.is_some(), "{} is set aside", cx.table.at(handle).key());
+        assert_eq!(
+            limited,
+            group.is_some(),
+            "request {} must be in a limit's waiting list exactly while it is limited",
+            cx.table.at(handle).key()
+        );
         if let Some(group) = group {
             let usage = &self.limited.usage[group];
             assert!(usage.waiting.contains(&(cx.table.at(handle).timestamp, handle)));
             let full = self.is_full(cx, group).is_some_and(|until| until.is_none());
-            let looked_at = self.limited.wakes.is_set(group) || self.limited.opening.contains(group);
-            assert!(full || looked_at, "{} waits for a limit for ever", cx.table.at(handle).key());
+            let will_be_woken = self.limited.wakes.is_set(group) || self.limited.opening.contains(group);
+            assert!(
+                full || will_be_woken,
+                "request {} waits for a limit, but no completion or timer will wake it",
+                cx.table.at(handle).key()
+            );
         }
         if self.limited.charges.contains_key(&handle) {
-            assert_eq!(cx.table.at(handle).state, State::Running, "only what runs counts");
+            assert_eq!(
+                cx.table.at(handle).state,
+                State::Running,
+                "only running requests may be charged to a limit"
+            );
         }
     }
 
-    /// Limits whose time has come.
+    /// Re-evaluates the limits whose timers have expired.
     pub(super) fn limits_due(&mut self, cx: &mut Context) {
         while let Some(group) = self.limited.wakes.pop(cx.now.mono) {
             self.review_limit(cx, &group);
@@ -351,7 +373,7 @@ impl Dispatch {
 }
 
 impl QueuesView<'_> {
-    /// The limit for which a request is set aside, or would be.
+    /// Returns the limit for which a request is set aside, or would be if it reached the head of its queue.
     pub fn limit_reached(&self, cx: &Context, handle: Handle) -> Option<Reached> {
         let (group, until) = match self.dispatch.limited.waiting.get(&handle) {
             Some(group) => (group.clone(), self.dispatch.is_full(cx, group).flatten()),

@@ -1,6 +1,7 @@
-//! Where the data of a request lies: asked of a locator, off the path of requests.
+//! Queries the locator asynchronously for the tape and host of a request's archived copy.
 //!
-//! A request waits until the answer is there, but no longer than configured; then it is placed as if there were no locator.
+//! A request waits for the result up to the configured time. After that, it is queued as if there were no
+//! locator.
 
 use std::collections::VecDeque;
 
@@ -14,43 +15,43 @@ use super::priorities::Rank;
 use super::queues::ClassKey;
 use super::{Dispatch, Overdue};
 use crate::config::HostRule;
-use crate::context::{Context, SLICE};
+use crate::context::{Context, SLICE_SIZE};
 use crate::ids::{Handle, MoverId, TapeId};
 use crate::lookup::{Located, Location, Sought};
 use crate::table::{Place, State};
 
-/// Requests with the locator at a time.
-const MOST_ASKED: usize = 1024;
-/// Longest name of a tape or host, in bytes.
-const MAX_NAME: usize = 255;
+/// The maximum number of locator queries in progress.
+const MAX_QUERIES_IN_PROGRESS: usize = 1024;
+/// The maximum length of a tape or host name, in bytes.
+const MAX_NAME_BYTES: usize = 255;
 
-/// What is known of a request.
+/// The location of one request.
 #[derive(Debug, Clone, Copy)]
-struct Where {
-    /// `TapeId::PENDING` until it is located, `NONE` for no tape.
+struct KnownLocation {
+    /// `TapeId::PENDING` until the request is located, or `NONE` if it is not on a tape.
     tape: TapeId,
     place: Option<Place>,
     position: u64,
 }
 
-/// A request, its generation, and when it is to be looked at.
+/// A deadline for a request, as (time, handle, generation).
 type Due = (Mono, Handle, u32);
 
-/// All that is known of where requests lie.
+/// The known locations and the pending locator queries.
 #[derive(Debug, Default)]
 pub struct Locations {
-    known: FxHashMap<Handle, Where>,
-    /// To be asked for.
+    known: FxHashMap<Handle, KnownLocation>,
+    /// Requests that have not been sent to the locator yet, as (handle, generation).
     pub(super) waiting: VecDeque<(Handle, u32)>,
-    asked: usize,
-    /// Waits to be located for too long then.
+    in_progress: usize,
+    /// When each request stops waiting for the locator.
     overdue: VecDeque<Due>,
-    /// To be asked for again then.
+    /// When each failed query is repeated.
     again: VecDeque<Due>,
 }
 
 impl Locations {
-    /// Where the request lies on its tape; the end for one of which that is not known.
+    /// Returns the request's position on its tape, or `u64::MAX` (sorted last) if it is unknown.
     pub(super) fn position(&self, handle: Handle) -> u64 {
         self.known.get(&handle).map_or(u64::MAX, |known| known.position)
     }
@@ -61,28 +62,30 @@ impl Locations {
 }
 
 impl Dispatch {
-    /// A request is to be located.
+    /// Queues a locator query for a request.
     pub(super) fn locate_later(&mut self, cx: &Context, handle: Handle) {
         let Some(locating) = &cx.config.locating else {
             return;
         };
         let generation = cx.table.at(handle).generation;
         let until = cx.now.mono + locating.wait;
-        // What is in the order of its tape keeps its position until it leaves it.
+        // Keep the old position: it is the key under which the request may still be in its tape's ordered
+        // set.
         let position = self.locations.position(handle);
-        self.locations.known.insert(handle, Where { tape: TapeId::PENDING, place: None, position });
+        self.locations.known.insert(handle, KnownLocation { tape: TapeId::PENDING, place: None, position });
         self.locations.waiting.push_back((handle, generation));
         self.locations.overdue.push_back((until, handle, generation));
         self.arm_locations(cx);
     }
 
-    /// Nothing is known of where the request lies any more.
+    /// Discards the location of a request.
     pub(super) fn forget_location(&mut self, handle: Handle) {
         self.locations.known.remove(&handle);
     }
 
-    /// The tape and the place of a request whose class is worked out again.
-    pub(super) fn location_again(
+    /// Returns the tape and the place of a request that is being reclassified. Queries the locator again if
+    /// the location is outdated.
+    pub(super) fn recompute_location(
         &mut self,
         cx: &Context,
         key: &ClassKey,
@@ -91,7 +94,7 @@ impl Dispatch {
         let redirected = self.redirected_to(handle);
         if redirected.is_some() || !cx.config.locates(key.kind) {
             if let Some(known) = self.locations.known.get_mut(&handle) {
-                // The position stays: the request may still lie in the order of its tape.
+                // Keep the position: the request may still be in its tape's ordered set.
                 known.tape = TapeId::LAPSED;
                 known.place = None;
             }
@@ -110,11 +113,11 @@ impl Dispatch {
         }
     }
 
-    /// What the locator is to be asked now.
+    /// Returns the next requests to send to the locator.
     pub fn locate(&mut self, cx: &mut Context) -> Option<Vec<Sought>> {
         let mut sought = Vec::new();
-        let mut left = SLICE;
-        while self.locations.asked + sought.len() < MOST_ASKED && left > 0 {
+        let mut left = SLICE_SIZE;
+        while self.locations.in_progress + sought.len() < MAX_QUERIES_IN_PROGRESS && left > 0 {
             left -= 1;
             let Some((handle, generation)) = self.locations.waiting.pop_front() else {
                 break;
@@ -135,13 +138,14 @@ impl Dispatch {
         if left == 0 {
             cx.slice_later();
         }
-        self.locations.asked += sought.len();
+        self.locations.in_progress += sought.len();
         (!sought.is_empty()).then_some(sought)
     }
 
-    /// What the locator says. Returns where the request stands now; [`Self::review_tape_later`] follows once it is there.
+    /// Applies a locator result and returns the request's new rank. After moving the request, the caller must
+    /// call [`Self::review_tape_later`].
     pub fn located(&mut self, cx: &Context, key: RequestKey, located: Located) -> Option<(Handle, Rank)> {
-        self.locations.asked = self.locations.asked.saturating_sub(1);
+        self.locations.in_progress = self.locations.in_progress.saturating_sub(1);
         let handle = cx.table.find(key).filter(|&handle| self.locations.is_pending(handle))?;
         match located {
             Located::At(location) => self.settle_location(cx, handle, &location),
@@ -155,20 +159,20 @@ impl Dispatch {
         }
     }
 
-    /// It is known where a request lies.
+    /// Stores the location of a request. Returns its new rank unless it is already running.
     fn settle_location(
         &mut self,
         cx: &Context,
         handle: Handle,
         location: &Location,
     ) -> Option<(Handle, Rank)> {
-        let good = |name: &&String| !name.is_empty() && name.len() <= MAX_NAME;
+        let good = |name: &&String| !name.is_empty() && name.len() <= MAX_NAME_BYTES;
         let request = cx.table.at(handle);
         if request.state == State::Running {
-            // Should it come back it is asked for again.
+            // If the request is requeued, it will be located again.
             self.locations
                 .known
-                .insert(handle, Where { tape: TapeId::NONE, place: None, position: u64::MAX });
+                .insert(handle, KnownLocation { tape: TapeId::NONE, place: None, position: u64::MAX });
             return None;
         }
         let key = self.classes.at(request.class).key;
@@ -185,32 +189,35 @@ impl Dispatch {
         let mut tape = TapeId::NONE;
         let mut place = host.map(Place::Host);
         if let Some(name) = location.tape.as_ref().filter(good) {
-            // All of one tape is for the same movers.
+            // All requests for one tape use the same place, which the first request determined.
             tape = self.tapes.intern(key.archive_id, name, place.unwrap_or(Place::Any));
             place = Some(self.tapes.at(tape).place);
         }
         let position = location.position.unwrap_or(u64::MAX);
-        self.locations.known.insert(handle, Where { tape, place, position });
+        self.locations.known.insert(handle, KnownLocation { tape, place, position });
         Some((handle, Rank { priority: key.priority, share: key.share, tape, place }))
     }
 
-    /// The next request whose location has been waited for long enough.
-    pub(super) fn locations_due(&mut self, cx: &Context, looked_at: &mut usize) -> Option<Overdue> {
+    /// Handles expired locator deadlines. Returns the next request that must be queued without a location.
+    pub(super) fn locations_due(&mut self, cx: &Context, scanned: &mut usize) -> Option<Overdue> {
         let now = cx.now.mono;
-        while *looked_at < SLICE && self.locations.again.front().is_some_and(|&(at, _, _)| at <= now) {
-            *looked_at += 1;
+        while *scanned < SLICE_SIZE && self.locations.again.front().is_some_and(|&(at, _, _)| at <= now) {
+            *scanned += 1;
             if let Some((_, handle, generation)) = self.locations.again.pop_front() {
                 self.locations.waiting.push_back((handle, generation));
             }
         }
         let retry = cx.config.locating.as_ref().is_some_and(|locating| locating.retry);
-        while *looked_at < SLICE && self.locations.overdue.front().is_some_and(|&(at, _, _)| at <= now) {
-            *looked_at += 1;
+        while *scanned < SLICE_SIZE && self.locations.overdue.front().is_some_and(|&(at, _, _)| at <= now) {
+            *scanned += 1;
             let Some((_, handle, generation)) = self.locations.overdue.pop_front() else { break };
             let same = cx.table.at(handle).generation == generation;
             if !retry && same && self.locations.is_pending(handle) {
                 let key = cx.table.at(handle).key();
-                tracing::warn!(%key, "the locator does not answer: placed without it");
+                tracing::warn!(
+                    %key,
+                    "locator did not reply within locator_wait_ms; queuing the request without a location"
+                );
                 if let Some((handle, rank)) = self.settle_location(cx, handle, &Location::default()) {
                     return Some(Overdue::Unlocated(handle, rank));
                 }
@@ -227,7 +234,7 @@ impl Dispatch {
     }
 }
 
-/// Names the movers with the least work to the locator.
+/// Sets the preferred host of each query to a random one of the least loaded movers.
 fn focus(cx: &mut Context, movers: &Movers, sought: &mut [Sought]) {
     if sought.is_empty() {
         return;

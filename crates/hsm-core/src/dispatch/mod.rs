@@ -44,7 +44,7 @@ use limits::Limited;
 use locations::Locations;
 use movers::Movers;
 pub use no_eligible_mover::NoEligibleMover;
-use no_eligible_mover::{Scan, Unserved};
+use no_eligible_mover::{NoMoverTracker, Scan};
 use priorities::Deficits;
 pub(super) use priorities::Rank;
 pub(super) use queues::ClassKey;
@@ -61,16 +61,17 @@ use crate::context::Context;
 use crate::ids::{ClassId, Handle, HostId, MoverId, TagId, TapeId};
 use crate::table::{Cursor, Place};
 
-/// All queues, and what each mover has of them.
+/// The scheduler: all queues, and the batch slots and tapes of each mover.
 #[derive(Debug, Default)]
 pub(super) struct Dispatch {
     /// The sessions of the movers, and their policies.
     pub movers: Movers,
     timers: Deadlines<DispatchTimer>,
     classes: Interned<ClassId, ClassKey, Class>,
-    /// Classes that differ from a plain one in priority and share only, by the key of that one.
+    /// Groups of classes that differ only in priority, share or tape, indexed by the key of their plain
+    /// class.
     groups: FxHashMap<ClassKey, queues::Group>,
-    /// What any mover may take.
+    /// Requests that any mover may take.
     global: RunQueues,
     hosts: SideTable<HostId, HostQueue>,
     sets: Vec<HostSet>,
@@ -82,33 +83,35 @@ pub(super) struct Dispatch {
     redirects: BTreeMap<Handle, Redirect>,
     tags: Interned<TagId, TagKey, Tag>,
     limited: Limited,
-    unserved: Unserved,
+    no_mover: NoMoverTracker,
     capacities: SideTable<MoverId, Capacity>,
     available: AvailableMovers,
-    /// Classes with requests, by where they are shown: (place, kind, class). Those of tags are not here.
+    /// Non-empty classes as (place, kind, class), for status and reports. Classes that belong to a batch tag
+    /// are not included.
     shown: BTreeSet<(Place, u8, ClassId)>,
-    /// Where a walk over all requests after a new configuration stands.
+    /// The position of the scan that reclassifies all requests, for example after a configuration reload.
     reclassifying: Option<Cursor>,
-    /// Classes that got requests in this step, and movers whose own situation changed.
-    fresh_classes: BTreeSet<ClassId>,
-    fresh_movers: BTreeSet<MoverId>,
-    /// Movers to be looked at again in the next step.
-    later_movers: BTreeSet<MoverId>,
+    /// Classes that received requests in this step. `changed_movers` holds the movers whose state changed in
+    /// this step.
+    changed_classes: BTreeSet<ClassId>,
+    changed_movers: BTreeSet<MoverId>,
+    /// Movers that are to be served again in the next step.
+    deferred_movers: BTreeSet<MoverId>,
 }
 
 /// A request that has waited for too long.
 pub(super) enum Overdue {
-    /// For a mover that can take it: it is to be ended with this error.
-    Unserved(Handle, i32),
-    /// For the locator: this is where it stands without.
+    /// The request has had no eligible mover and must fail with this errno.
+    NoEligibleMover(Handle, i32),
+    /// The locator did not reply. The request is to be queued with this rank, which has no location.
     Unlocated(Handle, Rank),
 }
 
-/// How far the work for one timer is.
+/// The progress of handling one expired timer.
 #[derive(Default)]
 pub(super) struct DueStep {
     scan: Option<Scan>,
-    looked_at: usize,
+    scanned: usize,
 }
 
 /// The timers of the queues. Timers with equal deadlines fire in the order of the variants.
@@ -116,11 +119,11 @@ pub(super) struct DueStep {
 pub(super) enum DispatchTimer {
     /// The idle time or the maximum time of a mover's batch slot (by number) may be over.
     Slot(MoverId, u32),
-    /// The next scan for requests that no connected mover can accept.
+    /// The next scan for requests that have no eligible mover.
     NoEligibleMover,
     /// A limit of a hint or a user may admit more requests.
     Limits,
-    /// A tape has gathered requests, or has been mounted, for long enough.
+    /// A tape has collected requests, or has been mounted, for long enough.
     Tape(TapeId),
     /// Requests have waited too long for the locator, or are to be located again.
     Locations,
@@ -142,7 +145,8 @@ impl Dispatch {
         self.timers.clear(&timer);
     }
 
-    /// Adds a request to the table, in the class where it belongs; it is loose. `truncated`: only the beginning of its data is known.
+    /// Adds a request to the table, assigns its class and leaves it detached. `truncated` means that only the
+    /// start of its data is known.
     pub fn admit(&mut self, cx: &mut Context, item: &ActionItem, kind: Kind, truncated: bool) -> Handle {
         let data = cx.table.data.intern(&item.data, truncated);
         self.plan(cx, data);
@@ -152,7 +156,7 @@ impl Dispatch {
         let tape = if cx.config.locates(kind) { TapeId::PENDING } else { TapeId::NONE };
         let rank = Rank { priority, share, tape, place: None };
         let class = self.class_for(cx, list_key, data, rank);
-        // When it came, on the clock of deadlines.
+        // Convert the admission time from the wall clock to the monotonic clock.
         let age = cx.now.wall.0.saturating_sub(item.timestamp).max(0) as u64;
         let handle = cx.table.add(item, kind, Mono(cx.now.mono.0.saturating_sub(age)), class, data);
         if tape == TapeId::PENDING {
@@ -161,11 +165,11 @@ impl Dispatch {
         if self.lacks_owner(cx, handle) {
             self.look_up_later(cx, handle);
         }
-        self.arm_unserved(cx);
+        self.arm_no_mover_scan(cx);
         handle
     }
 
-    /// Starts a loose request on a mover.
+    /// Starts a detached request on a mover.
     pub fn start(&mut self, cx: &mut Context, handle: Handle, mover: MoverId) {
         cx.table.start(handle, mover, cx.now.mono);
         self.movers.started(cx, handle, mover);
@@ -174,7 +178,7 @@ impl Dispatch {
         self.refresh_mover(cx, mover);
     }
 
-    /// Takes a running request from its mover. The request is loose afterwards.
+    /// Takes a running request from its mover and leaves it detached.
     pub fn stop(&mut self, cx: &mut Context, handle: Handle) {
         let mover = cx.table.at(handle).owner;
         self.movers.stopped(cx, handle, mover);
@@ -190,7 +194,7 @@ impl Dispatch {
         self.refresh_mover(cx, mover);
     }
 
-    /// Returns the tag in which it counts.
+    /// Adds `change` to the running counts of the request's class, tape and tag. Returns the tag.
     fn count_running(&mut self, cx: &Context, handle: Handle, mover: MoverId, change: i32) -> TagId {
         let class = self.classes.at_mut(cx.table.at(handle).class);
         class.running = class.running.wrapping_add_signed(change);
@@ -208,31 +212,31 @@ impl Dispatch {
         key.tag
     }
 
-    /// A request of this class has left the table.
+    /// Releases the scheduling state of a request that has left the table.
     pub fn removed(&mut self, cx: &mut Context, handle: Handle, class: ClassId) {
         self.lookups.files.remove(&handle);
         self.forget_location(handle);
         self.redirects.remove(&handle);
         self.release_class(cx, class);
-        self.disarm_unserved(cx);
+        self.disarm_no_mover_scan(cx);
     }
 
-    /// Does what is due; to be called with the same `step` until it returns `None`.
+    /// Handles an expired timer. Call it repeatedly with the same `step` until it returns `None`.
     pub fn due(&mut self, cx: &mut Context, timer: DispatchTimer, step: &mut DueStep) -> Option<Overdue> {
         match timer {
             DispatchTimer::Slot(mover, slot) => self.slot_expired(cx, mover, slot as usize),
             DispatchTimer::Limits => self.limits_due(cx),
             DispatchTimer::Tape(tape) => self.tape_due(cx, tape),
             DispatchTimer::NoEligibleMover => {
-                let scan = step.scan.get_or_insert_with(|| self.scan_unserved());
-                return self.next_unserved(cx, scan);
+                let scan = step.scan.get_or_insert_with(|| self.start_no_mover_scan());
+                return self.next_without_mover(cx, scan);
             }
-            DispatchTimer::Locations => return self.locations_due(cx, &mut step.looked_at),
+            DispatchTimer::Locations => return self.locations_due(cx, &mut step.scanned),
         }
         None
     }
 
-    /// The configuration was `old` until now.
+    /// Applies the configuration in `cx`, which has replaced `old`.
     pub fn reconfigure(&mut self, cx: &mut Context, old: &HsmConfig) {
         self.movers.name_hosts(cx);
         if old.batch != cx.config.batch {
@@ -246,7 +250,8 @@ impl Dispatch {
         self.wake_everyone();
     }
 
-    /// Looks at tapes and paused archives whose work or movers have changed. Returns whether there were any.
+    /// Re-evaluates the tapes and paused archives whose requests or movers have changed. Returns whether
+    /// there were any.
     pub fn review(&mut self, cx: &mut Context) -> bool {
         let tapes = self.review_tapes(cx);
         let Some(failed) = self.movers.review_pauses(&self.available) else {
@@ -260,7 +265,7 @@ impl Dispatch {
         !self.tapes.to_review.is_empty()
     }
 
-    /// Whether owners or locations are to be asked for.
+    /// Returns whether owner lookups or locator queries are waiting to be sent.
     pub fn has_lookups(&self) -> bool {
         !self.lookups.waiting.is_empty() || !self.locations.waiting.is_empty()
     }

@@ -1,8 +1,9 @@
-//! Work that no mover can take: nobody who is connected serves its archive, or the hosts of its mapping are away.
+//! Handles requests with no eligible mover: no connected mover serves their archive, or all hosts of their
+//! mapping are disconnected.
 //!
-//! Since keepalives take away the timeout that would end such requests, they would fill `max_requests` of their MDT for
-//! ever, and nothing else would come. So they are shown, complained about, not more than so many of each class, and ended
-//! after a time; the MDT is told an error, so users see that it failed.
+//! Keepalives prevent the MDT from timing these requests out, so they would occupy its `max_requests` forever
+//! and block all other requests. They are therefore shown in the status and logged, limited in number per
+//! class, and failed after a timeout. The MDT receives an error, so that users see the failure.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,36 +18,36 @@ use crate::context::Context;
 use crate::ids::{ClassId, Handle, Id};
 use crate::table::Place;
 
-/// How often classes are looked at.
-const EVERY: Duration = Duration::from_secs(30);
-/// Looking is this much rarer than the shortest time that matters.
-const SHARE: u32 = 8;
-/// How long a class may be without a mover before anybody is told: movers restart.
-const TOLD_AFTER: Duration = Duration::from_secs(60);
-/// How often the same class is complained about.
-const TOLD_EVERY: Duration = Duration::from_secs(3600);
-/// Classes looked at in one step.
+/// The maximum time between two scans of all classes.
+const MAX_SCAN_INTERVAL: Duration = Duration::from_secs(30);
+/// The number of scans within `stranded_timeout`, if that is short.
+const SCANS_PER_TIMEOUT: u32 = 8;
+/// How long a class may have no eligible mover before a warning is logged. This allows for mover restarts.
+const WARNING_DELAY: Duration = Duration::from_secs(60);
+/// The time between repeated warnings about the same class.
+const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
+/// The maximum number of classes scanned in one step.
 const CLASSES_PER_STEP: u32 = 256;
-/// Requests ended in one step.
-const ENDED_PER_STEP: u32 = 256;
+/// The maximum number of requests failed in one step.
+const MAX_FAILED_PER_STEP: u32 = 256;
 
-/// The MDT's users see that no device was there for what was one too many.
+/// The error for requests that exceed `stranded_max`.
 const ENODEV: i32 = 19;
-/// The MDT's users see that it took too long.
+/// The error for requests that exceed `stranded_timeout`.
 const ETIMEDOUT: i32 = 110;
 
-/// Requests that no connected mover can take.
+/// A class of queued requests that no connected mover can take.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NoEligibleMover {
-    /// What they ask for.
+    /// The action of the requests.
     pub action: Action,
-    /// Their archive id.
+    /// The archive id of the requests.
     pub archive_id: u32,
-    /// The hosts that could take them; empty for any that serves the archive.
+    /// The hosts that may run the requests; empty if any mover that serves the archive may.
     pub hosts: Vec<String>,
-    /// How many are queued.
+    /// The number of queued requests.
     pub requests: u64,
-    /// For how long there has been no mover for them.
+    /// How long the requests have had no eligible mover.
     pub lasted: Duration,
 }
 
@@ -54,28 +55,28 @@ pub struct NoEligibleMover {
 struct Entry {
     key: ClassKey,
     since: Mono,
-    told: Option<Mono>,
+    last_warning: Option<Mono>,
 }
 
-/// Classes without a mover.
+/// Tracks the classes that have no eligible mover.
 #[derive(Debug, Default)]
-pub struct Unserved {
+pub struct NoMoverTracker {
     of: BTreeMap<ClassId, Entry>,
     armed: bool,
-    /// The class to be looked at next, while a look is under way.
+    /// The next class to scan, while a scan is in progress.
     at: Option<ClassId>,
-    /// Requests counted so far in this look, and in the last one.
+    /// The requests counted so far in this scan. `counted` is the total of the previous scan.
     counting: u64,
     pub(super) counted: u64,
 }
 
-/// One step of a look at all classes.
+/// One step of a scan of all classes.
 pub struct Scan {
     class: ClassId,
     until: ClassId,
     end: ClassId,
     ended: u32,
-    /// Since when the present class has had no mover, once that is known.
+    /// Since when the current class has had no eligible mover, once that has been determined.
     since: Option<Mono>,
 }
 
@@ -88,7 +89,7 @@ impl Dispatch {
         self.hosts_at(&place).iter().map(|&host| self.movers.host(host).name.to_string()).collect()
     }
 
-    /// Whether requests are queued in this class and nobody who is connected can take them.
+    /// Returns whether this class has queued requests that no connected mover can take.
     fn has_no_eligible_mover(&self, id: ClassId, key: &ClassKey) -> bool {
         self.classes.in_use(id)
             && self.classes.at(id).key == *key
@@ -96,7 +97,7 @@ impl Dispatch {
             && !self.has_taker(key)
     }
 
-    /// Whether a mover that is connected may take requests of this class, now or when it has room.
+    /// Returns whether a connected mover may take requests of this class, regardless of its current load.
     fn has_taker(&self, key: &ClassKey) -> bool {
         if key.place == Place::Any {
             return self.available.serving(key.archive_id) > 0;
@@ -106,105 +107,111 @@ impl Dispatch {
             .any(|mover| self.serves_archive(mover, key.archive_id))
     }
 
-    /// There is something queued: it is looked at now and then.
-    pub(super) fn arm_unserved(&mut self, cx: &Context) {
-        if !self.unserved.armed {
-            self.unserved.armed = true;
+    /// Schedules the periodic scan unless it is already scheduled.
+    pub(super) fn arm_no_mover_scan(&mut self, cx: &Context) {
+        if !self.no_mover.armed {
+            self.no_mover.armed = true;
             let every = match cx.config.stranded_timeout {
-                Duration::ZERO => EVERY,
-                timeout => (timeout / SHARE).clamp(Duration::from_millis(100), EVERY),
+                Duration::ZERO => MAX_SCAN_INTERVAL,
+                timeout => (timeout / SCANS_PER_TIMEOUT).clamp(Duration::from_millis(100), MAX_SCAN_INTERVAL),
             };
             self.timers.set(DispatchTimer::NoEligibleMover, cx.now.mono + every);
         }
     }
 
-    /// A request was forgotten: when it was the last, nothing can lack a mover.
-    pub(super) fn disarm_unserved(&mut self, cx: &Context) {
+    /// Stops the periodic scan if the last request has been removed.
+    pub(super) fn disarm_no_mover_scan(&mut self, cx: &Context) {
         if cx.table.len() == 0 {
-            self.unserved = Unserved::default();
+            self.no_mover = NoMoverTracker::default();
             self.timers.clear(&DispatchTimer::NoEligibleMover);
         }
     }
 
-    /// Begins to look at some classes.
-    pub(super) fn scan_unserved(&mut self) -> Scan {
-        let class = self.unserved.at.take().unwrap_or(ClassId::FIRST);
+    /// Starts the next step of the scan.
+    pub(super) fn start_no_mover_scan(&mut self) -> Scan {
+        let class = self.no_mover.at.take().unwrap_or(ClassId::FIRST);
         let end = self.classes.end();
         Scan { class, until: end.min(class.advanced(CLASSES_PER_STEP)), end, ended: 0, since: None }
     }
 
-    /// The next request that is to be ended, and with what error; `None` ends the step.
-    pub(super) fn next_unserved(&mut self, cx: &mut Context, scan: &mut Scan) -> Option<Overdue> {
+    /// Returns the next request that must fail, with its errno, or `None` at the end of this step.
+    pub(super) fn next_without_mover(&mut self, cx: &mut Context, scan: &mut Scan) -> Option<Overdue> {
         while scan.class < scan.until {
-            scan.since = scan.since.or_else(|| self.look_at_class(cx, scan.class));
+            scan.since = scan.since.or_else(|| self.scan_class(cx, scan.class));
             if let Some((handle, errno)) =
-                scan.since.and_then(|since| self.to_be_ended(cx, scan.class, since))
+                scan.since.and_then(|since| self.next_to_fail(cx, scan.class, since))
             {
-                if scan.ended >= ENDED_PER_STEP {
+                if scan.ended >= MAX_FAILED_PER_STEP {
                     break;
                 }
                 scan.ended += 1;
-                tracing::warn!(key = %cx.table.at(handle).key(), errno, "no mover can take this request: ended");
+                tracing::warn!(
+                    key = %cx.table.at(handle).key(), errno,
+                    "failing a request that has no eligible mover (stranded_timeout_sec or stranded_max \
+                     exceeded)"
+                );
                 cx.counts.stranded_ended += 1;
-                return Some(Overdue::Unserved(handle, errno));
+                return Some(Overdue::NoEligibleMover(handle, errno));
             }
             if scan.since.take().is_some() {
-                self.unserved.counting += self.queued_in(scan.class);
+                self.no_mover.counting += self.queued_in(scan.class);
             }
             scan.class = scan.class.advanced(1);
         }
         if scan.class < scan.end {
-            self.unserved.at = Some(scan.class);
+            self.no_mover.at = Some(scan.class);
             self.timers.set(DispatchTimer::NoEligibleMover, Mono(cx.now.mono.0 + 1));
             return None;
         }
-        self.unserved.counted = std::mem::take(&mut self.unserved.counting);
-        self.unserved.armed = false;
+        self.no_mover.counted = std::mem::take(&mut self.no_mover.counting);
+        self.no_mover.armed = false;
         if cx.table.len() > 0 {
-            self.arm_unserved(cx);
+            self.arm_no_mover_scan(cx);
         }
         None
     }
 
-    /// Since when no mover can take what is queued in a class, if that is so.
-    fn look_at_class(&mut self, cx: &Context, id: ClassId) -> Option<Mono> {
+    /// Updates the state of a class and logs a warning if one is due. Returns since when the class has had no
+    /// eligible mover, or `None` if it has one.
+    fn scan_class(&mut self, cx: &Context, id: ClassId) -> Option<Mono> {
         let key = self.classes.at(id).key;
         if !self.has_no_eligible_mover(id, &key) {
-            self.unserved.of.remove(&id);
+            self.no_mover.of.remove(&id);
             return None;
         }
         let now = cx.now.mono;
-        let entry = self.unserved.of.entry(id).or_insert(Entry { key, since: now, told: None });
+        let entry = self.no_mover.of.entry(id).or_insert(Entry { key, since: now, last_warning: None });
         if entry.key != key {
-            *entry = Entry { key, since: now, told: None };
+            *entry = Entry { key, since: now, last_warning: None };
         }
         let since = entry.since;
-        let told = entry.told.is_some_and(|at| now.since(at) < TOLD_EVERY);
-        if now.since(since) >= TOLD_AFTER && !told {
-            entry.told = Some(now);
+        let warned_recently = entry.last_warning.is_some_and(|at| now.since(at) < WARNING_INTERVAL);
+        if now.since(since) >= WARNING_DELAY && !warned_recently {
+            entry.last_warning = Some(now);
             tracing::warn!(
                 action = %key.kind.action(),
                 archive_id = key.archive_id,
                 hosts = self.hosts_of(key.place).join(" "),
                 requests = self.queued_in(id),
                 seconds = now.since(since).as_secs(),
-                "requests wait and no mover that is connected can take them"
+                "queued requests have no eligible mover; start a copytool that may serve them"
             );
         }
         Some(since)
     }
 
-    /// The request of a class without a mover that is to be ended next, and with what: one that waited too long, or the last to
-    /// come of too many.
-    fn to_be_ended(&self, cx: &Context, id: ClassId, since: Mono) -> Option<(Handle, i32)> {
-        // Nobody could be told, and the requests may be nowhere else.
+    /// Returns the next request to fail in a class without an eligible mover, and its errno. This is the
+    /// first request if it has timed out, or the last request if the class is too long.
+    fn next_to_fail(&self, cx: &Context, id: ClassId, since: Mono) -> Option<(Handle, i32)> {
+        // Without keepalives, never fail requests: there may be no MDT to notify, and no other copy of the
+        // requests.
         cx.keepalive_interval()?;
         if !self.classes.in_use(id) {
             return None;
         }
         let list = self.classes.at(id).list;
         let timeout = cx.config.stranded_timeout;
-        let most = cx.config.stranded_max;
+        let max_queued = cx.config.stranded_max;
         if list.is_empty() {
             return None;
         }
@@ -212,15 +219,15 @@ impl Dispatch {
         if !timeout.is_zero() && cx.now.mono.since(since.max(queued)) >= timeout {
             return Some((list.head, ETIMEDOUT));
         }
-        let waited = cx.now.mono.since(since) >= TOLD_AFTER;
-        (most > 0 && list.len > most && waited).then_some((list.tail, ENODEV))
+        let waited = cx.now.mono.since(since) >= WARNING_DELAY;
+        (max_queued > 0 && list.len > max_queued && waited).then_some((list.tail, ENODEV))
     }
 }
 
 impl QueuesView<'_> {
-    pub fn unserved(&self, cx: &Context) -> Vec<NoEligibleMover> {
+    pub fn no_mover(&self, cx: &Context) -> Vec<NoEligibleMover> {
         let dispatch = self.dispatch;
-        let known = dispatch.unserved.of.iter();
+        let known = dispatch.no_mover.of.iter();
         known
             .filter(|(id, entry)| dispatch.has_no_eligible_mover(**id, &entry.key))
             .map(|(&id, entry)| NoEligibleMover {

@@ -1,8 +1,9 @@
-//! Which requests are more urgent than others.
+//! Orders requests by priority.
 //!
-//! A priority class holds the requests that are equally urgent. Each but the first has a head start to make up: its requests
-//! are due that much later than a blocked reader's that came at the same time, so nothing starves. One with a weight has that
-//! many of a hundred requests to itself however late the others are.
+//! A priority class holds equally urgent requests. Every class except the first has a delay: its requests are
+//! due that much later than a blocked reader's restore that arrived at the same time. Old requests therefore
+//! overtake new ones, which prevents starvation. A class with a weight gets at least that percentage of all
+//! dispatches, regardless of due times.
 
 use std::time::Duration;
 
@@ -16,33 +17,33 @@ use crate::context::Context;
 use crate::ids::{DataId, Handle, ShareId, TapeId};
 use crate::table::{Place, find_tag, hint_value, without_nuls};
 
-/// Where a request stands among others.
+/// The scheduling attributes of a request that can change after admission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rank {
     pub priority: Priority,
     pub share: ShareId,
     pub tape: TapeId,
-    /// Which movers may have it, if its location says so.
+    /// The movers that may run the request, if its location restricts them.
     pub place: Option<Place>,
 }
 
-/// What the priority classes owe each other.
+/// Tracks how far each priority class is behind its guaranteed percentage.
 #[derive(Debug, Default)]
 pub struct Deficits {
-    /// Hundredths of requests that each priority class is behind its weight.
+    /// The deficit of each priority class, in hundredths of a request.
     behind: [i64; PRIORITIES],
     /// The file system is so full that archives go first.
     pub full: bool,
 }
 
-/// A priority class that is a whole request behind its weight goes first.
-const WHOLE: i64 = 100;
-/// No priority class is ever more than this behind or ahead.
-const MOST_BEHIND: i64 = 100 * WHOLE;
+/// The deficit that equals one request. A priority class with at least this deficit goes first.
+const ONE_REQUEST: i64 = 100;
+/// The maximum deficit or surplus of a priority class.
+const MAX_DEFICIT: i64 = 100 * ONE_REQUEST;
 
 impl Dispatch {
-    /// How much later requests of a priority class are due than those of the first that came at the same time, in nanoseconds.
-    fn head_start(&self, cx: &Context, priority: Priority) -> u64 {
+    /// Returns the delay that is added to the due times of a priority class, in nanoseconds.
+    fn due_delay_ns(&self, cx: &Context, priority: Priority) -> u64 {
         let ageing = &cx.config.ageing;
         let delay = match (priority, &cx.config.priorities) {
             (Priority::Remove, _) => ageing.remove,
@@ -51,7 +52,7 @@ impl Dispatch {
             (Priority::Bulk, Some(priorities)) => priorities.bulk,
             (Priority::Blocked | Priority::Restore | Priority::Bulk, _) => Duration::ZERO,
         };
-        // Archives make room for what the others bring in.
+        // On a full file system, archives go first, because they allow space to be freed for restores.
         let delay = match (self.deficits.full, priority) {
             (false, _) => delay,
             (true, Priority::Archive) => Duration::ZERO,
@@ -60,7 +61,7 @@ impl Dispatch {
         u64::try_from(delay.as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// The priority class of a request with this data whose share is known.
+    /// Returns the priority class of a request, based on its flags, data and share.
     pub(super) fn priority_of(
         &self,
         cx: &Context,
@@ -86,26 +87,27 @@ impl Dispatch {
         }
     }
 
-    /// Where a request stands when its class is worked out again.
-    pub(super) fn rank_again(&mut self, cx: &mut Context, handle: Handle) -> Rank {
+    /// Computes the rank of a request that is being reclassified.
+    pub(super) fn recompute_rank(&mut self, cx: &mut Context, handle: Handle) -> Rank {
         let data = cx.table.at(handle).data;
         self.plan(cx, data);
         let key = *self.key_of(cx, handle);
-        let share = self.share_again(cx, &key, handle, data);
+        let share = self.recompute_share(cx, &key, handle, data);
         let priority = self.priority_of(cx, key.list_key(), data, share);
-        // What was one of many stays it, though there may be fewer now.
+        // A bulk restore stays bulk even if its share has fewer restores by now.
         let many =
             key.priority == Priority::Bulk && priority == Priority::Restore && cx.config.priorities.is_some();
-        let (tape, place) = self.location_again(cx, &key, handle);
+        let (tape, place) = self.recompute_location(cx, &key, handle);
         Rank { priority: if many { Priority::Bulk } else { priority }, share, tape, place }
     }
 
-    /// Whether the priority class is behind its weight.
+    /// Returns whether the priority class is at least one request behind its guaranteed percentage.
     fn is_behind(&self, priority: Priority) -> bool {
-        self.deficits.behind[priority.at()] >= WHOLE
+        self.deficits.behind[priority.at()] >= ONE_REQUEST
     }
 
-    /// A request of `priority class` is given to a mover; `waiting` are the priority classes from which it could have had one.
+    /// Updates the deficits for a dispatched request of class `priority`. `waiting` marks the priority
+    /// classes that also had a candidate.
     pub(super) fn charge_priority(&mut self, cx: &Context, priority: Priority, waiting: [bool; PRIORITIES]) {
         let Some(priorities) = &cx.config.priorities else {
             return;
@@ -118,16 +120,16 @@ impl Dispatch {
                 continue;
             }
             if other == priority {
-                *behind = (*behind + weight - WHOLE).max(-MOST_BEHIND);
+                *behind = (*behind + weight - ONE_REQUEST).max(-MAX_DEFICIT);
             } else if waiting[other.at()] {
-                *behind = (*behind + weight).min(MOST_BEHIND);
+                *behind = (*behind + weight).min(MAX_DEFICIT);
             }
         }
     }
 
-    /// How full the file system is, in percent.
+    /// Updates whether archives go first, given the used space of the file system in percent.
     pub fn space_used(&mut self, cx: &Context, percent: u8) {
-        /// It must be that much emptier before archives no longer go first.
+        /// Usage must fall this many percentage points below the limit before archives lose their precedence.
         const HYSTERESIS: u8 = 2;
         let Some(limit) = cx.config.archives_first_when_full else {
             self.deficits.full = false;
@@ -139,14 +141,15 @@ impl Dispatch {
                 percent,
                 limit,
                 full,
-                "how full the file system is decides whether archives go first"
+                "file system usage crossed archives_first_when_full; archives go first while \
+                     full=true"
             );
         }
         self.deficits.full = full;
     }
 }
 
-/// Whether the data has this hint, `NAME=VALUE`.
+/// Returns whether `data` contains `hint`, which is `NAME=VALUE` or a single word.
 fn is_hinted(data: &[u8], hint: &str) -> bool {
     let data = without_nuls(data);
     match hint.split_once('=') {
@@ -155,7 +158,7 @@ fn is_hinted(data: &[u8], hint: &str) -> bool {
     }
 }
 
-/// The first of what waits in each priority class.
+/// The best candidate of each priority class.
 #[derive(Debug)]
 pub struct Candidates<P> {
     by_priority: [Option<Candidate<P>>; PRIORITIES],
@@ -163,9 +166,9 @@ pub struct Candidates<P> {
 
 #[derive(Debug)]
 struct Candidate<P> {
-    /// When the first of the whole priority class is due.
+    /// The earliest due time in the whole priority class.
     due: u64,
-    /// Sort key of the one to be taken.
+    /// The sort key of `pick`, as (turn, due time, timestamp).
     order: (u64, u64, i64),
     pick: P,
 }
@@ -175,8 +178,8 @@ impl<P> Candidates<P> {
         Self { by_priority: [const { None }; PRIORITIES] }
     }
 
-    /// Adds what could be taken from a priority class: when the first of the priority class is due, and the turn, due time and
-    /// timestamp of what would be taken. Of equals the first added is kept.
+    /// Adds a candidate. `due` is the earliest due time in its queue, and `order` is its (turn, due time,
+    /// timestamp). On a tie, the candidate that was added first wins.
     pub(super) fn add(&mut self, priority: Priority, due: u64, order: (u64, u64, i64), pick: P) {
         match &mut self.by_priority[priority.at()] {
             Some(best) => {
@@ -190,18 +193,19 @@ impl<P> Candidates<P> {
         }
     }
 
-    /// The priority classes that have something.
+    /// Returns which priority classes have a candidate.
     pub(super) fn waiting(&self) -> [bool; PRIORITIES] {
         [0, 1, 2, 3, 4].map(|priority: usize| self.by_priority[priority].is_some())
     }
 
-    /// What goes first: of a priority class that is behind its weight, else of the priority class that is due first.
+    /// Returns the winning candidate. Priority classes that are behind their guaranteed percentage go first;
+    /// otherwise the earliest due time wins.
     pub(super) fn best(mut self, cx: &Context, dispatch: &Dispatch) -> Option<P> {
         let due = |priority: &Priority| {
             let due = self.by_priority[priority.at()].as_ref().map_or(u64::MAX, |candidate| candidate.due);
             (
                 !dispatch.is_behind(*priority),
-                due.saturating_add(dispatch.head_start(cx, *priority)),
+                due.saturating_add(dispatch.due_delay_ns(cx, *priority)),
                 *priority,
             )
         };

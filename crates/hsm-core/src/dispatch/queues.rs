@@ -1,8 +1,9 @@
-//! Queues of requests and the ordered sets from which movers choose.
+//! The request queues, and the ordered sets from which movers choose.
 //!
-//! Requests that any scheduling decision treats alike share a class, a FIFO. Classes are in run queues, ordered by the time at
-//! which their first request is due; a mover looks at the first class of a few run queues. So choosing costs the
-//! logarithm of the number of classes, however many requests are queued.
+//! Requests that every scheduling decision treats alike share a class, which is a FIFO queue. Run queues
+//! order the classes by the due time of their first request. To serve a mover, only the first class of a few
+//! run queues is examined. The cost is therefore logarithmic in the number of classes and independent of the
+//! number of requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,20 +13,19 @@ use crate::config::{PRIORITIES, Priority};
 use crate::ids::{ClassId, Handle, ShareId, TagId, TapeId};
 use crate::table::{List, Place};
 
-/// What the requests of a class have in common.
+/// The attributes that all requests of a class share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClassKey {
     pub kind: Kind,
     pub archive_id: u32,
     pub flags: u64,
     pub place: Place,
-    /// The tag whose slot it needs, `NONE` for none.
+    /// The batch tag, or `NONE` if the requests are not batched.
     pub tag: TagId,
-    /// How urgent it is.
     pub priority: Priority,
-    /// Whose requests they are, `NONE` where that does not matter.
+    /// The owner's share, or `NONE` if fair share is off.
     pub share: ShareId,
-    /// On what tape their data lies, `NONE` for none.
+    /// The tape that holds the archived copies, or `NONE`.
     pub tape: TapeId,
 }
 
@@ -34,7 +34,7 @@ impl ClassKey {
         (self.kind, self.archive_id, self.flags)
     }
 
-    /// The key of a plain class.
+    /// Returns the key of a plain class, which has the default priority and no share or tape.
     pub(super) fn new((kind, archive_id, flags): ListKey, place: Place, tag: TagId) -> Self {
         Self {
             kind,
@@ -48,61 +48,61 @@ impl ClassKey {
         }
     }
 
-    /// Their tape, if they are on one and it is known which.
+    /// Returns the tape, unless there is none or the locator has not replied yet.
     pub(super) fn known_tape(&self) -> Option<TapeId> {
         Some(self.tape).filter(|&tape| tape.is_some() && tape != TapeId::PENDING)
     }
 
-    /// The class for requests that only priorities, shares and tapes tell apart from these.
+    /// Returns this key with the default priority and without share and tape.
     pub(super) fn plain(&self) -> Self {
         Self { priority: Priority::of(self.kind), share: ShareId::NONE, tape: TapeId::NONE, ..*self }
     }
 
-    /// Whether no priority, share or tape tells these requests apart from others.
+    /// Returns whether the class has the default priority and no share or tape.
     pub(super) fn is_plain(&self) -> bool {
         *self == self.plain()
     }
 }
 
-/// Where a class lies among others: the lowest goes first.
+/// The position of a class in a run queue. The lowest key goes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SortKey {
-    /// Virtual time of its share's next turn, 0 where there are no shares.
+    /// The virtual time of the share's next turn, or 0 if fair share is off.
     pub turn: u64,
-    /// When its first request is due.
+    /// The due time of the class's first request.
     pub due: u64,
 }
 
-/// Requests that are treated alike, oldest first.
+/// A FIFO queue of requests that the scheduler treats alike.
 #[derive(Debug)]
 pub struct Class {
     pub key: ClassKey,
     pub list: List,
-    /// Requests that belong to this class, wherever they are.
+    /// The number of requests that belong to this class, in any state.
     pub refs: u32,
-    /// Of these, how many movers have.
+    /// The number of this class's requests that are running.
     pub running: u32,
-    /// How it lies in its run queues.
+    /// The key under which the class is in its run queues, or `None` if it is in none.
     pub sort_key: Option<SortKey>,
-    /// It has requests and is known where such classes are.
+    /// Whether the class is in the indexes of non-empty classes.
     pub listed: bool,
 }
 
-/// Requests that are larger than the buffer of a mover that met them.
+/// Requests that did not fit into the receive buffer of a mover.
 #[derive(Debug, Default)]
 pub struct Oversized {
-    /// (bytes, sequence, request).
+    /// Ordered by (size in bytes, sequence number, handle).
     pub by_cost: BTreeSet<(u64, u64, Handle)>,
-    /// (due, sequence, request).
+    /// Ordered by (due time, sequence number, handle).
     pub by_time: BTreeSet<(u64, u64, Handle)>,
 }
 
-/// Classes of one priority class.
+/// The classes that have one priority.
 #[derive(Debug, Default)]
 pub struct PriorityQueue {
-    /// (sort key, class): whose turn it is.
+    /// All classes, in the order in which they are served.
     pub by_turn: BTreeSet<(SortKey, ClassId)>,
-    /// (due, class) of those with shares: how late the priority class is.
+    /// The classes that have a share, by due time. `by_turn` cannot give their earliest due time.
     by_due: BTreeSet<(u64, ClassId)>,
 }
 
@@ -121,7 +121,7 @@ impl PriorityQueue {
         }
     }
 
-    /// Moves a class from one sort key to another; with `None` it is not in the queue.
+    /// Moves a class from the sort key `old` to `new`. `None` means that it is not in the queue.
     pub(super) fn resort(&mut self, class: ClassId, old: Option<SortKey>, new: Option<SortKey>) {
         if let Some(old) = old {
             self.remove(old, class);
@@ -131,7 +131,7 @@ impl PriorityQueue {
         }
     }
 
-    /// When the first of all requests is due.
+    /// Returns the earliest due time of all classes.
     pub(super) fn due(&self) -> Option<u64> {
         let plain =
             self.by_turn.first().filter(|(sort_key, _)| sort_key.turn == 0).map(|(first, _)| first.due);
@@ -140,10 +140,10 @@ impl PriorityQueue {
     }
 }
 
-/// Classes by priority class.
+/// One queue of classes per priority.
 pub type ByPriority = [PriorityQueue; PRIORITIES];
 
-/// Puts something into a set, or takes it out.
+/// Inserts `value` into the set if `member` is true, and removes it otherwise.
 pub(super) fn set_member<T: Ord>(set: &mut BTreeSet<T>, value: T, member: bool) {
     if member {
         set.insert(value);
@@ -152,13 +152,13 @@ pub(super) fn set_member<T: Ord>(set: &mut BTreeSet<T>, value: T, member: bool) 
     }
 }
 
-/// Classes that differ in priority, share and tape only; the plain one is not here.
+/// Classes that differ only in priority, share and tape. The plain class itself is not included.
 #[derive(Debug, Default)]
 pub struct Group {
     pub by_priority: ByPriority,
-    /// Those of tapes that are ready to be mounted.
+    /// The classes of tapes that are ready to be mounted.
     pub tapes: ByPriority,
-    /// Requests that wait, those on tapes apart.
+    /// The number of queued requests that are not on a tape.
     pub queued: u32,
 }
 
@@ -169,16 +169,16 @@ impl Group {
     }
 }
 
-/// What lies ready for some movers.
+/// The work that is ready for a set of movers.
 #[derive(Debug, Default)]
 pub struct RunQueue {
-    /// Classes with requests.
+    /// The non-empty classes that are not on a tape.
     pub by_priority: ByPriority,
-    /// Those of tapes that are ready to be mounted.
+    /// The classes of tapes that are ready to be mounted.
     pub tapes: ByPriority,
-    /// For each kind.
+    /// Oversized requests, by kind.
     pub oversized: [Oversized; 3],
-    /// Tags that want a slot: (since, tag).
+    /// Tags that wait for a slot, as (sequence number at which they started to wait, tag).
     pub tags: BTreeSet<(u64, TagId)>,
 }
 
@@ -190,17 +190,17 @@ impl RunQueue {
     }
 }
 
-/// Everything of one [`Place`].
+/// The run queues of one [`Place`].
 #[derive(Debug, Default)]
 pub struct RunQueues {
     /// For movers that serve all archives.
     pub all: RunQueue,
-    /// For movers that serve some.
+    /// For movers that serve specific archives, by archive id.
     pub by_id: BTreeMap<u32, RunQueue>,
 }
 
 impl RunQueues {
-    /// Does something to both run queues in which work for this archive lies.
+    /// Applies `change` to both run queues that hold work for this archive.
     pub(super) fn update(&mut self, archive_id: u32, mut change: impl FnMut(&mut RunQueue)) {
         change(&mut self.all);
         let run_queue = self.by_id.entry(archive_id).or_default();
@@ -215,5 +215,5 @@ impl RunQueues {
     }
 }
 
-/// Requests that may go into one answer.
+/// The kind, archive id and flags of a request. Requests with the same key can share a work list.
 pub(super) type ListKey = (Kind, u32, u64);

@@ -1,4 +1,4 @@
-//! Requests that wait and belong elsewhere now: after another configuration, or when something about them has become known.
+//! Recomputes the classes of waiting requests, after a configuration reload or a lookup result.
 
 use super::Dispatch;
 use super::priorities::Rank;
@@ -7,38 +7,39 @@ use crate::ids::{ClassId, Handle};
 use crate::table::{Cursor, Request, State};
 
 impl Dispatch {
-    /// A loose request goes into the class where it belongs by the present configuration.
+    /// Moves a detached request into the class that the current configuration gives it.
     pub fn renew_class(&mut self, cx: &mut Context, handle: Handle) {
         let request = cx.table.at(handle);
         let data = request.data;
         let old = request.class;
         self.forget_location(handle);
         let key = self.classes.at(old).key;
-        let rank = self.rank_again(cx, handle);
+        let rank = self.recompute_rank(cx, handle);
         let new = self.class_for(cx, key.list_key(), data, rank);
         self.set_class(cx, handle, new);
     }
 
-    /// All requests are to be looked at again.
+    /// Starts a scan that reclassifies all requests.
     pub(super) fn reclassify_all(&mut self, cx: &mut Context) {
         self.reclassifying = Some(Cursor::default());
         cx.slice_later();
     }
 
-    /// The next of these, and where it stands now.
+    /// Returns the next request of that scan, with its new rank.
     pub fn next_to_reclassify(&mut self, cx: &mut Context) -> Option<(Handle, Rank)> {
         let mut cursor = self.reclassifying.take()?;
         let mut unlimited = usize::MAX;
         let handle = cursor.next(&cx.table, &mut unlimited)?;
         self.reclassifying = cursor.rest(&cx.table);
-        Some((handle, self.rank_again(cx, handle)))
+        Some((handle, self.recompute_rank(cx, handle)))
     }
 
-    /// The class to which a request is to move with this rank, if any: [`Self::set_class`] follows.
+    /// Returns the new class for a request with this rank, or `None` if it keeps its class. The caller must
+    /// pass a new class to [`Self::set_class`].
     pub fn other_class(&mut self, cx: &mut Context, handle: Handle, rank: Rank) -> Option<ClassId> {
         let Request { state, data, class, .. } = *cx.table.at(handle);
         let new = self.class_for(cx, self.classes.at(class).key.list_key(), data, rank);
-        // What runs counts in its tag, so it keeps its class until it stops.
+        // A running request is counted in its tag, so it keeps its class until it stops.
         if new == class || state == State::Running {
             self.release_class(cx, new);
             return None;
@@ -46,7 +47,7 @@ impl Dispatch {
         Some(new)
     }
 
-    /// Moves a request that is in no queue.
+    /// Changes the class of a request that is not in a queue.
     pub fn set_class(&mut self, cx: &mut Context, handle: Handle, class: ClassId) {
         let old = cx.table.set_class(handle, class);
         self.release_class(cx, old);

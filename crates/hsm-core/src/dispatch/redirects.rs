@@ -1,4 +1,4 @@
-//! Requests that are directed to one mover because others did not find their copy.
+//! Directs a request to a specific mover after other movers did not find its copy.
 
 use super::Dispatch;
 use super::movers::Movers;
@@ -6,12 +6,13 @@ use crate::context::Context;
 use crate::ids::{Handle, HostId};
 use crate::table::Place;
 
-/// Where a request goes instead of its usual queue.
+/// Overrides the usual placement of a request.
 #[derive(Debug)]
 pub(super) struct Redirect {
     /// The movers that found no copy.
     tried: Vec<String>,
-    /// The host of the mover that is tried next. `None` while there is none: then any mover may take the request.
+    /// The host of the next mover to try. With `None`, no untried mover is available and any mover may take
+    /// the request.
     host: Option<HostId>,
 }
 
@@ -22,7 +23,7 @@ impl Dispatch {
         self.redirects.insert(handle, Redirect { tried, host });
     }
 
-    /// The movers that a request is directed away from.
+    /// Returns the movers that a request is directed away from.
     pub fn tried_movers(&self, handle: Handle) -> &[String] {
         self.redirects.get(&handle).map_or(&[], |redirect| &redirect.tried)
     }
@@ -31,7 +32,7 @@ impl Dispatch {
         self.redirects.get(&handle)?.host.map(Place::Host)
     }
 
-    /// Chooses the movers again after one has arrived, left, or changed its availability.
+    /// Chooses the target movers again after a mover has connected, disconnected or changed its availability.
     pub fn review_redirects(&mut self, cx: &mut Context) {
         let mut changed = false;
         for (&handle, redirect) in &mut self.redirects {

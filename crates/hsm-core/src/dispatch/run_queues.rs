@@ -1,4 +1,4 @@
-//! Classes of requests, and the run queues in which movers find them.
+//! Creates and removes classes, and keeps them sorted in their run queues.
 
 use super::Dispatch;
 use super::priorities::Rank;
@@ -9,7 +9,8 @@ use crate::ids::{ClassId, DataId};
 use crate::table::List;
 
 impl Dispatch {
-    /// The class of a request with this (planned) data.
+    /// Returns the class for a request and takes a reference to it. [`Self::plan`] must have been called for
+    /// `data`.
     pub(super) fn class_for(
         &mut self,
         cx: &mut Context,
@@ -45,7 +46,7 @@ impl Dispatch {
         let last = entry.refs == 0;
         assert!(
             !last || (entry.list.is_empty() && entry.sort_key.is_none() && !entry.listed),
-            "an unused class is in no run queue"
+            "an unreferenced class must be empty and in no run queue"
         );
         self.leave_share(&key, last);
         if !last {
@@ -59,7 +60,7 @@ impl Dispatch {
         }
     }
 
-    /// Does something to every run queue in which work of this class lies.
+    /// Applies `change` to every run queue that holds work of this class.
     pub(super) fn update_run_queues(&mut self, key: &ClassKey, mut change: impl FnMut(&mut RunQueue)) {
         if key.tag.is_none() {
             self.queues_mut(key.place).update(key.archive_id, change);
@@ -68,7 +69,7 @@ impl Dispatch {
         }
     }
 
-    /// Puts a class in its run queues as its first request and its share stand now.
+    /// Re-sorts a class in its run queues by its current first request and its share's turn.
     pub fn refresh_class(&mut self, cx: &Context, id: ClassId) {
         let class = self.classes.at(id);
         let key = class.key;
@@ -82,7 +83,7 @@ impl Dispatch {
         self.list_class(&key, id, head.is_some());
     }
 
-    /// Takes a class out of its run queues; [`Self::refresh_class`] puts it in others.
+    /// Removes a class from its run queues. [`Self::refresh_class`] inserts it again.
     pub(super) fn leave_run_queues(&mut self, id: ClassId) {
         let old = self.classes.at_mut(id).sort_key.take();
         let key = self.classes.at(id).key;
@@ -105,7 +106,7 @@ impl Dispatch {
         }
     }
 
-    /// Notes whether the class has requests.
+    /// Adds the class to the indexes of non-empty classes, or removes it.
     fn list_class(&mut self, key: &ClassKey, id: ClassId, listed: bool) {
         if self.classes.at(id).listed == listed {
             return;

@@ -1,41 +1,42 @@
-//! What goes into one answer to `recv`: requests of one archive id and flags, kind after kind.
+//! Builds the reply to one `recv`: requests with the same archive id and flags, one kind after another.
 //!
-//! What goes next of all that a mover may take is decided in [`super::choice`].
+//! [`super::choice`] decides which request goes next.
 
 use coordinatool_hsm_protocol::action::Kind;
 
 use super::Dispatch;
 use super::choice::{Blocked, Pick, Source, SourceKind, tape_source};
-use super::movers::SMALLEST_BUFFER;
+use super::movers::MIN_BUFFER_BYTES;
 use super::tapes::TapeState;
 use crate::config::PRIORITIES;
 use crate::context::Context;
 use crate::ids::{ClassId, Handle, MoverId};
 
-/// The most items of one kind in one answer (C 0.4 looks at a hundred).
-const MOST_PER_KIND: u32 = 100;
+/// The maximum number of items of one kind in a reply. The C coordinatool 0.4 also examines at most 100.
+const MAX_ITEMS_PER_KIND: u32 = 100;
 
-/// How many requests may be set aside while one answer is put together; the rest waits for the next slice.
-const MOST_SET_ASIDE: u32 = 256;
+/// The maximum number of requests that are set aside while one reply is built. Further work waits for the
+/// next slice.
+const MAX_SET_ASIDE: u32 = 256;
 
-/// An answer to `recv` in the making.
+/// A reply to `recv` that is being built.
 #[derive(Default)]
 pub struct Draft {
     mover: MoverId,
-    /// Archive id and flags of everything in it.
+    /// The archive id and flags of all its requests.
     list_key: (u32, u64),
     bytes: u64,
     max_bytes: u64,
     given: [u32; 3],
     set_aside: u32,
     full: bool,
-    /// The priority classes from which the mover could have had something.
+    /// The priority classes that had a candidate for the mover.
     waiting: [bool; PRIORITIES],
-    /// The class that goes before all others.
+    /// The class that must be served first.
     chosen: Option<ClassId>,
-    /// Where the present kind is taken from, each with what this mover may have of it.
+    /// The sources of the current kind, each with this mover's remaining quota.
     sources: Vec<Source>,
-    /// The source and class of the request that was named last.
+    /// The source index and the class of the request that [`Dispatch::next_for`] returned last.
     last: Option<(usize, ClassId)>,
 }
 
@@ -48,27 +49,28 @@ impl Draft {
         self.mover
     }
 
-    /// How many requests were given or set aside.
+    /// Returns how many requests were dispatched or set aside.
     pub fn progress(&self) -> u32 {
         self.set_aside + self.given.iter().sum::<u32>()
     }
 
-    /// The request that was named last is not given.
+    /// Records that the latest candidate was set aside instead of dispatched.
     pub fn set_aside(&mut self) {
         self.set_aside += 1;
     }
 }
 
 impl Dispatch {
-    /// Decides what an empty draft is for. Returns the kind that is due first, and a loose request if an oversized one goes first.
+    /// Chooses the archive id and flags of an empty draft. Returns the kind that is due first. If an
+    /// oversized request goes first, also returns that request, detached.
     pub fn first_for(
         &mut self,
         cx: &mut Context,
         draft: &mut Draft,
         blocked: &impl Blocked,
     ) -> Option<(Kind, Option<Handle>)> {
-        if draft.set_aside >= MOST_SET_ASIDE {
-            self.later_movers.insert(draft.mover);
+        if draft.set_aside >= MAX_SET_ASIDE {
+            self.deferred_movers.insert(draft.mover);
             cx.slice_later();
             return None;
         }
@@ -82,7 +84,8 @@ impl Dispatch {
                     if key.tape.is_some() && self.tapes.at(key.tape).state == TapeState::Ready {
                         self.mount(cx, key.tape, draft.mover);
                     }
-                    // Of plain classes that are due at the same time the oldest request goes first, wherever it is.
+                    // A plain class is not fixed here: `next_of` breaks ties between equally due classes by
+                    // the timestamps of their requests.
                     draft.chosen = (!key.is_plain()).then_some(class);
                     break (key, None);
                 }
@@ -97,7 +100,7 @@ impl Dispatch {
         Some((key.kind, oversized))
     }
 
-    /// Turns to a kind. `false` when nothing more goes into the draft.
+    /// Starts to add requests of `kind`. Returns `false` if the draft cannot take more requests.
     pub fn begin_kind(&self, cx: &Context, draft: &mut Draft, kind: Kind) -> bool {
         let open = !draft.full && self.serves_archive(draft.mover, draft.list_key.0);
         if open {
@@ -106,7 +109,7 @@ impl Dispatch {
         open
     }
 
-    /// The request that was named last goes to the mover.
+    /// Accounts for the latest candidate, which is being dispatched.
     pub fn give(&mut self, cx: &Context, draft: &mut Draft, handle: Handle) {
         let key = *self.key_of(cx, handle);
         draft.bytes += cx.table.cost(handle);
@@ -118,7 +121,8 @@ impl Dispatch {
         self.charge_priority(cx, key.priority, draft.waiting);
     }
 
-    /// Nothing more of a kind is taken. Returns the first requests of the queues of removes that the mover will come back to.
+    /// Finishes adding requests of `kind`. For removes, returns the heads of the queues that the mover will
+    /// take from next, so that they can be checked in advance.
     pub fn end_kind(&mut self, cx: &Context, draft: &mut Draft, kind: Kind) -> Vec<Handle> {
         draft.chosen = None;
         let comes_back = kind == Kind::Remove
@@ -135,7 +139,8 @@ impl Dispatch {
         heads
     }
 
-    /// The next request of a kind for the mover. It is loose: it is given ([`Self::give`]) or set aside before the next call.
+    /// Detaches and returns the mover's next request of `kind`. The caller must dispatch it ([`Self::give`])
+    /// or set it aside before the next call.
     pub fn next_for(
         &mut self,
         cx: &mut Context,
@@ -149,14 +154,14 @@ impl Dispatch {
         let mover = draft.mover;
         let (archive_id, flags) = draft.list_key;
         let sources = &mut draft.sources;
-        // To a paused archive it may be one request that is let through.
-        while draft.given[kind.at()] < MOST_PER_KIND
+        // Check the pause in every iteration, because a paused archive may allow just one trial request.
+        while draft.given[kind.at()] < MAX_ITEMS_PER_KIND
             && self.movers.at(mover).room(kind.at()) > 0
-            && !self.movers.is_kept_from(mover, kind, archive_id)
+            && !self.movers.is_paused_for(mover, kind, archive_id)
         {
-            // As C: nothing more once the smallest buffer would not fit.
-            if (draft.bytes + SMALLEST_BUFFER > draft.max_bytes && draft.bytes > 0)
-                || draft.set_aside >= MOST_SET_ASIDE
+            // Like the C coordinatool, stop when less than the minimum buffer size is left.
+            if (draft.bytes + MIN_BUFFER_BYTES > draft.max_bytes && draft.bytes > 0)
+                || draft.set_aside >= MAX_SET_ASIDE
             {
                 draft.full = true;
                 break;
@@ -210,14 +215,15 @@ impl Dispatch {
         None
     }
 
-    /// Plain classes are refreshed once, when the answer is complete.
+    /// Re-sorts a class unless it is plain. Plain classes are re-sorted only once, when their kind is
+    /// finished.
     fn refresh_unless_plain(&mut self, cx: &Context, class: ClassId) {
         if self.classes.in_use(class) && !self.classes.at(class).key.is_plain() {
             self.refresh_class(cx, class);
         }
     }
 
-    /// A request is about to leave its tag's queue for the mover: the slot begins a new idle time.
+    /// Restarts the idle timer of the slot through which a batched request is about to be dispatched.
     fn keep_slot(&mut self, cx: &mut Context, mover: MoverId, handle: Handle) {
         let tag = self.key_of(cx, handle).tag;
         if tag.is_some()

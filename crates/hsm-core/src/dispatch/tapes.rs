@@ -1,7 +1,8 @@
-//! Tapes: requests for one medium go to one mover at a time, in the order in which they lie on it.
+//! Tape scheduling: requests for one medium go to one mover at a time, in the order of their positions.
 //!
-//! A tape gathers requests for a while before anybody may mount it. The mover that takes the first has the tape until nothing
-//! is left of it, or until its time is over and another tape waits; then it goes behind those that wait.
+//! Requests for a tape are collected for a while before it may be mounted. The mover that takes the first
+//! request holds the tape until no requests are left, or until its time is up and another tape is waiting. In
+//! the second case, the tape goes behind the waiting tapes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -16,41 +17,42 @@ use crate::context::Context;
 use crate::ids::{ClassId, Handle, MoverId, TapeId};
 use crate::table::Place;
 
-/// Who may have a tape.
+/// The scheduling state of a tape.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum TapeState {
-    /// Nobody asks for anything on it.
+    /// No requests are queued for the tape.
     #[default]
     Idle,
-    /// It waits for more requests.
+    /// Requests are being collected before the tape is mounted.
     Gathering,
-    /// The next mover may have it.
+    /// The next available mover may mount the tape.
     Ready,
-    /// This mover has it, until then at least.
+    /// `mover` holds the tape, and does not have to yield to other tapes before `until`.
     Mounted { mover: MoverId, until: Mono },
-    /// This mover finishes what it has begun.
+    /// `mover` finishes its running requests and then releases the tape.
     Draining { mover: MoverId },
 }
 
-/// Where a request lies: (position, timestamp, request).
-type Spot = (u64, i64, Handle);
+/// The sort key of a request on its tape: (position, timestamp, handle).
+type TapePosition = (u64, i64, Handle);
 
 #[derive(Debug, Default)]
 pub struct Tape {
     pub archive_id: u32,
     pub name: Box<str>,
     pub state: TapeState,
-    /// Which mover may have it.
+    /// The movers that may mount the tape.
     pub place: Place,
-    /// What is queued, for its mover.
+    /// The classes from which the tape's mover takes requests while it is mounted.
     pub by_priority: ByPriority,
-    /// Its classes with requests.
+    /// The tape's non-empty classes.
     pub classes: BTreeSet<ClassId>,
-    /// What is queued, by place.
-    order: BTreeSet<(ListKey, Spot)>,
-    /// What was taken last.
-    cursor: Spot,
-    /// Its requests are not due before.
+    /// The queued requests, ordered by their position on the tape.
+    order: BTreeSet<(ListKey, TapePosition)>,
+    /// The position of the most recently dispatched request.
+    cursor: TapePosition,
+    /// A lower bound for the due times of the tape's requests. It puts an unmounted tape behind the waiting
+    /// ones.
     pub(super) floor: u64,
     refs: u32,
     running: u32,
@@ -59,13 +61,13 @@ pub struct Tape {
 /// All tapes.
 #[derive(Debug)]
 pub struct Tapes {
-    /// By archive id and name. The first, without a name, is [`TapeId::PENDING`].
+    /// Indexed by archive id and name. The first entry has no name and is [`TapeId::PENDING`].
     entries: Interned<TapeId, (u32, Box<str>), Tape>,
-    /// How many wait for a mover.
+    /// The number of tapes that are ready and waiting for a mover.
     ready: u32,
-    /// Mounted, but without work.
+    /// Tapes that are mounted but have no requests.
     lingering: BTreeSet<TapeId>,
-    /// To be looked at when the present step is done.
+    /// Tapes to re-evaluate at the end of the current step.
     pub(super) to_review: VecDeque<TapeId>,
 }
 
@@ -90,25 +92,25 @@ impl Tapes {
         self.entries.at_mut(tape)
     }
 
-    /// How many are known.
+    /// Returns the number of tracked tapes.
     pub(super) fn len(&self) -> usize {
         self.entries.len() - 1
     }
 
-    /// The tape of this name and archive; a new one may be had by movers of this place.
+    /// Returns the tape with this archive id and name. If it is new, it is assigned to `place`.
     pub(super) fn intern(&mut self, archive_id: u32, name: &str, place: Place) -> TapeId {
         let key = (archive_id, name.into());
         self.entries.find(&key).unwrap_or_else(|| self.entries.insert(key, tape(archive_id, name, place)))
     }
 
-    /// A class refers to the tape.
+    /// Adds a reference from a class.
     pub(super) fn hold(&mut self, tape: TapeId) {
         if tape.is_some() {
             self.at_mut(tape).refs += 1;
         }
     }
 
-    /// A class refers to it no longer.
+    /// Removes a reference from a class.
     pub(super) fn release(&mut self, tape: TapeId) {
         if tape.is_some() {
             self.at_mut(tape).refs -= 1;
@@ -122,10 +124,10 @@ impl Tapes {
         }
     }
 
-    /// Compares tapes with what was counted otherwise: queued and running by tape, and the movers that have them.
+    /// Compares the tapes' counters and movers with values that the caller computed independently.
     ///
     /// # Panics
-    /// When they differ.
+    /// If they differ.
     pub(super) fn check(
         &self,
         queued: &BTreeMap<TapeId, usize>,
@@ -137,32 +139,39 @@ impl Tapes {
         for id in self.entries.ids() {
             let tape = self.at(id);
             let waiting = queued.get(&id).copied().unwrap_or(0);
-            assert_eq!(tape.order.len(), waiting, "what is queued for tape {}", tape.name);
+            assert_eq!(tape.order.len(), waiting, "queued count of tape {}", tape.name);
             assert_eq!(
                 running.get(&id).copied().unwrap_or(0),
                 tape.running,
-                "what runs of tape {}",
+                "running count of tape {}",
                 tape.name
             );
             ready += u32::from(tape.state == TapeState::Ready);
             match tape.state {
                 TapeState::Mounted { mover, .. } | TapeState::Draining { mover } => {
                     held += 1;
-                    assert_eq!(mounted.get(&id), Some(&mover), "tape {} is with its mover", tape.name);
+                    assert_eq!(
+                        mounted.get(&id),
+                        Some(&mover),
+                        "tape {} must be in its mover's list",
+                        tape.name
+                    );
                 }
-                TapeState::Idle => assert_eq!(waiting, 0, "tape {} has work", tape.name),
+                TapeState::Idle => {
+                    assert_eq!(waiting, 0, "tape {} is idle but has queued requests", tape.name)
+                }
                 TapeState::Gathering | TapeState::Ready => {}
             }
         }
-        assert_eq!((ready, held), (self.ready, mounted.len()), "tapes that are ready and mounted");
+        assert_eq!((ready, held), (self.ready, mounted.len()), "numbers of ready and mounted tapes");
     }
 
-    /// Whether a class of this tape lies where movers find it.
+    /// Returns whether movers may currently take requests for this tape.
     pub(super) fn is_offered(&self, tape: TapeId) -> bool {
         tape.is_none() || matches!(self.at(tape).state, TapeState::Ready | TapeState::Mounted { .. })
     }
 
-    /// The request that comes next on the tape, of those that go into one answer.
+    /// Returns the request with `list_key` that comes next on the tape, wrapping around at its end.
     pub(super) fn next(&self, tape: TapeId, list_key: ListKey) -> Option<Handle> {
         let entry = self.at(tape);
         let first = (list_key, (0, i64::MIN, Handle::FIRST));
@@ -174,24 +183,24 @@ impl Tapes {
 }
 
 impl Dispatch {
-    /// Whether the mover may mount another tape.
+    /// Returns whether the mover may mount another tape.
     pub fn has_room_for_tape(&self, cx: &Context, mover: MoverId) -> bool {
-        let most = cx.config.tape_rules().per_mover;
-        most == 0 || (self.capacities.at(mover).tapes.len() as u32) < most
+        let max_tapes = cx.config.tape_rules().per_mover;
+        max_tapes == 0 || (self.capacities.at(mover).tapes.len() as u32) < max_tapes
     }
 
-    fn spot(&self, cx: &Context, handle: Handle) -> Spot {
+    fn tape_position(&self, cx: &Context, handle: Handle) -> TapePosition {
         let position = self.locations.position(handle);
         (position, cx.table.at(handle).timestamp, handle)
     }
 
-    /// A request has entered the queue of this class.
+    /// Updates the tape of a class after a request has entered its queue.
     pub(super) fn tape_queued(&mut self, cx: &Context, key: &ClassKey, handle: Handle) {
         let Some(tape) = key.known_tape() else { return };
-        let spot = self.spot(cx, handle);
+        let tape_position = self.tape_position(cx, handle);
         self.tapes.lingering.remove(&tape);
         let entry = self.tapes.at_mut(tape);
-        entry.order.insert((key.list_key(), spot));
+        entry.order.insert((key.list_key(), tape_position));
         let state = entry.state;
         let queued = entry.order.len();
         let rules = cx.config.tape_rules();
@@ -208,15 +217,15 @@ impl Dispatch {
         }
     }
 
-    /// A request leaves the queue of this class.
+    /// Updates the tape of a class after a request has left its queue.
     pub(super) fn tape_unqueued(&mut self, cx: &Context, key: &ClassKey, handle: Handle) {
         let Some(tape) = key.known_tape() else { return };
-        let spot = self.spot(cx, handle);
-        self.tapes.at_mut(tape).order.remove(&(key.list_key(), spot));
+        let tape_position = self.tape_position(cx, handle);
+        self.tapes.at_mut(tape).order.remove(&(key.list_key(), tape_position));
         self.tapes.review_later(tape);
     }
 
-    /// A request of this class begins (`1`) or ends (`-1`) on a mover.
+    /// Updates the tape of a class after a request has started (`1`) or stopped (`-1`).
     pub(super) fn count_on_tape(&mut self, key: &ClassKey, change: i32) {
         let Some(tape) = key.known_tape() else { return };
         let entry = self.tapes.at_mut(tape);
@@ -224,7 +233,7 @@ impl Dispatch {
         self.tapes.review_later(tape);
     }
 
-    /// A loose request that no mover of its tape can take leaves the tape.
+    /// Moves a detached request to a class without a tape, because the tape's mover cannot take it.
     pub(super) fn leave_tape(&mut self, cx: &mut Context, handle: Handle) {
         let request = cx.table.at(handle);
         let class = request.class;
@@ -239,12 +248,12 @@ impl Dispatch {
         self.set_class(cx, handle, new);
     }
 
-    /// The mover was given a request of the tape.
+    /// Moves the tape's cursor to a request that is being dispatched.
     pub(super) fn wind_to(&mut self, cx: &Context, tape: TapeId, handle: Handle) {
-        self.tapes.at_mut(tape).cursor = self.spot(cx, handle);
+        self.tapes.at_mut(tape).cursor = self.tape_position(cx, handle);
     }
 
-    /// Moves a tape to another state, and its classes to where they belong then.
+    /// Changes the state of a tape and moves its classes to the matching queues.
     fn set_tape(&mut self, cx: &Context, tape: TapeId, state: TapeState) {
         let old = self.tapes.at(tape).state;
         let classes: Vec<ClassId> = self.tapes.at(tape).classes.iter().copied().collect();
@@ -259,27 +268,30 @@ impl Dispatch {
         }
         if state == TapeState::Ready {
             self.timers.clear(&DispatchTimer::Tape(tape));
-            self.fresh_classes.extend(classes);
+            self.changed_classes.extend(classes);
             let lingering = std::mem::take(&mut self.tapes.lingering);
             self.tapes.to_review.extend(lingering);
         }
     }
 
-    /// A mover takes a tape that is ready.
+    /// Assigns a ready tape to a mover.
     pub(super) fn mount(&mut self, cx: &Context, tape: TapeId, mover: MoverId) {
         let max = cx.config.tape_rules().max;
         let until = if max.is_zero() { Mono::MAX } else { cx.now.mono + max };
         self.set_tape(cx, tape, TapeState::Mounted { mover, until });
         self.arm_tape(tape, until);
         self.capacities.at_mut(mover).tapes.push(tape);
-        tracing::info!(tape = %self.tapes.at(tape).name, mover = %self.movers.at(mover).id, "tape goes to mover");
+        tracing::info!(
+            tape = %self.tapes.at(tape).name, mover = %self.movers.at(mover).id,
+            "assigned a tape to a mover"
+        );
     }
 
     fn arm_tape(&mut self, tape: TapeId, until: Mono) {
         self.timers.arm(DispatchTimer::Tape(tape), (until != Mono::MAX).then_some(until));
     }
 
-    /// The mover has the tape no longer.
+    /// Takes a tape from its mover.
     fn unmount(&mut self, cx: &Context, tape: TapeId, mover: MoverId) {
         self.capacities.at_mut(mover).tapes.retain(|&other| other != tape);
         self.timers.clear(&DispatchTimer::Tape(tape));
@@ -289,11 +301,14 @@ impl Dispatch {
         entry.floor = now;
         let state = if entry.order.is_empty() { TapeState::Idle } else { TapeState::Ready };
         self.set_tape(cx, tape, state);
-        self.fresh_movers.insert(mover);
-        tracing::info!(tape = %self.tapes.at(tape).name, mover = %self.movers.at(mover).id, "tape is free again");
+        self.changed_movers.insert(mover);
+        tracing::info!(
+            tape = %self.tapes.at(tape).name, mover = %self.movers.at(mover).id,
+            "released a tape from its mover"
+        );
     }
 
-    /// The time of a tape has come.
+    /// Handles the expired timer of a tape.
     pub(super) fn tape_due(&mut self, cx: &Context, tape: TapeId) {
         let entry = self.tapes.at(tape);
         let queued = !entry.order.is_empty();
@@ -317,7 +332,7 @@ impl Dispatch {
         }
     }
 
-    /// Looks at the tapes whose work or mover has changed. Returns whether there were any.
+    /// Re-evaluates the tapes whose requests or mover have changed. Returns whether there were any.
     pub(super) fn review_tapes(&mut self, cx: &Context) -> bool {
         let some = !self.tapes.to_review.is_empty();
         while let Some(tape) = self.tapes.to_review.pop_front() {
@@ -360,13 +375,13 @@ impl Dispatch {
         }
     }
 
-    /// Whether the mover can be given requests of this archive at all.
+    /// Returns whether the mover can currently be given any request for this archive.
     fn can_use(&self, mover: MoverId, archive_id: u32) -> bool {
         let entry = self.movers.at(mover);
         entry.is_connected() && entry.allowance != Some(0) && self.serves_archive(mover, archive_id)
     }
 
-    /// The mover is about to be forgotten.
+    /// Unmounts all tapes of a mover that is about to be removed.
     pub(super) fn drop_tapes(&mut self, cx: &Context, mover: MoverId) {
         for tape in self.capacities.at(mover).tapes.clone() {
             self.unmount(cx, tape, mover);
@@ -379,7 +394,7 @@ impl Dispatch {
         self.tapes.review_later(tape);
     }
 
-    /// The mover is not connected any more.
+    /// Schedules a review of the tapes of a mover whose availability has changed.
     pub(super) fn review_tapes_of(&mut self, mover: MoverId) {
         let tapes = self.capacities.at(mover).tapes.clone();
         self.tapes.to_review.extend(tapes);

@@ -1,4 +1,5 @@
-//! Which mover is served next: first those whose own situation changed, then the least loaded of those who can take what is new.
+//! Decides which mover is served next. Movers whose own state changed go first, followed by the least loaded
+//! movers that can take newly queued requests.
 
 use coordinatool_hsm_protocol::message::Lock;
 
@@ -9,14 +10,14 @@ use crate::context::Context;
 use crate::ids::{ClassId, Handle, MoverId};
 use crate::table::Place;
 
-/// The class for which movers are being sought, and those that took nothing.
+/// The state of one dispatch round: the class being offered, and the movers that took none of its requests.
 pub struct Round {
     class: Option<ClassId>,
     passed: Vec<MoverId>,
 }
 
 impl Round {
-    /// The mover that was named last took nothing.
+    /// Skips `mover` for the current class, because it took no request.
     pub fn pass(&mut self, mover: MoverId) {
         if self.class.is_some() {
             self.passed.push(mover);
@@ -25,24 +26,24 @@ impl Round {
 }
 
 impl Dispatch {
-    /// What a mover can be given is looked for at the end of this step.
+    /// Schedules a mover to be served at the end of this step.
     pub(super) fn wake_mover(&mut self, mover: MoverId) {
-        self.fresh_movers.insert(mover);
+        self.changed_movers.insert(mover);
     }
 
-    /// Movers are sought for a class at the end of this step.
+    /// Schedules a class to be offered to movers at the end of this step.
     pub fn wake_class(&mut self, class: ClassId) {
         if self.classes.in_use(class) {
-            self.fresh_classes.insert(class);
+            self.changed_classes.insert(class);
         }
     }
 
     pub fn begin_round(&mut self) -> Round {
-        self.fresh_movers.append(&mut self.later_movers);
+        self.changed_movers.append(&mut self.deferred_movers);
         Round { class: None, passed: Vec::new() }
     }
 
-    /// Whom to serve next.
+    /// Returns the next mover to serve.
     pub fn next_mover(&mut self, cx: &Context, round: &mut Round) -> Option<MoverId> {
         loop {
             if let Some(class) = round.class.map(|class| self.classes.at(class))
@@ -53,27 +54,27 @@ impl Dispatch {
             }
             round.class = None;
             round.passed.clear();
-            if let Some(mover) = self.fresh_movers.pop_first() {
+            if let Some(mover) = self.changed_movers.pop_first() {
                 return Some(mover);
             }
             if cx.lock != Lock::Unlocked {
-                // Unlocking wakes everyone.
-                self.fresh_classes.clear();
+                // The classes can be dropped, because unlocking wakes all movers.
+                self.changed_classes.clear();
             }
-            round.class = Some(self.fresh_classes.pop_first()?);
+            round.class = Some(self.changed_classes.pop_first()?);
         }
     }
 
-    /// Everybody may be able to work now.
+    /// Schedules all waiting movers to be served.
     pub fn wake_everyone(&mut self) {
         for mover in self.movers.everyone() {
             if self.movers.at(mover).waiting.is_some() {
-                self.fresh_movers.insert(mover);
+                self.changed_movers.insert(mover);
             }
         }
     }
 
-    /// The least loaded mover that waits for work of this class and takes items of that size.
+    /// Returns the least loaded waiting mover that can take a request of this class with a size of `bytes`.
     fn waiting_mover(&self, cx: &Context, key: &ClassKey, bytes: u64, passed: &[MoverId]) -> Option<MoverId> {
         if self.movers.is_closed(key.kind, key.archive_id) {
             return None;
@@ -89,7 +90,7 @@ impl Dispatch {
             };
             has_tape
                 && !passed.contains(&mover)
-                && !self.movers.is_kept_from(mover, key.kind, key.archive_id)
+                && !self.movers.is_paused_for(mover, key.kind, key.archive_id)
                 && self.movers.at(mover).recv.is_some_and(|recv| recv.max_bytes >= bytes)
         };
         let waits = |mover: &MoverId| {
@@ -97,7 +98,7 @@ impl Dispatch {
             let serves = self.serves_archive(*mover, key.archive_id);
             entry.is_connected() && entry.waiting.is_some() && entry.room(kind) > 0 && serves && fits(*mover)
         };
-        // Data that is not UTF-8 reaches only our own movers unharmed, so they go before the others.
+        // Only movers with our library receive non-UTF-8 data intact, so prefer them for such requests.
         let head = self.classes.find(key).map_or(Handle::NONE, |class| self.classes.at(class).list.head);
         let plain =
             head.is_none() || std::str::from_utf8(&cx.table.data.at(cx.table.at(head).data).bytes).is_ok();
@@ -129,10 +130,10 @@ impl Dispatch {
         }
     }
 
-    /// A request was set aside as too large for one mover: another may be waiting for it.
+    /// Wakes a waiting mover whose buffer is large enough for a request that was set aside as oversized.
     pub(super) fn wake_for_oversized(&mut self, cx: &Context, key: &ClassKey, bytes: u64) {
         if let Some(mover) = self.waiting_mover(cx, key, bytes, &[]) {
-            self.fresh_movers.insert(mover);
+            self.changed_movers.insert(mover);
         }
     }
 }

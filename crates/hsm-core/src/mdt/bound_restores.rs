@@ -1,14 +1,16 @@
-//! Restores that are bound to a mover that is gone.
+//! Recovers restores that are bound to a mover that is gone.
 //!
-//! The first progress under the FID of a mover's volatile file binds a restore to that file: what another mover then reports
-//! is refused with EINVAL for ever, its end as well (Lustre mdt_hsm_update_request_state). Movers with our library report
-//! under the file's own FID and bind a restore only when they end it; of any other mover it must be assumed that it has
-//! bound what it was sent, since nothing tells (lhsmtool_posix binds at once). So a restore of such a mover is not given to
-//! another one: it is ended at its MDT with an error, and requested again.
+//! The first progress report under the FID of a mover's volatile file binds a restore to that file. From then
+//! on, the MDT rejects every report from another mover with EINVAL, including the completion (Lustre
+//! mdt_hsm_update_request_state). Movers with our library report under the file's own FID and bind a restore
+//! only when they complete it. Any other mover must be assumed to have bound its restores, because there is
+//! no way to find out (lhsmtool_posix binds immediately). The restore of such a mover is therefore not given
+//! to another mover. Instead, it is failed at its MDT and resubmitted.
 //!
-//! The end comes first. While the old request stands the MDT takes a second one for the same and drops it. A reader that is
-//! blocked gets ENODATA by that end; without it he would wait until the MDT times the request out, and get the same then.
-//! Until the MDT has taken the new request the store keeps the old one, so that a crash in between repeats the step.
+//! The restore must be failed first, because the MDT drops a new request as a duplicate while the old one
+//! exists. This gives a blocked reader ENODATA, which it would otherwise get after waiting for the MDT's
+//! timeout. The store keeps the old request until the MDT has accepted the new one, so the procedure is
+//! repeated after a crash.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,44 +25,45 @@ use super::MdtTimer;
 use super::questions::{Answer, Questions};
 use super::{Decision, Mdt};
 use crate::collections::Deadlines;
-use crate::context::{Context, SLICE};
+use crate::context::{Context, SLICE_SIZE};
 use crate::effect::Effects;
 use crate::ids::Handle;
 use crate::outcome::Outcome;
 use crate::table::{MOVED, State};
 
-/// With this a bound restore is ended: its mover did not come back in time.
+/// The error with which a bound restore is failed, because its mover did not reconnect in time.
 const ETIMEDOUT: i32 = 110;
-/// What a mover is told when a restore is bound to another.
+/// The error that a mover gets from the MDT for a restore that is bound to another mover.
 pub const EINVAL: i32 = 22;
-/// The longest pause before an MDT that could not take a request is asked again.
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
-/// How long the mover of a restore that came bound may claim it at least: longer than movers take to reconnect.
-const CLAIM: Duration = Duration::from_secs(12);
+/// The maximum delay before a resubmission that the MDT could not accept is repeated.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
+/// The minimum time in which a mover can claim a restore that arrived already bound. Movers reconnect faster
+/// than this.
+const MIN_CLAIM_PERIOD: Duration = Duration::from_secs(12);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// It came bound: the mover that has it may still claim it for a while.
+    /// The restore arrived already bound, and its mover may still claim it.
     Waiting,
-    /// The MDT is to end it.
+    /// The restore is being failed at the MDT.
     Ending,
-    /// The MDT is to take it again.
+    /// The restore is being resubmitted.
     Requesting,
 }
 
 #[derive(Debug)]
 pub(super) struct Bound {
     stage: Stage,
-    /// The mover that it is still assigned to in the store, so that nobody else gets it after a crash.
+    /// The mover to which the store still assigns the restore, so that no other mover gets it after a crash.
     mover: Option<Box<str>>,
-    /// The MDT sent it again, under the same cookie, and so has let go of the binding.
-    back: bool,
-    /// The MDT did not know it any more.
+    /// The MDT delivered the restore again under the same cookie, without the binding.
+    redelivered: bool,
+    /// The MDT did not know the restore when it was failed.
     lost_at_mdt: bool,
     tries: u32,
 }
 
-/// Restores that are being ended and requested again.
+/// Restores that are being failed and resubmitted.
 #[derive(Debug, Default)]
 pub struct BoundRestores {
     pub(super) of: BTreeMap<Handle, Bound>,
@@ -79,35 +82,42 @@ impl BoundRestores {
         let is_due = |handle, bound: &Bound| bound.stage != Stage::Ending && self.asked.get(handle).is_none();
         assert!(self.of.iter().all(|(handle, bound)| is_due(handle, bound) == self.due.is_set(handle)));
         let open = self.of.values().filter(|bound| bound.stage != Stage::Ending).count();
-        assert_eq!(open, self.due.len() + self.asked.len(), "restores to be requested again");
+        assert_eq!(
+            open,
+            self.due.len() + self.asked.len(),
+            "every bound restore must have a timer or an open query unless it is being failed"
+        );
     }
 }
 
 impl Mdt {
-    /// Whether the mover's error means that the MDT refused its end because the restore is another's, who had it before.
+    /// Returns whether a mover's error means that the MDT rejected its completion because the restore is
+    /// bound to a previous mover.
     pub(super) fn was_refused_as_bound(&self, cx: &Context, handle: Handle, status: i32) -> bool {
         let request = cx.table.at(handle);
         cx.config.ask_lustre && status == EINVAL && request.kind == Kind::Restore && request.has(MOVED)
     }
 
-    /// The mover that a bound restore is assigned to in the store.
+    /// Returns the mover to which the store assigns a bound restore.
     pub fn mover_of_bound(&self, handle: Handle) -> Option<String> {
         self.bound.of.get(&handle)?.mover.as_deref().map(str::to_owned)
     }
 
     fn add_bound(&mut self, cx: &mut Context, handle: Handle, stage: Stage, mover: Option<Box<str>>) {
         cx.table.enter(handle, State::Bound);
-        self.bound.of.insert(handle, Bound { stage, mover, back: false, lost_at_mdt: false, tries: 0 });
+        self.bound
+            .of
+            .insert(handle, Bound { stage, mover, redelivered: false, lost_at_mdt: false, tries: 0 });
         self.timers.arm(MdtTimer::Bound, self.bound.due.next());
     }
 
-    /// A loose restore that this mover had is ended at its MDT, and requested again.
+    /// Starts to fail and resubmit a detached restore that is bound to `mover`.
     pub fn unbind(&mut self, cx: &mut Context, handle: Handle, mover: String, effects: &mut Effects) {
         self.add_bound(cx, handle, Stage::Ending, Some(mover.into()));
         self.end_bound(cx, handle, effects);
     }
 
-    /// Whether the mover that has a bound restore may still claim it.
+    /// Returns whether the mover of a bound restore may still claim it.
     pub fn may_be_claimed(&self, handle: Handle) -> bool {
         self.bound.of.get(&handle).is_some_and(|bound| bound.stage == Stage::Waiting)
     }
@@ -118,10 +128,12 @@ impl Mdt {
         self.end_at_lustre(item, ETIMEDOUT, false, effects);
     }
 
-    /// A new restore is bound already when the MDT names a data FID that is not the file's: an operator queues what is
-    /// active, or the MDT remembers the binding over its restart (Lustre 2.17). Such a loose request waits for its mover.
-    /// Returns whether it is one.
-    pub fn came_bound(&mut self, cx: &mut Context, handle: Handle) -> bool {
+    /// Sets a new, detached restore aside to wait for its mover if it is already bound. Returns whether it
+    /// did.
+    ///
+    /// A restore is bound if its data FID differs from the file's FID. Such restores arrive when an operator
+    /// queues the MDT's active requests, or when the MDT keeps a binding across its restart (Lustre 2.17).
+    pub fn hold_if_bound(&mut self, cx: &mut Context, handle: Handle) -> bool {
         let request = cx.table.at(handle);
         let key = request.key();
         let kind = request.kind;
@@ -129,14 +141,14 @@ impl Mdt {
         if !cx.config.ask_lustre || kind != Kind::Restore || cx.table.dfid(handle) == fid {
             return false;
         }
-        tracing::info!(%key, "this restore is bound to a mover: it may claim it");
-        self.bound.due.set(handle, cx.now.mono + cx.config.settle.max(CLAIM));
+        tracing::info!(%key, "restore is already bound to a mover; waiting for that mover to claim it");
+        self.bound.due.set(handle, cx.now.mono + cx.config.settle.max(MIN_CLAIM_PERIOD));
         self.add_bound(cx, handle, Stage::Waiting, None);
         true
     }
 
-    /// The MDT sent it again, with this data FID.
-    pub(super) fn bound_came_back(
+    /// Handles a repeated delivery of a bound restore with the data FID `dfid`.
+    pub(super) fn bound_redelivered(
         &mut self,
         cx: &mut Context,
         handle: Handle,
@@ -148,7 +160,8 @@ impl Mdt {
         match bound.stage {
             Stage::Waiting if free => return Decision::RunAgain(handle),
             Stage::Waiting => {}
-            // What the MDT did not know when it was told is there again, and still bound.
+            // The MDT did not know the restore when it was failed, but now has it again, still bound. Fail it
+            // once more.
             Stage::Requesting if !free && bound.lost_at_mdt => {
                 bound.stage = Stage::Ending;
                 self.bound.asked.withdraw(&handle);
@@ -157,12 +170,12 @@ impl Mdt {
                 }
                 self.end_bound(cx, handle, effects);
             }
-            _ => bound.back |= free,
+            _ => bound.redelivered |= free,
         }
         Decision::Wait
     }
 
-    /// The MDT has ended it, or never will.
+    /// Resubmits a bound restore after the MDT has accepted or permanently rejected its completion.
     pub(super) fn bound_ended(
         &mut self,
         cx: &mut Context,
@@ -177,9 +190,9 @@ impl Mdt {
         bound.stage = Stage::Requesting;
         bound.lost_at_mdt = errno == ENOENT;
         if errno == 0 {
-            // What it had sent again was ended as well.
-            bound.back = false;
-        } else if bound.back {
+            // The completion also applied to the repeated delivery.
+            bound.redelivered = false;
+        } else if bound.redelivered {
             return Decision::RunAgain(handle);
         }
         self.request_again(cx, handle, effects);
@@ -188,40 +201,42 @@ impl Mdt {
 
     fn request_again(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) {
         let mut item = cx.table.item(handle, true);
-        // Nobody is blocked on it any more.
+        // The blocked reader has already been woken with an error.
         item.flags &= !HSM_REQ_BLOCKING;
         let number = self.bound.asked.ask(&mut cx.table, handle, ());
         effects.ask(LustreCall::Request { item: Box::new(item), number });
     }
 
-    /// The MDT has taken it again, or has not. `None` if that was not asked here.
+    /// Handles the MDT's reply to the resubmission of a bound restore. Returns `None` if the reply is for
+    /// another query.
     pub(super) fn bound_requested(&mut self, cx: &Context, answer: Answer<i32>) -> Option<Decision> {
         let Answer { key, number, value: errno } = answer;
         let handle = cx.table.find(key)?;
         self.bound.asked.take(&handle, number)?;
         let bound = self.bound.of.get_mut(&handle)?;
-        if bound.back && bound.lost_at_mdt {
-            // The new request was taken for the one that the MDT had sent again.
+        if bound.redelivered && bound.lost_at_mdt {
+            // The MDT dropped the resubmission as a duplicate of the request that it had delivered again, so
+            // run that one.
             return Some(Decision::RunAgain(handle));
         }
         match errno {
-            0 => tracing::info!(%key, "requested again"),
-            ENOENT => tracing::info!(%key, "the file is gone: nothing to restore"),
+            0 => tracing::info!(%key, "resubmitted the restore that was bound to a lost mover"),
+            ENOENT => tracing::info!(%key, "not resubmitting the restore: its file no longer exists"),
             _ if LATER.contains(&errno) => {
-                let pause = Duration::from_secs(1 << bound.tries.min(6)).min(LONGEST_PAUSE);
+                let pause = Duration::from_secs(1 << bound.tries.min(6)).min(MAX_RETRY_DELAY);
                 bound.tries += 1;
                 self.bound.due.set(handle, cx.now.mono + pause);
                 self.timers.arm(MdtTimer::Bound, self.bound.due.next());
                 return Some(Decision::Wait);
             }
-            _ => tracing::error!(%key, errno, "the MDT does not take this restore again"),
+            _ => tracing::error!(%key, errno, "MDT rejected the resubmitted restore; dropping it"),
         }
         Some(Decision::Ended(handle, Outcome::Dropped, ETIMEDOUT))
     }
 
-    /// The time has come to ask again.
+    /// Fails or resubmits the bound restores whose timers have expired.
     pub(super) fn bound_due(&mut self, cx: &mut Context, effects: &mut Effects) {
-        for _ in 0..SLICE {
+        for _ in 0..SLICE_SIZE {
             let Some(handle) = self.bound.due.pop(cx.now.mono) else { break };
             let Some(bound) = self.bound.of.get_mut(&handle) else { continue };
             if bound.stage == Stage::Waiting {

@@ -1,9 +1,9 @@
-//! Asking the MDT about requests before they are sent, ahead of the movers that wait for them.
+//! Pre-dispatch checks: queries the MDT about a request shortly before it is dispatched.
 //!
-//! When a mover could have a request about which something must be known first ([`super::dispatch_rules`]), the questions are sent
-//! and the request is set aside, so that what is behind it goes on; some of those behind it are asked about as well. With
-//! the answers it comes back near the head of its queue, and answers count for [`FRESH`] only. While its MDT does not answer
-//! it waits; others do not.
+//! If a mover could take a request that needs a check ([`super::dispatch_rules`]), the queries are sent and
+//! the request is set aside, so that the requests behind it can proceed. Some of those are checked in advance
+//! too. When the replies arrive, the request returns near the head of its queue. Replies are valid only for
+//! [`CHECK_LIFETIME`]. An unresponsive MDT delays only its own requests.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use coordinatool_hsm_protocol::lustre_call::{FileState, LustreAnswer, LustreCall
 use lustreapi_sys::Fid;
 
 use super::MdtTimer;
-use super::dispatch_rules::{CheckResult, Subject, Topics};
+use super::dispatch_rules::{CheckResult, RequestFacts, RequiredQueries};
 use super::lost_requests::{LostRequest, Stage};
 use super::questions::Questions;
 use super::{Decision, Mdt};
@@ -25,21 +25,23 @@ use crate::effect::Effects;
 use crate::ids::Handle;
 use crate::table::{ENDED_BEFORE, LISTED, RECOVERED, State, Table};
 
-/// How long answers count, from when the questions were asked.
-pub(super) const FRESH: Duration = Duration::from_secs(10);
-/// How many requests may be asked about for one mover at a time, and how far ahead of what it got.
-pub const AHEAD: u32 = 64;
-/// How many requests may wait for answers. Each is small; this keeps an MDT that is away from making us ask it about
-/// everything that is queued.
-const MOST: usize = 4096;
-/// Sequences of FIDs of which one request each is looked up in the MDT's log after a start.
-const MOST_SEQUENCES: usize = 1024;
-/// A question without an answer for this long counts as lost.
-const LOST: Duration = Duration::from_secs(600);
-/// The longest pause before an MDT that could not answer is asked again.
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+/// How long the result of a check is valid, measured from when its queries were sent.
+pub(super) const CHECK_LIFETIME: Duration = Duration::from_secs(10);
+/// The maximum number of checks started while one mover is served. It is also the depth to which a queue is
+/// checked in advance.
+pub const CHECK_AHEAD_COUNT: u32 = 64;
+/// The maximum number of checks in progress. This prevents an unresponsive MDT from accumulating queries for
+/// every queued request.
+const MAX_CHECKS_IN_PROGRESS: usize = 4096;
+/// The maximum number of FID sequences for which a recovered request is looked up in the MDT's log, to detect
+/// a purge.
+const MAX_SEQUENCES: usize = 1024;
+/// A query that gets no reply within this time is sent again.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(600);
+/// The maximum delay before a check that the MDT could not answer is repeated.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 
-/// A question and its answer.
+/// The state of one query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Question<T> {
     Unasked,
@@ -52,8 +54,8 @@ impl<T: Copy> Question<T> {
         if asked { Self::Asked } else { Self::Unasked }
     }
 
-    /// Takes an answer if it was asked for.
-    fn hear(&mut self, answer: T) -> bool {
+    /// Stores a reply if the query is open. Returns whether it was.
+    fn set_answer(&mut self, answer: T) -> bool {
         let asked = matches!(self, Self::Asked);
         if asked {
             *self = Self::Answered(answer);
@@ -66,7 +68,7 @@ impl<T: Copy> Question<T> {
     }
 }
 
-/// What is known of one request.
+/// The queries and replies of one request's check.
 #[derive(Debug)]
 struct Check {
     asked: Mono,
@@ -82,31 +84,32 @@ impl Check {
     }
 }
 
-/// All that is asked and known.
+/// All checks in progress, and their cached results.
 #[derive(Debug, Default)]
 pub struct Checks {
     of: Questions<Handle, Check>,
     /// Requests in [`State::Checking`].
     pub aside: BTreeSet<Handle>,
-    /// When to ask again, for each that is not fully answered.
+    /// When to repeat each check that has no final result yet.
     again: Deadlines<Handle>,
-    /// Sequences of FIDs of which the MDT's log still had a request since we started: it was not purged.
+    /// FID sequences whose MDT is known not to have been purged, because its log still contained a request
+    /// after the daemon started.
     unpurged: BTreeSet<u64>,
-    /// How many more requests may be asked about for the mover that is being served.
+    /// How many more checks may start for the mover that is being served.
     allowance: u32,
 }
 
 impl Checks {
     fn is_full(&self) -> bool {
-        self.again.len() >= MOST
+        self.again.len() >= MAX_CHECKS_IN_PROGRESS
     }
 
-    /// How many requests wait for answers.
+    /// Returns the number of checks in progress.
     pub(super) fn len(&self) -> usize {
         self.again.len()
     }
 
-    /// Whether an answer is under way, or will be asked for again.
+    /// Returns whether the request's check is waiting for a reply or will be repeated.
     fn is_asking(&self, handle: Handle) -> bool {
         self.again.is_set(&handle)
     }
@@ -121,45 +124,52 @@ impl Checks {
                     table.at(handle).state,
                     State::Queued | State::Oversized | State::Checking | State::Limited
                 ),
-                "only what waits for a mover is asked about"
+                "only requests that wait for a mover may have a check"
             );
-            assert!(self.is_asking(handle) || check.is_answered(), "a lost answer is asked for again");
+            assert!(
+                self.is_asking(handle) || check.is_answered(),
+                "an unanswered check must have a retry timer"
+            );
             known += 1;
             asking += usize::from(self.is_asking(handle));
         }
         assert_eq!((known, asking), (self.of.len(), self.again.len()));
         for &handle in &self.aside {
             assert_eq!(table.at(handle).state, State::Checking);
-            assert!(self.is_asking(handle), "what is set aside waits for an answer");
+            assert!(
+                self.is_asking(handle),
+                "a request that is set aside for a check must have one in progress"
+            );
         }
     }
 }
 
-/// A check that has all its answers.
+/// The result of a check that has received all its replies.
 pub struct Checked {
     pub handle: Handle,
     pub decision: Decision,
-    /// Nothing more could be asked until now.
+    /// Whether the limit on checks in progress was reached and no longer is.
     pub has_room_again: bool,
 }
 
-/// Files whose archives stopped lately, at a mover or here, and when.
+/// The files for which an ARCHIVE recently stopped running, with the time.
 #[derive(Debug, Default)]
 pub struct LateArchives {
     files: Recent<Fid, Mono>,
-    /// Since when all of them are known.
+    /// The time since which `files` is complete. Older entries have been evicted.
     since: Mono,
 }
 
 impl LateArchives {
-    /// Whether an archive of the file may have stopped after this time, which is not that of a request before our start.
+    /// Returns whether an ARCHIVE of the file may have stopped after `after`. The result is not valid for
+    /// times before the daemon started.
     fn may_have(&self, fid: Fid, after: Mono) -> bool {
         after < self.since || self.last(fid).is_some()
     }
 
     pub(super) fn add(&mut self, fid: Fid, at: Mono) {
-        if let Some(lost_at_mdt) = self.files.add(fid, at) {
-            self.since = lost_at_mdt;
+        if let Some(evicted_at) = self.files.add(fid, at) {
+            self.since = evicted_at;
         }
     }
 
@@ -169,9 +179,9 @@ impl LateArchives {
 }
 
 impl Mdt {
-    fn subject(&self, cx: &Context, handle: Handle) -> Subject {
+    fn request_facts(&self, cx: &Context, handle: Handle) -> RequestFacts {
         let request = cx.table.at(handle);
-        Subject {
+        RequestFacts {
             kind: request.kind,
             archive_id: cx.table.archive_id(handle),
             flags: cx.table.flags(handle),
@@ -179,7 +189,7 @@ impl Mdt {
             listed: request.has(LISTED),
             may_be_purged: request.has(RECOVERED)
                 && !self.is_copy_gone(cx, handle)
-                && self.checks.unpurged.len() < MOST_SEQUENCES
+                && self.checks.unpurged.len() < MAX_SEQUENCES
                 && !self.checks.unpurged.contains(&request.fid.seq),
             may_be_forgotten: request.kind == Kind::Archive
                 && cx.keepalive_interval().is_some()
@@ -191,27 +201,35 @@ impl Mdt {
         }
     }
 
-    fn questions(&self, cx: &Context, handle: Handle) -> Topics {
-        if cx.config.ask_lustre { self.subject(cx, handle).questions() } else { Topics::default() }
+    fn questions(&self, cx: &Context, handle: Handle) -> RequiredQueries {
+        if cx.config.ask_lustre {
+            self.request_facts(cx, handle).questions()
+        } else {
+            RequiredQueries::default()
+        }
     }
 
-    /// With what error a request may be ended at the MDT: that of an ARCHIVE marks a file dirty that is archived by now, and
-    /// if it is released as well nothing brings its data back (Lustre `hsm_cdt_request_completed`, since LU-19829). A mover
-    /// that has another one of the file may have ended it already, and not be heard.
+    /// Returns `errno`, or EALREADY if failing the request with `errno` could damage its file.
+    ///
+    /// Failing an ARCHIVE marks the file dirty even if it has been archived in the meantime. If the file is
+    /// also released, it can never be restored (Lustre `hsm_cdt_request_completed`, since LU-19829). Another
+    /// ARCHIVE of the file that is still listed as running counts too, because its mover may have completed
+    /// it already.
     pub(super) fn harmless_error(&self, cx: &Context, handle: Handle, errno: i32) -> i32 {
-        let subject = self.subject(cx, handle);
+        let request_facts = self.request_facts(cx, handle);
         let mut running = cx.table.running_for(cx.table.at(handle).fid);
-        let with_mover = subject.kind == Kind::Archive && running.any(|other| other.kind == Kind::Archive);
-        if cx.config.ask_lustre && (subject.may_be_archived || with_mover) { EALREADY } else { errno }
+        let with_mover =
+            request_facts.kind == Kind::Archive && running.any(|other| other.kind == Kind::Archive);
+        if cx.config.ask_lustre && (request_facts.may_be_archived || with_mover) { EALREADY } else { errno }
     }
 
     fn is_fresh(&self, cx: &Context, handle: Handle, check: &Check) -> bool {
-        // What another request did to the file makes old answers worthless.
+        // The replies are stale if an ARCHIVE of the file has stopped since the queries were sent.
         let changed = self.late_archives.last(cx.table.at(handle).fid);
-        check.asked + FRESH >= cx.now.mono && changed.is_none_or(|changed| check.asked >= changed)
+        check.asked + CHECK_LIFETIME >= cx.now.mono && changed.is_none_or(|changed| check.asked >= changed)
     }
 
-    /// Whether enough is known of a request to send it now.
+    /// Returns whether a request needs no check, or has a valid check that allows its dispatch.
     pub fn may_send(&self, cx: &Context, handle: Handle) -> bool {
         let questions = self.questions(cx, handle);
         if !questions.any() {
@@ -227,20 +245,22 @@ impl Mdt {
         })
     }
 
-    /// Whether a request must stay where it is because nothing more may be asked now.
+    /// Returns whether a request must stay queued because it needs a check and no further check may start
+    /// now.
     pub fn is_blocked(&self, cx: &Context, handle: Handle) -> bool {
         (self.checks.allowance == 0 || self.checks.is_full()) && !self.may_send(cx, handle)
     }
 
     fn result(&self, cx: &Context, handle: Handle, check: &Check) -> CheckResult {
-        match self.subject(cx, handle).judge(check.alive.answer(), check.state.answer()) {
-            // The MDT goes on taking keepalives of what it has purged (Lustre `hsm_cancel_all_actions`).
+        match self.request_facts(cx, handle).evaluate(check.alive.answer(), check.state.answer()) {
+            // The MDT still accepts keepalives for purged requests (Lustre `hsm_cancel_all_actions`), so only
+            // its log reveals a purge.
             CheckResult::Send if check.logged.answer() == Some(Ok(None)) => CheckResult::End(ECANCELED),
             result => result,
         }
     }
 
-    /// A loose request waits until it is known that it may be sent.
+    /// Sets a detached request aside and starts its check.
     pub fn check_first(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) {
         cx.table.enter(handle, State::Checking);
         self.checks.aside.insert(handle);
@@ -250,7 +270,8 @@ impl Mdt {
         }
     }
 
-    /// A loose REMOVE of a copy that is gone needs no mover: it is looked into at once. Returns whether it is one.
+    /// Starts the check of a detached REMOVE immediately if its copy is already gone, because it needs no
+    /// mover. Returns whether it did.
     pub fn check_if_copy_gone(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) -> bool {
         let removed = self.is_copy_gone(cx, handle) && !self.checks.is_full();
         if removed {
@@ -260,7 +281,7 @@ impl Mdt {
     }
 
     fn ask(&mut self, cx: &mut Context, handle: Handle, tries: u32, effects: &mut Effects) {
-        let Topics { alive, state, logged } = self.questions(cx, handle);
+        let RequiredQueries { alive, state, logged } = self.questions(cx, handle);
         let check = Check {
             asked: cx.now.mono,
             alive: Question::new(alive),
@@ -279,13 +300,14 @@ impl Mdt {
         if logged {
             effects.ask(LustreCall::Logged { key, number });
         }
-        self.checks.again.set(handle, cx.now.mono + LOST);
+        self.checks.again.set(handle, cx.now.mono + REPLY_TIMEOUT);
         self.timers.arm(MdtTimer::Checks, self.checks.again.next());
     }
 
-    /// A mover was looking for work in the queue that begins here: asks about what is next there, so that it finds it ready.
+    /// Checks the queued requests from `at` onward in advance, so that they are ready when the mover requests
+    /// more work.
     pub fn look_ahead(&mut self, cx: &mut Context, mut at: Handle, effects: &mut Effects) {
-        for _ in 0..AHEAD {
+        for _ in 0..CHECK_AHEAD_COUNT {
             if at.is_none() || self.checks.allowance == 0 || self.checks.is_full() {
                 return;
             }
@@ -298,7 +320,7 @@ impl Mdt {
         }
     }
 
-    /// Takes an answer. `None` unless it was the last that a check waited for.
+    /// Applies a reply to its check. Returns the result if this was the last reply that the check needed.
     pub fn check_answered(&mut self, cx: &mut Context, answer: &LustreAnswer) -> Option<Checked> {
         let (LustreAnswer::KeptAlive { key, number, .. }
         | LustreAnswer::State { key, number, .. }
@@ -307,22 +329,24 @@ impl Mdt {
             return None;
         };
         if let LustreAnswer::Logged { logged: Ok(Some(_)), .. } = answer {
-            // A purge leaves nothing of what was there, so one request speaks for all of its sequence.
+            // A purge removes all requests, so one logged request proves that its whole sequence was not
+            // purged.
             self.checks.unpurged.insert(key.fid.seq);
         }
         let handle = cx.table.find(key)?;
         let check = self.checks.of.answered_by(&handle, number)?;
         match *answer {
-            LustreAnswer::KeptAlive { errno: 0, .. } if check.alive.hear(0) => {
+            LustreAnswer::KeptAlive { errno: 0, .. } if check.alive.set_answer(0) => {
                 cx.table.set(handle, LISTED, false);
-                // A restarted MDT knows its restores again, so they prove nothing.
+                // Only an ARCHIVE proves that the MDT has not restarted, because a restarted MDT knows its
+                // restores again.
                 if cx.table.at(handle).kind == Kind::Archive {
                     self.restart_checks.confirm(cx.table.at(handle), check.asked);
                 }
             }
-            LustreAnswer::KeptAlive { errno, .. } if check.alive.hear(errno) => {}
-            LustreAnswer::State { state, .. } if check.state.hear(state) => {}
-            LustreAnswer::Logged { logged, .. } if check.logged.hear(logged) => {}
+            LustreAnswer::KeptAlive { errno, .. } if check.alive.set_answer(errno) => {}
+            LustreAnswer::State { state, .. } if check.state.set_answer(state) => {}
+            LustreAnswer::Logged { logged, .. } if check.logged.set_answer(logged) => {}
             _ => return None,
         }
         let check = self.checks.of.get(&handle).filter(|check| check.is_answered())?;
@@ -334,15 +358,18 @@ impl Mdt {
             CheckResult::Lost => Decision::Lost(handle),
             CheckResult::Later => {
                 let check = self.checks.of.answered_by(&handle, number)?;
-                let pause = Duration::from_secs(1 << check.tries.min(5)).min(LONGEST_PAUSE);
+                let pause = Duration::from_secs(1 << check.tries.min(5)).min(MAX_RETRY_DELAY);
                 check.tries += 1;
-                tracing::debug!(%key, "asked again later");
+                tracing::debug!(%key, "pre-dispatch check is inconclusive; repeating it later");
                 self.checks.again.set(handle, cx.now.mono + pause);
                 Decision::Wait
             }
             CheckResult::Removed => {
-                tracing::info!(%key, "REMOVE of a copy that is gone already: ended with success");
-                Decision::LookInto(handle, LostRequest::new(Stage::End))
+                tracing::info!(
+                    %key,
+                    "copy has already been removed; completing the REMOVE successfully without a mover"
+                );
+                Decision::Investigate(handle, LostRequest::new(Stage::End))
             }
             CheckResult::End(errno) => refuse(cx, handle, errno),
             CheckResult::Ended => self.drop_late(cx, handle),
@@ -351,7 +378,7 @@ impl Mdt {
         Some(Checked { handle, decision, has_room_again: was_full && !self.checks.is_full() })
     }
 
-    /// Follows [`Decision::Lost`].
+    /// Handles a request that its check found to be unknown to the MDT. Call it after [`Decision::Lost`].
     pub fn lost_before_dispatch(
         &mut self,
         cx: &mut Context,
@@ -362,17 +389,17 @@ impl Mdt {
         self.unknown_at_mdt(cx, handle, u64::MAX, effects)
     }
 
-    /// A request that was delivered again after its end is not the MDT's any more.
+    /// Drops a duplicate delivery of a completed request, which the MDT no longer has.
     pub(super) fn drop_late(&mut self, cx: &mut Context, handle: Handle) -> Decision {
         let request = cx.table.at(handle);
         let key = request.key();
         let kind = request.kind;
-        tracing::info!(%key, action = %kind.action(), "delivered again after its end: dropped");
+        tracing::info!(%key, action = %kind.action(), "dropping a duplicate delivery of a completed request");
         cx.counts.late_deliveries += 1;
         Decision::Drop(handle)
     }
 
-    /// Asks again about one request whose time has come; `None` when there is none.
+    /// Repeats the next check whose timer has expired. Returns `None` if there is none.
     pub(super) fn check_due(&mut self, cx: &mut Context, effects: &mut Effects) -> Option<Decision> {
         let due = self.checks.again.pop(cx.now.mono);
         self.timers.arm(MdtTimer::Checks, self.checks.again.next());
@@ -382,16 +409,17 @@ impl Mdt {
             self.ask(cx, handle, tries, effects);
             return Some(Decision::Wait);
         }
-        // Where it waits now it is asked about when its turn comes.
+        // The request needs no check now, or is not set aside and will be checked when it reaches the head of
+        // its queue.
         Some(Decision::Send(handle))
     }
 
-    /// Another mover is served: so much more may be asked.
+    /// Resets the budget of new checks before the next mover is served.
     pub fn allow_checks(&mut self) {
-        self.checks.allowance = AHEAD;
+        self.checks.allowance = CHECK_AHEAD_COUNT;
     }
 
-    /// Forgets what is known of a request: it was sent, or is gone, or must be asked about anew.
+    /// Discards the check of a request that was dispatched or removed, or whose result is stale.
     pub fn forget_check(&mut self, handle: Handle) {
         if self.checks.of.len() > 0 {
             self.checks.of.withdraw(&handle);
@@ -400,25 +428,33 @@ impl Mdt {
     }
 }
 
-/// A request must not be done: it ends here and at the MDT.
+/// Logs and counts a request that must not run, and returns the decision to fail it.
 fn refuse(cx: &mut Context, handle: Handle, errno: i32) -> Decision {
     let request = cx.table.at(handle);
     let key = request.key();
     let kind = request.kind;
     match (kind, errno) {
-        (_, ECANCELED) => tracing::info!(%key, "it was cancelled, or its MDT purged"),
+        (_, ECANCELED) => {
+            tracing::info!(
+                %key,
+                "not dispatching the request: it was cancelled, or its MDT's requests were purged"
+            )
+        }
         (Kind::Remove, _) => {
             cx.counts.refused_removes += 1;
             tracing::error!(
                 %key,
                 errno,
-                "REMOVE refused: the file was released since, and its copy is all there is. Restore it before its \
-                 copy is removed"
+                "REMOVE refused: the file has been released since the request was made, so the \
+                     archived copy is its only data; restore the file before removing the copy"
             );
         }
         _ => {
             cx.counts.needless_archives += 1;
-            tracing::info!(%key, errno, "not archived again: the file is archived and did not change");
+            tracing::info!(
+                %key, errno,
+                "skipping the ARCHIVE: the file is already archived and has not changed"
+            );
         }
     }
     Decision::End(handle, errno)

@@ -1,62 +1,64 @@
-//! What the answers of an MDT mean for a request that is about to be sent.
+//! Decides which queries a request needs before dispatch, and interprets the MDT's replies.
 //!
-//! A request that waited in user space may have lost its sense meanwhile, and two of these do harm: a REMOVE of a file that
-//! was released since destroys the only copy (Lustre looks at the file's state only when it sends the REMOVE, and a release
-//! does not look at requests: mdt_coordinator.c, mdt_open.c), and a second ARCHIVE of a file that is archived already
-//! overwrites or doubles its copy in the back end, or fails and leaves a released file dirty, so that it cannot be restored.
+//! A queued request can become stale, and two cases are harmful:
+//!
+//! - A REMOVE of a file that has since been released destroys the only copy. Lustre checks the file's state
+//!   only when it sends the REMOVE, and a release ignores pending requests (mdt_coordinator.c, mdt_open.c).
+//! - A second ARCHIVE of an archived file overwrites or duplicates its copy in the back end. If it fails, it
+//!   can also leave a released file dirty, which cannot be restored.
 
 use coordinatool_hsm_protocol::action::Kind;
 use coordinatool_hsm_protocol::errno::{EALREADY, ECANCELED, ENOENT, ENOSYS};
 use coordinatool_hsm_protocol::lustre_call::FileState;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_LOST, HSM_FORCE_ACTION};
 
-/// With this a REMOVE of a released file is ended. The MDT takes it as any failure; ECANCELED would count as a success
-/// (Lustre `hsm_cdt_request_completed`).
+/// The error for a REMOVE of a released file. The MDT treats it as an ordinary failure, whereas ECANCELED
+/// would count as a success (Lustre `hsm_cdt_request_completed`).
 pub const EBUSY: i32 = 16;
 
-/// What must be asked before a request may be sent.
+/// The queries that a request needs before it may be dispatched.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Topics {
-    /// Does the MDT still know it?
+pub struct RequiredQueries {
+    /// Send a keepalive to check that the MDT still knows the request.
     pub alive: bool,
-    /// What state is the file in?
+    /// Query the HSM state of the file.
     pub state: bool,
-    /// Is it still in the MDT's log?
+    /// Check that the request is still in the MDT's log.
     pub logged: bool,
 }
 
-impl Topics {
+impl RequiredQueries {
     pub(super) fn any(self) -> bool {
         self.alive || self.state || self.logged
     }
 }
 
-/// What matters of a request.
+/// The properties of a request that determine its pre-dispatch check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Subject {
+pub struct RequestFacts {
     pub kind: Kind,
     pub archive_id: u32,
     /// `hal_flags`.
     pub flags: u64,
-    /// It has ended here before and was delivered again.
+    /// The request has completed before and was delivered again.
     pub(super) ended_before: bool,
-    /// It came from a list, and its MDT has not said that it knows it.
+    /// The request came from a saved list, and its MDT has not confirmed it.
     pub listed: bool,
-    /// The MDT may have been purged while nobody was here to be told of it.
+    /// The MDT's requests may have been purged while the daemon was down.
     pub(super) may_be_purged: bool,
     /// An ARCHIVE that its MDT may have forgotten in a restart.
     pub(super) may_be_forgotten: bool,
-    /// An archive of the same file may have stopped while this one waited.
+    /// Another ARCHIVE of the same file may have stopped while this one waited.
     pub(super) may_be_archived: bool,
     /// A REMOVE of a copy that is known to be gone.
     pub removed: bool,
-    /// An ARCHIVE of a file that the MDT is about to be told an error of.
+    /// An ARCHIVE of a file for which an error completion is still pending at the MDT.
     pub(super) must_wait: bool,
 }
 
-impl Subject {
-    /// What must be known before it may be sent.
-    pub(super) fn questions(&self) -> Topics {
+impl RequestFacts {
+    /// Returns the queries that the request needs.
+    pub(super) fn questions(&self) -> RequiredQueries {
         let state = match self.kind {
             Kind::Remove => true,
             Kind::Archive => self.may_be_archived || self.must_wait,
@@ -67,21 +69,22 @@ impl Subject {
             || self.listed
             || self.may_be_purged
             || self.may_be_forgotten;
-        Topics { alive, state, logged: self.may_be_purged }
+        RequiredQueries { alive, state, logged: self.may_be_purged }
     }
 
-    /// What follows from the answers; what was not asked is `None`.
-    pub(super) fn judge(&self, alive: Option<i32>, state: Option<Result<FileState, i32>>) -> CheckResult {
+    /// Returns the result of the check. `alive` is the errno of the keepalive and `state` is the file's
+    /// state; each is `None` if it was not queried.
+    pub(super) fn evaluate(&self, alive: Option<i32>, state: Option<Result<FileState, i32>>) -> CheckResult {
         match alive {
-            // ENOSYS: there is nobody who could be asked.
+            // ENOSYS means that there is no MDT to query.
             None | Some(0 | ENOSYS) => {}
-            // Too late: it is done, and the MDT must know that.
+            // The cancel is too late: the copy is gone, and the MDT must be informed.
             Some(ECANCELED) if self.removed => {}
             Some(ECANCELED) => return CheckResult::End(ECANCELED),
             Some(ENOENT) if !self.ended_before => return CheckResult::Lost,
             Some(ENOENT) => {
                 return match state {
-                    // While its MDT restarts it does not know the restores that it is going to deliver again.
+                    // A restarting MDT does not yet know the restores that it will deliver again.
                     Some(Ok(state)) if self.kind == Kind::Restore && state.is_released() => CheckResult::Lost,
                     Some(Err(errno)) if self.kind == Kind::Restore && errno != ENOENT => CheckResult::Later,
                     _ => CheckResult::Ended,
@@ -94,7 +97,8 @@ impl Subject {
         }
         match (self.kind, state) {
             (_, None | Some(Err(ENOSYS))) => CheckResult::Send,
-            // Gone: only its copy is left, and a mover can say best what that means for the others.
+            // ENOENT means that the file was deleted. Unless its copy is known to be gone too, dispatch the
+            // request and let the mover decide.
             (Kind::Remove, Some(Ok(state))) if self.removed && !state.is_released() => CheckResult::Removed,
             (Kind::Remove, Some(Err(ENOENT))) if self.removed => CheckResult::Removed,
             (_, Some(Err(ENOENT))) => CheckResult::Send,
@@ -106,8 +110,9 @@ impl Subject {
         }
     }
 
-    /// Whether there is nothing left to archive. The data of a released file is not even there, and the error that its
-    /// archive would end with leaves it dirty and released, which no restore can undo.
+    /// Returns whether an ARCHIVE would be redundant. A released file always counts as archived: it has no
+    /// data to copy, and the failure of its ARCHIVE would leave it dirty and released, which no restore can
+    /// undo.
     fn is_archived(&self, file: FileState) -> bool {
         file.is_released()
             || file.states & (HS_ARCHIVED | HS_DIRTY | HS_LOST) == HS_ARCHIVED
@@ -116,20 +121,20 @@ impl Subject {
     }
 }
 
-/// What is to be done with a request.
+/// The result of a pre-dispatch check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CheckResult {
-    /// Give it to a mover.
+    /// Dispatch the request.
     Send,
-    /// Ask again.
+    /// Repeat the check later.
     Later,
-    /// There is nothing left to remove: end it at the MDT with success.
+    /// The copy is already gone, so complete the REMOVE successfully at the MDT.
     Removed,
-    /// End it at the MDT with this error.
+    /// Fail the request at the MDT with this errno.
     End(i32),
-    /// It had ended before: drop it, the MDT does not wait for it.
+    /// Drop the request: it has completed before, and the MDT is not waiting for it.
     Ended,
-    /// The MDT has forgotten it: it may be asked for again, but this one must not be sent.
+    /// The MDT has forgotten the request. It may be resubmitted, but must not be dispatched.
     Lost,
 }
 
@@ -139,8 +144,8 @@ mod tests {
 
     use super::*;
 
-    fn subject(kind: Kind) -> Subject {
-        Subject {
+    fn request_facts(kind: Kind) -> RequestFacts {
+        RequestFacts {
             kind,
             archive_id: 1,
             flags: 0,
@@ -159,29 +164,29 @@ mod tests {
     }
 
     #[test]
-    fn what_is_asked() {
-        let asked = |subject: Subject| {
-            let questions = subject.questions();
+    fn each_request_gets_the_queries_it_needs() {
+        let asked = |request_facts: RequestFacts| {
+            let questions = request_facts.questions();
             (questions.alive, questions.state)
         };
-        let after = |kind| Subject { may_be_archived: true, ..subject(kind) };
-        let before = |kind| Subject { ended_before: true, ..subject(kind) };
-        let listed = |kind| Subject { listed: true, ..subject(kind) };
-        for (subject, expected) in [
-            (subject(Kind::Remove), (true, true)),
-            (subject(Kind::Archive), (false, false)),
-            (subject(Kind::Restore), (false, false)),
+        let after = |kind| RequestFacts { may_be_archived: true, ..request_facts(kind) };
+        let before = |kind| RequestFacts { ended_before: true, ..request_facts(kind) };
+        let listed = |kind| RequestFacts { listed: true, ..request_facts(kind) };
+        for (request_facts, expected) in [
+            (request_facts(Kind::Remove), (true, true)),
+            (request_facts(Kind::Archive), (false, false)),
+            (request_facts(Kind::Restore), (false, false)),
             (after(Kind::Archive), (false, true)),
             (after(Kind::Restore), (false, false)),
-            (Subject { flags: HSM_FORCE_ACTION, ..after(Kind::Archive) }, (false, true)),
-            (Subject { flags: HSM_FORCE_ACTION, ..subject(Kind::Remove) }, (true, true)),
+            (RequestFacts { flags: HSM_FORCE_ACTION, ..after(Kind::Archive) }, (false, true)),
+            (RequestFacts { flags: HSM_FORCE_ACTION, ..request_facts(Kind::Remove) }, (true, true)),
             (before(Kind::Archive), (true, false)),
             (before(Kind::Restore), (true, true)),
             (before(Kind::Remove), (true, true)),
             (listed(Kind::Archive), (true, false)),
             (listed(Kind::Restore), (true, false)),
         ] {
-            assert_eq!(asked(subject), expected, "{subject:?}");
+            assert_eq!(asked(request_facts), expected, "{request_facts:?}");
         }
     }
 
@@ -209,43 +214,47 @@ mod tests {
             (ENOSYS, Some(Err(ENOSYS)), CheckResult::Send),
             (ENOSYS, released, CheckResult::End(EBUSY)),
         ] {
-            assert_eq!(subject(Kind::Remove).judge(Some(alive), state), expected, "{alive} {state:?}");
+            assert_eq!(
+                request_facts(Kind::Remove).evaluate(Some(alive), state),
+                expected,
+                "{alive} {state:?}"
+            );
         }
     }
 
     #[test]
-    fn a_remove_whose_copy_is_gone_is_ended_with_success() {
-        let removed = Subject { removed: true, ..subject(Kind::Remove) };
+    fn a_remove_whose_copy_is_gone_succeeds() {
+        let removed = RequestFacts { removed: true, ..request_facts(Kind::Remove) };
         for (alive, state, expected) in [
             (0, file(HS_ARCHIVED), CheckResult::Removed),
             (0, file(HS_ARCHIVED | HS_DIRTY), CheckResult::Removed),
             (0, Some(Err(ENOENT)), CheckResult::Removed),
-            // Lost: nobody may say that this is as it should be.
+            // The file's data is lost, so the REMOVE must not be reported as a success.
             (0, file(HS_ARCHIVED | HS_RELEASED), CheckResult::End(EBUSY)),
             (0, Some(Err(11)), CheckResult::Later),
             (11, file(HS_ARCHIVED), CheckResult::Later),
             (ENOENT, file(HS_ARCHIVED), CheckResult::Lost),
             (ECANCELED, file(HS_ARCHIVED), CheckResult::Removed),
         ] {
-            assert_eq!(removed.judge(Some(alive), state), expected, "{alive} {state:?}");
+            assert_eq!(removed.evaluate(Some(alive), state), expected, "{alive} {state:?}");
         }
     }
 
     #[test]
-    fn an_archive_waits_while_an_error_is_owed_for_its_file() {
-        let archive = Subject { must_wait: true, ..subject(Kind::Archive) };
+    fn an_archive_waits_while_an_error_completion_is_pending_for_its_file() {
+        let archive = RequestFacts { must_wait: true, ..request_facts(Kind::Archive) };
         assert!(archive.questions().any());
         for (alive, state) in [(None, file(0)), (Some(0), file(HS_ARCHIVED)), (None, None)] {
-            assert_eq!(archive.judge(alive, state), CheckResult::Later);
+            assert_eq!(archive.evaluate(alive, state), CheckResult::Later);
         }
-        assert_eq!(archive.judge(Some(ENOENT), file(0)), CheckResult::Lost);
+        assert_eq!(archive.evaluate(Some(ENOENT), file(0)), CheckResult::Lost);
     }
 
     #[test]
     fn a_second_archive_is_sent_only_when_there_is_something_to_archive() {
-        let archive = Subject { may_be_archived: true, ..subject(Kind::Archive) };
-        let other = Subject { archive_id: 2, ..archive };
-        let forced = Subject { flags: HSM_FORCE_ACTION, ..archive };
+        let archive = RequestFacts { may_be_archived: true, ..request_facts(Kind::Archive) };
+        let other = RequestFacts { archive_id: 2, ..archive };
+        let forced = RequestFacts { flags: HSM_FORCE_ACTION, ..archive };
         for (archive, state, expected) in [
             (archive, file(HS_ARCHIVED), CheckResult::End(EALREADY)),
             (archive, file(HS_ARCHIVED | HS_RELEASED), CheckResult::End(EALREADY)),
@@ -259,28 +268,28 @@ mod tests {
             (forced, file(HS_ARCHIVED | HS_RELEASED), CheckResult::End(EALREADY)),
             (other, file(HS_ARCHIVED | HS_RELEASED), CheckResult::End(EALREADY)),
         ] {
-            assert_eq!(archive.judge(None, state), expected, "{archive:?} {state:?}");
+            assert_eq!(archive.evaluate(None, state), expected, "{archive:?} {state:?}");
         }
     }
 
     #[test]
-    fn what_a_list_has_is_sent_only_when_the_mdt_has_it_too() {
+    fn a_listed_request_is_sent_only_if_the_mdt_knows_it() {
         for kind in [Kind::Archive, Kind::Remove, Kind::Restore] {
-            let listed = Subject { listed: true, ..subject(kind) };
+            let listed = RequestFacts { listed: true, ..request_facts(kind) };
             for (alive, expected) in [
                 (0, CheckResult::Send),
                 (ENOENT, CheckResult::Lost),
                 (ECANCELED, CheckResult::End(ECANCELED)),
                 (11, CheckResult::Later),
             ] {
-                assert_eq!(listed.judge(Some(alive), None), expected, "{kind:?} {alive}");
+                assert_eq!(listed.evaluate(Some(alive), None), expected, "{kind:?} {alive}");
             }
         }
     }
 
     #[test]
-    fn what_ended_before_is_sent_only_when_the_mdt_wants_it() {
-        let before = |kind| Subject { ended_before: true, ..subject(kind) };
+    fn a_duplicate_of_a_completed_request_is_sent_only_if_the_mdt_knows_it() {
+        let before = |kind| RequestFacts { ended_before: true, ..request_facts(kind) };
         let released = file(HS_ARCHIVED | HS_RELEASED);
         for (kind, alive, state, expected) in [
             (Kind::Archive, 0, None, CheckResult::Send),
@@ -295,7 +304,7 @@ mod tests {
             (Kind::Restore, ENOENT, Some(Err(ENOENT)), CheckResult::Ended),
             (Kind::Restore, ENOENT, file(HS_ARCHIVED), CheckResult::Ended),
         ] {
-            assert_eq!(before(kind).judge(Some(alive), state), expected, "{kind:?} {alive} {state:?}");
+            assert_eq!(before(kind).evaluate(Some(alive), state), expected, "{kind:?} {alive} {state:?}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A failed request, as it is kept, stored and shown.
+//! A failed request in its in-memory, stored and displayed forms.
 
 use std::collections::VecDeque;
 
@@ -8,42 +8,42 @@ use coordinatool_base::time::{Mono, Now, Wall};
 use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind, RequestKey, Target};
 use serde::{Deserialize, Serialize};
 
-use super::retries::MOST_ATTEMPTS;
+use super::retries::MAX_ATTEMPTS_KEPT;
 use crate::outcome::Attempt;
 use crate::selection::Select;
-use crate::table::fits_data;
+use crate::table::has_hint;
 
-/// Kind of the records in the store.
+/// The name prefix of the store records for failed requests.
 pub(super) const RECORD: &str = "letter";
 
-/// What is being done about a failed request.
+/// The retry state of a failed request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
-    /// The MDT is asked for it then.
+    /// The request will be resubmitted at this time.
     Waiting(Mono),
-    /// The MDT is being asked.
+    /// The resubmission is waiting for the MDT's reply.
     Asking,
-    /// There is, or soon will be, a request for it again.
+    /// A new request for the same action exists or is about to arrive.
     Alive,
-    /// Nothing: it failed too often, or cannot be asked for.
+    /// The request is not retried automatically, because it failed too often or cannot be resubmitted.
     Dead,
 }
 
 /// A failed request.
 #[derive(Debug)]
 pub struct Failure {
-    /// The last one, with its original data.
+    /// The most recently failed request, with its original data.
     pub item: ActionItem,
-    /// Only the beginning of its data is known, so that it cannot be asked for.
+    /// Only the start of the request's data is known, so it is not resubmitted automatically.
     pub truncated: bool,
-    /// The last attempts, the oldest first.
+    /// The most recent attempts, oldest first.
     pub attempts: VecDeque<Attempt>,
     pub failures: u32,
-    /// Failures that do not count against the limit.
+    /// The number of failures that do not count against `retry_limit`.
     pub(super) spared: u32,
-    /// How often the MDT was asked since it last took a request.
+    /// The number of resubmissions since the MDT last accepted one.
     pub asks: u32,
-    /// What it answered last.
+    /// The errno with which the MDT rejected the last resubmission.
     pub refused: Option<i32>,
     pub stage: Stage,
     /// Path of a released file of which the archive has no copy.
@@ -52,11 +52,11 @@ pub struct Failure {
     pub(super) unconfirmed: Option<String>,
     /// The movers that found no usable copy, in the order in which they were tried.
     pub(super) without_copy: Vec<String>,
-    /// Its place among all.
+    /// The key of this entry in `Failures::order`.
     pub order: u64,
 }
 
-/// A failed request in the store.
+/// The stored form of a failed request.
 #[derive(Serialize, Deserialize)]
 struct Record {
     version: u32,
@@ -78,7 +78,7 @@ struct Record {
     refused: Option<i32>,
     /// `waiting`, `alive` or `dead`.
     stage: String,
-    /// When it is asked for again, for `waiting`.
+    /// In the stage `waiting`, the time of the resubmission in nanoseconds since the epoch.
     due: i64,
     attempts: Vec<(u64, String, i32, i64, i64)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -94,15 +94,15 @@ struct Record {
 pub(super) enum RecordError {
     #[error("{0}")]
     Json(serde_json::Error),
-    #[error("version {0} is not known")]
+    #[error("unsupported record version {0}")]
     Version(u32),
-    #[error("{0} is no action")]
+    #[error("invalid action {0}")]
     Action(u32),
-    #[error("`{0}` is no FID")]
+    #[error("invalid FID `{0}`")]
     Fid(String),
-    #[error("data: {0}")]
+    #[error("invalid base64 in the request data: {0}")]
     Data(base64::DecodeError),
-    #[error("`{0}` is no stage")]
+    #[error("invalid stage `{0}`")]
     Stage(String),
 }
 
@@ -124,14 +124,14 @@ impl Failure {
         }
     }
 
-    /// Another attempt failed.
+    /// Records another failed attempt.
     pub(super) fn failed(&mut self, item: ActionItem, truncated: bool, attempt: Attempt) {
-        // Full data that an earlier attempt had is worth more than the beginning of it.
+        // Do not replace complete data from an earlier attempt with truncated data.
         if !truncated || self.truncated {
             self.item = item;
             self.truncated = truncated;
         }
-        if self.attempts.len() >= MOST_ATTEMPTS {
+        if self.attempts.len() >= MAX_ATTEMPTS_KEPT {
             self.attempts.pop_front();
         }
         self.attempts.push_back(attempt);
@@ -139,7 +139,7 @@ impl Failure {
         self.refused = None;
     }
 
-    /// Whether an order is about it.
+    /// Returns whether the failed request matches `select`.
     pub(super) fn fits(&self, target: &Target, select: &Select) -> bool {
         let (fid, kind, archive_id) = target;
         let last = self.attempts.back().map(|attempt| attempt.mover.as_str());
@@ -148,7 +148,7 @@ impl Failure {
             && select.action.is_none_or(|action| action == kind.action())
             && select.archive_id.is_none_or(|id| id == *archive_id)
             && select.mover.as_deref().is_none_or(|mover| last == Some(mover))
-            && select.hint.as_deref().is_none_or(|hint| fits_data(&self.item.data, hint))
+            && select.hint.as_deref().is_none_or(|hint| has_hint(&self.item.data, hint))
     }
 
     pub(super) fn view(&self, now: Now) -> FailedRequest {
@@ -179,7 +179,7 @@ impl Failure {
         let item = &self.item;
         let (stage, due) = match self.stage {
             Stage::Waiting(due) => ("waiting", now.wall_at(due).0),
-            // Whether it was asked is not known after a crash: it is looked at again.
+            // After a crash it is unknown whether the MDT received the resubmission, so store it as due.
             Stage::Asking => ("waiting", now.wall.0),
             Stage::Alive => ("alive", 0),
             Stage::Dead => ("dead", 0),
@@ -213,7 +213,7 @@ impl Failure {
             unconfirmed: self.unconfirmed.clone(),
             without_copy: self.without_copy.clone(),
         };
-        // Plain members of plain types: this cannot fail.
+        // Serializing this plain struct cannot fail.
         serde_json::to_string(&record).unwrap_or_default()
     }
 
@@ -260,7 +260,7 @@ impl Failure {
             missing: record.missing,
             unconfirmed: record.unconfirmed,
             without_copy: record.without_copy,
-            attempts: attempts.take(MOST_ATTEMPTS).collect(),
+            attempts: attempts.take(MAX_ATTEMPTS_KEPT).collect(),
             failures: record.failures,
             spared: record.spared.min(record.failures),
             refused: record.refused,
@@ -271,35 +271,35 @@ impl Failure {
     }
 }
 
-/// A request that failed and that nobody has asked for again, or not yet.
+/// A failed request that is waiting for a retry or for an operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FailedRequest {
-    /// The request that failed last.
+    /// The cookie and FID of the most recently failed request.
     pub key: RequestKey,
-    /// What was to be done.
+    /// The HSM action.
     pub action: Action,
     /// Archive id.
     pub archive_id: u32,
-    /// What the user passed with it.
+    /// The data that the user passed with the request.
     pub data: Box<[u8]>,
-    /// When it failed last.
+    /// The time of the last failure.
     pub failed: Wall,
-    /// How often it failed.
+    /// The number of failures.
     pub failures: u32,
-    /// The last error: a positive errno.
+    /// The last error, as a positive errno.
     pub errno: i32,
-    /// The mover on which it failed last; empty when it was given up before anybody had it.
+    /// The mover of the last failure; empty if the request failed before it was dispatched.
     pub mover: String,
-    /// When the MDT is asked for it again; `None` for one that is given up.
+    /// When the request will be resubmitted; `None` if no retry is scheduled.
     pub retry: Option<Wall>,
-    /// The MDT is being asked for it now.
+    /// A resubmission is waiting for the MDT's reply.
     pub asking: bool,
-    /// There is a request for it again, or soon will be.
+    /// A new request for the same action exists or is about to arrive.
     pub trying: bool,
-    /// What came of asking the MDT last: a positive errno.
+    /// The positive errno with which the MDT rejected the last resubmission.
     pub refused: Option<i32>,
-    /// The file is released and the archive has no copy of it: its path, or its FID.
+    /// The file's path or FID, if the file is released and the archive has no copy of it.
     pub missing: Option<String>,
-    /// The last attempts, as far as they are known, the oldest first.
+    /// The most recent attempts, oldest first.
     pub attempts: Vec<Attempt>,
 }

@@ -1,4 +1,4 @@
-//! What is only shown of the MDTs' side of requests.
+//! Read-only access to the state of the `mdt` part.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -13,22 +13,22 @@ use crate::ids::Handle;
 use crate::outcome::Attempt;
 use crate::selection::Select;
 
-/// Failed requests looked at in one step.
-const LOOK: usize = 512;
-/// Files without a copy that are told by name.
-const MOST_NAMED: usize = 3;
+/// The maximum number of failed requests that one call scans.
+const MAX_SCANNED_FAILURES: usize = 512;
+/// The maximum number of files with missing copies that are reported by name.
+const MAX_NAMED_FILES: usize = 3;
 
-/// This part, lent for reading.
+/// A read-only view of [`Mdt`].
 #[derive(Clone, Copy)]
 pub struct MdtView<'a>(pub(super) &'a Mdt);
 
 impl<'a> MdtView<'a> {
-    /// Requests that are set aside for their check, from here on.
+    /// Iterates over the requests that are set aside for their check, starting at `from`.
     pub fn checked_from(&self, from: Bound<Handle>) -> impl Iterator<Item = Handle> {
         self.0.checks.aside.range((from, Bound::Unbounded)).copied()
     }
 
-    /// All bound restores, in a fixed order.
+    /// Iterates over all bound restores in a fixed order.
     pub fn bound_restores(&self) -> impl Iterator<Item = Handle> {
         self.0.bound.of.keys().copied()
     }
@@ -37,12 +37,12 @@ impl<'a> MdtView<'a> {
         self.0.waiting_at_mdts.counts()
     }
 
-    /// How many attempts at this action failed for the file, as far as is known.
+    /// Returns the number of recorded failures of this action for the request's file.
     pub fn failed_before(&self, cx: &Context, handle: Handle) -> u32 {
         self.0.failed.all.get(&cx.table.target(handle)).map_or(0, |failure| failure.failures)
     }
 
-    /// Attempts at what this request does that failed.
+    /// Returns the recorded failed attempts of this action for the request's file.
     pub fn attempts(&self, cx: &Context, handle: Handle) -> Vec<Attempt> {
         let failure = self.0.failed.all.get(&cx.table.target(handle));
         failure.map_or_else(Vec::new, |failure| failure.attempts.iter().cloned().collect())
@@ -61,7 +61,9 @@ impl<'a> MdtView<'a> {
     ) -> (Vec<FailedRequest>, Option<u64>) {
         let mut last = None;
         let mut found = Vec::new();
-        for (&number, target) in self.0.failed.order.range(after.saturating_add(1)..).take(LOOK) {
+        for (&number, target) in
+            self.0.failed.order.range(after.saturating_add(1)..).take(MAX_SCANNED_FAILURES)
+        {
             last = Some(number);
             if let Some(failure) = self.0.failed.all.get(target)
                 && (trying || failure.stage != Stage::Alive)
@@ -97,7 +99,7 @@ fn count_files<'a>(paths: impl Iterator<Item = &'a String>) -> MissingCopies {
     let mut missing = MissingCopies::default();
     for path in paths {
         missing.count += 1;
-        if missing.files.len() < MOST_NAMED {
+        if missing.files.len() < MAX_NAMED_FILES {
             missing.files.push(path.clone());
         }
     }

@@ -1,9 +1,10 @@
-//! Keepalives: the MDT times out what shows no progress for `active_request_timeout`, whether it runs or only waits here.
+//! Keepalives. The MDT times out a request that shows no progress for `active_request_timeout`, whether it is
+//! running or only queued.
 //!
-//! A zero-length progress begins that time anew and tells whether the MDT still knows the request (Lustre
-//! mdt_hsm_update_request_state). Each request gets one every quarter of the timeout: a cursor goes round the slab once in
-//! that time, at an even pace, so that no request needs a timer of its own. The slab never shrinks, so a request is never met
-//! later than one round after the last time.
+//! A zero-length progress report restarts that timeout and reveals whether the MDT still knows the request
+//! (Lustre mdt_hsm_update_request_state). Each request gets one every quarter of the timeout. A cursor sweeps
+//! the request table at an even pace once in that interval (a round), so no request needs its own timer. The
+//! table never shrinks, so each request is visited at least once per round.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -21,38 +22,40 @@ use crate::effect::Effects;
 use crate::ids::{Handle, Id, MoverId};
 use crate::table::State;
 
-/// Entries of the slab looked at in one step.
-const LOOKED_AT: u32 = 2048;
-/// Keepalives that the MDTs have not answered yet.
-const MOST_ASKED: usize = 8192;
-/// Of these, for files of one sequence, so that an MDT that does not answer leaves room for the others.
-const MOST_OF_SEQUENCE: u32 = 1024;
-/// What was not used of the rate is good for a burst of this long, in nanoseconds.
-const BURST: u64 = 125_000_000;
-/// How long a step waits when it may send no more.
-const PAUSE: Duration = Duration::from_millis(20);
-/// How often troubles are logged.
-const LOG_EVERY: Duration = Duration::from_secs(600);
+/// The maximum number of table entries scanned in one step.
+const MAX_SCANNED_PER_STEP: u32 = 2048;
+/// The maximum number of unanswered keepalives.
+const MAX_UNANSWERED: usize = 8192;
+/// The maximum number of unanswered keepalives per FID sequence, so that an unresponsive MDT does not block
+/// the others.
+const MAX_UNANSWERED_PER_SEQUENCE: u32 = 1024;
+/// The maximum unused rate budget that can accumulate, in nanoseconds.
+const MAX_BURST_NS: u64 = 125_000_000;
+/// The delay before the next step when a limit prevents further keepalives.
+const THROTTLE_DELAY: Duration = Duration::from_millis(20);
+/// The minimum time between two warnings about keepalives.
+const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Where keepalives stand.
+/// The state of the keepalive sweep.
 #[derive(Debug, Default)]
 pub struct KeepAlive {
     armed: bool,
-    /// This round does not keep the pace but goes as fast as it may.
+    /// The current round runs as fast as the rate limit allows instead of at an even pace.
     hurry: bool,
-    /// When the round began.
+    /// When the current round started.
     began: Mono,
     /// The index of the slab entry that is checked next.
     cursor: u32,
-    /// When the last step was, and for how many keepalives there was still time, in nanoseconds of the rate.
+    /// The time of the last step. `spare` is the rate budget that it left unused, in nanoseconds.
     stepped: Mono,
     spare: u64,
-    /// Sent and not answered.
+    /// The requests with an unanswered keepalive.
     asked: BTreeSet<RequestKey>,
     by_sequence: BTreeMap<u64, u32>,
-    /// The last sequence number at times past: what came to its mover before is at least that old.
+    /// Samples of (time, sequence number). A request that was dispatched up to that sequence number has been
+    /// running since that time or longer.
     marks: VecDeque<(Mono, u64)>,
-    /// What came to its mover up to this sequence number is too old.
+    /// Requests dispatched up to this sequence number have exceeded `keepalive_running_max`.
     too_old: u64,
     logged: Option<Mono>,
 }
@@ -71,16 +74,16 @@ impl KeepAlive {
 }
 
 impl Mdt {
-    pub fn told_timeout(&mut self, cx: &mut Context, timeout: Duration) {
+    pub fn set_lustre_timeout(&mut self, cx: &mut Context, timeout: Duration) {
         if timeout.is_zero() || cx.lustre_timeout == Some(timeout) {
             return;
         }
-        tracing::info!(seconds = timeout.as_secs_f64(), "active_request_timeout, as Lustre has it");
+        tracing::info!(seconds = timeout.as_secs_f64(), "using active_request_timeout as read from Lustre");
         cx.lustre_timeout = Some(timeout);
         self.keep_alive_soon(cx);
     }
 
-    /// All requests are to be kept alive as soon as possible.
+    /// Starts a round that sends keepalives for all requests as fast as possible.
     pub fn keep_alive_soon(&mut self, cx: &Context) {
         self.keepalive.hurry = true;
         self.keepalive.cursor = 0;
@@ -88,7 +91,7 @@ impl Mdt {
         self.arm_keepalive(cx);
     }
 
-    /// There is something to be kept alive.
+    /// Starts the keepalive timer unless it is already running or keepalives are disabled.
     pub(super) fn arm_keepalive(&mut self, cx: &Context) {
         if self.keepalive.armed {
             return;
@@ -121,7 +124,7 @@ impl Mdt {
         }
     }
 
-    /// A request was forgotten: when it was the last, nobody needs to be woken.
+    /// Stops the keepalive timer if the last request has been removed.
     pub(super) fn disarm_keepalive(&mut self, cx: &Context) {
         if self.keepalive.armed && cx.table.len() == 0 {
             self.keepalive.armed = false;
@@ -129,7 +132,7 @@ impl Mdt {
         }
     }
 
-    /// Keeps the next requests alive.
+    /// Sends the keepalives that are due and schedules the next step.
     pub(super) fn keepalive_step(
         &mut self,
         cx: &mut Context,
@@ -144,9 +147,10 @@ impl Mdt {
         let now = cx.now.mono;
         let capacity = cx.table.capacity();
         let cost = 1_000_000_000u64.checked_div(u64::from(cx.config.keepalive_rate)).unwrap_or(0);
-        let gained = now.since(self.keepalive.stepped).min(Duration::from_nanos(BURST)).as_nanos() as u64;
-        // At least one, however short the time was.
-        let mut spare = (self.keepalive.spare + gained).min(BURST).max(cost);
+        let gained =
+            now.since(self.keepalive.stepped).min(Duration::from_nanos(MAX_BURST_NS)).as_nanos() as u64;
+        // Allow at least one keepalive, however little time has passed.
+        let mut spare = (self.keepalive.spare + gained).min(MAX_BURST_NS).max(cost);
         self.keepalive.stepped = now;
 
         let passed = now.since(self.keepalive.began);
@@ -156,14 +160,14 @@ impl Mdt {
             let share = u128::from(capacity) * passed.as_nanos() / interval.as_nanos();
             share.min(u128::from(capacity)) as u32
         };
-        let mut looked_at = 0;
+        let mut scanned = 0;
         let mut full = false;
-        while self.keepalive.cursor < target && looked_at < LOOKED_AT {
-            full = spare < cost || self.keepalive.asked.len() >= MOST_ASKED;
+        while self.keepalive.cursor < target && scanned < MAX_SCANNED_PER_STEP {
+            full = spare < cost || self.keepalive.asked.len() >= MAX_UNANSWERED;
             if full {
                 break;
             }
-            looked_at += 1;
+            scanned += 1;
             if self.keep_one_alive(cx, Handle::new(self.keepalive.cursor), &mover_lives, effects) {
                 spare -= cost;
             }
@@ -172,7 +176,7 @@ impl Mdt {
         self.keepalive.spare = spare;
         let next = if full {
             self.log_slow_round(cx, passed, interval);
-            now + PAUSE
+            now + THROTTLE_DELAY
         } else if self.keepalive.cursor < target {
             Mono(now.0 + 1)
         } else {
@@ -190,7 +194,7 @@ impl Mdt {
         self.timers.set(MdtTimer::KeepAlive, next);
     }
 
-    /// Returns whether a keepalive was sent.
+    /// Sends a keepalive for a table entry if it needs one. Returns whether it did.
     fn keep_one_alive(
         &mut self,
         cx: &mut Context,
@@ -200,8 +204,8 @@ impl Mdt {
     ) -> bool {
         let request = cx.table.at(handle);
         match request.state {
-            // What may be lost is asked about at its own pace.
-            State::Free | State::Loose | State::Lost | State::Bound => return false,
+            // Lost and bound requests are queried on their own schedules.
+            State::Free | State::Detached | State::Lost | State::Bound => return false,
             State::Running => {
                 if request.linked <= self.keepalive.too_old || !mover_lives(request.owner) {
                     return false;
@@ -219,7 +223,7 @@ impl Mdt {
             return false;
         }
         let of_sequence = self.keepalive.by_sequence.entry(key.fid.seq).or_insert(0);
-        if *of_sequence >= MOST_OF_SEQUENCE {
+        if *of_sequence >= MAX_UNANSWERED_PER_SEQUENCE {
             return false;
         }
         *of_sequence += 1;
@@ -230,7 +234,7 @@ impl Mdt {
         true
     }
 
-    /// The MDT's answer to a keepalive, whoever asked.
+    /// Handles the MDT's reply to a keepalive, which may also have been sent by a check or a reconciliation.
     pub(super) fn kept_alive(
         &mut self,
         cx: &mut Context,
@@ -245,7 +249,8 @@ impl Mdt {
         let Some(handle) = cx.table.find(key) else {
             return Decision::Wait;
         };
-        // It was somewhere else when this was asked, or was not here: what it says was true of that. A cancel stays true.
+        // Ignore a reply to a query that predates the request's current state. A cancellation is permanent,
+        // so it still applies.
         if number < cx.table.at(handle).linked && errno != ECANCELED {
             return Decision::Wait;
         }
@@ -256,7 +261,10 @@ impl Mdt {
             _ => {
                 cx.counts.unanswered += 1;
                 if self.may_log(cx) {
-                    tracing::warn!(%key, errno, "an MDT does not answer keepalives: requests there may be timed out");
+                    tracing::warn!(
+                        %key, errno,
+                        "keepalive to an MDT failed; the MDT may time out its requests"
+                    );
                 }
                 self.not_answered(cx, handle, number);
                 Decision::Wait
@@ -269,14 +277,15 @@ impl Mdt {
             tracing::warn!(
                 requests = cx.table.len(),
                 seconds = passed.as_secs(),
-                "keepalives take longer than a quarter of active_request_timeout: raise keepalive_rate, or the timeout"
+                "a round of keepalives takes longer than a quarter of active_request_timeout; \
+                     raise keepalive_rate or the timeout"
             );
         }
     }
 
     fn may_log(&mut self, cx: &Context) -> bool {
         let now = cx.now.mono;
-        let may = self.keepalive.logged.is_none_or(|at| now.since(at) >= LOG_EVERY);
+        let may = self.keepalive.logged.is_none_or(|at| now.since(at) >= WARNING_INTERVAL);
         if may {
             self.keepalive.logged = Some(now);
         }

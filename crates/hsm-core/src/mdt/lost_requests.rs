@@ -1,4 +1,4 @@
-//! Requests of which the MDT may know nothing: what is done about each, and when.
+//! Tracks the investigation of requests that the MDT may have forgotten.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,51 +11,55 @@ use super::questions::Questions;
 use crate::collections::{Deadlines, Recent, Window};
 use crate::ids::Handle;
 
-/// Requests that may be lost at a time; more of them stay where they are until the next keepalive.
-const MOST: usize = 16_384;
-/// How long the MDT may take to take a request again.
+/// The maximum number of requests under investigation. Further requests stay queued until their next
+/// keepalive.
+const MAX_INVESTIGATIONS: usize = 16_384;
+/// How long a resubmission or completion is retried while the MDT cannot accept it.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(7 * 86_400);
 
-/// What is done about a request that may be lost.
+/// The current step in the investigation of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
-    /// The MDT did not know it: is there anything left to do for the file?
+    /// The MDT did not know the request. Query the file's state to see whether the action is still needed.
     First,
-    /// It came from a list, and the MDT did not know it: is it at least in the MDT's log?
+    /// The MDT did not know a request from a saved list. Check whether it is in the MDT's log.
     Logged,
-    /// It is asked again before anything is done.
+    /// Send another keepalive to confirm that the MDT does not know the request.
     Confirm,
-    /// It did not know it again: is there still anything left to do?
+    /// The loss is confirmed. Query the file's state again to see whether the action is still needed.
     Wanted,
-    /// A restore: the MDT will send it again, or has given it up.
+    /// Wait for the MDT to deliver a restore again, until a timeout.
     Redelivery,
-    /// Its mover ended it with ENOENT, which may be the MDT's answer: is there anything left to do for the file?
-    Look,
-    /// A restore that a mover ended with an error: has the MDT heard that, or did it send the restore again?
+    /// The mover reported an error such as ENOENT that may have come from the MDT. Query the file's state to
+    /// see whether the action is still needed.
+    CheckFile,
+    /// A mover failed a restore. Send keepalives to see whether the MDT received the completion or still has
+    /// the request.
     Acknowledged,
-    /// The MDT is to take it again.
+    /// Resubmit the request.
     Request,
-    /// A REMOVE whose copy is gone: the MDT is told that it succeeded.
+    /// Report success to the MDT for a REMOVE whose copy is gone.
     End,
 }
 
-/// Those in which the MDT is asked whether it knows the request.
-pub(super) const ASKED_ALIVE: [Stage; 3] = [Stage::Confirm, Stage::Redelivery, Stage::Acknowledged];
+/// The stages whose query is a keepalive.
+pub(super) const KEEPALIVE_STAGES: [Stage; 3] = [Stage::Confirm, Stage::Redelivery, Stage::Acknowledged];
 
-/// What is being found out about a request.
+/// The investigation of one request.
 #[derive(Debug)]
 pub struct LostRequest {
     pub(super) stage: Stage,
     pub(super) since: Mono,
     pub(super) tries: u32,
-    /// It came again while the MDT was asked to take it again, or its file was looked at; or the MDT has said once that it heard
-    /// of its end.
+    /// The MDT delivered the request again during a resubmission or a state query. In the stage
+    /// `Acknowledged`, it means instead that the MDT has once reported the request as unknown.
     pub(super) back: bool,
-    /// With what error its mover ended it.
+    /// The errno that the mover reported.
     pub(super) status: i32,
     /// The mover that reported that error.
     pub(super) mover: String,
-    /// Its end was refused before: when the MDT still has it, it is ended there.
+    /// The MDT has rejected a completion of this request before. If the MDT still has the request, the
+    /// coordinator fails it there.
     pub(super) last: bool,
 }
 
@@ -65,66 +69,70 @@ impl LostRequest {
     }
 }
 
-/// Requests that may be lost.
+/// All requests under investigation.
 #[derive(Debug, Default)]
 pub struct LostRequests {
     pub(super) of: BTreeMap<Handle, LostRequest>,
     pub(super) due: Deadlines<Handle>,
     pub(super) asked: Questions<Handle>,
-    pub(super) looked_into: LookedInto,
-    pub(super) elsewhere: Elsewhere,
+    pub(super) recent_investigations: RecentInvestigations,
+    pub(super) second_copytool: SecondCopytoolDetector,
 }
 
-/// Requests that movers ended with an error of an MDT: of which file and kind, and whether it was cut off (else: unknown there).
-type Looked = (Fid, Kind, bool);
+/// Identifies an investigated error by file, kind, and whether the error was an eviction (`true`) or an
+/// unknown request (`false`).
+type InvestigatedError = (Fid, Kind, bool);
 
-/// What was looked into lately: the next such end is final, or a copytool that always says so would be asked for ever.
+/// Recently investigated errors. A repeated error is final; otherwise a copytool that always returns it would
+/// be retried forever.
 #[derive(Debug, Default)]
-pub struct LookedInto(Recent<Looked, Mono>);
+pub struct RecentInvestigations(Recent<InvestigatedError, Mono>);
 
-impl LookedInto {
-    /// Whether this was looked into not long ago. If not, it is now.
-    pub(super) fn again(&mut self, what: Looked, now: Mono) -> bool {
-        const LONG_AGO: Duration = Duration::from_secs(86_400);
-        let again = self.0.get(&what).is_some_and(|at| now.since(at) < LONG_AGO);
+impl RecentInvestigations {
+    /// Returns whether the same error was investigated within the last day. If not, records it.
+    pub(super) fn again(&mut self, error: InvestigatedError, now: Mono) -> bool {
+        const RETENTION: Duration = Duration::from_secs(86_400);
+        let again = self.0.get(&error).is_some_and(|at| now.since(at) < RETENTION);
         if !again {
-            self.0.add(what, now);
+            self.0.add(error, now);
         }
         again
     }
 }
 
-/// Requests that were done when a mover of ours came to begin or end them. Lustre gives all copytools of a mount all requests,
-/// and tells nobody of the others (obdclass/kernelcomm.c `libcfs_kkuc_group_put`).
+/// Detects a second copytool on the same mount, by counting requests that were already done when one of our
+/// movers started or completed them. Lustre sends every request to all copytools of a mount and does not
+/// report their existence (obdclass/kernelcomm.c `libcfs_kkuc_group_put`).
 #[derive(Debug, Default)]
-pub struct Elsewhere {
-    lately: Window,
-    told: Option<Mono>,
+pub struct SecondCopytoolDetector {
+    recent: Window,
+    last_warning: Option<Mono>,
 }
 
-impl Elsewhere {
-    /// One more. Returns whether that is to be told: a restart of an MDT makes a few of them as well.
+impl SecondCopytoolDetector {
+    /// Counts one such request. Returns whether to log a warning, which needs several of them, because an MDT
+    /// restart also causes a few.
     pub(super) fn is_suspicious(&mut self, now: Mono) -> bool {
-        const LATELY: Duration = Duration::from_secs(600);
-        const MANY: u32 = 10;
-        const TELL_EVERY: Duration = Duration::from_secs(3600);
-        self.lately.add(LATELY, now, true);
-        let told = self.told.is_some_and(|at| now.since(at) < TELL_EVERY);
-        let tell = !told && self.lately.counts(LATELY, now).1 >= MANY;
-        if tell {
-            self.told = Some(now);
+        const COUNT_WINDOW: Duration = Duration::from_secs(600);
+        const WARNING_THRESHOLD: u32 = 10;
+        const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
+        self.recent.add(COUNT_WINDOW, now, true);
+        let warned_recently = self.last_warning.is_some_and(|at| now.since(at) < WARNING_INTERVAL);
+        let should_warn = !warned_recently && self.recent.counts(COUNT_WINDOW, now).1 >= WARNING_THRESHOLD;
+        if should_warn {
+            self.last_warning = Some(now);
         }
-        tell
+        should_warn
     }
 }
 
 impl LostRequests {
     pub(super) fn is_full(&self) -> bool {
-        self.of.len() >= MOST
+        self.of.len() >= MAX_INVESTIGATIONS
     }
 
-    /// Whether the MDT may still take its time over this one.
-    pub(super) fn is_young(&self, handle: Handle, now: Mono) -> bool {
+    /// Returns whether the investigation is recent enough to keep retrying.
+    pub(super) fn may_keep_retrying(&self, handle: Handle, now: Mono) -> bool {
         self.of.get(&handle).is_some_and(|lost| now.since(lost.since) < GIVE_UP_AFTER)
     }
 
@@ -134,8 +142,8 @@ impl LostRequests {
         self.asked.withdraw(&handle);
     }
 
-    /// Takes the answer to a question asked in one of these stages. Returns the stage; `None` when somebody else asked, or it
-    /// is older than the question.
+    /// Closes the open query of a request if it is in one of `stages`, and returns its stage. Returns `None`
+    /// if the reply belongs to another or an older query.
     pub(super) fn answered(&mut self, handle: Handle, number: u64, stages: &[Stage]) -> Option<Stage> {
         let stage = self.of.get(&handle).map(|lost| lost.stage).filter(|stage| stages.contains(stage))?;
         self.asked.take(&handle, number).map(|()| stage)
@@ -143,8 +151,11 @@ impl LostRequests {
 
     pub(super) fn check(&self) {
         let is_followed = |handle| self.due.is_set(handle) != self.asked.get(handle).is_some();
-        assert!(self.of.keys().all(is_followed), "what is not asked about has its time");
-        assert_eq!(self.of.len(), self.due.len() + self.asked.len(), "questions under way");
+        assert!(
+            self.of.keys().all(is_followed),
+            "each investigated request must have either a timer or an open query"
+        );
+        assert_eq!(self.of.len(), self.due.len() + self.asked.len(), "number of timers and open queries");
     }
 }
 
@@ -153,13 +164,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_copytool_shows_by_what_it_does_and_is_told_of_once() {
-        let mut elsewhere = Elsewhere::default();
-        let mut at = |second: u64| elsewhere.is_suspicious(Mono(second * 1_000_000_000));
+    fn a_second_copytool_is_detected_and_reported_once_per_hour() {
+        let mut second_copytool = SecondCopytoolDetector::default();
+        let mut at = |second: u64| second_copytool.is_suspicious(Mono(second * 1_000_000_000));
         assert!((0..9).all(|second| !at(second)));
-        assert!(!at(700), "those are long ago");
-        let told: Vec<u64> = (701..720).filter(|second| at(*second)).collect();
-        assert_eq!(told, [709]);
+        assert!(!at(700), "the earlier requests have left the window");
+        let warnings: Vec<u64> = (701..720).filter(|second| at(*second)).collect();
+        assert_eq!(warnings, [709]);
         assert_eq!((4400..4420).filter(|second| at(*second)).count(), 1);
     }
 }

@@ -14,7 +14,7 @@ use coordinatool_hsm_protocol::lustre_call::LustreCall;
 use super::failed_request::{Failure, Stage};
 use super::lost_requests::LostRequest;
 use super::questions::Answer;
-use super::retries::Then;
+use super::retries::FollowUp;
 use super::{Completion, Decision, Mdt};
 use crate::context::Context;
 use crate::effect::Effects;
@@ -25,9 +25,9 @@ use crate::outcome::UntriedMover;
 /// Files whose copies are missing.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MissingCopies {
-    /// How many.
+    /// The number of files.
     pub count: u64,
-    /// Paths below the mount, or FIDs, of the first ones.
+    /// The first few files, as paths below the mount point or as FIDs.
     pub files: Vec<String>,
 }
 
@@ -50,7 +50,7 @@ pub struct ReleasedFile {
 }
 
 impl Failure {
-    /// The path of a released file whose search for a copy has stopped without finding one.
+    /// Returns the path of the released file if the search for its copy has stopped without finding one.
     fn stopped_search(&self) -> Option<&String> {
         let no_copy = self.attempts.back().is_some_and(|attempt| NO_COPY.contains(&attempt.errno));
         let stopped = self.stage == Stage::Dead && no_copy && !self.without_copy.is_empty();
@@ -59,7 +59,7 @@ impl Failure {
 }
 
 impl Mdt {
-    /// The movers that found no copy in earlier attempts at the action of this request.
+    /// Returns the movers that found no copy in earlier attempts at the action of this request.
     pub fn movers_without_copy(&self, cx: &Context, handle: Handle) -> &[String] {
         if self.failed.all.is_empty() {
             return &[];
@@ -67,8 +67,8 @@ impl Mdt {
         self.failed.all.get(&cx.table.target(handle)).map_or(&[], |failure| &failure.without_copy)
     }
 
-    /// The same for a request that has just succeeded. Empty if the search had stopped in between, because an administrator may
-    /// have put the copy back during that time.
+    /// Returns the movers that missed the copy of a request that has just succeeded. The list is empty if the
+    /// search had stopped in between, because an administrator may have put the copy back during that time.
     pub fn movers_proved_wrong(&self, cx: &Context, handle: Handle) -> Vec<String> {
         if self.failed.all.is_empty() {
             return Vec::new();
@@ -96,14 +96,14 @@ impl Mdt {
 
     /// Records a failed attempt that another mover is going to repeat.
     pub fn record_tried_movers(&mut self, cx: &mut Context, search: CopySearch<'_>, effects: &mut Effects) {
-        self.record_no_copy(cx, search, Then::OtherMover, effects);
+        self.record_no_copy(cx, search, FollowUp::OtherMover, effects);
     }
 
     fn record_no_copy(
         &mut self,
         cx: &mut Context,
         search: CopySearch<'_>,
-        then: Then,
+        then: FollowUp,
         effects: &mut Effects,
     ) {
         let CopySearch { handle, tried, status } = search;
@@ -121,14 +121,14 @@ impl Mdt {
         self.store_failure(cx, &target, effects);
     }
 
-    /// Whether a request may be submitted to its MDT again for another mover. A full list of failed requests would drop the
-    /// record of the tried movers, and the search would never end.
+    /// Returns whether a request may be resubmitted for another mover. A full list of failed requests would
+    /// drop the record of the tried movers, and the search would never end.
     fn can_resubmit(&self, cx: &Context) -> bool {
         self.failed.all.len() < cx.config.dead_letters
     }
 
-    /// Prepares to submit a REMOVE again for another mover, if its file still has a copy as far as the MDT knows. Returns `None`
-    /// if that is not possible now.
+    /// Prepares to resubmit a REMOVE for another mover, provided that the MDT still lists a copy for its
+    /// file. Returns `None` if that is not possible now.
     pub fn repeat_remove(
         &mut self,
         cx: &mut Context,
@@ -136,11 +136,11 @@ impl Mdt {
         tried: &[String],
         effects: &mut Effects,
     ) -> Option<LostRequest> {
-        if !self.can_look_into(cx) || !self.can_resubmit(cx) {
+        if !self.can_investigate(cx) || !self.can_resubmit(cx) {
             return None;
         }
         self.record_tried_movers(cx, CopySearch { handle, tried, status: ENOENT }, effects);
-        Some(LostRequest::new(lost_requests::Stage::Look))
+        Some(LostRequest::new(lost_requests::Stage::CheckFile))
     }
 
     /// Drops the record of a search whose request is no longer needed.
@@ -150,14 +150,14 @@ impl Mdt {
         }
     }
 
-    /// A request has ended at its MDT. If it is a restore that found no copy, checks whether the file is still
-    /// released; [`Decision::NoCopy`] follows if it is.
-    pub fn look_for_copy(&mut self, cx: &mut Context, search: CopySearch<'_>, effects: &mut Effects) {
+    /// Call after a request has completed at its MDT. If it is a restore that found no copy, queries whether
+    /// the file is still released; [`Decision::NoCopy`] follows if it is.
+    pub fn check_missing_copy(&mut self, cx: &mut Context, search: CopySearch<'_>, effects: &mut Effects) {
         let handle = search.handle;
         if !is_restore_without_copy(cx, handle, search.status) {
             return;
         }
-        self.record_no_copy(cx, search, Then::NoCopy, effects);
+        self.record_no_copy(cx, search, FollowUp::NoCopy, effects);
         let key = cx.table.at(handle).key();
         let target = cx.table.target(handle);
         if self.failed.all.contains_key(&target) {
@@ -166,8 +166,9 @@ impl Mdt {
         }
     }
 
-    /// Whether a file is released, and where it is.
-    pub(super) fn copy_looked_for(
+    /// Handles the MDT's reply about a file without a copy. The reply has the file's path if the file is
+    /// released.
+    pub(super) fn missing_copy_answered(
         &mut self,
         answer: Answer<Result<Option<String>, i32>>,
         effects: &mut Effects,
@@ -181,7 +182,10 @@ impl Mdt {
             }
             Ok(None) | Err(ENOENT) => self.clear_failure(target, effects),
             Err(errno) => {
-                tracing::warn!(%key, errno, "no copy was found, and its MDT does not say whether that matters")
+                tracing::warn!(
+                    %key, errno,
+                    "restore found no copy, and the MDT could not report whether the file is still released"
+                )
             }
         }
         Decision::Wait
@@ -201,19 +205,23 @@ impl Mdt {
         let tried = failure.without_copy.join(", ");
         match untried(target, &failure.without_copy) {
             UntriedMover::Available if can_resubmit && !failure.truncated => {
-                tracing::info!(%fid, tried, "no copy found: submitting the restore again for another mover");
+                tracing::info!(%fid, tried, "restore found no copy; resubmitting it for another mover");
                 self.retry_now(cx, target, effects);
             }
             UntriedMover::Available | UntriedMover::Unavailable => {
-                tracing::warn!(%fid, path, tried, "no copy found, and the other movers of the archive cannot be tried now");
+                tracing::warn!(
+                    %fid, path, tried,
+                    "restore found no copy, and the archive's other movers cannot be tried now"
+                );
                 failure.unconfirmed = Some(path);
                 self.store_failure(cx, &target, effects);
             }
             UntriedMover::NoneLeft => {
                 tracing::error!(
                     %fid, path, tried,
-                    "DATA LOST: this file is released, and no mover found a complete copy in the archive. Check that the \
-                     archive is mounted, then look for the copy elsewhere; `lfs hsm_set --lost` makes readers fail at once"
+                    "DATA LOST: this file is released, and no mover found a complete copy in the \
+                         archive. Check that the archive is mounted, then search for the copy \
+                         elsewhere; `lfs hsm_set --lost` makes reads fail immediately"
                 );
                 failure.unconfirmed = None;
                 failure.missing = Some(path);
@@ -249,7 +257,8 @@ impl Mdt {
     }
 }
 
-/// Whether `status` ends a restore for lack of a usable copy, and the MDT can be queried about the file.
+/// Returns whether `status` fails a restore for lack of a usable copy, and the MDT can be queried about the
+/// file.
 pub(super) fn is_restore_without_copy(cx: &Context, handle: Handle, status: i32) -> bool {
     cx.table.at(handle).kind == Kind::Restore && NO_COPY.contains(&status) && cx.config.ask_lustre
 }

@@ -1,6 +1,8 @@
-//! The MDTs' side of requests: checks before dispatch, keepalives, lost and failed requests, pending ends and reconciliation.
+//! The coordinator's dealings with the MDTs: pre-dispatch checks, keepalives, lost and failed requests,
+//! pending completions and reconciliation.
 //!
-//! This part has no access to movers or queues. Where an answer of an MDT moves or ends a request, it returns a [`Decision`].
+//! This part has no access to movers or queues. If a reply from an MDT must move or complete a request, it
+//! returns a [`Decision`].
 
 mod bound_restores;
 mod dispatch_checks;
@@ -23,7 +25,7 @@ mod undelivered;
 use bound_restores::BoundRestores;
 use coordinatool_hsm_protocol::action::{ActionItem, Kind, RequestKey};
 use coordinatool_hsm_protocol::lustre_call::LustreAnswer;
-pub(super) use dispatch_checks::AHEAD;
+pub(super) use dispatch_checks::CHECK_AHEAD_COUNT;
 use dispatch_checks::{Checks, LateArchives};
 pub use failed_request::FailedRequest;
 pub(super) use inspection::MdtView;
@@ -47,7 +49,7 @@ use crate::ids::{Handle, MoverId};
 use crate::outcome::Outcome;
 use crate::table::{ENDED_BEFORE, State};
 
-/// What is known of the MDTs' side of requests.
+/// The state of all exchanges with the MDTs.
 #[derive(Debug, Default)]
 pub(super) struct Mdt {
     checks: Checks,
@@ -61,57 +63,60 @@ pub(super) struct Mdt {
     failed: Failures,
     reconciling: Option<Box<reconcile::Run>>,
     waiting_at_mdts: Undelivered,
-    /// Keys of the requests that ended last: a mover that still claims one must not bring it back to life.
+    /// The keys of recently completed requests. They prevent a mover's late claim from reviving a request.
     tombstones: Recent<RequestKey, ()>,
     timers: Deadlines<MdtTimer>,
 }
 
-/// What is to be done with a request.
+/// An action that the coordinator must take for a request.
 #[derive(Debug)]
 #[must_use]
 pub enum Decision {
-    /// Nothing.
+    /// No action is needed now.
     Wait,
-    /// It may be sent: if it was set aside for the check, it goes back near the head of its queue.
+    /// The request may be dispatched. If it was set aside for its check, it returns near the head of its
+    /// queue.
     Send(Handle),
-    /// The check found that the MDT does not know it. As for `Send`; [`Mdt::lost_before_dispatch`] decides the rest.
+    /// The check found that the MDT does not know the request. Requeue it as for `Send`, then call
+    /// [`Mdt::lost_before_dispatch`].
     Lost(Handle),
-    /// The MDT knows it after all: it goes to the head of its queue.
+    /// The MDT knows the request after all, so it returns to the head of its queue.
     Requeue(Handle),
-    /// The MDT has let go of a binding: any mover may have it.
+    /// The MDT has released the restore's binding to a mover, so any mover may run it.
     RunAgain(Handle),
-    /// It leaves its queue, and is given to [`Mdt::look_into`].
-    LookInto(Handle, LostRequest),
-    /// A user has cancelled it, and the cancel has not come yet: it may be stuck behind `max_requests`.
+    /// Remove the request from its queue and pass it to [`Mdt::investigate`].
+    Investigate(Handle, LostRequest),
+    /// A user has cancelled the request, but the cancel has not arrived. It may be stuck behind
+    /// `max_requests`.
     Cancel(Handle),
-    /// The MDT runs it, and it is not known here.
+    /// Admit a request that the MDT lists as started but the coordinator does not know.
     Adopt { item: Box<ActionItem>, cancelled: bool },
-    /// It is not the MDT's any more, or not under this name.
+    /// Drop the request: the MDT no longer has it, or has it only under a new cookie.
     Drop(Handle),
-    /// The same, and this came of it.
+    /// Drop the request, and record this outcome and status.
     Ended(Handle, Outcome, i32),
-    /// The error that its mover told stands.
+    /// The error that the request's mover reported is final.
     Failed(Handle, i32),
-    /// It must not be done: it ends with this errno, here and at the MDT.
+    /// The request must not run. Fail it with this errno, in the coordinator and at the MDT.
     End(Handle, i32),
-    /// A restore found no copy, and its file is still released : [`Mdt::decide_missing_copy`] follows.
+    /// A restore found no copy, and its file is still released. Call [`Mdt::decide_missing_copy`].
     NoCopy(ReleasedFile),
 }
 
 /// The timers of the calls to the MDTs. Timers with equal deadlines fire in the order of the variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum MdtTimer {
-    /// Ends that an MDT could not accept are sent again.
+    /// Completions that an MDT could not accept are sent again.
     PendingEnd,
-    /// Checks before dispatch that had no usable answer are repeated.
+    /// Pre-dispatch checks that got no usable reply are repeated.
     Checks,
-    /// Restores that were bound to a mover are ended or submitted again.
+    /// Restores that were bound to a mover are failed or resubmitted.
     Bound,
-    /// The next requests are kept alive.
+    /// The next keepalives are sent.
     KeepAlive,
     /// Requests that an MDT may have forgotten are checked.
     LostRequest,
-    /// Failed requests are submitted again.
+    /// Failed requests are resubmitted.
     Retry,
 }
 
@@ -129,7 +134,7 @@ impl Mdt {
         MdtView(self)
     }
 
-    /// A request has entered the table.
+    /// Updates the state for a request that has entered the table.
     pub fn admitted(&mut self, cx: &mut Context, handle: Handle) {
         if self.tombstones.remove(&cx.table.at(handle).key()) {
             cx.table.set(handle, ENDED_BEFORE, true);
@@ -140,7 +145,7 @@ impl Mdt {
         self.arm_keepalive(cx);
     }
 
-    /// A request that was set aside here is loose.
+    /// Detaches a request that this part had set aside.
     pub fn take_out(&mut self, cx: &mut Context, handle: Handle) {
         match cx.table.at(handle).state {
             State::Lost => self.lost.remove(handle),
@@ -152,7 +157,7 @@ impl Mdt {
         cx.table.leave(handle);
     }
 
-    /// A mover has it from now on.
+    /// Updates the state for a request that has started on a mover.
     pub fn started(&mut self, cx: &Context, handle: Handle, effects: &mut Effects) {
         self.forget_check(handle);
         let request = cx.table.at(handle);
@@ -161,7 +166,7 @@ impl Mdt {
         }
     }
 
-    /// It has left its mover.
+    /// Updates the state for a request that has stopped running on its mover.
     pub fn stopped(&mut self, cx: &Context, handle: Handle) {
         let request = cx.table.at(handle);
         if request.kind == Kind::Archive {
@@ -169,19 +174,19 @@ impl Mdt {
         }
     }
 
-    /// It has left the table.
+    /// Updates the state for a request that has left the table.
     pub fn removed(&mut self, cx: &mut Context, handle: Handle, key: RequestKey) {
         self.forget_check(handle);
         self.tombstones.add(key, ());
         self.disarm_keepalive(cx);
     }
 
-    /// Whether it is among those that ended last.
+    /// Returns whether the request is among the recently completed ones.
     pub fn has_ended(&self, key: RequestKey) -> bool {
         self.tombstones.get(&key).is_some()
     }
 
-    /// Takes up a record of an earlier run. Returns whether it was one of this part.
+    /// Loads a store record. Returns `false` if it belongs to another part.
     pub fn recover(&mut self, cx: &Context, name: &str, value: &str) -> bool {
         match name.split_once('/') {
             Some((failed_request::RECORD, _)) => self.recovered_failure(cx, name, value),
@@ -192,7 +197,7 @@ impl Mdt {
         true
     }
 
-    /// Does what is due; to be called again while it returns something.
+    /// Handles an expired timer. Call it repeatedly until it returns `None`.
     pub fn due(
         &mut self,
         cx: &mut Context,
@@ -211,7 +216,7 @@ impl Mdt {
         None
     }
 
-    /// An answer goes to whoever has asked that question.
+    /// Routes a reply from an MDT to the code that sent the query.
     pub fn lustre_answered(
         &mut self,
         cx: &mut Context,
@@ -229,7 +234,7 @@ impl Mdt {
                 self.log_answered(cx, Answer { key, number, value: logged })
             }
             LustreAnswer::Released { key, number, released } => {
-                self.copy_looked_for(Answer { key, number, value: released }, effects)
+                self.missing_copy_answered(Answer { key, number, value: released }, effects)
             }
             LustreAnswer::Requested { key, number, errno } => {
                 let answer = Answer { key, number, value: errno };
@@ -243,7 +248,7 @@ impl Mdt {
     }
 
     /// # Panics
-    /// When an invariant is broken.
+    /// If an invariant is violated.
     pub fn check(&self, cx: &Context) {
         self.checks.check(&cx.table);
         self.bound.check();

@@ -1,16 +1,17 @@
-//! Ends that we owe to the MDTs.
+//! Completions that still have to be reported to the MDTs.
 //!
-//! What ends here without a mover (a cancel of what waits, a request that is refused or that no mover can take) is forgotten
-//! at once, and its MDT is told. An MDT that cannot be told now is told later: until it has taken the end, or has refused it
-//! for good, a record in the store says that it is owed, also over restarts. Otherwise a request that nobody has any more
-//! would block its file until its MDT times it out.
+//! A request that completes without a mover (cancelled while waiting, refused, or without an eligible mover)
+//! is removed immediately, and its completion is sent to the MDT. If the MDT is unavailable, the completion
+//! is retried. A store record keeps it across restarts until the MDT accepts or permanently rejects it.
+//! Otherwise the abandoned request would block its file until the MDT times it out.
 //!
-//! While the end of an archive is owed no other archive of its file is given out: where that one has succeeded, the error that
-//! comes late would make an archived file dirty, and nothing brings its data back once it is released (Lustre
-//! `hsm_cdt_request_completed`). EALREADY does no harm.
+//! While the error completion of an ARCHIVE is pending, no other ARCHIVE of the file is dispatched. If the
+//! second one succeeded, the late error would mark the archived file dirty, and a file that is dirty and
+//! released can never be restored (Lustre `hsm_cdt_request_completed`). EALREADY is harmless.
 //!
-//! The record is older than the removal of the request in the store, so that no crash comes between them. Bound restores need
-//! none: the store has them until the MDT has taken the new request ([`super::bound_restores`]).
+//! The record is written before the request is removed from the store, so a crash cannot lose both. Bound
+//! restores need no record, because they stay in the store until the MDT has accepted their resubmission
+//! ([`super::bound_restores`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,45 +23,47 @@ use lustreapi_sys::Fid;
 
 use super::MdtTimer;
 use super::{Decision, Mdt};
-use crate::context::{Context, SLICE};
+use crate::context::{Context, SLICE_SIZE};
 use crate::effect::{Effect, Effects};
 use crate::ids::Handle;
 
-/// When an MDT that could not take an end is told again.
+/// The delay before a completion that the MDT could not accept is sent again.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
-/// How often it is told in one life of the daemon.
-const MOST_TRIES: u32 = 720;
-/// Kind of the records in the store.
+/// The maximum number of attempts for one completion during one run of the daemon.
+const MAX_ATTEMPTS: u32 = 720;
+/// The name prefix of the store records for pending completions.
 pub(super) const RECORD: &str = "owed";
-/// First word of their values.
+/// The format version, which is the first word of a record's value.
 const VERSION: &str = "1";
 
-/// An end that the MDT has not taken yet.
+/// A completion that the MDT has not accepted yet.
 #[derive(Debug)]
 struct PendingEnd {
     item: ActionItem,
     errno: i32,
-    /// For a cancel.
+    /// Whether the request was cancelled.
     cancelled: bool,
-    /// The store has a record of it.
+    /// Whether the store has a record of this completion.
     recorded: bool,
     tries: u32,
 }
 
-/// All of them.
+/// All pending completions.
 #[derive(Debug, Default)]
 pub struct PendingEnds {
     of: BTreeMap<RequestKey, PendingEnd>,
-    /// Those that failed, or of which an earlier run told us, and that are to be given again.
+    /// The completions to send when the timer expires, because they failed or were recovered from the store.
     again: BTreeSet<RequestKey>,
-    /// Records that mean nothing, since the store has the request as well.
-    void: Vec<RequestKey>,
-    /// (file, cookie) of those that would harm a file that is archived before the MDT takes them.
+    /// Recovered records that are to be deleted, because the store still contained their requests.
+    obsolete_records: Vec<RequestKey>,
+    /// The (file, cookie) of each completion that would damage its file if the file were archived before the
+    /// MDT accepts it.
     harmful: BTreeSet<(Fid, u64)>,
 }
 
 impl PendingEnd {
-    /// Of a cancel nobody knows here what it ends.
+    /// Returns whether the completion could mark an archived file dirty. A cancel counts too, because it may
+    /// refer to an ARCHIVE.
     fn is_harmful(&self) -> bool {
         matches!(self.item.action, Action::Archive | Action::Cancel) && self.errno != EALREADY
     }
@@ -75,7 +78,7 @@ impl PendingEnds {
         self.of.contains_key(key)
     }
 
-    /// Whether an end is owed that would harm this file if it was archived before.
+    /// Returns whether a pending completion would damage this file if the file were archived first.
     pub(super) fn would_harm(&self, fid: Fid) -> bool {
         !self.harmful.is_empty() && self.harmful.range((fid, 0)..=(fid, u64::MAX)).next().is_some()
     }
@@ -94,12 +97,15 @@ impl PendingEnds {
     }
 
     /// # Panics
-    /// When an invariant is broken.
+    /// If an invariant is violated.
     pub(super) fn check(&self) {
-        assert!(self.again.iter().all(|key| self.of.contains_key(key)), "what is to be ended again is known");
+        assert!(
+            self.again.iter().all(|key| self.of.contains_key(key)),
+            "every completion to be resent must be pending"
+        );
         let harmful = self.of.iter().filter(|(_, end)| end.is_harmful());
         let harmful: BTreeSet<_> = harmful.map(|(key, _)| (key.fid, key.cookie)).collect();
-        assert_eq!(harmful, self.harmful, "ends that would harm files");
+        assert_eq!(harmful, self.harmful, "index of harmful completions");
     }
 }
 
@@ -112,7 +118,7 @@ fn to_record(item: &ActionItem, errno: i32) -> String {
     format!("{VERSION} {action} {errno} {} {}", item.extent_offset, item.extent_length)
 }
 
-/// What an MDT must be told to end a request.
+/// Parses a store record into the item and the errno of a completion.
 fn from_record(key: RequestKey, value: &str) -> Option<(ActionItem, i32)> {
     let mut words = value.split(' ');
     if words.next() != Some(VERSION) {
@@ -133,18 +139,18 @@ fn key_of(name: &str) -> Option<RequestKey> {
 }
 
 impl Mdt {
-    /// Ends a request at its MDT with an error. To be called before the request is forgotten.
+    /// Fails a request at its MDT. Call this before the request is removed.
     pub fn end(&mut self, cx: &Context, item: ActionItem, errno: i32, effects: &mut Effects) {
         let recorded = self.record_end(cx, &item, errno, effects);
         self.end_at_lustre(item, errno, recorded, effects);
     }
 
-    /// The same for one that waits, with this error if that does no harm.
-    pub fn end_undone(&mut self, cx: &Context, handle: Handle, errno: i32, effects: &mut Effects) {
+    /// Fails a waiting request at its MDT with `errno`, or with EALREADY if `errno` could damage its file.
+    pub fn fail_waiting(&mut self, cx: &Context, handle: Handle, errno: i32, effects: &mut Effects) {
         self.end(cx, cx.table.item(handle, true), self.harmless_error(cx, handle, errno), effects);
     }
 
-    /// The same for one that was cancelled, with the error of [`Self::cancel_error`].
+    /// Completes a cancelled request at its MDT. `errno` comes from [`Self::cancel_error`].
     pub fn end_cancelled(&mut self, cx: &Context, item: ActionItem, errno: i32, effects: &mut Effects) {
         let key = item.key();
         self.end(cx, item, errno, effects);
@@ -153,10 +159,12 @@ impl Mdt {
         }
     }
 
-    /// With which error a cancelled request is ended. Where a user has cancelled it, the MDT has a record of that, which
-    /// ECANCELED completes. Without such a record ECANCELED would make the request itself a success in `hsm/actions`, though
-    /// nothing was done; ENOSYS makes it FAILED, and ECANCELED for the readers of the changelog. An ARCHIVE gets the one error
-    /// that never makes a file dirty (Lustre `hsm_cdt_request_completed`).
+    /// Returns the errno with which a cancelled request is completed.
+    ///
+    /// If a user cancelled the request, the MDT has a cancel record, which ECANCELED completes. An operator's
+    /// cancel has no such record, so ECANCELED would make the request a success in `hsm/actions` although
+    /// nothing was done. ENOSYS makes it FAILED there, and ECANCELED in the changelog. An ARCHIVE gets
+    /// EALREADY instead, the only error that never marks a file dirty (Lustre `hsm_cdt_request_completed`).
     pub fn cancel_error(&self, cx: &Context, handle: Handle, by_operator: bool) -> i32 {
         if !by_operator {
             self.harmless_error(cx, handle, ECANCELED)
@@ -167,8 +175,8 @@ impl Mdt {
         }
     }
 
-    /// Records that an MDT is owed the end of a request. To be called before the request is forgotten. A full store takes the end
-    /// of a request, and nothing new. Returns whether the record was written.
+    /// Writes the store record for a pending completion. Call this before the request is removed. Returns
+    /// `false` if the store is full, because a full store accepts only removals.
     pub(super) fn record_end(
         &self,
         cx: &Context,
@@ -184,11 +192,13 @@ impl Mdt {
         true
     }
 
-    /// Tells the MDT that a request has ended, and how, and goes on until it knows. `recorded`: the result of [`Self::record_end`].
+    /// Sends an error completion to the MDT and retries until the MDT replies conclusively. `recorded` is the
+    /// result of [`Self::record_end`].
     ///
     /// # Panics
-    /// For a success: only who has done a request may say so. A restore ended that way would be taken for the data. (That a
-    /// mover has removed a copy is said elsewhere: [`super::removed_copies`].)
+    /// If `errno` is not positive. Only the mover that did the work may report success; for a restore, the
+    /// MDT would otherwise treat the file's data as restored. The success of an already removed copy is
+    /// reported by [`super::removed_copies`].
     pub(super) fn end_at_lustre(
         &mut self,
         item: ActionItem,
@@ -196,7 +206,7 @@ impl Mdt {
         recorded: bool,
         effects: &mut Effects,
     ) {
-        assert!(errno > 0, "the coordinator ends no request with success");
+        assert!(errno > 0, "the coordinator must not report success for a request");
         let key = item.key();
         if let Some(end) = self.pending_ends.of.get_mut(&key) {
             end.recorded |= recorded;
@@ -207,7 +217,7 @@ impl Mdt {
         self.pending_ends.insert(key, PendingEnd { item, errno, cancelled, recorded, tries: 1 });
     }
 
-    /// The MDT's answer.
+    /// Handles the MDT's reply to a completion.
     pub fn lustre_ended(
         &mut self,
         cx: &mut Context,
@@ -218,7 +228,7 @@ impl Mdt {
         let Some(end) = self.pending_ends.of.get(&key) else {
             return self.removal_ended(cx, key, errno, effects);
         };
-        if LATER.contains(&errno) && end.tries < MOST_TRIES {
+        if LATER.contains(&errno) && end.tries < MAX_ATTEMPTS {
             self.pending_ends.again.insert(key);
             if !self.timers.is_set(&MdtTimer::PendingEnd) {
                 self.timers.set(MdtTimer::PendingEnd, cx.now.mono + RETRY_AFTER);
@@ -229,8 +239,8 @@ impl Mdt {
         self.remove_end(key, effects);
         match errno {
             0 => cx.counts.done_cancel += u64::from(cancelled),
-            ENOENT => tracing::info!(%key, "the MDT had forgotten the request that was ended"),
-            _ => tracing::error!(%key, errno, "the MDT did not take the end of a request"),
+            ENOENT => tracing::info!(%key, "MDT no longer knew the request when its completion was reported"),
+            _ => tracing::error!(%key, errno, "MDT did not accept the completion of the request; giving up"),
         }
         self.bound_ended(cx, key, errno, effects)
     }
@@ -241,11 +251,11 @@ impl Mdt {
         }
     }
 
-    /// Gives ends once more.
+    /// Resends pending completions and deletes obsolete records.
     pub(super) fn ends_due(&mut self, cx: &Context, effects: &mut Effects) {
         let forget = |key| StoreOp::Note { name: record_name(key), value: None };
-        effects.store.extend(self.pending_ends.void.drain(..).map(forget));
-        for _ in 0..SLICE {
+        effects.store.extend(self.pending_ends.obsolete_records.drain(..).map(forget));
+        for _ in 0..SLICE_SIZE {
             let Some(key) = self.pending_ends.again.pop_first() else { return };
             let Some(end) = self.pending_ends.of.get_mut(&key) else { continue };
             end.tries += 1;
@@ -257,24 +267,29 @@ impl Mdt {
         }
     }
 
-    /// Takes up a record of an earlier run. The end is given as soon as the store was read.
+    /// Loads the store record of a pending completion. It is sent as soon as the store has been read.
     pub(super) fn recovered_end(&mut self, cx: &Context, name: &str, value: &str) {
         let Some((key, (item, errno))) = key_of(name).and_then(|key| Some((key, from_record(key, value)?)))
         else {
-            tracing::error!(name, value, "this record of an end that is owed to an MDT cannot be read");
+            tracing::error!(
+                name,
+                value,
+                "cannot parse the store record of a pending completion; ignoring it"
+            );
             return;
         };
         self.timers.set(MdtTimer::PendingEnd, cx.now.mono);
         if cx.table.find(key).is_some() {
-            // A crash came before it was forgotten, so nobody saw that it was to end.
-            self.pending_ends.void.push(key);
+            // The daemon crashed before the request's removal was durable, so the completion was never sent
+            // and the request is still valid.
+            self.pending_ends.obsolete_records.push(key);
             return;
         }
-        // What happened to the file meanwhile is not known, nor what a cancel was about: no other error leaves an archived
-        // file as it is.
+        // The file may have been archived in the meantime, and a cancel may refer to an ARCHIVE. Only
+        // EALREADY leaves an archived file intact.
         let harmless = matches!(item.action, Action::Archive | Action::Cancel) && cx.config.ask_lustre;
         let errno = if harmless { EALREADY } else { errno };
-        // A mover that comes back with it is told that it has ended.
+        // Reject the claim of a mover that reconnects with this request.
         self.tombstones.add(key, ());
         let cancelled = errno == ECANCELED;
         self.pending_ends.insert(key, PendingEnd { item, errno, cancelled, recorded: true, tries: 0 });

@@ -1,7 +1,8 @@
-//! Questions that MDTs have not answered yet.
+//! Tracks queries that the MDTs have not answered yet.
 //!
-//! An answer may come so late that the same was asked again since, and what it says is as old as its own question. So questions
-//! are numbered, and an answer counts for whoever asked no later than that.
+//! A reply can arrive after the same query has been sent again, and it reflects the state at the time of its
+//! own query. Queries are therefore numbered. A reply satisfies an open query only if its number is at least
+//! that query's number.
 
 use std::collections::BTreeMap;
 
@@ -9,16 +10,16 @@ use coordinatool_hsm_protocol::action::RequestKey;
 
 use crate::table::Table;
 
-/// An MDT's answer to a question about a request.
+/// An MDT's reply to a query about a request.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Answer<T> {
     pub key: RequestKey,
-    /// The number of the question.
+    /// The sequence number of the query.
     pub number: u64,
     pub value: T,
 }
 
-/// At most one open question for each key, with what the asker needs when the answer comes.
+/// Holds at most one open query per key, with a value that the caller needs when the reply arrives.
 #[derive(Debug)]
 pub(super) struct Questions<K, V = ()>(BTreeMap<K, (u64, V)>);
 
@@ -29,31 +30,31 @@ impl<K, V> Default for Questions<K, V> {
 }
 
 impl<K: Ord, V> Questions<K, V> {
-    /// Returns the number that the question is to carry.
+    /// Opens a query and returns the number to send with it.
     pub(super) fn ask(&mut self, table: &mut Table, key: K, value: V) -> u64 {
         let number = table.next_sequence();
         self.0.insert(key, (number, value));
         number
     }
 
-    /// The question for which an answer with this number counts. It stays open.
+    /// Returns the value of the query that a reply with this number satisfies. The query stays open.
     pub(super) fn answered_by(&mut self, key: &K, number: u64) -> Option<&mut V> {
         self.0.get_mut(key).filter(|(asked, _)| number >= *asked).map(|(_, value)| value)
     }
 
-    /// Closes the question for which an answer counts.
+    /// Closes the query that a reply with this number satisfies, and returns its value.
     pub(super) fn take(&mut self, key: &K, number: u64) -> Option<V> {
         self.answered_by(key, number)?;
         self.withdraw(key)
     }
 
-    /// Closes a question only if the answer is its very own.
+    /// Closes a query only if the reply has exactly its number.
     pub(super) fn take_own(&mut self, key: &K, number: u64) -> Option<V> {
         self.0.get(key).filter(|(asked, _)| number == *asked)?;
         self.withdraw(key)
     }
 
-    /// No answer counts any more.
+    /// Closes a query without a reply, so that a later reply is ignored.
     pub(super) fn withdraw(&mut self, key: &K) -> Option<V> {
         self.0.remove(key).map(|(_, value)| value)
     }

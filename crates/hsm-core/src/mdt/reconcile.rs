@@ -1,9 +1,12 @@
-//! Comparing what is here with what the MDTs list.
+//! Reconciles the coordinator's requests with the MDTs' listings.
 //!
-//! A listing (`hsm/actions` or `hsm/active_requests` of one MDT or all) comes in parts and changes nothing until it is known
-//! to be whole. Then each difference is put to the MDT before anything is done about it, since the listing is older than what
-//! is here: what it shows as started and is not here is adopted if the MDT still knows it, which closes the gap between the
-//! KUC pipe and the store; what is here and not there is dropped, or requested again, if the MDT does not know it.
+//! A listing (`hsm/actions` or `hsm/active_requests` of one MDT or of all) arrives in parts and has no effect
+//! until it is complete. It is older than the coordinator's state, so each difference is verified with a
+//! keepalive before it is acted on:
+//!
+//! - An unknown request that is listed as started is adopted if the MDT still knows it. This recovers
+//!   requests that were read from the kernel pipe but lost before they were stored.
+//! - A known request that is not listed is dropped or resubmitted if the MDT does not know it.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -21,32 +24,32 @@ use crate::ids::{Handle, Id};
 use crate::operator::{AskId, OperatorReply, OrderError};
 use crate::table::{Cursor, State};
 
-/// Requests to be adopted or looked at that one listing may bring up; more of them are left to the next.
-const MOST_FOUND: usize = 100_000;
-/// Questions that the MDTs have not answered yet.
-const MOST_ASKED: usize = 128;
-/// Differences told by name.
-const MOST_EXAMPLES: usize = 20;
+/// The maximum number of differences that one reconciliation handles. The rest are left to the next one.
+const MAX_DIFFERENCES: usize = 100_000;
+/// The maximum number of unanswered queries.
+const MAX_UNANSWERED: usize = 128;
+/// The maximum number of differences that the report describes individually.
+const MAX_EXAMPLES: usize = 20;
 
-/// Where a reconciliation is.
+/// The phase of a reconciliation.
 #[derive(Debug, PartialEq, Eq)]
 enum Phase {
     Reading,
-    /// Looks for what was not listed, from here on.
+    /// Scanning the table for requests that were not listed, from this position.
     Comparing(Cursor),
     Asking,
 }
 
-/// Why the MDT is asked about a request.
+/// A difference between the listing and the coordinator's state.
 #[derive(Debug)]
-enum Found {
-    /// Started there, unknown here.
+enum Difference {
+    /// The request is listed as started, but the coordinator does not know it.
     Missing(Box<Listed>),
-    /// Here, and not in the listing.
+    /// The coordinator has the request, but it is not listed.
     Unlisted,
-    /// Here, and listed as ended.
+    /// The coordinator has the request, but it is listed as completed.
     Ended,
-    /// Here, and listed as cancelled.
+    /// The coordinator has the request, but it is listed as cancelled.
     Cancelled,
 }
 
@@ -58,14 +61,14 @@ pub struct Run {
     /// Requests with a later timestamp are not expected in the listing.
     began: i64,
     report: Reconciled,
-    /// What was not given to an agent yet, by sequence and action.
+    /// Counts of the requests that the MDTs have not sent to a copytool yet.
     waiting: Undelivered,
-    /// Handles of what was listed, one bit for each.
+    /// A bitmap of the handles of listed requests.
     seen: Vec<u64>,
     sequences: BTreeSet<u64>,
-    found: VecDeque<(RequestKey, Found)>,
-    /// What the MDTs are asked about.
-    asked: Questions<RequestKey, Found>,
+    found: VecDeque<(RequestKey, Difference)>,
+    /// The differences that are being verified.
+    asked: Questions<RequestKey, Difference>,
 }
 
 impl Run {
@@ -81,8 +84,8 @@ impl Run {
         self.seen.get(handle.index() / 64).is_some_and(|bits| bits & (1 << (handle.index() % 64)) != 0)
     }
 
-    fn found(&mut self, key: RequestKey, found: Found) {
-        if self.found.len() < MOST_FOUND {
+    fn found(&mut self, key: RequestKey, found: Difference) {
+        if self.found.len() < MAX_DIFFERENCES {
             self.found.push_back((key, found));
         } else {
             self.report.left += 1;
@@ -90,7 +93,7 @@ impl Run {
     }
 
     fn example(&mut self, what: std::fmt::Arguments<'_>) {
-        if self.report.examples.len() < MOST_EXAMPLES {
+        if self.report.examples.len() < MAX_EXAMPLES {
             self.report.examples.push(what.to_string());
         }
     }
@@ -117,7 +120,7 @@ impl Mdt {
                 tracing::warn!(
                     source = run.listing.source,
                     reason,
-                    "a listing was cut off: nothing comes of it"
+                    "reconciliation aborted: the MDT's request listing is incomplete"
                 );
                 return refuse(ask, OrderError::ListingAborted(reason), effects);
             }
@@ -150,13 +153,13 @@ impl Mdt {
         }));
     }
 
-    /// Looks at one record. Nothing but the run changes.
+    /// Compares one listed request with the table. This changes only `run`.
     fn listed(&mut self, cx: &Context, run: &mut Run, record: Listed) {
         run.report.listed += 1;
         let key = record.item.key();
         run.sequences.insert(key.fid.seq);
         let Some(kind) = Kind::of(record.item.action) else {
-            // Keepalives of the victim tell of its cancel.
+            // Skip cancels: keepalives for the cancelled request reveal them.
             return;
         };
         if let Some(handle) = cx.table.find(key) {
@@ -167,7 +170,8 @@ impl Mdt {
             if request.kind != kind || archive_id != record.item.archive_id {
                 run.report.different += 1;
                 run.example(format_args!(
-                    "{key}: {} of archive {archive_id} here, {} of archive {} there",
+                    "{key}: the coordinator has {} for archive {archive_id}, but the MDT lists {} \
+                         for archive {}",
                     request.kind.action(),
                     record.item.action,
                     record.item.archive_id
@@ -175,8 +179,8 @@ impl Mdt {
             }
             match record.status {
                 ListedStatus::Waiting | ListedStatus::Started => {}
-                ListedStatus::Cancelling | ListedStatus::Cancelled => run.found(key, Found::Cancelled),
-                ListedStatus::Ended => run.found(key, Found::Ended),
+                ListedStatus::Cancelling | ListedStatus::Cancelled => run.found(key, Difference::Cancelled),
+                ListedStatus::Ended => run.found(key, Difference::Ended),
             }
             return;
         }
@@ -193,16 +197,19 @@ impl Mdt {
                 if self.has_ended(key) || self.pending_ends.contains(&key) => {}
             (_, Adopt::Nothing) => {
                 run.report.left += 1;
-                run.example(format_args!("{key}: {} started there, unknown here", record.item.action));
+                run.example(format_args!(
+                    "{key}: {} is started at the MDT but unknown to the coordinator",
+                    record.item.action
+                ));
             }
             (_, Adopt::Agent(ours)) if !record.agent.is_empty() && record.agent != *ours => {
                 run.report.elsewhere += 1;
             }
-            _ => run.found(key, Found::Missing(Box::new(record))),
+            _ => run.found(key, Difference::Missing(Box::new(record))),
         }
     }
 
-    /// A request has arrived, so it no longer waits at its MDT.
+    /// Removes a request that has just arrived from the counts of undelivered requests.
     pub(super) fn count_delivery(&mut self, cx: &Context, handle: Handle) {
         let request = cx.table.at(handle);
         let key = request.key();
@@ -213,19 +220,19 @@ impl Mdt {
         }
     }
 
-    /// Goes on with a listing that is whole.
+    /// Continues a reconciliation whose listing is complete.
     pub fn reconcile_slice(&mut self, cx: &mut Context, left: &mut usize, effects: &mut Effects) {
         let Some(mut run) = self.reconciling.take_if(|run| run.phase != Phase::Reading) else {
             return;
         };
         if let Phase::Comparing(mut at) = run.phase {
             while let Some(handle) = at.next(&cx.table, left) {
-                miss(cx, &mut run, handle);
+                check_unlisted(cx, &mut run, handle);
             }
             run.phase = at.rest(&cx.table).map_or(Phase::Asking, Phase::Comparing);
         }
         if run.phase == Phase::Asking {
-            while run.asked.len() < MOST_ASKED
+            while run.asked.len() < MAX_UNANSWERED
                 && let Some((key, found)) = run.found.pop_front()
             {
                 let number = run.asked.ask(&mut cx.table, key, found);
@@ -240,53 +247,62 @@ impl Mdt {
         self.reconciling = Some(run);
     }
 
-    /// The MDT's answer to a question about a difference, before anything else is made of it. `None` leaves it to others.
+    /// Handles the reply to a keepalive that verifies a difference. Returns `None` if the normal keepalive
+    /// handling should process the reply too.
     pub(super) fn reconcile_answered(&mut self, cx: &mut Context, answer: Answer<i32>) -> Option<Decision> {
         let Answer { key, number, value: errno } = answer;
         let run = self.reconciling.as_mut()?;
         let found = run.asked.take(&key, number)?;
         let handle = cx.table.find(key);
         match (found, errno) {
-            (Found::Missing(record), 0 | ECANCELED) if handle.is_none() => {
+            (Difference::Missing(record), 0 | ECANCELED) if handle.is_none() => {
                 run.report.adopted += 1;
-                run.example(format_args!("{key}: {} was unknown here: adopted", record.item.action));
-                tracing::warn!(%key, action = %record.item.action, "the MDT runs a request that was not known here: adopted");
+                run.example(format_args!(
+                    "{key}: {} was unknown to the coordinator; adopted",
+                    record.item.action
+                ));
+                tracing::warn!(
+                    %key, action = %record.item.action,
+                    "adopting an unknown request that the MDT lists as started"
+                );
                 cx.counts.adopted += 1;
                 return Some(Decision::Adopt {
                     item: Box::new(adopted(*record)),
                     cancelled: errno == ECANCELED,
                 });
             }
-            (Found::Missing(record), ENOENT) => {
+            (Difference::Missing(record), ENOENT) => {
                 run.report.stale += 1;
                 run.example(format_args!(
-                    "{key}: {} started there, but the MDT does not know it",
+                    "{key}: {} is listed as started, but the MDT does not know it",
                     record.item.action
                 ));
             }
-            // A purge that reached no copytool leaves it in the MDT's memory, as if nothing had happened (Lustre
-            // `hsm_cancel_all_actions`).
-            (Found::Cancelled, 0 | ECANCELED) => {
+            // The keepalive can still succeed: a purge that reached no copytool leaves the request in the
+            // MDT's memory (Lustre `hsm_cancel_all_actions`).
+            (Difference::Cancelled, 0 | ECANCELED) => {
                 if let Some(handle) = handle {
                     run.report.dropped += 1;
-                    run.example(format_args!("{key}: cancelled there: ends here as well"));
-                    tracing::warn!(%key, "the MDT calls this request cancelled: it ends here as well");
+                    run.example(format_args!(
+                        "{key}: cancelled at the MDT; cancelling it in the coordinator"
+                    ));
+                    tracing::warn!(%key, "MDT lists the request as cancelled; cancelling it");
                     return Some(Decision::Cancel(handle));
                 }
             }
             (_, 0 | ECANCELED) => run.report.alive += 1,
-            (Found::Ended | Found::Cancelled, ENOENT) => {
+            (Difference::Ended | Difference::Cancelled, ENOENT) => {
                 if let Some(handle) = handle.filter(|&handle| cx.table.at(handle).state != State::Running) {
                     run.report.dropped += 1;
-                    run.example(format_args!("{key}: ended there: dropped"));
-                    tracing::warn!(%key, "the MDT has ended this request: dropped");
+                    run.example(format_args!("{key}: already completed at the MDT; dropped"));
+                    tracing::warn!(%key, "MDT lists the request as completed; dropping it");
                     cx.counts.given_up += 1;
                     return Some(Decision::Drop(handle));
                 }
             }
             (_, ENOENT) => {
                 run.report.forgotten += 1;
-                run.example(format_args!("{key}: the MDT does not know it"));
+                run.example(format_args!("{key}: unknown to the MDT"));
             }
             _ => run.report.undecided += 1,
         }
@@ -314,17 +330,17 @@ fn report(run: Run, effects: &mut Effects) {
     effects.visible.push(Effect::Operator { ask: run.ask, reply });
 }
 
-/// A listed request as it would have come through the pipe.
+/// Converts a listed request into the item that the kernel pipe would have delivered.
 fn adopted(Listed { item, truncated, .. }: Listed) -> ActionItem {
     let extra = if truncated { r#""hai_data_truncated":true"# } else { "" };
     let dfid = if item.action == Action::Restore { item.dfid } else { item.fid };
     ActionItem { timestamp: 0, extra: extra.into(), dfid, ..item }
 }
 
-/// Notes a request that should have been listed.
-fn miss(cx: &Context, run: &mut Run, handle: Handle) {
+/// Records a difference if the request should have been in the listing but was not.
+fn check_unlisted(cx: &Context, run: &mut Run, handle: Handle) {
     let request = cx.table.at(handle);
-    // What may be lost is being asked about already.
+    // Lost and bound requests are already being handled with the MDT.
     if matches!(request.state, State::Lost | State::Bound)
         || request.timestamp >= run.began
         || run.has_seen(handle)
@@ -332,6 +348,6 @@ fn miss(cx: &Context, run: &mut Run, handle: Handle) {
         return;
     }
     if run.listing.all_mdts || run.sequences.contains(&request.fid.seq) {
-        run.found(request.key(), Found::Unlisted);
+        run.found(request.key(), Difference::Unlisted);
     }
 }

@@ -1,13 +1,13 @@
-//! Copies that are gone although the MDT does not know it.
+//! Remembers copies that were removed although the MDT still lists them.
 //!
-//! A copytool that has removed a copy ends the REMOVE with success. An MDT that restarted meanwhile refuses that end (ENOENT,
-//! Lustre mdt_hsm_update_request_state) and goes on calling the file archived: a release would destroy its only data. Asked
-//! for again, the REMOVE would fail at the next mover, since there is no copy, and the file would stay as it is. Movers of
-//! ours say that their copytool succeeded, so the fact is kept here, and the REMOVE that the MDT hands out anew is ended with
-//! success without a mover.
+//! A copytool that has removed a copy reports success. An MDT that restarted in the meantime rejects that
+//! completion (ENOENT, Lustre mdt_hsm_update_request_state) and still marks the file as archived, so a
+//! release would destroy the file's only data. A resubmitted REMOVE would fail because there is no copy, and
+//! the file's state would stay wrong. Movers with our library report that their copytool succeeded. The
+//! coordinator remembers this, and completes the resubmitted REMOVE successfully without a mover.
 //!
-//! It is kept in the store until the MDT has taken a success, an ARCHIVE of the file is given to a mover (whatever it leaves
-//! behind, a mover is to remove), or a week has passed.
+//! The store keeps this fact until the MDT accepts a success, a week has passed, or an ARCHIVE of the file is
+//! dispatched. An ARCHIVE may create a new copy, which a mover must remove.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,29 +23,30 @@ use crate::effect::Effects;
 use crate::ids::Handle;
 use crate::outcome::Outcome;
 
-/// Files remembered; beyond that the oldest are forgotten. No more than what movers remove during the restart of an MDT.
-const MOST: usize = 65_536;
-/// For how long: as long as an MDT may take to take a request again.
-const KEPT: Duration = Duration::from_secs(7 * 86_400);
-/// Kind of the records in the store.
+/// The maximum number of files that are remembered; the oldest are evicted. Only removes that complete during
+/// an MDT restart need an entry.
+const MAX_ENTRIES: usize = 65_536;
+/// How long an entry is kept. This matches the time for which a resubmission is retried.
+const RETENTION: Duration = Duration::from_secs(7 * 86_400);
+/// The name prefix of the store records for removed copies.
 pub(super) const RECORD: &str = "removed";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Gone {
+struct RemovedCopy {
     archive_id: u32,
-    /// Nanoseconds of the wall clock.
+    /// The time of the removal, in nanoseconds since the epoch.
     since: i64,
 }
 
-/// Files whose copy is gone.
+/// Files whose copy was removed without the MDT's knowledge.
 #[derive(Debug, Default)]
 pub struct RemovedCopies {
-    of: BTreeMap<Fid, Gone>,
+    of: BTreeMap<Fid, RemovedCopy>,
     by_age: BTreeSet<(i64, Fid)>,
 }
 
 impl RemovedCopies {
-    fn insert(&mut self, fid: Fid, gone: Gone) {
+    fn insert(&mut self, fid: Fid, gone: RemovedCopy) {
         self.remove(fid);
         self.of.insert(fid, gone);
         self.by_age.insert((gone.since, fid));
@@ -58,11 +59,11 @@ impl RemovedCopies {
     }
 
     /// # Panics
-    /// When an invariant is broken.
+    /// If an invariant is violated.
     pub(super) fn check(&self) {
         let ages: BTreeSet<_> = self.of.iter().map(|(&fid, gone)| (gone.since, fid)).collect();
-        assert_eq!(ages, self.by_age, "copies that are gone, by age");
-        assert!(self.of.len() <= MOST);
+        assert_eq!(ages, self.by_age, "index of removed copies by age");
+        assert!(self.of.len() <= MAX_ENTRIES);
     }
 }
 
@@ -71,56 +72,61 @@ fn record_name(fid: Fid) -> String {
 }
 
 impl Mdt {
-    /// A copytool has removed the copy of this request's file, and the MDT does not know.
+    /// Remembers that the copy of this request's file was removed without the MDT's knowledge.
     fn record_removed(&mut self, cx: &Context, handle: Handle, effects: &mut Effects) {
         let (fid, _, archive_id) = cx.table.target(handle);
-        let gone = Gone { archive_id, since: cx.now.wall.0 };
+        let gone = RemovedCopy { archive_id, since: cx.now.wall.0 };
         self.removed.insert(fid, gone);
         let value = format!("{archive_id} {}", gone.since);
         effects.record(record_name(fid), Some(value));
-        let oldest = cx.now.wall.0.saturating_sub(KEPT.as_nanos() as i64);
+        let oldest = cx.now.wall.0.saturating_sub(RETENTION.as_nanos() as i64);
         while let Some(&(since, fid)) = self.removed.by_age.first()
-            && (since < oldest || self.removed.of.len() > MOST)
+            && (since < oldest || self.removed.of.len() > MAX_ENTRIES)
         {
-            tracing::warn!(%fid, "nobody asks for the REMOVE of this copy any more: that it is gone is forgotten");
+            tracing::warn!(
+                %fid,
+                "discarding an old record of a removed copy; the MDT may still mark this file as archived"
+            );
             self.forget_removed(fid, effects);
         }
     }
 
-    /// The MDT knows it, or there may be a copy again.
+    /// Deletes the entry for a file, because the MDT now knows of the removal or a new copy may exist.
     pub(super) fn forget_removed(&mut self, fid: Fid, effects: &mut Effects) {
         if self.removed.remove(fid) {
             effects.record(record_name(fid), None);
         }
     }
 
-    /// Whether a REMOVE has nothing left to remove.
+    /// Returns whether the request is a REMOVE whose copy is already gone.
     pub fn is_copy_gone(&self, cx: &Context, handle: Handle) -> bool {
         if self.removed.of.is_empty() || cx.table.at(handle).kind != Kind::Remove {
             return false;
         }
         let (fid, _, archive_id) = cx.table.target(handle);
-        let oldest = cx.now.wall.0.saturating_sub(KEPT.as_nanos() as i64);
+        let oldest = cx.now.wall.0.saturating_sub(RETENTION.as_nanos() as i64);
         self.removed.of.get(&fid).is_some_and(|gone| gone.archive_id == archive_id && gone.since >= oldest)
     }
 
-    /// Takes up a record of an earlier run.
+    /// Loads the store record of a removed copy.
     pub(super) fn recovered_removed(&mut self, name: &str, fid: &str, value: &str) {
         let gone = value.split_once(' ').and_then(|(archive_id, since)| {
-            Some(Gone { archive_id: archive_id.parse().ok()?, since: since.parse().ok()? })
+            Some(RemovedCopy { archive_id: archive_id.parse().ok()?, since: since.parse().ok()? })
         });
         match (fid.parse(), gone) {
-            (Ok(fid), Some(gone)) if self.removed.of.len() < MOST => self.removed.insert(fid, gone),
+            (Ok(fid), Some(gone)) if self.removed.of.len() < MAX_ENTRIES => self.removed.insert(fid, gone),
             _ => tracing::error!(
                 name,
                 value,
-                "this record of a copy that is gone cannot be read, or is one too many"
+                "ignoring the store record of a removed copy: it cannot be parsed, or there are \
+                     too many such records"
             ),
         }
     }
 
-    /// A mover has removed the copy, and the MDT answered its end with this errno: it is told once more, or asked for the
-    /// request again when it does not know it. `None` if too many are being looked into.
+    /// Handles a successful REMOVE whose completion the MDT rejected with `errno`. Returns an investigation
+    /// that repeats the completion, or that resubmits the request if the MDT did not know it. Returns `None`
+    /// if too many investigations are in progress.
     pub fn unacknowledged_remove(
         &mut self,
         cx: &Context,
@@ -131,10 +137,10 @@ impl Mdt {
         self.clear_failure(cx.table.target(handle), effects);
         self.record_removed(cx, handle, effects);
         (!self.lost.is_full())
-            .then(|| LostRequest::new(if errno == ENOENT { Stage::Look } else { Stage::End }))
+            .then(|| LostRequest::new(if errno == ENOENT { Stage::CheckFile } else { Stage::End }))
     }
 
-    /// The MDT's answer to the success of a REMOVE.
+    /// Handles the MDT's reply to the successful completion of a REMOVE.
     pub(super) fn removal_ended(
         &mut self,
         cx: &mut Context,
@@ -151,13 +157,17 @@ impl Mdt {
                 self.forget_removed(key.fid, effects);
                 return Decision::Ended(handle, Outcome::Done, 0);
             }
-            ENOENT => self.ask_now(cx, handle, Stage::Look),
-            _ if later && self.lost.is_young(handle, cx.now.mono) => {
+            ENOENT => self.ask_now(cx, handle, Stage::CheckFile),
+            _ if later && self.lost.may_keep_retrying(handle, cx.now.mono) => {
                 cx.counts.unanswered += 1;
                 self.ask_later(cx, handle);
             }
             _ => {
-                tracing::error!(%key, errno, "the MDT does not take the end of a REMOVE whose copy is gone: dropped");
+                tracing::error!(
+                    %key, errno,
+                    "MDT rejected the completion of a REMOVE whose copy is already gone; dropping the \
+                     request"
+                );
                 cx.counts.given_up += 1;
                 self.given_up(cx, handle, errno, effects);
                 return Decision::Ended(handle, Outcome::Dropped, errno);

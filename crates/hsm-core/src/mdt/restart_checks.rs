@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use coordinatool_base::time::Mono;
 
-use super::dispatch_checks::FRESH;
+use super::dispatch_checks::CHECK_LIFETIME;
 use crate::table::Request;
 
 /// The number of FID sequences above which expired entries are dropped.
@@ -24,7 +24,7 @@ struct Uptime {
     until: Mono,
 }
 
-/// What is known about restarts of the MDTs.
+/// Evidence that the MDTs have not restarted.
 #[derive(Debug, Default)]
 pub(super) struct RestartChecks {
     /// By FID sequence: all files of one sequence are on the same MDT.
@@ -34,28 +34,30 @@ pub(super) struct RestartChecks {
 }
 
 impl RestartChecks {
-    /// Whether the MDT is known not to have restarted between the arrival of a request and at most [`FRESH`] ago.
+    /// Returns whether the MDT is known not to have restarted between the arrival of a request and at most
+    /// [`CHECK_LIFETIME`] ago.
     pub(super) fn is_confirmed(&self, request: &Request, now: Mono) -> bool {
-        let is_recent =
-            |at: Mono| at + FRESH >= now && self.suspected_at.is_none_or(|suspected| at >= suspected);
+        let is_recent = |at: Mono| {
+            at + CHECK_LIFETIME >= now && self.suspected_at.is_none_or(|suspected| at >= suspected)
+        };
         let covers = |uptime: &Uptime| uptime.from <= request.queued && is_recent(uptime.until);
         is_recent(request.queued) || self.uptimes.get(&request.fid.seq).is_some_and(covers)
     }
 
-    /// The MDT knew this ARCHIVE when it was queried at `asked`.
+    /// Records that the MDT knew this ARCHIVE when it was queried at `asked`.
     pub(super) fn confirm(&mut self, request: &Request, asked: Mono) {
         if self.is_confirmed(request, asked) {
             return;
         }
         if self.uptimes.len() >= MAX_SEQUENCES {
-            self.uptimes.retain(|_, uptime| uptime.until + FRESH >= asked);
+            self.uptimes.retain(|_, uptime| uptime.until + CHECK_LIFETIME >= asked);
         }
         if self.uptimes.len() < MAX_SEQUENCES {
             self.uptimes.insert(request.fid.seq, Uptime { from: request.queued, until: asked });
         }
     }
 
-    /// An MDT may have restarted: earlier confirmations no longer count.
+    /// Invalidates earlier confirmations, because an MDT may have restarted.
     pub(super) fn suspect_restart(&mut self, now: Mono) {
         self.suspected_at = Some(now);
     }

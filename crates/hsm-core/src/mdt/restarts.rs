@@ -1,13 +1,16 @@
-//! What the MDT may have forgotten.
+//! Recovers requests that an MDT has forgotten.
 //!
-//! An MDT that restarts keeps its log and loses its memory: it sends restores again, with the same cookie, but never archives
-//! and removes, whose ends it refuses with ENOENT (Lustre mdt_coordinator.c). So what it says it does not know is not handed
-//! out while that is in doubt. When it says so a second time, a restore waits until it comes again, and an archive or a
-//! remove is requested anew with its full data; only when the MDT has taken that is the old one forgotten.
+//! A restarted MDT keeps its log but loses its in-memory state. It delivers restores again with the same
+//! cookie. It never delivers archives and removes again, and rejects their completions with ENOENT (Lustre
+//! mdt_coordinator.c). A request that the MDT reports as unknown is therefore not dispatched while it is
+//! investigated. If the MDT confirms the loss, a restore waits to be delivered again, and an archive or
+//! remove is resubmitted with its full data. The old request is dropped only after the MDT has accepted the
+//! new one.
 //!
-//! The MDT does not know either what has ended, and its end may have been lost with a mover and a daemon that died. So the
-//! file is looked at before each of these steps: where nothing is left to do, nothing is requested again. That matters
-//! most for what users asked since: an archive that was requested again would come after their remove.
+//! The MDT also reports a completed request as unknown, and the coordinator can miss a completion if both the
+//! mover and the daemon crash. The file's state is therefore checked before each step, and an action that is
+//! no longer needed is not resubmitted. This protects later user actions: a resubmitted archive could
+//! otherwise run after the user's remove.
 
 use std::time::Duration;
 
@@ -19,7 +22,7 @@ use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_RELEASED};
 
 use super::MdtTimer;
-use super::lost_requests::{ASKED_ALIVE, LostRequest, Stage};
+use super::lost_requests::{KEEPALIVE_STAGES, LostRequest, Stage};
 use super::questions::Answer;
 use super::{Decision, Mdt};
 use crate::context::Context;
@@ -28,18 +31,18 @@ use crate::ids::Handle;
 use crate::outcome::Outcome;
 use crate::table::{ENDED_BEFORE, LISTED, LOST_AT_MDT, State};
 
-/// Questions about them that the MDTs have not answered yet.
-const MOST_ASKED: usize = 128;
-/// How long after the first "unknown" the second question is asked: a list that the MDT could not deliver is unknown until
-/// it is sent again.
+/// The maximum number of unanswered queries about lost requests.
+const MAX_UNANSWERED: usize = 128;
+/// The delay before the MDT is queried again about an unknown request. If the MDT fails to deliver a list, it
+/// reports those requests as unknown until it sends them again.
 const CONFIRM_AFTER: Duration = Duration::from_secs(30);
 const FIRST_RETRY: Duration = Duration::from_secs(1);
-/// Requests of one file that are looked at.
-const MOST_OF_FILE: usize = 64;
+/// The maximum number of requests for one file that are examined.
+const MAX_REQUESTS_PER_FILE: usize = 64;
 
 impl Mdt {
-    /// A loose request is not handed out until it is known whether the MDT still has it.
-    pub fn look_into(&mut self, cx: &mut Context, handle: Handle, lost: LostRequest) {
+    /// Sets a detached request aside until it is known whether the MDT still has it.
+    pub fn investigate(&mut self, cx: &mut Context, handle: Handle, lost: LostRequest) {
         self.forget_check(handle);
         cx.table.enter(handle, State::Lost);
         self.lost.of.insert(handle, LostRequest { since: cx.now.mono, ..lost });
@@ -47,26 +50,29 @@ impl Mdt {
         self.arm_lost(cx);
     }
 
-    /// Whether an MDT can be asked about one more request that it may have lost.
-    pub fn can_look_into(&self, cx: &Context) -> bool {
+    /// Returns whether another investigation can start.
+    pub fn can_investigate(&self, cx: &Context) -> bool {
         cx.keepalive_interval().is_some() && !self.lost.is_full()
     }
 
-    /// A loose request that the MDT did not know while it ran: most likely its end was lost with its mover. Looks at the
-    /// file before anything else is done to it; `false` if too many are being looked into.
-    pub fn look_into_requeued(&mut self, cx: &mut Context, handle: Handle) -> bool {
+    /// Starts to investigate a detached request that the MDT reported as unknown while it was running. Most
+    /// likely it completed and its `done` was lost with the mover. Returns `false` if too many investigations
+    /// are in progress.
+    pub fn investigate_requeued(&mut self, cx: &mut Context, handle: Handle) -> bool {
         let room = !self.lost.is_full();
         if room {
-            self.look_into(cx, handle, LostRequest::new(Stage::First));
+            self.investigate(cx, handle, LostRequest::new(Stage::First));
         }
         room
     }
 
-    /// A file's copy was removed. Of the archives of it that wait, those that were asked for before the remove have come again
-    /// through the pipe: what the MDT does not know of them has ended, and is not asked for again. (A file's MDT counts its
-    /// cookies up, and a mover may say that it is done long after its MDT has taken other requests.)
+    /// Marks the waiting ARCHIVEs that are older than a successful REMOVE of their file as already completed.
+    /// They are duplicate deliveries, so they must not be resubmitted if the MDT does not know them.
+    ///
+    /// Age is compared by cookie, which the file's MDT assigns in ascending order. Time would not work,
+    /// because a mover may report the REMOVE long after the MDT has accepted newer requests.
     pub fn copy_removed(&mut self, cx: &mut Context, remove: RequestKey) {
-        for handle in cx.table.of_file(remove.fid, MOST_OF_FILE) {
+        for handle in cx.table.of_file(remove.fid, MAX_REQUESTS_PER_FILE) {
             let request = cx.table.at(handle);
             let older = request.cookie < remove.cookie;
             if older && request.kind == Kind::Archive && request.state != State::Running {
@@ -75,15 +81,15 @@ impl Mdt {
         }
     }
 
-    /// Goes on asking, if a request that has left makes room for another question.
+    /// Schedules the next investigation step, unless too many queries are unanswered.
     pub fn arm_lost(&mut self, cx: &Context) {
-        if let Some(at) = self.lost.due.next().filter(|_| self.lost.asked.len() < MOST_ASKED) {
-            // Later than now: what is due is looked at in a step of its own.
+        if let Some(at) = self.lost.due.next().filter(|_| self.lost.asked.len() < MAX_UNANSWERED) {
+            // Use a deadline after now, so that the work runs in a separate step.
             self.timers.set(MdtTimer::LostRequest, at.max(Mono(cx.now.mono.0 + 1)));
         }
     }
 
-    /// The next step comes after a while, twice as long each time.
+    /// Schedules the request's next query with exponential backoff.
     pub(super) fn ask_later(&mut self, cx: &Context, handle: Handle) {
         let longest = cx.keepalive_interval().unwrap_or(CONFIRM_AFTER).max(FIRST_RETRY);
         if let Some(lost) = self.lost.of.get_mut(&handle) {
@@ -103,9 +109,9 @@ impl Mdt {
         self.arm_lost(cx);
     }
 
-    /// Asks what is due.
+    /// Sends the queries that are due.
     pub(super) fn lost_due(&mut self, cx: &mut Context, effects: &mut Effects) {
-        while self.lost.asked.len() < MOST_ASKED {
+        while self.lost.asked.len() < MAX_UNANSWERED {
             let Some(handle) = self.lost.due.pop(cx.now.mono) else { break };
             let Some(lost) = self.lost.of.get(&handle) else { continue };
             let number = self.lost.asked.ask(&mut cx.table, handle, ());
@@ -119,7 +125,7 @@ impl Mdt {
                 Stage::Confirm | Stage::Redelivery | Stage::Acknowledged => {
                     LustreCall::KeepAlive { key, number }
                 }
-                Stage::First | Stage::Wanted | Stage::Look => LustreCall::State { key, number },
+                Stage::First | Stage::Wanted | Stage::CheckFile => LustreCall::State { key, number },
                 Stage::Logged => LustreCall::Logged { key, number },
                 Stage::Request => LustreCall::Request { item: Box::new(cx.table.item(handle, true)), number },
             };
@@ -128,18 +134,19 @@ impl Mdt {
         self.arm_lost(cx);
     }
 
-    /// The MDT knows it: it says so, or has sent it again.
+    /// Handles evidence that the MDT knows a request: a successful keepalive or a repeated delivery.
     pub(super) fn known_at_mdt(&mut self, cx: &mut Context, handle: Handle) -> Decision {
         cx.table.set(handle, LISTED, false);
         match cx.table.at(handle).state {
             State::Running => cx.table.set(handle, LOST_AT_MDT, false),
             State::Lost => match self.lost.of.get_mut(&handle) {
-                // The MDT may be about to take it a second time: wait for what it says.
+                // A resubmission is in progress and may create a second request. Wait for its reply.
                 Some(lost) if lost.stage == Stage::Request && self.lost.asked.get(&handle).is_some() => {
                     lost.back = true
                 }
-                // A mover has ended it: that it was known before does not matter, but it may have been sent since.
-                Some(lost) if matches!(lost.stage, Stage::Look | Stage::End) => lost.back = true,
+                // A mover has completed the request, so this evidence may be outdated. Remember it, because
+                // it may also be a new delivery.
+                Some(lost) if matches!(lost.stage, Stage::CheckFile | Stage::End) => lost.back = true,
                 _ => return Decision::Requeue(handle),
             },
             _ => {}
@@ -147,7 +154,7 @@ impl Mdt {
         Decision::Wait
     }
 
-    /// The MDT does not know it.
+    /// Handles a reply that the MDT does not know a request.
     pub(super) fn unknown_at_mdt(
         &mut self,
         cx: &mut Context,
@@ -163,29 +170,29 @@ impl Mdt {
             State::Running => {
                 if !request.has(LOST_AT_MDT) {
                     cx.table.set(handle, LOST_AT_MDT, true);
-                    tracing::info!(%key, "the MDT has forgotten a request that runs");
+                    tracing::info!(%key, "MDT no longer knows a running request");
                 }
             }
-            State::Lost => match self.lost.answered(handle, number, &ASKED_ALIVE) {
+            State::Lost => match self.lost.answered(handle, number, &KEEPALIVE_STAGES) {
                 Some(Stage::Acknowledged) => return self.end_acknowledged(cx, handle, effects),
                 Some(Stage::Confirm) => {
                     cx.counts.forgotten_at_mdt += 1;
-                    tracing::info!(%key, "the MDT does not know this request");
+                    tracing::info!(%key, "MDT confirmed that it does not know the request");
                     self.ask_now(cx, handle, Stage::Wanted);
                 }
                 Some(_) => {
                     let since = self.lost.of.get(&handle).map_or(cx.now.mono, |lost| lost.since);
-                    if cx.now.mono.since(since) < patience(cx) {
+                    if cx.now.mono.since(since) < investigation_timeout(cx) {
                         self.ask_later(cx, handle);
                         return Decision::Wait;
                     }
-                    tracing::warn!(%key, "the MDT has given this restore up: dropped");
+                    tracing::warn!(%key, "MDT did not deliver the forgotten restore again; dropping it");
                     cx.counts.given_up += 1;
                     return Decision::Drop(handle);
                 }
                 None => {}
             },
-            // It ended before it was delivered again: not to be asked for once more.
+            // This is a duplicate delivery of a completed request, so it must not be resubmitted.
             State::Queued | State::Oversized | State::WaitsForFile | State::Settling | State::Limited
                 if request.has(ENDED_BEFORE) && kind != Kind::Restore =>
             {
@@ -193,17 +200,17 @@ impl Mdt {
             }
             State::Queued | State::Oversized | State::WaitsForFile | State::Settling | State::Limited => {
                 if !self.lost.is_full() {
-                    return Decision::LookInto(handle, LostRequest::new(Stage::First));
+                    return Decision::Investigate(handle, LostRequest::new(Stage::First));
                 }
             }
-            // Its own questions are under way.
+            // These states have their own queries in progress.
             State::Checking | State::Bound => {}
-            State::Free | State::Loose => {}
+            State::Free | State::Detached => {}
         }
         Decision::Wait
     }
 
-    /// The MDT should send it again, as it does after its restart.
+    /// Waits for the MDT to deliver a restore again, as it does after a restart.
     fn await_redelivery(&mut self, cx: &Context, handle: Handle) {
         if let Some(lost) = self.lost.of.get_mut(&handle) {
             lost.stage = Stage::Redelivery;
@@ -211,14 +218,15 @@ impl Mdt {
         self.ask_later(cx, handle);
     }
 
-    /// The MDT could not say whether it knows the request: the question is asked again.
+    /// Schedules another keepalive for an investigated request after an inconclusive reply.
     pub(super) fn not_answered(&mut self, cx: &Context, handle: Handle, number: u64) {
-        if self.lost.answered(handle, number, &ASKED_ALIVE).is_some() {
+        if self.lost.answered(handle, number, &KEEPALIVE_STAGES).is_some() {
             self.ask_later(cx, handle);
         }
     }
 
-    /// Takes the answer to the question of this stage. Returns the request, if that is what it waited for.
+    /// Closes the open query of a request in `stage`. Returns the request, or `None` if it was not waiting
+    /// for this reply.
     pub(super) fn lost_answered(
         &mut self,
         cx: &Context,
@@ -229,7 +237,7 @@ impl Mdt {
         cx.table.find(key).filter(|&handle| self.lost.answered(handle, number, &[stage]).is_some())
     }
 
-    /// The MDT is asked once more, after a while.
+    /// Schedules a second keepalive to confirm that the MDT does not know the request.
     fn confirm(&mut self, cx: &Context, handle: Handle) {
         let after = cx.keepalive_interval().map_or(CONFIRM_AFTER, |at| at.min(CONFIRM_AFTER));
         if let Some(lost) = self.lost.of.get_mut(&handle) {
@@ -239,7 +247,7 @@ impl Mdt {
         self.arm_lost(cx);
     }
 
-    /// The state of a file whose request was ended with ENOENT, or is not known to its MDT.
+    /// Continues an investigation with the HSM state of the request's file.
     pub(super) fn state_answered(
         &mut self,
         cx: &mut Context,
@@ -250,7 +258,7 @@ impl Mdt {
         let Some(handle) = cx.table.find(key) else {
             return Decision::Wait;
         };
-        let asked = self.lost.answered(handle, number, &[Stage::First, Stage::Wanted, Stage::Look]);
+        let asked = self.lost.answered(handle, number, &[Stage::First, Stage::Wanted, Stage::CheckFile]);
         let Some(stage) = asked else {
             return Decision::Wait;
         };
@@ -258,38 +266,47 @@ impl Mdt {
         let removed = self.is_copy_gone(cx, handle);
         let wanted = match state {
             Ok(state) if removed && state.is_released() => {
-                tracing::error!(%key, "this file was released after a mover had removed its copy: its data is lost");
+                tracing::error!(
+                    %key,
+                    "data lost: the file was released after a mover had removed its archived copy"
+                );
                 false
             }
             Ok(state) => is_wanted(kind, state),
             Err(ENOENT) if removed => false,
-            // The copy of a file that is gone may still have to be removed.
+            // The copy of a deleted file may still have to be removed.
             Err(ENOENT) => kind == Kind::Remove,
-            // As long as nothing says that it is done, it is not.
-            Err(_) if stage != Stage::Look => true,
+            // Without evidence that the action was done, assume that it is still needed.
+            Err(_) if stage != Stage::CheckFile => true,
             Err(errno) => {
                 cx.counts.unanswered += 1;
                 let since = self.lost.of.get(&handle).map_or(cx.now.mono, |lost| lost.since);
-                if errno != ENOSYS && cx.now.mono.since(since) < patience(cx) {
+                if errno != ENOSYS && cx.now.mono.since(since) < investigation_timeout(cx) {
                     self.ask_later(cx, handle);
                     return Decision::Wait;
                 }
-                tracing::warn!(%key, errno, "cannot find out why this request was ended with ENOENT: it stays ended");
+                tracing::warn!(
+                    %key, errno,
+                    "cannot query the file's state to find out why the request failed; treating the failure \
+                     as final"
+                );
                 false
             }
         };
-        if stage == Stage::Look
+        if stage == Stage::CheckFile
             && !wanted
             && !removed
             && state.is_ok()
-            && self.lost.elsewhere.is_suspicious(cx.now.mono)
+            && self.lost.second_copytool.is_suspicious(cx.now.mono)
         {
             tracing::error!(
-                "requests are done by somebody else when movers come to them: is another copytool registered through this \
-                 mount? Lustre gives every request to both, and forgets both when one leaves"
+                "several requests were already done when movers reached them; check whether \
+                     another copytool is registered on the same mount. Lustre sends every request to \
+                     both copytools, and unregisters both when one exits"
             );
         }
-        // Restores are sent again by the MDT, never asked for again.
+        // Do not resubmit a request that has completed before. This does not apply to restores, which the MDT
+        // delivers again by itself.
         let over = kind != Kind::Restore && cx.table.at(handle).has(ENDED_BEFORE);
         match stage {
             _ if !wanted || over => {
@@ -302,28 +319,32 @@ impl Mdt {
             Stage::First if cx.table.at(handle).has(LISTED) => self.ask_now(cx, handle, Stage::Logged),
             Stage::First => self.confirm(cx, handle),
             Stage::Wanted if kind == Kind::Restore => {
-                tracing::info!(%key, "the MDT should send this restore again");
+                tracing::info!(%key, "waiting for the MDT to deliver the forgotten restore again");
                 self.await_redelivery(cx, handle);
             }
             Stage::Wanted => {
-                tracing::info!(%key, "the MDT has forgotten this request: it is requested again");
+                tracing::info!(%key, "MDT has forgotten the request; resubmitting it");
                 self.ask_now(cx, handle, Stage::Request);
             }
             _ if self.lost.of.get_mut(&handle).is_some_and(|lost| std::mem::take(&mut lost.back)) => {
-                tracing::info!(%key, "not done, and the MDT may have sent it again: it is asked");
+                tracing::info!(
+                    %key,
+                    "request is still needed and the MDT may have delivered it again; checking with the MDT"
+                );
                 self.ask_now(cx, handle, Stage::Confirm);
             }
             _ => {
                 cx.counts.forgotten_at_mdt += 1;
-                tracing::info!(%key, "not done, and unknown to the MDT: it is requested again");
+                tracing::info!(%key, "request is still needed but unknown to the MDT; resubmitting it");
                 self.ask_now(cx, handle, Stage::Request);
             }
         }
         Decision::Wait
     }
 
-    /// What the MDT's log has to do for the file of a request that came from a list. An MDT that has restarted has forgotten it
-    /// and keeps its record; of what is old, or another file system's, there is none.
+    /// Handles the action that the MDT's log has for the file of a request from a saved list. A restarted MDT
+    /// has forgotten the request but still logs it. An outdated request, or one from another file system, is
+    /// not in the log.
     pub(super) fn log_answered(
         &mut self,
         cx: &mut Context,
@@ -339,7 +360,10 @@ impl Mdt {
             }
             Err(errno) if LATER.contains(&errno) => self.ask_later(cx, handle),
             _ => {
-                tracing::warn!(%key, %action, "queued from a list, but its MDT does not know it: dropped");
+                tracing::warn!(
+                    %key, %action,
+                    "dropping a request that was queued from a list: its MDT does not know it"
+                );
                 cx.counts.late_deliveries += 1;
                 return Decision::Drop(handle);
             }
@@ -347,7 +371,7 @@ impl Mdt {
         Decision::Wait
     }
 
-    /// Whether the MDT has taken a request again.
+    /// Handles the MDT's reply to the resubmission of a lost request.
     pub(super) fn request_answered(
         &mut self,
         cx: &mut Context,
@@ -360,27 +384,30 @@ impl Mdt {
         let later = LATER.contains(&errno) || errno == ENOSYS;
         match errno {
             _ if back => {
-                tracing::info!(%key, "the MDT knows this request after all");
+                tracing::info!(%key, "MDT still knows the original request; requeuing it");
                 Decision::Requeue(handle)
             }
             0 => {
-                tracing::info!(%key, "requested again");
+                tracing::info!(%key, "resubmitted the forgotten request");
                 cx.counts.requested_again += 1;
                 Decision::Drop(handle)
             }
-            _ if later && self.lost.is_young(handle, cx.now.mono) => {
+            _ if later && self.lost.may_keep_retrying(handle, cx.now.mono) => {
                 cx.counts.unanswered += 1;
                 self.ask_later(cx, handle);
                 Decision::Wait
             }
             ENOENT => {
-                tracing::info!(%key, "the file of a forgotten request is gone: dropped");
+                tracing::info!(
+                    %key,
+                    "dropping a request that the MDT had forgotten: its file no longer exists"
+                );
                 self.end_copy_search(cx, handle, effects);
                 cx.counts.given_up += 1;
                 Decision::Drop(handle)
             }
             _ => {
-                tracing::error!(%key, errno, "the MDT does not take a request again that it had forgotten: dropped");
+                tracing::error!(%key, errno, "MDT rejected the resubmitted request; dropping it");
                 cx.counts.given_up += 1;
                 self.given_up(cx, handle, errno, effects);
                 Decision::Ended(handle, Outcome::Dropped, errno)
@@ -388,7 +415,7 @@ impl Mdt {
         }
     }
 
-    /// The MDT sent a request again that is here, with this data FID.
+    /// Handles a repeated delivery of a known request with the data FID `dfid`.
     pub fn redelivered(
         &mut self,
         cx: &mut Context,
@@ -397,25 +424,26 @@ impl Mdt {
         effects: &mut Effects,
     ) -> Decision {
         match self.known_at_mdt(cx, handle) {
-            Decision::Wait => self.bound_came_back(cx, handle, dfid, effects),
+            Decision::Wait => self.bound_redelivered(cx, handle, dfid, effects),
             decision => decision,
         }
     }
 }
 
-/// Whether there is still something to do for the file.
+/// Returns whether an action is still needed for a file in this state.
 fn is_wanted(kind: Kind, state: FileState) -> bool {
     let has = |bit| state.states & bit != 0;
     match kind {
         Kind::Archive => !has(HS_RELEASED) && (!has(HS_ARCHIVED) || has(HS_DIRTY)),
-        // The only copy of a released file is nothing to remove.
+        // Never remove the copy of a released file, because it is the only data.
         Kind::Remove => !has(HS_RELEASED) && (has(HS_ARCHIVED) || has(HS_EXISTS)),
         Kind::Restore => has(HS_RELEASED),
     }
 }
 
-/// How long a restore that the MDT does not know waits to come again.
-fn patience(cx: &Context) -> Duration {
+/// Returns how long an investigation waits for the MDT to deliver a restore again or to report a file's
+/// state.
+fn investigation_timeout(cx: &Context) -> Duration {
     let timeout = cx.request_timeout();
     if timeout.is_zero() { Duration::from_secs(3600) } else { timeout }
 }

@@ -1,8 +1,8 @@
-//! Requests that failed on movers: asked for again after a while, or kept until an operator decides.
+//! Keeps failed requests, and retries them automatically or at an operator's command.
 //!
-//! A `done` with an error has ended the request at the MDT as well, so trying again means to ask the MDT for a new one.
-//! What is known of a failure is kept until the same action succeeds for the file, is cancelled, or an operator forgets
-//! it; the oldest goes when there are too many.
+//! A `done` with an error has also completed the request at the MDT, so a retry submits a new request. A
+//! failure is kept until the same action succeeds for the file, is cancelled, or an operator forgets it. If
+//! the list is full, the oldest entry is dropped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,61 +23,64 @@ use crate::ids::Handle;
 use crate::outcome::Attempt;
 use crate::selection::Select;
 
-/// Attempts that are remembered for each.
-pub(super) const MOST_ATTEMPTS: usize = 8;
+/// The maximum number of attempts that are remembered for each failed request.
+pub(super) const MAX_ATTEMPTS_KEPT: usize = 8;
 
-/// How many requests are asked for at the same time.
-const MOST_ASKED: usize = 64;
+/// The maximum number of resubmissions in progress.
+const MAX_RESUBMISSIONS_IN_PROGRESS: usize = 64;
 
-/// The longest time between an error and the next attempt, unless `retry_backoff_ms` is longer.
-const LONGEST_BACKOFF: Duration = Duration::from_secs(3600);
+/// The maximum delay before a retry, unless `retry_backoff_ms` is longer.
+const MAX_BACKOFF: Duration = Duration::from_secs(3600);
 
-/// When the MDT could not be asked, it is asked again after this time, so often.
-const ASK_AGAIN: Duration = Duration::from_secs(60);
-const MOST_ASKS: u32 = 1440;
+/// The delay before a resubmission is repeated when the MDT is unavailable.
+const RESUBMIT_INTERVAL: Duration = Duration::from_secs(60);
+/// The maximum number of resubmissions of one request while the MDT is unavailable.
+const MAX_RESUBMISSIONS: u32 = 1440;
 
-/// What becomes of a request that failed.
+/// How a failed request is followed up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Then {
-    /// It is run again without the MDT being asked.
+pub(super) enum FollowUp {
+    /// Run it again without a resubmission, because the MDT has delivered it again.
     Again,
-    /// Its mover found no copy, and another mover is tried next.
+    /// The mover found no copy, so try another mover.
     OtherMover,
-    /// The MDT is asked again, within limits.
+    /// Resubmit it, up to `retry_limit` times.
     Retry,
-    /// The same; its archive may be what failed, so its file is there whatever the error says.
+    /// Like `Retry`, but the archive may be at fault, so ENOENT does not mean that the file was deleted.
     Suspect,
-    /// The MDT is asked again, however often it was: its archive has failed.
+    /// Resubmit it regardless of `retry_limit`, because its archive is at fault.
     Resume,
-    /// An operator decides.
+    /// Keep it for an operator.
     GiveUp,
-    /// The same, of a restore that found no copy.
+    /// Like `GiveUp`, for a restore that found no copy.
     NoCopy,
 }
 
-/// All that failed.
+/// All failed requests.
 #[derive(Debug, Default)]
 pub struct Failures {
     pub all: BTreeMap<Target, Failure>,
-    /// By when they failed first.
+    /// The failed requests in the order of their first failure.
     pub order: BTreeMap<u64, Target>,
-    /// Those of them that may be dropped when there are too many: what is lost is not forgotten for what only failed.
+    /// The keys in `order` that are dropped first when the list is full. Reports of lost copies are excluded,
+    /// so that ordinary failures do not displace them.
     pub expendable: BTreeSet<u64>,
-    /// How many that were given up were dropped since an operator forgot all of them.
+    /// The number of failed requests that were dropped from the full list without a retry. Reset when an
+    /// operator forgets all failed requests.
     pub unlisted: u64,
     next: u64,
     due: Deadlines<Target>,
-    /// How many are given up, and how many are being tried again.
+    /// The number of entries in [`Stage::Dead`]. `alive` counts those in [`Stage::Alive`].
     pub dead: usize,
     pub alive: usize,
-    /// What the MDTs are asked for.
+    /// The resubmissions that await a reply.
     asking: Questions<RequestKey, Target>,
-    /// Restores that found no copy, and whose files are being looked at.
+    /// Restores that found no copy and whose files are being checked.
     pub sought: Questions<RequestKey, Target>,
 }
 
 impl Failures {
-    /// Counts a failed request (`true`), or counts it no more, by its stage.
+    /// Increments (`on`) or decrements the counter for `stage`.
     fn count(&mut self, stage: Stage, on: bool) {
         let count = match stage {
             Stage::Dead => &mut self.dead,
@@ -97,7 +100,7 @@ impl Failures {
         Some(failure)
     }
 
-    /// Moves a failed request on.
+    /// Changes the stage of a failed request and updates its timer.
     fn set_stage(&mut self, target: Target, stage: Stage) {
         let Some(failure) = self.all.get_mut(&target) else {
             return;
@@ -124,21 +127,21 @@ impl Failures {
 }
 
 impl Mdt {
-    /// A request is given up that no mover has failed: an operator may want it tried again.
+    /// Adds a request that failed without a mover to the failed requests, so that an operator can retry it.
     pub fn given_up(&mut self, cx: &mut Context, handle: Handle, errno: i32, effects: &mut Effects) {
-        self.keep_failed(cx, Completion { handle, mover: "", status: errno }, Then::GiveUp, effects);
+        self.keep_failed(cx, Completion { handle, mover: "", status: errno }, FollowUp::GiveUp, effects);
     }
 
     pub(super) fn keep_failed(
         &mut self,
         cx: &mut Context,
         completion: Completion<'_>,
-        then: Then,
+        then: FollowUp,
         effects: &mut Effects,
     ) {
         let Completion { handle, mover, status: errno } = completion;
         let target = cx.table.target(handle);
-        let is_gone = errno == ENOENT && matches!(then, Then::Again | Then::Retry | Then::GiveUp);
+        let is_gone = errno == ENOENT && matches!(then, FollowUp::Again | FollowUp::Retry | FollowUp::GiveUp);
         if errno == ECANCELED || is_gone || cx.config.dead_letters == 0 {
             return self.clear_failure(target, effects);
         }
@@ -163,26 +166,29 @@ impl Mdt {
             return;
         };
         failure.failed(item, truncated, attempt);
-        if then == Then::Resume {
+        if then == FollowUp::Resume {
             failure.spared += 1;
         }
         let tried = failure.failures - failure.spared;
         let wanted = match then {
-            Then::Retry | Then::Suspect => tried <= limit,
-            Then::Resume => true,
-            Then::Again | Then::OtherMover | Then::GiveUp | Then::NoCopy => false,
+            FollowUp::Retry | FollowUp::Suspect => tried <= limit,
+            FollowUp::Resume => true,
+            FollowUp::Again | FollowUp::OtherMover | FollowUp::GiveUp | FollowUp::NoCopy => false,
         };
-        let stage = if matches!(then, Then::Again | Then::OtherMover) {
+        let stage = if matches!(then, FollowUp::Again | FollowUp::OtherMover) {
             Stage::Alive
         } else if wanted && !failure.truncated {
             let doubled = backoff.saturating_mul(1 << tried.saturating_sub(1).min(20));
-            Stage::Waiting(cx.now.mono + doubled.min(LONGEST_BACKOFF.max(backoff)))
+            Stage::Waiting(cx.now.mono + doubled.min(MAX_BACKOFF.max(backoff)))
         } else {
             Stage::Dead
         };
         match stage {
-            Stage::Dead if then != Then::NoCopy => {
-                tracing::warn!(key = %failure.item.key(), errno, failures = failure.failures, "given up");
+            Stage::Dead if then != FollowUp::NoCopy => {
+                tracing::warn!(
+                    key = %failure.item.key(), errno, failures = failure.failures,
+                    "request failed and will not be retried automatically; see `ctool request failed`"
+                );
             }
             Stage::Waiting(_) => cx.counts.retries_planned += 1,
             _ => {}
@@ -191,7 +197,7 @@ impl Mdt {
         self.arm_retries(cx);
     }
 
-    /// It was their archive that failed: the MDT is asked for them again.
+    /// Schedules retries for requests whose failures turned out to be caused by their archive.
     pub fn retry_given_up(&mut self, cx: &Context, targets: &[Target], effects: &mut Effects) {
         let due = cx.now.mono + cx.config.retry_backoff;
         for target in targets {
@@ -204,13 +210,14 @@ impl Mdt {
         self.arm_retries(cx);
     }
 
-    /// Submits a failed request to its MDT again without a delay.
+    /// Resubmits a failed request without a delay.
     pub(super) fn retry_now(&mut self, cx: &Context, target: Target, effects: &mut Effects) {
         self.move_failure(cx, target, Stage::Waiting(cx.now.mono), effects);
         self.arm_retries(cx);
     }
 
-    /// An operator has resumed an archive: its failed ARCHIVEs no longer wait for `retry_backoff_ms`.
+    /// Resubmits the failed ARCHIVEs of an archive that an operator has resumed, without waiting for
+    /// `retry_backoff_ms`.
     pub fn archive_resumed(&mut self, cx: &mut Context, archive_id: u32, effects: &mut Effects) {
         let waiting =
             self.failed.all.iter().filter(|(_, failure)| matches!(failure.stage, Stage::Waiting(_)));
@@ -223,8 +230,9 @@ impl Mdt {
         self.retry_due(cx, effects);
     }
 
-    /// The request that was taken for another attempt at this one was the failed one itself, and has ended now.
-    pub fn not_alive(&mut self, cx: &Context, target: Target, effects: &mut Effects) {
+    /// Corrects a failure that was marked as being retried, when the presumed new attempt was only the failed
+    /// request itself and has now completed.
+    pub fn retry_was_not_started(&mut self, cx: &Context, target: Target, effects: &mut Effects) {
         let limit = cx.config.retry_limit;
         let Some(failure) = self.failed.all.get(&target).filter(|failure| failure.stage == Stage::Alive)
         else {
@@ -236,7 +244,7 @@ impl Mdt {
         self.arm_retries(cx);
     }
 
-    /// The action has succeeded for the file, or nobody wants it any more.
+    /// Deletes a failure after its action has succeeded or is no longer needed.
     pub fn clear_failure(&mut self, target: Target, effects: &mut Effects) {
         if self.failed.remove(&target).is_some() {
             effects.record(Failure::record_name(&target), None);
@@ -250,9 +258,12 @@ impl Mdt {
                 return;
             };
             let stage = self.failed.all.get(&oldest).map(|failure| failure.stage);
-            // One that waited for its retry is given up by this.
+            // Dropping an entry that was waiting for a retry makes its failure permanent, so count it too.
             self.failed.unlisted += u64::from(matches!(stage, Some(Stage::Dead | Stage::Waiting(_))));
-            tracing::warn!(fid = %oldest.0, "too many failed requests: the oldest is no longer known");
+            tracing::warn!(
+                fid = %oldest.0,
+                "list of failed requests is full (dead_letters); dropping the oldest entry"
+            );
             cx.counts.letters_dropped += 1;
             self.clear_failure(oldest, effects);
         }
@@ -270,7 +281,7 @@ impl Mdt {
         }
     }
 
-    /// Takes up a record of an earlier run.
+    /// Loads the store record of a failed request.
     pub(super) fn recovered_failure(&mut self, cx: &Context, name: &str, value: &str) {
         match Failure::from_record(value, cx.now) {
             Ok((target, failure)) if Failure::record_name(&target) == name => {
@@ -280,26 +291,30 @@ impl Mdt {
                     self.arm_retries(cx);
                 }
             }
-            Ok(_) => tracing::error!(name, value, "a record on a failed request has another's name"),
+            Ok(_) => tracing::error!(
+                name,
+                value,
+                "ignoring the store record of a failed request: its name does not match its content"
+            ),
             Err(error) => tracing::error!(
                 name,
                 value,
                 error = error.to_string(),
-                "cannot read a record on a failed request"
+                "cannot parse the store record of a failed request; ignoring it"
             ),
         }
     }
 
     fn arm_retries(&mut self, cx: &Context) {
-        let due = self.failed.due.next().filter(|_| self.failed.asking.len() < MOST_ASKED);
+        let due = self.failed.due.next().filter(|_| self.failed.asking.len() < MAX_RESUBMISSIONS_IN_PROGRESS);
         self.timers.arm(MdtTimer::Retry, due.map(|due| due.max(cx.now.mono)));
     }
 
-    /// Asks the MDT for what is due.
+    /// Resubmits the failed requests that are due.
     pub(super) fn retry_due(&mut self, cx: &mut Context, effects: &mut Effects) {
-        while self.failed.asking.len() < MOST_ASKED {
+        while self.failed.asking.len() < MAX_RESUBMISSIONS_IN_PROGRESS {
             let Some(target) = self.failed.due.pop(cx.now.mono) else { break };
-            // Somebody else has asked for it meanwhile.
+            // Skip the resubmission if a request for the same action has arrived in the meantime.
             let there = cx.table.of_file(target.0, 64);
             if there.into_iter().any(|handle| cx.table.target(handle) == target) {
                 self.failed.set_stage(target, Stage::Alive);
@@ -309,7 +324,10 @@ impl Mdt {
             if let Some(failure) = self.failed.all.get_mut(&target) {
                 failure.asks += 1;
                 let number = self.failed.asking.ask(&mut cx.table, failure.item.key(), target);
-                tracing::info!(key = %failure.item.key(), failures = failure.failures, "asking the MDT for it again");
+                tracing::info!(
+                    key = %failure.item.key(), failures = failure.failures,
+                    "resubmitting a failed request to the MDT"
+                );
                 let item = Box::new(failure.item.clone());
                 effects.ask(LustreCall::Request { item, number });
             }
@@ -317,7 +335,7 @@ impl Mdt {
         self.arm_retries(cx);
     }
 
-    /// The MDT's answer to a request. Returns whether it was one for a failed request.
+    /// Handles the MDT's reply to a resubmission. Returns `false` if it was not for a failed request.
     pub(super) fn retry_answered(
         &mut self,
         cx: &mut Context,
@@ -325,7 +343,8 @@ impl Mdt {
         effects: &mut Effects,
     ) -> bool {
         let Answer { key, number, value: errno } = answer;
-        // Others may ask for the same request meanwhile: each answer belongs to one question.
+        // Other code may resubmit the same request concurrently, so accept only the reply with this query's
+        // own number.
         let Some(target) = self.failed.asking.take_own(&key, number) else { return false };
         let Some(failure) = self.failed.all.get_mut(&target) else {
             return true;
@@ -337,17 +356,17 @@ impl Mdt {
                 cx.counts.retried += 1;
                 Stage::Alive
             }
-            _ if LATER.contains(&errno) && failure.asks < MOST_ASKS => {
-                Stage::Waiting(cx.now.mono + ASK_AGAIN)
+            _ if LATER.contains(&errno) && failure.asks < MAX_RESUBMISSIONS => {
+                Stage::Waiting(cx.now.mono + RESUBMIT_INTERVAL)
             }
             _ => Stage::Dead,
         };
         if errno == ENOENT {
-            tracing::info!(%key, "its file is gone: not tried again");
+            tracing::info!(%key, "not retrying the failed request: its file no longer exists");
             self.clear_failure(target, effects);
         } else {
             if stage == Stage::Dead {
-                tracing::warn!(%key, errno, "the MDT does not take the request again");
+                tracing::warn!(%key, errno, "MDT rejected the retry of a failed request; giving up");
             }
             self.move_failure(cx, target, stage, effects);
         }
@@ -355,7 +374,7 @@ impl Mdt {
         true
     }
 
-    /// Failed requests that fit, except those that are tried again right now.
+    /// Returns the failed requests that match `select`, except those whose retry is in progress.
     fn failed_selected(&self, select: &Select) -> Vec<Target> {
         let all = self.failed.all.iter();
         all.filter(|(target, failure)| failure.stage != Stage::Alive && failure.fits(target, select))
@@ -363,13 +382,13 @@ impl Mdt {
             .collect()
     }
 
-    /// An operator wants failed requests to be tried again. Returns how many.
+    /// Retries the selected failed requests for an operator. Returns their number.
     pub fn retry_failed(&mut self, cx: &mut Context, select: &Select, effects: &mut Effects) -> u64 {
         let mut count = 0;
         for target in self.failed_selected(select) {
             let Some(failure) = self.failed.all.get_mut(&target) else { continue };
             count += 1;
-            // The automatic attempts begin anew after this one.
+            // Reset the budget of automatic retries.
             failure.spared = failure.failures;
             failure.asks = 0;
             failure.without_copy.clear();
@@ -382,7 +401,7 @@ impl Mdt {
         count
     }
 
-    /// An operator wants failed requests to be forgotten. Returns how many.
+    /// Deletes the selected failed requests for an operator. Returns their number.
     pub fn forget_failed(&mut self, cx: &Context, select: &Select, effects: &mut Effects) -> u64 {
         let targets = self.failed_selected(select);
         let count = targets.len() as u64;

@@ -1,58 +1,60 @@
-//! Ends of which the MDT may not have heard: it had restarted, or the mover was at the wrong one.
+//! Handles completions that the MDT may not have received, because it restarted or the mover reported to the
+//! wrong MDT.
 
 use coordinatool_hsm_protocol::action::Kind;
 use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT};
 
 use super::lost_requests::{LostRequest, Stage};
 use super::missing_copies::{CopySearch, is_restore_without_copy};
-use super::retries::Then;
+use super::retries::FollowUp;
 use super::{Decision, Mdt};
 use crate::context::Context;
 use crate::effect::Effects;
+use crate::errno::{EIO, ENOTCONN, ESHUTDOWN};
 use crate::ids::Handle;
 use crate::outcome::Blame;
 use crate::table::{CLAIMED, ENDED_BEFORE, LOST_AT_MDT, RECOVERED, REDELIVERED, REJOINED, UNACKNOWLEDGED};
 
-/// What operations end with that a restarting MDT has cut off: EIO, ENOTCONN, ESHUTDOWN. It evicts clients that do not
-/// recover in time, and always those on its own node that are mounted without `localrecov` (Lustre ptlrpc/client.c
-/// `ptlrpc_import_delay_req`).
-const CUT_OFF: [i32; 3] = [5, 107, 108];
+/// The errors of operations that an MDT restart interrupted. A restarting MDT evicts clients that do not
+/// recover in time. It always evicts clients on its own node that are mounted without `localrecov` (Lustre
+/// ptlrpc/client.c `ptlrpc_import_delay_req`).
+const EVICTION_ERRNOS: [i32; 3] = [EIO, ENOTCONN, ESHUTDOWN];
 
 /// The result of one attempt at a request.
 #[derive(Debug, Clone, Copy)]
 pub struct Completion<'a> {
     pub handle: Handle,
-    /// The mover's id; empty for a request that was given up without a mover.
+    /// The mover's id; empty for a request that failed without a mover.
     pub mover: &'a str,
     /// 0 or a positive errno.
     pub status: i32,
 }
 
-/// Whether the MDT refused the end of a copytool that had succeeded.
+/// Whether the MDT rejected the completion of a copytool that had succeeded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Acknowledgement {
-    /// The mover reported such a refusal.
+    /// The mover reported a rejection.
     Refused,
-    /// The mover uses our library, and would have reported a refusal.
+    /// The mover uses our library, and would have reported a rejection.
     NotRefused,
-    /// The mover cannot tell a refusal from an error of its copytool.
+    /// The mover cannot distinguish a rejection from an error of its copytool.
     Unknown,
 }
 
-/// What becomes of a request that a mover has ended.
+/// The next step for a request that a mover has finished.
 pub enum AfterEnd {
-    /// It is over.
+    /// The request is complete.
     Final,
-    /// The MDT may still wait for it.
-    LookInto(LostRequest),
-    /// The MDT has sent it once more meanwhile.
+    /// Investigate the request, because the MDT may still be waiting for it.
+    Investigate(LostRequest),
+    /// Requeue the request, because the MDT has delivered it again in the meantime.
     Requeue,
-    /// The MDT takes its end from an earlier mover only.
+    /// Fail and resubmit the restore, because it is bound to a previous mover.
     Unbind,
 }
 
 impl Mdt {
-    /// A mover has ended a request that nobody cancelled, with 0 or an errno.
+    /// Records the result of a request that was not cancelled, and decides its next step.
     pub fn ended_by_mover(
         &mut self,
         cx: &mut Context,
@@ -69,31 +71,32 @@ impl Mdt {
         let kind = request.kind;
         let again = request.has(REDELIVERED);
         let then = match blame {
-            _ if again => Then::Again,
-            Blame::No => Then::Retry,
-            Blame::Perhaps => Then::Suspect,
-            Blame::Yes => Then::Resume,
+            _ if again => FollowUp::Again,
+            Blame::No => FollowUp::Retry,
+            Blame::Perhaps => FollowUp::Suspect,
+            Blame::Yes => FollowUp::Resume,
         };
-        // `look_for_copy` records such a failure once it is clear that the error did not come from the MDT.
+        // `check_missing_copy` records such a failure once it is clear that the error did not come from the MDT.
         if !is_restore_without_copy(cx, handle, status) {
             self.keep_failed(cx, completion, then, effects);
         }
         if kind == Kind::Restore
             && let Some(lost) = self.unacknowledged_restore(cx, handle, status)
         {
-            return AfterEnd::LookInto(LostRequest { mover: mover.to_owned(), ..lost });
+            return AfterEnd::Investigate(LostRequest { mover: mover.to_owned(), ..lost });
         }
         if again {
             cx.table.set(handle, REDELIVERED, false);
-            // A list may come twice though it is wanted once; restores are sent again after a restart of their MDT.
+            // An archive or remove may have been delivered twice although it is needed only once, so have it
+            // checked first. A restore is delivered again after an MDT restart, and is still needed.
             cx.table.set(handle, ENDED_BEFORE, kind != Kind::Restore);
             return AfterEnd::Requeue;
         }
         if self.was_refused_as_bound(cx, handle, status) { AfterEnd::Unbind } else { AfterEnd::Final }
     }
 
-    /// What is to be asked when a mover has ended an archive or a remove with an error that may be the MDT's own: ENOENT, one
-    /// of an MDT that restarts, or any after the MDT had forgotten the request.
+    /// Returns an investigation for an archive or remove whose error may have come from the MDT. This applies
+    /// to ENOENT, to eviction errors, and to any error after the MDT had forgotten the request.
     pub fn unacknowledged_end(
         &mut self,
         cx: &Context,
@@ -106,47 +109,51 @@ impl Mdt {
         let kind = request.kind;
         let lost_at_mdt = request.has(LOST_AT_MDT);
         let refused = acknowledgement == Acknowledgement::Refused;
-        let cut_off = CUT_OFF.contains(&status) && acknowledgement != Acknowledgement::NotRefused;
+        let evicted = EVICTION_ERRNOS.contains(&status) && acknowledgement != Acknowledgement::NotRefused;
         // A copytool's own error never reaches an MDT that has forgotten the request.
         let unacknowledged =
-            status == ENOENT || cut_off || (lost_at_mdt && ![0, ECANCELED].contains(&status));
-        if kind == Kind::Restore || !unacknowledged || !self.can_look_into(cx) {
+            status == ENOENT || evicted || (lost_at_mdt && ![0, ECANCELED].contains(&status));
+        if kind == Kind::Restore || !unacknowledged || !self.can_investigate(cx) {
             return None;
         }
         if refused && status == ENOENT {
             self.restart_checks.suspect_restart(cx.now.mono);
         }
-        let again = self.lost.looked_into.again((key.fid, kind, cut_off), cx.now.mono);
+        let again = self.lost.recent_investigations.again((key.fid, kind, evicted), cx.now.mono);
         if again && !lost_at_mdt && !refused {
             return None;
         }
-        tracing::info!(%key, status, lost_at_mdt, "ended with an error: has the MDT heard that?");
-        // An MDT that was only away for a moment still has it.
-        Some(LostRequest::new(if cut_off && !lost_at_mdt { Stage::Confirm } else { Stage::Look }))
+        tracing::info!(
+            %key, status, lost_at_mdt,
+            "request failed; checking whether the MDT received the completion"
+        );
+        // An MDT that was only briefly unreachable still has the request, so send a keepalive first.
+        Some(LostRequest::new(if evicted && !lost_at_mdt { Stage::Confirm } else { Stage::CheckFile }))
     }
 
-    /// A mover ended a restore with an error, and the MDT may still wait for it: what is to be asked then.
+    /// Returns an investigation for a failed restore that the MDT may still be waiting for.
     ///
-    /// The error may be the MDT's own: it had restarted, or the copytool has worked at the wrong MDT; few movers can tell. Or the
-    /// mover began the restore before we started, or before it claimed it or came back with it: that the MDT sent it again
-    /// meanwhile was only remembered by who we were before, or when it waited, or was answered by an end that the mover sends once
-    /// more, since it lost the answer.
+    /// The error may have come from the MDT, if it restarted or the copytool reported to the wrong MDT. Few
+    /// movers can detect this. The mover may also have started the restore before the daemon started, or
+    /// before it claimed the restore or reconnected. A repeated delivery in that time can be missed: the
+    /// previous run knew of it, it arrived while the restore was queued, or the mover repeats an earlier
+    /// `done` whose reply it lost.
     ///
-    /// A restore that the MDT still has is run again, once. When the MDT goes on waiting after that as well, it is told the error,
-    /// so that readers need not wait for its timeout.
+    /// If the MDT still has the restore, it is run once more. If the MDT is still waiting after that, the
+    /// coordinator reports the error itself, so that readers do not have to wait for the MDT's timeout.
     fn unacknowledged_restore(
         &mut self,
         cx: &mut Context,
         handle: Handle,
         status: i32,
     ) -> Option<LostRequest> {
-        if !self.can_look_into(cx) {
+        if !self.can_investigate(cx) {
             return None;
         }
         let bound = self.was_refused_as_bound(cx, handle, status);
         let request = cx.table.at(handle);
         let old = request.has(RECOVERED) || request.has(CLAIMED) || request.has(REJOINED);
-        // What was sent again is run again without a question.
+        // A restore that was delivered again is rerun without querying the MDT.
         let fresh = !bound && !request.has(REDELIVERED);
         let last = !old && request.has(UNACKNOWLEDGED);
         if !(old || fresh) || [0, ECANCELED].contains(&status) {
@@ -157,16 +164,16 @@ impl Mdt {
             cx.table.set(handle, UNACKNOWLEDGED, true);
         }
         let key = cx.table.at(handle).key();
-        tracing::info!(%key, status, "ended with an error: has the MDT heard that?");
+        tracing::info!(%key, status, "restore failed; checking whether the MDT received the completion");
         Some(LostRequest { status, last, ..LostRequest::new(Stage::Acknowledged) })
     }
 
-    /// The mover that failed a request which is being checked with its MDT, and the error.
+    /// Returns the mover and the errno of a failed request that is being investigated.
     fn reported_failure(&self, handle: Handle) -> (Option<String>, i32) {
         self.lost.of.get(&handle).map_or((None, ENOENT), |lost| (Some(lost.mover.clone()), lost.status))
     }
 
-    /// The MDT says that it knows a request.
+    /// Handles a successful keepalive, which shows that the MDT knows the request.
     pub(super) fn alive_at_mdt(
         &mut self,
         cx: &mut Context,
@@ -182,14 +189,19 @@ impl Mdt {
         }
         let (mover, status) = self.reported_failure(handle);
         let item = cx.table.item(handle, true);
-        tracing::warn!(key = %item.key(), status, "the MDT waits for a restore whose end it has refused twice: it is told an error");
+        tracing::warn!(
+            key = %item.key(), status,
+            "MDT is still waiting for a restore after two failed attempts; reporting the error to the MDT \
+             directly"
+        );
         let recorded = self.record_end(cx, &item, status, effects);
-        self.look_for_copy(cx, CopySearch { handle, tried: mover.as_slice(), status }, effects);
+        self.check_missing_copy(cx, CopySearch { handle, tried: mover.as_slice(), status }, effects);
         self.end_at_lustre(item, status, recorded, effects);
         Decision::Failed(handle, status)
     }
 
-    /// The MDT has heard of the end of a restore.
+    /// Handles a reply that the MDT no longer knows a failed restore, which indicates that it received the
+    /// completion.
     pub(super) fn end_acknowledged(
         &mut self,
         cx: &mut Context,
@@ -197,13 +209,14 @@ impl Mdt {
         effects: &mut Effects,
     ) -> Decision {
         if let Some(lost) = self.lost.of.get_mut(&handle).filter(|lost| !lost.back) {
-            // This may be the answer to a question of before the MDT sent it again.
+            // Require a second such reply: the first may belong to a query from before the MDT delivered the
+            // restore again.
             lost.back = true;
             self.ask_later(cx, handle);
             return Decision::Wait;
         }
         let (mover, status) = self.reported_failure(handle);
-        self.look_for_copy(cx, CopySearch { handle, tried: mover.as_slice(), status }, effects);
+        self.check_missing_copy(cx, CopySearch { handle, tried: mover.as_slice(), status }, effects);
         Decision::Failed(handle, status)
     }
 }

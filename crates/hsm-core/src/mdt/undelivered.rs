@@ -1,4 +1,4 @@
-//! Requests that the last comparison found waiting at the MDTs and that have not arrived since.
+//! Counts the requests that were waiting at the MDTs in the last reconciliation and have not arrived since.
 
 use std::collections::BTreeMap;
 

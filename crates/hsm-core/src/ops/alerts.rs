@@ -1,4 +1,4 @@
-//! What a person has to know first: what keeps requests from being served.
+//! Alerts: conditions that block or endanger requests and need an operator's attention.
 
 use coordinatool_base::time::Wall;
 use serde::{Deserialize, Serialize};
@@ -9,64 +9,64 @@ use crate::Counters;
 use crate::paused::PausedArchive;
 use crate::reason::Reason;
 
-/// How bad it is.
+/// The severity of an alert.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
-    /// Requests are not served, or not safe.
+    /// Requests are blocked or at risk of being lost.
     #[default]
     Critical,
-    /// Something is not as it should be.
+    /// The coordinator is degraded or needs attention.
     Warning,
 }
 
-/// Something that somebody has to know.
+/// A condition that needs an operator's attention.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Alert {
-    /// How bad it is.
+    /// The severity.
     pub severity: Severity,
-    /// A short name that stays the same: `locked`, `no_mover`, `store_full` ...
+    /// A stable identifier, such as `locked`, `no_mover` or `store_full`.
     pub kind: String,
-    /// What it is about: a mover, or an action and archive; empty for the daemon as a whole. Kind and this stay the same as
-    /// long as the alert does, the words may change.
+    /// The affected object, such as a mover or an action and archive id; empty for the whole daemon. `kind`
+    /// and `about` identify an alert while it lasts, whereas `text` may change.
     pub about: String,
-    /// In words.
+    /// The description for operators.
     pub text: String,
-    /// A command that says more or helps.
+    /// A command that shows details or fixes the problem.
     pub command: Option<String>,
 }
 
-/// What alerts are made of.
+/// The input from which alerts are derived.
 #[derive(Debug, Clone, Copy)]
 pub struct Facts<'a> {
-    /// Whether work is handed out.
+    /// Whether dispatch is locked.
     pub lock: Lock,
-    /// The store takes no more.
+    /// The store is full.
     pub store_full: bool,
-    /// What waits for the store is so much that peers are not read.
+    /// The store's backlog is so large that the daemon has stopped reading from peers.
     pub store_behind: bool,
-    /// What was counted.
+    /// The current counters.
     pub counters: &'a Counters,
     /// All movers.
     pub movers: &'a [Mover],
-    /// What is going on.
+    /// The current load.
     pub top: &'a Top,
-    /// Failed requests that are not tried again by themselves.
+    /// The number of failed requests that are not retried automatically.
     pub given_up: u64,
-    /// What no connected mover can take.
+    /// Requests with no eligible mover.
     pub stranded: &'a [Stranded],
     /// Archives to which movers cannot write.
     pub paused: &'a [PausedArchive],
-    /// The time, for what has lasted.
+    /// The current time, for computing durations.
     pub now: Wall,
-    /// Released files whose copies are not in the archive: how many, and the names of the first.
+    /// The number of released files that have no copy in the archive, and the names of the first few.
     pub missing: (u64, &'a [String]),
-    /// Requests that the MDTs had not handed over when they were compared last.
+    /// The number of requests that the MDTs had not delivered at the last reconciliation.
     pub waiting_at_mdts: u64,
-    /// Copytools that are refused since another one has their id: the id, and where they are.
+    /// Copytools that were refused because their id is in use, as (id, address).
     pub refused: &'a [(String, String)],
-    /// What may keep the MDTs from handing out requests, and how bad it is.
+    /// MDT settings that may prevent the delivery of requests, each with its severity.
     pub obstacles: &'a [(Severity, String)],
 }
 
@@ -74,18 +74,19 @@ fn plural(count: u64, one: &str) -> String {
     if count == 1 { format!("1 {one}") } else { format!("{count} {one}s") }
 }
 
-/// Whether a mover may take requests of this archive. Archive 0 is what the MDT does not know (a remove).
+/// Returns whether a mover may take requests for this archive. Archive id 0 means that the MDT specified
+/// none, which happens for removes.
 fn serves(mover: &Mover, archive_id: u32) -> bool {
     mover.archive_ids.is_empty() || archive_id == 0 || mover.archive_ids.contains(&archive_id)
 }
 
-/// All alerts, the worst first.
+/// Returns all current alerts, the most severe first.
 pub fn alerts(facts: &Facts<'_>) -> Vec<Alert> {
     let mut alerts = Vec::new();
     let mut add = |severity, kind: &str, about: &str, text: String, command: Option<String>| {
         alerts.push(Alert { severity, kind: kind.to_owned(), about: about.to_owned(), text, command });
     };
-    let client = |rest: &str| Some(format!("coordinatool-client {rest}"));
+    let ctool = |rest: &str| Some(format!("ctool {rest}"));
     let waiting: u64 = facts.top.classes.iter().map(|class| class.load.waiting).sum();
     if let (count @ 1.., files) = facts.missing {
         let more = count.saturating_sub(files.len() as u64);
@@ -95,92 +96,100 @@ pub fn alerts(facts: &Facts<'_>) -> Vec<Alert> {
             plural(count, "released file"),
             files.join(", ")
         );
-        add(Severity::Critical, "copy_missing", "", text, client("dead-letters"));
+        add(Severity::Critical, "copy_missing", "", text, ctool("request failed"));
     }
     match facts.lock {
         Lock::Unlocked => {}
         Lock::Locked => {
             let text = format!(
-                "the coordinator is locked: nothing is handed out, {} wait",
+                "the coordinator is locked and dispatches no requests ({} waiting)",
                 plural(waiting, "request")
             );
-            add(Severity::Warning, "locked", "", text, client("--unlock"));
+            add(Severity::Warning, "locked", "", text, ctool("hsm unlock"));
         }
         Lock::Quit => {
-            let text = "the coordinator is locked and ends when nothing runs any more".to_owned();
-            add(Severity::Warning, "locked", "", text, client("--unlock"));
+            let text =
+                "the coordinator is locked and will exit when the running requests have completed".to_owned();
+            add(Severity::Warning, "locked", "", text, ctool("hsm unlock"));
         }
     }
     if facts.store_full {
         let lost = plural(facts.counters.unpersisted, "request");
-        let text = format!("the store is full: {lost} would not survive a crash, and `queue` is refused");
+        let text = format!(
+            "the store is full: {lost} would be lost in a crash, and clients cannot queue new requests"
+        );
         add(Severity::Critical, "store_full", "", text, None);
     }
     if facts.store_behind {
-        let text = "the store does not keep up: movers are not read until it does".to_owned();
+        let text = "the store is too slow: messages from movers are not read until it catches up".to_owned();
         add(Severity::Critical, "store_behind", "", text, None);
     }
     for class in facts.top.classes.iter().filter(|class| class.load.waiting > 0) {
         let at_work = |mover: &&Mover| mover.connected && mover.is_mover && serves(mover, class.archive_id);
         let able: Vec<&Mover> = facts.movers.iter().filter(at_work).collect();
-        let what = plural(class.load.waiting, &format!("{} request", class.action));
-        let what = format!("{what} for archive {}", class.archive_id);
+        let requests = plural(class.load.waiting, &format!("{} request", class.action));
+        let requests = format!("{requests} for archive {}", class.archive_id);
         let about = format!("{} {}", class.action, class.archive_id);
         if able.is_empty() {
-            let text = format!("{what}: no connected mover serves it");
-            add(Severity::Critical, "no_mover", &about, text, client("movers"));
+            let text = format!("{requests} waiting: no connected mover serves this archive");
+            add(Severity::Critical, "no_mover", &about, text, ctool("mover list"));
         } else if able.iter().all(|mover| mover.drained || mover.quarantined.is_some()) {
-            let text = format!("{what}: every mover that serves it is drained or in quarantine");
-            add(Severity::Critical, "no_mover", &about, text, client("movers"));
+            let text = format!(
+                "{requests} waiting: every mover that serves this archive is drained or in quarantine"
+            );
+            add(Severity::Critical, "no_mover", &about, text, ctool("mover list"));
         }
     }
     for stranded in facts.stranded.iter().filter(|stranded| !stranded.movers.is_empty()) {
         let about = format!("{} {} {}", stranded.action, stranded.archive_id, stranded.movers.join(","));
         let text = format!(
-            "{} for archive {}: only {} may take {}, and nobody of them is there",
+            "{} for archive {} waiting: no eligible mover is connected (only {} may run {})",
             plural(stranded.requests, &format!("{} request", stranded.action)),
             stranded.archive_id,
             stranded.movers.join(", "),
             if stranded.requests == 1 { "it" } else { "them" }
         );
-        add(Severity::Critical, "stranded", &about, text, client("movers"));
+        add(Severity::Critical, "stranded", &about, text, ctool("mover list"));
     }
     for paused in facts.paused {
         let here = |class: &&ClassLoad| class.action == "ARCHIVE" && class.archive_id == paused.archive_id;
         let waiting = facts.top.classes.iter().find(here).map_or(0, |class| class.load.waiting);
         let text = Reason::ArchivePaused(paused.clone()).text(facts.now);
         let text = match paused.whole {
-            true => format!("{text}. Restores go on; {} in its queue", plural(waiting, "ARCHIVE request")),
-            false => format!("{text}. Other movers go on"),
+            true => {
+                format!("{text}. Restores are not affected; {} waiting", plural(waiting, "ARCHIVE request"))
+            }
+            false => format!("{text}. Other movers continue to archive"),
         };
         let severity = if paused.whole { Severity::Critical } else { Severity::Warning };
         let id = paused.archive_id.to_string();
-        add(severity, "archive_paused", &id, text, client(&format!("resume {id}")));
+        add(severity, "archive_paused", &id, text, ctool(&format!("hsm resume {id}")));
     }
     for (severity, obstacle) in facts.obstacles {
-        // Few requests at a time are a choice, as long as none waits for that.
+        // A low limit at the MDT may be deliberate, so warn only if requests are waiting there.
         if *severity == Severity::Critical || facts.waiting_at_mdts > 0 {
             add(*severity, "mdt_settings", obstacle, obstacle.clone(), None);
         }
     }
     if facts.waiting_at_mdts > 0 {
         let text = format!(
-            "{} not handed over by the MDTs, as of the last comparison",
+            "{} waiting at the MDTs and not yet delivered to the coordinator (as of the last \
+                 reconciliation)",
             plural(facts.waiting_at_mdts, "request")
         );
         add(Severity::Warning, "waiting_at_mdts", "", text, None);
     }
     if facts.counters.doubtful > 0 {
         let text = format!(
-            "{} not handed out: an MDT may have forgotten them, or does not answer",
+            "{} held back: an MDT may have lost its requests in a restart, or is not responding",
             plural(facts.counters.doubtful, "request")
         );
         add(Severity::Warning, "doubtful", "", text, None);
     }
     for (id, peer) in facts.refused {
         let text = format!(
-            "a copytool at {peer} is refused: another one has its id, {id}. Give each copytool of a host its own \
-             COORDINATOOL_CLIENT_ID"
+            "the copytool at {peer} was refused because another copytool already uses the id {id}; \
+                 give each copytool on a host its own COORDINATOOL_CLIENT_ID"
         );
         add(Severity::Warning, "refused", id, text, None);
     }
@@ -188,12 +197,12 @@ pub fn alerts(facts: &Facts<'_>) -> Vec<Alert> {
         let held = mover.running.sum();
         if !mover.connected && held + mover.own_queue > 0 {
             let text = format!(
-                "mover {} is away with {}, and {} wait for it alone",
+                "mover {} is disconnected with {} assigned and {} more queued for this mover only",
                 mover.id,
                 plural(held, "request"),
                 mover.own_queue
             );
-            add(Severity::Warning, "mover_away", &mover.id, text, client("movers"));
+            add(Severity::Warning, "mover_away", &mover.id, text, ctool("mover list"));
         }
         if mover.quarantined.is_some() {
             let text = format!(
@@ -202,47 +211,60 @@ pub fn alerts(facts: &Facts<'_>) -> Vec<Alert> {
                 mover.recent_errors,
                 plural(u64::from(mover.recent_errors) + u64::from(mover.recent_successes), "request")
             );
-            add(Severity::Warning, "quarantined", &mover.id, text, client(&format!("release {}", mover.id)));
+            add(
+                Severity::Warning,
+                "quarantined",
+                &mover.id,
+                text,
+                ctool(&format!("mover unquarantine {}", mover.id)),
+            );
         }
         if mover.drained {
-            let text = format!("mover {} is drained: it gets nothing new", mover.id);
-            add(Severity::Warning, "drained", &mover.id, text, client(&format!("undrain {}", mover.id)));
+            let text = format!("mover {} is drained and gets no new requests", mover.id);
+            add(Severity::Warning, "drained", &mover.id, text, ctool(&format!("mover undrain {}", mover.id)));
         }
     }
     let unlisted = facts.counters.letters_unlisted;
     if facts.given_up + unlisted > 0 {
         let failed = plural(facts.given_up + unlisted, "request");
-        let mut text = format!("{failed} failed and will not be tried again");
+        let mut text = format!("{failed} failed and will not be retried automatically");
         if unlisted > 0 {
-            text.push_str(&format!("; {unlisted} of them did not fit into the list (dead_letters)"));
+            text.push_str(&format!(
+                "; {unlisted} of them did not fit into the list of failed requests (see the \
+                 dead_letters setting)"
+            ));
         }
-        add(Severity::Warning, "failed", "", text, client("dead-letters"));
+        add(Severity::Warning, "failed", "", text, ctool("request failed"));
     }
     if facts.counters.ending > 0 {
-        let text = format!("{} wait for an MDT to take them", plural(facts.counters.ending, "end"));
+        let text = format!(
+            "{} waiting to be accepted by an MDT",
+            plural(facts.counters.ending, "request completion")
+        );
         add(Severity::Warning, "pending_ends", "", text, None);
     }
     alerts.sort_by_key(|alert| alert.severity);
     alerts
 }
 
-/// The alert for released files whose copies were not found while some movers could not be tried. `files` names the first ones.
+/// Returns the alert for released files whose copies were not found while some movers could not be tried.
+/// `files` names the first few.
 pub fn unconfirmed_copies_alert(count: u64, files: &[String]) -> Option<Alert> {
     (count > 0).then(|| Alert {
         severity: Severity::Warning,
         kind: "copy_not_found".to_owned(),
         about: String::new(),
         text: format!(
-            "no copy found so far for {} (first: {}); the restores are repeated when the other movers of the archive are \
-             available",
+            "no copy found so far for {} (first: {}); the restores will be retried when the \
+                 archive's other movers are available",
             plural(count, "released file"),
             files.join(", ")
         ),
-        command: Some("coordinatool-client movers".to_owned()),
+        command: Some("ctool mover list".to_owned()),
     })
 }
 
-/// What needs attention at the store.
+/// Returns the alerts about the store.
 pub fn store_alerts(store: &Store) -> Vec<Alert> {
     let alert = |severity, kind: &str, text: String| Alert {
         severity,
@@ -252,7 +274,10 @@ pub fn store_alerts(store: &Store) -> Vec<Alert> {
     };
     let mut alerts = Vec::new();
     if let Some(trouble) = &store.trouble {
-        let text = format!("{trouble}; what it lacks is on this node's disk ({} bytes)", store.spilled_bytes);
+        let text = format!(
+            "{trouble}; the missing changes are buffered on this node's disk ({} bytes)",
+            store.spilled_bytes
+        );
         alerts.push(alert(Severity::Critical, "store_trouble", text));
     }
     for warning in &store.warnings {
@@ -260,8 +285,10 @@ pub fn store_alerts(store: &Store) -> Vec<Alert> {
         alerts.push(Alert { about: warning.clone(), ..of });
     }
     if store.set_aside > 0 {
-        let text =
-            format!("{} could not be read at start and were set aside", plural(store.set_aside, "record"));
+        let text = format!(
+            "{} in the store could not be read at startup and had to be set aside",
+            plural(store.set_aside, "record")
+        );
         alerts.push(alert(Severity::Warning, "store_set_aside", text));
     }
     alerts
@@ -306,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn what_keeps_requests_from_being_served_is_told() {
+    fn conditions_that_block_requests_raise_alerts() {
         assert_eq!(kinds(|_, _, _| ()), [""; 0]);
         assert_eq!(kinds(|movers, _, _| movers[0].connected = false), ["no_mover"]);
         assert_eq!(kinds(|_, top, _| top.classes[0].archive_id = 2), ["no_mover"]);

@@ -1,4 +1,4 @@
-//! What happens, as it is told to those who follow it.
+//! The events of the API's event stream.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,7 +6,7 @@ use super::alerts::Alert;
 use super::text::{Cookie, FidText};
 use crate::feed::{Happening, MoverChange, RequestChange, Subject};
 
-/// What an event is about.
+/// The subject of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
@@ -15,29 +15,29 @@ pub enum Kind {
     Request,
     /// A mover.
     Mover,
-    /// Something that somebody has to know.
+    /// An alert.
     Alert,
-    /// The stream itself: it is over.
+    /// The end of the stream.
     End,
 }
 
 impl Kind {
-    /// What can be asked for.
+    /// The kinds that a client can subscribe to, with their names.
     pub const ALL: [(&'static str, Self); 3] =
         [("request", Self::Request), ("mover", Self::Mover), ("alert", Self::Alert)];
 }
 
-/// Something that happened. Members that do not concern it are left out.
+/// One event of the stream. Fields that do not apply are omitted.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Event {
-    /// When, in nanoseconds since the epoch.
+    /// The time of the event, in nanoseconds since the epoch.
     pub at: i64,
-    /// What it is about.
+    /// The subject of the event.
     pub kind: Kind,
-    /// What happened. Requests: `admitted`, `sent`, `claimed`, `requeued`, `done`, `cancelled`, `dropped`. Movers:
-    /// `connected`, `away`, `gone`, `drained`, `undrained`, `limited`, `quarantined`, `trial`, `released`. Alerts:
-    /// `raised`, `cleared`. The stream: `slow`, `stopping`.
+    /// The type of change. Requests: `admitted`, `sent`, `claimed`, `requeued`, `done`, `cancelled`,
+    /// `dropped`. Movers: `connected`, `away`, `gone`, `drained`, `undrained`, `limited`, `quarantined`,
+    /// `trial`, `released`. Alerts: `raised`, `cleared`. End of the stream: `slow`, `stopping`.
     pub what: String,
     /// The request's file.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -51,34 +51,34 @@ pub struct Event {
     /// Archive id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub archive_id: Option<u32>,
-    /// The mover, or the one that has or had the request.
+    /// The affected mover, or the mover that runs or ran the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mover: Option<String>,
-    /// How a request ended: 0 or a positive errno.
+    /// The status of a completed request: 0 or a positive errno.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub status: Option<i32>,
-    /// Until when a mover is in quarantine, in nanoseconds since the epoch.
+    /// The end of the mover's quarantine, in nanoseconds since the epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<i64>,
-    /// The most requests that an operator lets a mover run.
+    /// The operator's limit on the mover's concurrent requests.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<u32>,
-    /// The alert that was raised, or is cleared.
+    /// The alert that was raised or cleared.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub alert: Option<Alert>,
-    /// Why the stream ends.
+    /// The reason why the stream ends.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
 }
 
 impl Event {
-    /// An alert that is new (`true`), or no longer there.
+    /// Creates the event for an alert that was raised (`true`) or cleared (`false`).
     pub fn of_alert(at: i64, alert: &Alert, raised: bool) -> Self {
         let what = if raised { "raised" } else { "cleared" };
         Self { at, kind: Kind::Alert, what: what.to_owned(), alert: Some(alert.clone()), ..Self::default() }
     }
 
-    /// The last of a stream.
+    /// Creates the last event of a stream.
     pub fn of_end(at: i64, what: &str, text: String) -> Self {
         Self { at, kind: Kind::End, what: what.to_owned(), text: Some(text), ..Self::default() }
     }

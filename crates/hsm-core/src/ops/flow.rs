@@ -1,4 +1,4 @@
-//! Movers, what goes through, what failed.
+//! API types for movers, load statistics and failed requests.
 
 use coordinatool_base::time::Wall;
 use serde::{Deserialize, Serialize};
@@ -9,17 +9,17 @@ use super::text::{Cookie, Data, FidText};
 use crate::mover_views as core;
 use crate::operator::CancelReport as CoreReport;
 
-/// How often there was an error.
+/// The number of occurrences of one error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ErrorCount {
     /// A positive errno.
     pub errno: i32,
-    /// How often.
+    /// The number of occurrences.
     pub count: u64,
 }
 
-/// How much was moved.
+/// The bytes transferred for one action and archive id.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ByteCount {
@@ -27,7 +27,7 @@ pub struct ByteCount {
     pub action: String,
     /// Archive id.
     pub archive_id: u32,
-    /// Bytes.
+    /// The number of bytes.
     pub bytes: u64,
 }
 
@@ -37,59 +37,60 @@ impl From<&(coordinatool_hsm_protocol::action::Action, u32, u64)> for ByteCount 
     }
 }
 
-/// A mover, connected or awaited.
+/// A mover, which may be connected or disconnected.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Mover {
-    /// What it calls itself, or `host:port`.
+    /// The id that the mover sent, or `host:port` if it sent none.
     pub id: String,
-    /// It has no name of its own: it loses its work when it disconnects.
+    /// The mover sent no id, so it loses its requests when it disconnects.
     pub anonymous: bool,
-    /// It said who it is or asked for work; others only look.
+    /// The peer has sent an id or requested work. Other peers are only clients.
     pub is_mover: bool,
-    /// Whether it is connected.
+    /// Whether the mover is connected.
     pub connected: bool,
-    /// When it disconnected, in nanoseconds since the epoch.
+    /// When the mover disconnected, in nanoseconds since the epoch.
     pub away_since: Option<i64>,
-    /// Until when its work stays its own.
+    /// The end of the grace period, until which the mover keeps its requests.
     pub away_until: Option<i64>,
-    /// It waits for work now.
+    /// The mover is waiting for work.
     pub waiting: bool,
-    /// What it serves; empty for all.
+    /// The archive ids that the mover serves; empty for all.
     pub archive_ids: Vec<u32>,
-    /// Requests that it runs.
+    /// The requests that the mover is running.
     pub running: Counts,
-    /// The most restores, removes and archives that it asked for; `null` for no limit, or when it never asked.
+    /// The mover's own limits for restores, removes and archives; `null` for no limit, or if it has not
+    /// requested work yet.
     pub most: [Option<u32>; 3],
-    /// Requests that it ended since it connected first.
+    /// The requests that the mover has completed since it first connected.
     pub done: Counts,
-    /// Of those, how many failed.
+    /// The number of completed requests that failed.
     pub failed: u64,
-    /// Errors that it told, by errno.
+    /// The errors that the mover reported, by errno.
     pub errors: Vec<ErrorCount>,
-    /// Bytes of what it ended well, as far as sizes are known.
+    /// The bytes of successful requests whose size is known.
     pub bytes: Vec<ByteCount>,
-    /// Errors within the window of quarantine.
+    /// Errors within `quarantine_window_ms`.
     pub recent_errors: u32,
-    /// Successes within it.
+    /// Successes within `quarantine_window_ms`.
     pub recent_successes: u32,
-    /// Requests that only it may take.
+    /// The number of queued requests that only this mover may take.
     pub own_queue: u64,
-    /// Cancels to be sent to it.
+    /// The number of cancels that have not been sent to the mover yet.
     pub cancels: u64,
-    /// Tags of its batch slots; `null` for a free one.
+    /// The tag in each batch slot; `null` for a free slot.
     pub slots: Vec<Option<Data>>,
-    /// Gets nothing new, by an operator's order.
+    /// An operator has drained the mover, so it gets no new requests.
     pub drained: bool,
-    /// Gets nothing new because it failed too often, until then.
+    /// The end of the mover's quarantine, in nanoseconds since the epoch.
     pub quarantined: Option<i64>,
-    /// One request is on trial after a quarantine.
+    /// The quarantine has expired, and the mover gets one trial request.
     pub on_probation: bool,
-    /// Limits keep it from getting more now.
+    /// A limit currently prevents the mover from getting more requests.
     pub limited: bool,
-    /// The most requests that it may run, by an operator's order.
+    /// The operator's limit on the mover's concurrent requests.
     pub limit: Option<u32>,
-    /// When its lease ends, for movers that have one.
+    /// When the mover's lease expires, if it has one.
     pub lease_until: Option<i64>,
 }
 
@@ -126,7 +127,7 @@ impl From<&core::MoverView> for Mover {
 }
 
 impl Mover {
-    /// Its state in one word: what keeps it from work comes first.
+    /// Returns the mover's state as one word. Conditions that block work take precedence.
     pub fn state(&self) -> &'static str {
         if !self.connected {
             "away"
@@ -146,39 +147,40 @@ impl Mover {
     }
 }
 
-/// A request that failed and that nobody has asked for again, or not yet.
+/// A failed request that is waiting for a retry or for an operator.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DeadLetter {
     /// The file.
     pub fid: FidText,
-    /// Cookie of the request that failed last.
+    /// The cookie of the most recently failed request.
     pub cookie: Cookie,
     /// `ARCHIVE`, `RESTORE`, `REMOVE`.
     pub action: String,
     /// Archive id.
     pub archive_id: u32,
-    /// What the user passed with it.
+    /// The data that the user passed with the request.
     pub data: Data,
-    /// When it failed last, in nanoseconds since the epoch.
+    /// The time of the last failure, in nanoseconds since the epoch.
     pub failed: i64,
-    /// How often it failed.
+    /// The number of failures.
     pub failures: u32,
-    /// The last error: a positive errno.
+    /// The last error, as a positive errno.
     pub errno: i32,
-    /// The mover on which it failed last.
+    /// The mover of the last failure.
     pub mover: String,
-    /// When the MDT is asked for it again; `null` for one that is given up.
+    /// When the request will be resubmitted; `null` if no retry is scheduled.
     pub retry: Option<i64>,
-    /// The MDT is being asked for it now.
+    /// A resubmission is waiting for the MDT's reply.
     pub asking: bool,
-    /// There is a request for it again, or soon will be.
+    /// A new request for the same action exists or is about to arrive.
     pub trying: bool,
-    /// What came of asking the MDT last: a positive errno.
+    /// The positive errno with which the MDT rejected the last resubmission.
     pub refused: Option<i32>,
-    /// The file is released and the archive has no copy of it: its path below the mount, or its FID.
+    /// The file's path below the mount point or its FID, if the file is released and the archive has no copy
+    /// of it.
     pub missing: Option<String>,
-    /// The last attempts, the oldest first.
+    /// The most recent attempts, oldest first.
     pub attempts: Vec<Attempt>,
 }
 
@@ -204,21 +206,21 @@ impl From<&core::DeadLetter> for DeadLetter {
     }
 }
 
-/// One line of `top`.
+/// The statistics in one line of `top`.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Load {
-    /// Requests that wait, for whatever reason.
+    /// Requests that are waiting for any reason.
     pub waiting: u64,
-    /// Requests with movers.
+    /// Requests that are running on movers.
     pub running: u64,
-    /// How long the one at the head of a queue has waited, in milliseconds.
+    /// The age of the oldest request at the head of a queue, in milliseconds.
     pub oldest_ms: Option<u64>,
-    /// Requests that ended well since the start.
+    /// Requests that have succeeded since the daemon started.
     pub done: u64,
     /// Requests that failed.
     pub failed: u64,
-    /// Ends per second, over about the last minute.
+    /// Completions per second, averaged over about the last minute.
     pub rate: f64,
 }
 
@@ -243,53 +245,53 @@ pub struct ClassLoad {
     pub action: String,
     /// Archive id.
     pub archive_id: u32,
-    /// Why movers cannot write to the archive, where none can: a positive errno.
+    /// The positive errno of the last write error, if the archive is paused for all movers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub paused: Option<i32>,
-    /// How much.
+    /// The statistics.
     #[serde(flatten)]
     pub load: Load,
 }
 
-/// The load of something with a name.
+/// The load of one mover.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NamedLoad {
     /// The mover's id.
     pub name: String,
-    /// How much.
+    /// The statistics.
     #[serde(flatten)]
     pub load: Load,
 }
 
-/// The load of one owner.
+/// The load of one fair-share owner.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct OwnerLoad {
     /// `user`, `group`, `project`, `job`, `hint` or `unknown`.
     pub kind: String,
-    /// A number, or the name of a job, or the value of a hint.
+    /// A numeric id, a job name or a hint value.
     pub name: String,
-    /// How much.
+    /// The statistics.
     #[serde(flatten)]
     pub load: Load,
 }
 
-/// A batch with work.
+/// A batch with queued or running requests.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TagLoad {
-    /// What its requests have in common.
+    /// The data that the batch's requests share.
     pub tag: Data,
     /// Archive id.
     pub archive_id: u32,
-    /// Requests in its queue.
+    /// Queued requests.
     pub waiting: u64,
-    /// Requests with movers.
+    /// Requests that are running on movers.
     pub running: u64,
-    /// How long the one at the head of its queue has waited, in milliseconds.
+    /// The age of the request at the head of the batch's queue, in milliseconds.
     pub oldest_ms: Option<u64>,
-    /// Movers with a slot for it.
+    /// The movers on which the batch holds a slot.
     pub movers: Vec<String>,
 }
 
@@ -297,7 +299,7 @@ fn milliseconds(time: std::time::Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// What is going on, by several measures.
+/// The current load, grouped in several ways.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Top {
@@ -305,17 +307,17 @@ pub struct Top {
     pub classes: Vec<ClassLoad>,
     /// By mover.
     pub movers: Vec<NamedLoad>,
-    /// By batch, those with the most work first.
+    /// By batch, busiest first.
     pub tags: Vec<TagLoad>,
-    /// How many batches are left out.
+    /// The number of batches omitted from `tags`.
     pub more_tags: usize,
-    /// By owner, where requests are shared out (`fair_share`), those with the most work first.
+    /// By owner if `fair_share` is set, busiest first.
     pub owners: Vec<OwnerLoad>,
-    /// How many owners with work are left out.
+    /// The number of owners with requests that are omitted from `owners`.
     pub more_owners: usize,
     /// By MDT and action.
     pub mdts: Vec<MdtLoad>,
-    /// What may keep MDTs from handing out requests, as far as it is known.
+    /// Known MDT settings that may prevent the delivery of requests.
     pub obstacles: Vec<String>,
 }
 
@@ -323,13 +325,13 @@ pub struct Top {
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MdtLoad {
-    /// Index of the MDT; `null` where that could not be found out.
+    /// The index of the MDT; `null` if it could not be determined.
     pub mdt: Option<u32>,
     /// `ARCHIVE`, `RESTORE`, `REMOVE`.
     pub action: String,
-    /// How many are here, by state: `queued`, `held`, `running` ...
+    /// The number of requests in the coordinator by state, such as `queued`, `held` or `running`.
     pub states: std::collections::BTreeMap<String, u64>,
-    /// How many the MDT had not handed over when it was compared last.
+    /// The number of requests that the MDT had not delivered at the last reconciliation.
     pub at_mdt: u64,
 }
 
@@ -377,7 +379,7 @@ impl From<&core::Top> for Top {
 }
 
 impl Top {
-    /// With what is known of archives to which movers cannot write.
+    /// Marks the ARCHIVE lines of the archives that are paused for all movers.
     #[must_use]
     pub fn with_paused(mut self, paused: &[crate::paused::PausedArchive]) -> Self {
         for class in self.classes.iter_mut().filter(|class| class.action == "ARCHIVE") {
@@ -388,28 +390,28 @@ impl Top {
     }
 }
 
-/// What a cancel by an operator hits.
+/// The requests that an operator's cancel command affects.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CancelReport {
-    /// Nothing was done.
+    /// Whether this was only a preview, in which nothing was cancelled.
     pub preview: bool,
-    /// Requests that were selected.
+    /// Requests that matched the selection.
     pub selected: u64,
-    /// Of those, waiting: ended at the MDT at once.
+    /// Selected requests that were waiting. They are completed at the MDT immediately.
     pub waiting: u64,
-    /// Of those, running: a cancel goes to their movers.
+    /// Selected requests that were running. Their movers get a cancel.
     pub running: u64,
-    /// Of those running, how many had a cancel already.
+    /// Selected running requests that were already being cancelled.
     pub cancelling: u64,
-    /// Parts of a thousand of all requests that were looked at.
+    /// The scanned fraction of all requests, in thousandths.
     pub progress: u32,
-    /// The first ones.
+    /// The first selected requests.
     pub examples: Vec<Request>,
 }
 
 impl CancelReport {
-    /// As of now.
+    /// Converts the core's report, computing the ages of requests relative to `now`.
     pub fn new(of: &CoreReport, now: Wall) -> Self {
         Self {
             preview: of.preview,
@@ -423,7 +425,7 @@ impl CancelReport {
     }
 }
 
-/// Requests that no connected mover can take.
+/// Queued requests that have no eligible mover.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Stranded {
@@ -431,11 +433,11 @@ pub struct Stranded {
     pub action: String,
     /// Archive id.
     pub archive_id: u32,
-    /// The movers that could take them; empty for any that serves the archive.
+    /// The movers that may run the requests; empty if any mover that serves the archive may.
     pub movers: Vec<String>,
-    /// How many are queued.
+    /// The number of queued requests.
     pub requests: u64,
-    /// For how long there has been no mover for them, in milliseconds.
+    /// How long the requests have had no eligible mover, in milliseconds.
     pub lasted_ms: u64,
 }
 
@@ -455,17 +457,17 @@ impl From<&crate::Stranded> for Stranded {
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PausedArchive {
-    /// Which.
+    /// The archive id.
     pub archive_id: u32,
-    /// The last error: a positive errno.
+    /// The last error, as a positive errno.
     pub errno: i32,
-    /// Since when, in nanoseconds since the epoch.
+    /// When the pause started, in nanoseconds since the epoch.
     pub since: i64,
-    /// When one request is tried again; `null` when the next one that comes is.
+    /// When the next trial request is allowed. `null` means that the next available request is tried.
     pub until: Option<i64>,
-    /// Movers that cannot write to it.
+    /// The movers that cannot write to the archive.
     pub movers: Vec<String>,
-    /// No mover can: nothing is archived there.
+    /// Whether no mover can write, so that archiving has stopped completely.
     pub whole: bool,
 }
 

@@ -1,6 +1,6 @@
-//! What the HSM role's API says, as it stands in JSON: written by the daemon, read by the command line.
+//! The JSON types of the HSM API. The daemon writes them and the command line reads them.
 //!
-//! Members are added, never changed; readers ignore what they do not know and take what is missing for nothing.
+//! Fields may be added but never changed. Readers ignore unknown fields and use defaults for missing ones.
 
 mod alerts;
 mod event;

@@ -1,7 +1,8 @@
-//! The record: files in which the daemon writes each request that has ended, one JSON object ([`Ended`](super::Ended)) a line.
+//! Names of the record files, to which the daemon writes each completed request as one line of JSON
+//! ([`Ended`](super::Ended)).
 //!
-//! A file is called `testfs-20261223T002100.jsonl` after its file system and the moment (UTC) in which it was begun. Who packs
-//! old ones leaves that in front: `testfs-20261223T002100.jsonl.gz`.
+//! A file is named after its file system and its creation time in UTC, as in `testfs-20261223T002100.jsonl`.
+//! A compressed file must keep that name as its prefix, as in `testfs-20261223T002100.jsonl.gz`.
 
 use std::path::PathBuf;
 
@@ -9,33 +10,33 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
-/// How the moment is written.
-const MOMENT: &str = "%Y%m%dT%H%M%S";
-/// What stands behind it.
+/// The format of the time in a file name.
+const TIME_FORMAT: &str = "%Y%m%dT%H%M%S";
+/// The extension of an uncompressed file.
 const SUFFIX: &str = ".jsonl";
-/// What a line begins with that says how many ends could not be written.
+/// The start of a line that reports how many completed requests could not be written.
 pub const LOST: &str = "{\"lost\":";
 
-/// A file of the record.
+/// A record file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordFile {
-    /// Where it is.
+    /// The file's path.
     pub path: PathBuf,
     /// The file system's name.
     pub fsname: String,
-    /// When it was begun, in nanoseconds since the epoch.
+    /// The creation time from the file's name, in nanoseconds since the epoch.
     pub begun: i64,
-    /// What it was packed with: `gz`, `zst` ...
+    /// The compression extension, such as `gz` or `zst`.
     pub packed: Option<String>,
 }
 
-/// The name of a file that is begun at this moment, in nanoseconds since the epoch.
+/// Returns the name of a file that is created at `begun`, in nanoseconds since the epoch.
 pub fn name(fsname: &str, begun: i64) -> String {
     let begun = Timestamp::from_nanosecond(begun.into()).unwrap_or_default();
-    format!("{fsname}-{}{SUFFIX}", begun.strftime(MOMENT))
+    format!("{fsname}-{}{SUFFIX}", begun.strftime(TIME_FORMAT))
 }
 
-/// What a file's name says, if it is one of the record.
+/// Parses the name of a record file. Returns `None` for other files.
 fn parse(path: PathBuf) -> Option<RecordFile> {
     let (front, behind) = path.file_name()?.to_str()?.split_once(SUFFIX)?;
     let packed = match behind {
@@ -43,13 +44,14 @@ fn parse(path: PathBuf) -> Option<RecordFile> {
         behind => Some(behind.strip_prefix('.')?.to_owned()),
     };
     let (fsname, begun) = front.rsplit_once('-')?;
-    let begun = TimeZone::UTC.to_timestamp(DateTime::strptime(MOMENT, begun).ok()?).ok()?;
+    let begun = TimeZone::UTC.to_timestamp(DateTime::strptime(TIME_FORMAT, begun).ok()?).ok()?;
     let fsname = fsname.to_owned();
     let begun = i64::try_from(begun.as_nanosecond()).ok()?;
     Some(RecordFile { path, fsname, begun, packed })
 }
 
-/// Selects the record's files among the entries of a directory, the oldest first. With `fsname`, only that file system's.
+/// Returns the record files among `paths`, oldest first. With `fsname`, returns only the files of that file
+/// system.
 pub fn select(paths: impl IntoIterator<Item = PathBuf>, fsname: Option<&str>) -> Vec<RecordFile> {
     let files = paths.into_iter().filter_map(parse);
     let mut found: Vec<RecordFile> =

@@ -1,4 +1,4 @@
-//! Requests, why they wait, and how they ended.
+//! API types for requests, the reasons why they wait, and their outcomes.
 
 use coordinatool_base::time::Wall;
 use serde::{Deserialize, Serialize};
@@ -26,20 +26,21 @@ pub struct Request {
     pub archive_id: u32,
     /// `hal_flags`.
     pub flags: u64,
-    /// What the user passed with it.
+    /// The data that the user passed with the request.
     pub data: Data,
-    /// When it came, in nanoseconds since the epoch.
+    /// When the request was admitted, in nanoseconds since the epoch.
     pub queued: i64,
-    /// How long ago that was, in milliseconds.
+    /// The time since admission, in milliseconds.
     pub age_ms: u64,
-    /// Where it is: `queued`, `oversized`, `held`, `limited`, `settling`, `running`.
+    /// One of [`STATES`].
     pub state: String,
-    /// The mover that runs it, or that it waits for because no other may have it.
+    /// The mover that runs the request, or the only mover that may run it.
     pub mover: Option<String>,
 }
 
 impl Request {
-    /// As of now: the coordinator itself knows the time of the last event only.
+    /// Converts the core's view. The age is computed from `now`, because the core knows only the time of its
+    /// last event.
     pub fn new(of: &views::RequestView, now: Wall) -> Self {
         Self {
             fid: FidText(of.key.fid),
@@ -56,17 +57,17 @@ impl Request {
     }
 }
 
-/// Something that keeps a request where it is.
+/// A reason for the current state of a request.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Reason {
-    /// A short name that stays the same: `no_mover`, `file_busy` ...
+    /// A stable identifier, such as `no_mover` or `file_busy`.
     pub kind: String,
-    /// In words.
+    /// The description for users.
     pub text: String,
-    /// The mover that it is about.
+    /// The mover that the reason refers to.
     pub mover: Option<String>,
-    /// When it ends by itself, in nanoseconds since the epoch, where that is known.
+    /// When the reason expires, if that is known, in nanoseconds since the epoch.
     pub until: Option<i64>,
 }
 
@@ -81,19 +82,19 @@ impl Reason {
     }
 }
 
-/// An attempt that failed.
+/// A failed attempt to run a request.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Attempt {
-    /// The request of that time.
+    /// The cookie that the request had in this attempt.
     pub cookie: Cookie,
-    /// Who tried.
+    /// The mover that ran the attempt.
     pub mover: String,
-    /// What it said: a positive errno.
+    /// The reported error, as a positive errno.
     pub errno: i32,
-    /// When it was sent there.
+    /// When the request was dispatched, in nanoseconds since the epoch.
     pub sent: i64,
-    /// When it failed.
+    /// When the attempt failed, in nanoseconds since the epoch.
     pub failed: i64,
 }
 
@@ -109,30 +110,30 @@ impl From<&views::Attempt> for Attempt {
     }
 }
 
-/// Why a request is where it is.
+/// Explains why a request is waiting or where it runs.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Explanation {
     /// The request.
     pub request: Request,
-    /// Its place in its queue, for what is queued.
+    /// The position in its queue, if the request is queued.
     pub position: Option<Position>,
-    /// The tag of its batch.
+    /// The tag of the request's batch.
     pub tag: Option<Data>,
-    /// What it waits for, what matters most first.
+    /// The reasons for the request's state, the most important first.
     pub reasons: Vec<Reason>,
-    /// `none`, `waiting` (for its mover to ask) or `sent`.
+    /// The state of a cancel: `none`, `waiting` (until the mover next requests work) or `sent`.
     pub cancel: String,
-    /// The store has it, so that it survives a crash.
+    /// The request is in the store, so it survives a crash.
     pub durable: bool,
-    /// The MDT sent it again while it ran: if the mover fails, it is run again.
+    /// The MDT delivered the request again while it was running, so it is rerun if the mover fails.
     pub redelivered: bool,
     /// Earlier attempts at the same action for this file, the oldest first.
     pub attempts: Vec<Attempt>,
 }
 
 impl Explanation {
-    /// As of now.
+    /// Converts the core's explanation, computing durations relative to `now`.
     pub fn new(of: &views::Explanation, now: Wall) -> Self {
         Self {
             request: Request::new(&of.request, now),
@@ -152,7 +153,7 @@ impl Explanation {
     }
 }
 
-/// A request that has ended.
+/// A completed request.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Ended {
@@ -164,25 +165,25 @@ pub struct Ended {
     pub action: String,
     /// Archive id.
     pub archive_id: u32,
-    /// What the user passed with it; its beginning if it was long.
+    /// The data that the user passed with the request, truncated if it is long.
     pub data: Data,
-    /// The mover that had it last.
+    /// The last mover that ran the request.
     pub mover: Option<String>,
-    /// When it came, in nanoseconds since the epoch.
+    /// When the request was admitted, in nanoseconds since the epoch.
     pub queued: i64,
-    /// When it was sent to that mover.
+    /// When the request was dispatched to that mover.
     pub sent: Option<i64>,
-    /// When it ended.
+    /// When the request completed.
     pub ended: i64,
     /// `done`, `cancelled` or `dropped`.
     pub outcome: String,
     /// 0 or a positive errno.
     pub status: i32,
-    /// How many attempts at the same action failed before for this file.
+    /// The number of earlier failures of the same action for this file.
     pub failed_before: u32,
-    /// The file's user, where files are looked at.
+    /// The user id of the file, if owners are looked up.
     pub user: Option<u32>,
-    /// Bytes that were to be moved, where that is known.
+    /// The number of bytes to transfer, if it is known.
     pub size: Option<u64>,
 }
 
@@ -207,7 +208,7 @@ impl From<&views::Ended> for Ended {
     }
 }
 
-/// What a file's requests came to: those that are there, and those that ended.
+/// The current and the completed requests for a file.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FileReport {
@@ -215,22 +216,23 @@ pub struct FileReport {
     pub fid: FidText,
     /// The daemon's clock, in nanoseconds since the epoch.
     pub now: i64,
-    /// Its requests.
+    /// The file's current requests.
     pub requests: Vec<Explanation>,
-    /// Its requests that ended, as far as they are remembered, the last first.
+    /// The file's completed requests that are still in the history, newest first.
     pub history: Vec<Ended>,
-    /// What its MDT still has to do for it, when no request is here.
+    /// The action that the MDT has pending for the file, if the coordinator has no request for it.
     pub at_mdt: Option<AtMdt>,
 }
 
-/// A request that its MDT has not handed over.
+/// A request that the MDT has but the coordinator does not.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AtMdt {
     /// `ARCHIVE`, `RESTORE`, `REMOVE`.
     pub action: String,
-    /// A copytool was told of it, though not this daemon, or no longer.
+    /// The MDT has sent the request to a copytool. Either that was not this daemon, or the daemon has lost
+    /// the request.
     pub started: bool,
-    /// What may keep the MDT from handing it out, as far as its settings are known.
+    /// Known MDT settings that may prevent the delivery of the request.
     pub obstacles: Vec<String>,
 }

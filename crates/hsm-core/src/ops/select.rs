@@ -1,4 +1,4 @@
-//! Which requests are meant.
+//! The API's filter for requests.
 
 use coordinatool_hsm_protocol::action::Action;
 use serde::{Deserialize, Serialize};
@@ -6,66 +6,67 @@ use serde::{Deserialize, Serialize};
 use super::text::{Cookie, FidText};
 use crate::views;
 
-/// The most files in one selection.
-const MOST_FIDS: usize = 1000;
+/// The maximum number of FIDs in one filter.
+const MAX_FIDS: usize = 1000;
 
-/// Everything that is given must fit; nothing given fits everything.
+/// A filter for requests. A request matches if it meets every criterion that is set, so an empty filter
+/// matches all requests.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Select {
-    /// Of one of these files.
+    /// Matches requests for any of these files.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub fids: Vec<FidText>,
-    /// With this cookie.
+    /// Matches this cookie.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cookie: Option<Cookie>,
-    /// With this hint in the data: `tag=n0`, or `tag=` for any value.
+    /// Matches a hint in the data: either a whole hint (`tag=n0`), or a name with any value (`tag=`).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
-    /// Of files of this user, by number.
+    /// Matches files owned by this user id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<u32>,
-    /// That this mover runs, or that wait for it alone.
+    /// Matches requests that run on this mover or that only it may run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mover: Option<String>,
-    /// Of this archive.
+    /// Matches this archive id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub archive_id: Option<u32>,
-    /// Of this action: `archive`, `restore`, `remove`.
+    /// Matches this action: `archive`, `restore` or `remove`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub action: Option<String>,
-    /// Only those that run, or only those that wait.
+    /// Matches only running (`true`) or only waiting (`false`) requests.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub running: Option<bool>,
-    /// All of them: must be said where nothing else is.
+    /// Confirms that all requests are meant. Commands require this if no criterion is set.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub all: bool,
 }
 
 impl Select {
-    /// FIDs with commas between them, as they stand in a query.
+    /// Parses the comma-separated FIDs of a URL query.
     ///
     /// # Errors
-    /// Says which is none.
+    /// If a FID is invalid. The message names it.
     pub fn fids(text: Option<&str>) -> Result<Vec<FidText>, String> {
         text.iter().flat_map(|fids| fids.split(',')).map(str::parse).collect()
     }
 
-    /// Whether nothing was said that would leave anything out.
+    /// Returns whether no criterion is set.
     pub fn is_everything(&self) -> bool {
         *self == Self { all: self.all, ..Self::default() }
     }
 
-    /// For the coordinator.
+    /// Validates the filter and converts it to the core's type.
     ///
     /// # Errors
-    /// Says what cannot be.
+    /// If there are too many FIDs, or the hint or the action is invalid.
     pub fn to_core(&self) -> Result<views::Select, String> {
-        if self.fids.len() > MOST_FIDS {
-            return Err(format!("fids: more than {MOST_FIDS}"));
+        if self.fids.len() > MAX_FIDS {
+            return Err(format!("fids: at most {MAX_FIDS} FIDs can be selected"));
         }
         if self.hint.as_ref().is_some_and(|hint| hint.is_empty() || hint.len() > 4096) {
-            return Err("hint: must have 1 to 4096 bytes".to_owned());
+            return Err("hint: must be 1 to 4096 bytes long".to_owned());
         }
         Ok(views::Select {
             fids: self.fids.iter().map(|fid| fid.0).collect(),
@@ -80,14 +81,14 @@ impl Select {
     }
 }
 
-/// An action by its name, in any case.
+/// Parses the name of an action, ignoring case.
 ///
 /// # Errors
-/// Says which there are.
+/// If the name is unknown. The message lists the valid names.
 pub fn action(name: &str) -> Result<Action, String> {
     let all = [Action::Archive, Action::Restore, Action::Remove];
     let found = all.into_iter().find(|action| action.name().eq_ignore_ascii_case(name));
-    found.ok_or_else(|| format!("action: {name:?} is none of archive, restore, remove"))
+    found.ok_or_else(|| format!("action: invalid value {name:?}; expected one of archive, restore, remove"))
 }
 
 #[cfg(test)]
@@ -95,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_selected_is_read_and_checked() {
+    fn filters_are_parsed_and_validated() {
         let read = |text: &str| {
             serde_json::from_str::<Select>(text)
                 .map_err(|error| error.to_string())
@@ -114,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_is_nothing_left_out() {
+    fn a_filter_without_criteria_matches_everything() {
         assert!(Select::default().is_everything());
         assert!(Select { all: true, ..Select::default() }.is_everything());
         assert!(!Select { archive_id: Some(0), ..Select::default() }.is_everything());

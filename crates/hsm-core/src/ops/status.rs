@@ -1,4 +1,4 @@
-//! `status`.
+//! API types for the daemon's status.
 
 use serde::{Deserialize, Serialize};
 
@@ -25,22 +25,22 @@ impl From<[u64; 3]> for Counts {
 }
 
 impl Counts {
-    /// All kinds together.
+    /// Returns the total of all kinds.
     pub fn sum(self) -> u64 {
         self.restore + self.remove + self.archive
     }
 }
 
-/// Whether work is handed out.
+/// Whether dispatch is locked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Lock {
-    /// It is.
+    /// Requests are dispatched.
     #[default]
     Unlocked,
-    /// It is not.
+    /// No requests are dispatched.
     Locked,
-    /// It is not, and the daemon ends when nothing runs.
+    /// No requests are dispatched, and the daemon exits when the running requests have completed.
     Quit,
 }
 
@@ -64,7 +64,7 @@ impl From<Lock> for coordinatool_hsm_protocol::message::Lock {
     }
 }
 
-/// Everything at one moment, requests themselves left out.
+/// A snapshot of the daemon's state, without the individual requests.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
@@ -76,66 +76,67 @@ pub struct Status {
     pub now: i64,
     /// When the daemon started.
     pub started: i64,
-    /// What somebody has to know, the worst first.
+    /// The current alerts, the most severe first.
     pub alerts: Vec<Alert>,
-    /// Whether work is handed out.
+    /// Whether dispatch is locked.
     pub lock: Lock,
-    /// Where requests are kept, and how that goes.
+    /// The type and health of the store.
     pub store: Store,
-    /// Requests that wait, for whatever reason.
+    /// Requests that are waiting for any reason.
     pub queued: Counts,
-    /// Requests that movers have.
+    /// Requests that are running on movers.
     pub running: Counts,
-    /// Requests that movers ended since the daemon started.
+    /// Requests that movers have completed since the daemon started.
     pub done: Counts,
-    /// What was counted.
+    /// Counters and gauges.
     pub counters: Counters,
-    /// Requests that failed and may be asked for again.
+    /// The number of failed requests that can be retried.
     pub dead_letters: u64,
-    /// What is remembered of requests that ended.
+    /// The size of the history.
     pub history: History,
-    /// Requests that no connected mover can take, by what they have in common.
+    /// Requests that have no eligible mover, by class.
     pub stranded: Vec<Stranded>,
     /// Archives to which movers cannot write.
     pub paused: Vec<PausedArchive>,
-    /// Orders of operators that are being carried out.
+    /// Operators' cancel commands that are in progress.
     pub orders: Vec<CancelReport>,
     /// All movers and peers, connected ones first.
     pub movers: Vec<Mover>,
-    /// What is going on.
+    /// The current load.
     pub top: Top,
 }
 
-/// What is remembered of requests that ended: in memory, so nothing of before the daemon started.
+/// The size of the history of completed requests. The history is kept in memory and does not survive a
+/// restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct History {
-    /// How many.
+    /// The current number of entries.
     pub kept: u64,
-    /// How many at most; older ones are forgotten.
+    /// The maximum number of entries. Older entries are dropped.
     pub most: u64,
 }
 
-/// Where requests are kept, and how that goes.
+/// The type and health of the store.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Store {
-    /// What it is; empty for none: then a restart forgets all requests.
+    /// The type of the store. It is empty if there is none, in which case a restart loses all requests.
     pub kind: String,
-    /// It takes no more.
+    /// The store is full.
     pub full: bool,
-    /// So much waits for it that peers are not read.
+    /// The store's backlog is so large that the daemon has stopped reading from peers.
     pub behind: bool,
     /// Changes that are not durable yet.
     pub unstored: u64,
-    /// What is wrong with it, in a sentence.
+    /// A description of the store's current problem, if it has one.
     pub trouble: Option<String>,
-    /// Bytes that wait on this node's disk until redis has everything again.
+    /// Bytes that are buffered on this node's disk until redis has caught up.
     pub spilled_bytes: u64,
-    /// Requests in it that the C version would not see.
+    /// Stored requests that the C coordinatool would not see.
     pub not_for_c: u64,
-    /// Records that could not be read at start and were set aside.
+    /// Records that could not be read at startup and were set aside.
     pub set_aside: u64,
-    /// Settings of redis that may lose what it has confirmed.
+    /// Redis settings that can cause the loss of acknowledged writes.
     pub warnings: Vec<String>,
 }

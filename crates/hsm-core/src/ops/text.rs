@@ -1,4 +1,4 @@
-//! How identities and data of requests stand in JSON.
+//! The JSON representation of FIDs, cookies and request data.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use lustreapi_sys::Fid;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A FID as Lustre prints it in brackets; read with or without them.
+/// A FID that is written in brackets, as Lustre prints it, and parsed with or without them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct FidText(pub Fid);
 
@@ -26,8 +26,8 @@ impl FromStr for FidText {
     }
 }
 
-/// A cookie: hexadecimal with `0x` as Lustre prints it, read in decimal as well. As text, since not every reader of JSON
-/// can hold 64 bits.
+/// A cookie that is written in hexadecimal with `0x`, as Lustre prints it, and can also be parsed from
+/// decimal. It is a JSON string, because not every JSON parser supports 64-bit integers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Cookie(pub u64);
 
@@ -49,7 +49,9 @@ impl FromStr for Cookie {
             None if text.starts_with(|c: char| c.is_ascii_digit()) => text.parse().ok(),
             _ => None,
         };
-        number.map(Self).ok_or_else(|| format!("{text:?} is not a cookie: 0x5f0c9b02"))
+        number
+            .map(Self)
+            .ok_or_else(|| format!("invalid cookie {text:?}: expected a number such as 0x5f0c9b02"))
     }
 }
 
@@ -71,13 +73,13 @@ macro_rules! as_text {
 
 as_text!(FidText, Cookie);
 
-/// What a user passed with a request.
+/// The data that a user passed with a request.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Data {
-    /// As text up to the first NUL; what is not UTF-8 is replaced.
+    /// The data up to the first NUL, with invalid UTF-8 replaced.
     pub text: String,
-    /// All of it in base 64, where the text does not say all.
+    /// The complete data in base64. Present only if `text` loses information.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub base64: Option<String>,
 }

@@ -1,8 +1,8 @@
-//! Requests by file and cookie.
+//! An index of requests by file and cookie.
 //!
-//! The first request of a file is in an index, others of the same file are in an ordered map beside it, so that a file with
-//! very many requests costs no more than any other. As most files have one request, this finds a request by its identity
-//! with one look at the index.
+//! The first request of each file is in a hash index, and any further requests are in an ordered map. A file
+//! with very many requests is therefore no more expensive than others. Most files have one request, which a
+//! single hash lookup finds.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,6 @@ use lustreapi_sys::Fid;
 use super::slab::RequestSlab;
 use crate::ids::{Handle, Id};
 
-/// The index.
 #[derive(Debug, Default)]
 pub(super) struct ByFile {
     first: Index,
@@ -24,7 +23,7 @@ impl ByFile {
         self.first.find(fid.near(), |at| slab.at(Handle::new(at)).fid == fid).map(Handle::new)
     }
 
-    /// The request with this identity.
+    /// Returns the request with this FID and cookie.
     pub(super) fn find(&self, slab: &RequestSlab, fid: Fid, cookie: u64) -> Option<Handle> {
         let first = self.first(slab, fid)?;
         if slab.at(first).cookie == cookie {
@@ -33,7 +32,7 @@ impl ByFile {
         self.others.get(&(fid, cookie)).copied()
     }
 
-    /// Adds a request that is not there.
+    /// Adds a request that is not in the index yet.
     pub(super) fn insert(&mut self, slab: &RequestSlab, handle: Handle) {
         let request = slab.at(handle);
         if self.first(slab, request.fid).is_some() {
@@ -43,7 +42,7 @@ impl ByFile {
         }
     }
 
-    /// Removes a request that is there.
+    /// Removes a request that is in the index.
     pub(super) fn remove(&mut self, slab: &RequestSlab, handle: Handle) {
         let fid = slab.at(handle).fid;
         let cookie = slab.at(handle).cookie;
@@ -58,10 +57,10 @@ impl ByFile {
         }
     }
 
-    /// Requests of a file, at most so many.
-    pub(super) fn all(&self, slab: &RequestSlab, fid: Fid, most: usize) -> Vec<Handle> {
+    /// Returns up to `max_count` requests for a file.
+    pub(super) fn all(&self, slab: &RequestSlab, fid: Fid, max_count: usize) -> Vec<Handle> {
         let others = self.others.range((fid, 0)..=(fid, u64::MAX)).map(|(_, &handle)| handle);
-        self.first(slab, fid).into_iter().chain(others).take(most).collect()
+        self.first(slab, fid).into_iter().chain(others).take(max_count).collect()
     }
 }
 
@@ -98,7 +97,7 @@ mod tests {
                 got.sort_unstable();
                 assert_eq!(got, want, "{oid}");
             }
-            // The first, the last or one between, in turn.
+            // Alternate between removing the first, the last and a middle request.
             let at = [0, known.len() - 1, known.len() / 2][known.len() % 3];
             let (_, handle) = known.remove(at);
             requests.remove(handle);

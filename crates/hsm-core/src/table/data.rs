@@ -1,4 +1,5 @@
-//! The data of requests, interned: what follows from it is worked out once for all requests that carry it.
+//! Interns the data of requests, so that values derived from it are computed once for all requests that share
+//! it.
 
 use coordinatool_hsm_protocol::index::{Index, near};
 use smallvec::SmallVec;
@@ -7,56 +8,58 @@ use super::Table;
 use super::hints::without_nuls;
 use crate::ids::{DataId, Handle, HostId, HostSetId, Id};
 
-/// Entries in one piece of memory.
+/// The number of entries per allocation.
 const CHUNK: usize = 4096;
 
-/// No reporting file.
+/// The value of `Data::report` for data without a reporting file.
 pub const NO_REPORT: u64 = u64::MAX;
 
-/// Which movers may take a request, archive ids aside.
+/// The movers that may take a request, apart from restrictions by archive id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum Place {
-    /// Any.
+    /// Any mover.
     #[default]
     Any,
-    /// The mover with this id .
+    /// Only the mover with this name.
     Host(HostId),
-    /// The movers of a host mapping .
+    /// Only the movers of a host mapping.
     Set(HostSetId),
 }
 
 /// Data that at least one request carries.
 #[derive(Debug)]
 pub struct Data {
-    /// Little as a rule, and then without memory of its own.
+    /// The data. It is usually short enough to be stored inline.
     pub bytes: SmallVec<[u8; 16]>,
-    /// Only the beginning of what the user gave is known.
+    /// Only the start of the user's data is known.
     pub truncated: bool,
     refs: u32,
-    /// The configuration for which the following was worked out; 0 for none.
+    /// The configuration version for which `place`, `sent` and `label` were computed; 0 if they were not.
     pub planned: u32,
-    /// Where archives with this data go.
+    /// The movers that may take archive requests with this data.
     pub place: Place,
-    /// What movers see, when it is not `bytes`: interned.
+    /// The data that movers receive, or `NONE` if it equals `bytes`.
     pub sent: DataId,
-    /// What movers see without NULs at the end, the tag of a batch, when that is not `bytes`: interned.
+    /// The batch tag, which is the data that movers receive without trailing NULs, or `NONE` if it equals
+    /// `bytes`.
     pub label: DataId,
-    /// The reporting file.
+    /// The id and serial number of the reporting file, or [`NO_REPORT`].
     pub report: u64,
 }
 
-/// All data.
+/// A reference-counted table of distinct data strings.
 #[derive(Debug, Default)]
 pub struct DataTable {
-    /// In chunks, so that none has to be moved when there are more.
+    /// The entries are allocated in chunks, so that growth never moves them.
     chunks: Vec<Vec<Data>>,
-    /// Ids below this were given out at some time.
+    /// An exclusive upper bound of all ids allocated so far.
     capacity: usize,
     index: Index,
     free: Vec<DataId>,
 }
 
-/// Data that ends in a number comes in sequence as well.
+/// Hashes data so that strings which differ only in their last byte, such as consecutive numbers, are
+/// adjacent in the index.
 fn hash_data(bytes: &[u8], truncated: bool) -> u64 {
     match bytes.split_last() {
         Some((last, run)) => near((run, truncated), *last),
@@ -73,7 +76,8 @@ impl DataTable {
         &mut self.chunks[id.index() / CHUNK][id.index() % CHUNK]
     }
 
-    /// Takes a reference to the entry for these bytes. [`Table::add`] hands it on to a request.
+    /// Returns the entry for these bytes and takes a reference to it. [`Table::add`] transfers the reference
+    /// to a request.
     pub fn intern(&mut self, bytes: &[u8], truncated: bool) -> DataId {
         let hash = hash_data(bytes, truncated);
         let found = self.index.find(hash, |at| {
@@ -101,7 +105,7 @@ impl DataTable {
             }
             None => {
                 let id = u32::try_from(self.capacity).map_or(DataId::NONE, DataId::new);
-                assert!(id.is_some(), "more than 4 billion different data");
+                assert!(id.is_some(), "more than 4 billion distinct data strings");
                 if self.capacity.is_multiple_of(CHUNK) {
                     self.chunks.push(Vec::with_capacity(CHUNK));
                 }
@@ -119,7 +123,7 @@ impl DataTable {
         self.at_mut(id).refs += 1;
     }
 
-    /// Gives a reference back.
+    /// Drops a reference, and frees the entry if it was the last.
     pub fn release(&mut self, id: DataId) {
         let data = self.at_mut(id);
         data.refs -= 1;
@@ -132,7 +136,7 @@ impl DataTable {
         self.index.remove(hash, id.raw());
         self.at_mut(id).bytes = SmallVec::new();
         self.free.push(id);
-        // Not deep: what an entry refers to refers to its own label at most.
+        // The recursion is shallow: a referenced entry refers at most to its own label.
         for other in [sent, label] {
             if other.is_some() {
                 self.release(other);
@@ -140,20 +144,20 @@ impl DataTable {
         }
     }
 
-    /// How many entries are in use.
+    /// Returns the number of entries in use.
     pub(super) fn len(&self) -> usize {
         self.capacity - self.free.len()
     }
 }
 
 impl Table {
-    /// What movers see of a request's data.
+    /// Returns the request's data as movers receive it.
     pub fn sent_data(&self, handle: Handle) -> &[u8] {
         let data = self.data.at(self.at(handle).data);
         if data.sent.is_none() { &data.bytes } else { &self.data.at(data.sent).bytes }
     }
 
-    /// The entry for what movers see of this data, without NULs at the end.
+    /// Returns the entry for this data as movers receive it, without trailing NULs.
     pub fn label(&self, id: DataId) -> DataId {
         let data = self.data.at(id);
         if data.label.is_none() { id } else { data.label }
@@ -163,13 +167,14 @@ impl Table {
         self.data.at_mut(id).report = report;
     }
 
-    /// Remembers what a configuration makes of this data: where it goes, and what movers see instead of it.
+    /// Caches the result of the host mappings for this data: its place, and the rewritten data that movers
+    /// receive.
     pub fn plan(&mut self, data: DataId, version: u32, place: Place, sent: Option<Box<[u8]>>) {
         let sent = sent.map_or(DataId::NONE, |sent| self.data.intern(&sent, false));
         let seen = if sent.is_none() { data } else { sent };
         let label = without_nuls(&self.data.at(seen).bytes);
         let label = if label.len() == self.data.at(seen).bytes.len() {
-            // An entry never holds itself.
+            // An entry must not hold a reference to itself, or it would never be freed.
             if sent.is_some() {
                 self.data.hold(sent);
             }
@@ -197,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_data_is_kept_once_and_forgotten_with_its_last_user() {
+    fn equal_data_is_stored_once_and_freed_with_its_last_reference() {
         let mut table = DataTable::default();
         let a = table.intern(b"tag=a", false);
         assert_eq!(table.intern(b"tag=a", false), a);

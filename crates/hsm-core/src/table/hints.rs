@@ -1,13 +1,13 @@
-//! Hints in the data of a request: `tag=n0,grouping=7`.
+//! Parses the hints in a request's data, such as `tag=n0,grouping=7`, and applies host mappings.
 
 use crate::config::{HostChoice, HostMapping};
 
-/// djb2, as C 0.4 computes it: signed characters, 64 bits.
+/// Computes the djb2 hash like the C coordinatool 0.4: with signed characters and 64 bits.
 pub(super) fn djb2(bytes: &[u8]) -> u64 {
     bytes.iter().fold(5381u64, |hash, &byte| hash.wrapping_mul(33).wrapping_add(i64::from(byte as i8) as u64))
 }
 
-/// Data without the NULs at its end: robinhood sends one, C's client pads with them.
+/// Strips trailing NULs. Robinhood appends one, and the C client pads the data with them.
 pub fn without_nuls(data: &[u8]) -> &[u8] {
     let end = data.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
     &data[..end]
@@ -17,8 +17,8 @@ fn is_word(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-'
 }
 
-/// Where `tag` stands in `data` as a hint of its own: the characters next to it belong to no word, and a tag that ends
-/// in `=` may be followed by anything. C 0.4 takes any match, so that `tag=n0` also finds `xtag=n0`.
+/// Returns the offset at which `tag` occurs in `data` as a whole word. A tag that ends in `=` may be followed
+/// by any value. The C coordinatool 0.4 accepts any substring, so there `tag=n0` also matches `xtag=n0`.
 pub fn find_tag(data: &[u8], tag: &[u8]) -> Option<usize> {
     if tag.is_empty() {
         return None;
@@ -30,15 +30,16 @@ pub fn find_tag(data: &[u8], tag: &[u8]) -> Option<usize> {
     })
 }
 
-/// The value of the hint `prefix` (`cr=`): at the start of the data or after a comma, up to the next comma.
+/// Returns the value of the hint `prefix`, such as `cr=`. The hint must be at the start of the data or follow
+/// a comma, and its value extends to the next comma.
 pub fn hint_value<'a>(data: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
     let at = memchr::memmem::find_iter(data, prefix).find(|&at| at == 0 || data[at - 1] == b',')?;
     let value = &data[at + prefix.len()..];
     Some(&value[..memchr::memchr(b',', value).unwrap_or(value.len())])
 }
 
-/// The name of the reporting file: a hint value of 1 to 64 characters of `[A-Za-z0-9_-]`. None if it may be the beginning of
-/// a longer one, since the data is known to be cut short (`truncated`).
+/// Returns the name of the reporting file, which is a hint value of 1 to 64 characters from `[A-Za-z0-9_-]`.
+/// Returns `None` if the data is `truncated` and the value may be incomplete.
 pub fn report_name<'a>(data: &'a [u8], prefix: &str, truncated: bool) -> Option<&'a str> {
     let text = without_nuls(data);
     let value = hint_value(text, prefix.as_bytes())?;
@@ -51,19 +52,19 @@ pub fn report_name<'a>(data: &'a [u8], prefix: &str, truncated: bool) -> Option<
     std::str::from_utf8(value).ok()
 }
 
-/// What a mapping makes of the data of an archive.
+/// The result of applying the host mappings to the data of an archive request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Mapped {
-    /// No mapping is for it.
+    /// No mapping matches.
     No,
-    /// Any host of this mapping, by its index.
+    /// Any host of the mapping with this index may run the request.
     Any(usize),
-    /// This host of this mapping, and the data that the mover sees if it is not the original.
+    /// One host of one mapping must run the request. `sent` is the data for the mover, if it was rewritten.
     Host { mapping: usize, host: usize, sent: Option<Box<[u8]>> },
 }
 
-/// Applies `mappings`, the last first. Nothing is hashed or rewritten when the data is known to be cut short
-/// (`truncated`): the hash of half a value would send it to the wrong host.
+/// Applies `mappings`, starting with the last. A value that may be incomplete because the data is `truncated`
+/// is neither hashed nor rewritten, because its hash would select the wrong host.
 pub fn map_hosts(mappings: &[HostMapping], data: &[u8], truncated: bool) -> Mapped {
     let text = without_nuls(data);
     for (index, mapping) in mappings.iter().enumerate().rev() {
@@ -104,8 +105,8 @@ pub fn map_hosts(mappings: &[HostMapping], data: &[u8], truncated: bool) -> Mapp
     Mapped::No
 }
 
-/// Whether data has this hint: a whole one, or one up to its `=`.
-pub fn fits_data(data: &[u8], hint: &str) -> bool {
+/// Returns whether `data` contains `hint`, which is a whole hint or a name that ends in `=`.
+pub fn has_hint(data: &[u8], hint: &str) -> bool {
     find_tag(without_nuls(data), hint.as_bytes()).is_some()
 }
 
@@ -114,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn djb2_is_that_of_the_c_version() {
+    fn djb2_matches_the_c_version() {
         let hosts = [("test0", 0, "7", 1), ("test1", 1, "8", 2), ("test2", 2, "9", 0)];
         for (value, direct, reduced, host) in hosts {
             assert_eq!(djb2(value.as_bytes()) % 3, direct);
@@ -126,7 +127,8 @@ mod tests {
         assert_eq!(djb2(b"\xff"), 5381 * 33 - 1);
     }
 
-    /// C: "xtag=n0" was queued for the host of "tag=n0" (strstr), `t1` matches `t10`.
+    /// The C coordinatool uses `strstr`, so it maps `xtag=n0` to the host of `tag=n0` and matches `t1` in
+    /// `t10`.
     #[test]
     fn tags_match_whole_hints() {
         let cases = [
@@ -188,7 +190,7 @@ mod tests {
             map_hosts(&mappings, b"a,grouping=test0,b", false),
             Mapped::Host { mapping: 2, host: 1, sent: Some((*b"a,grouping=7,b").into()) }
         );
-        // A NUL of robinhood's changed the hash in C.
+        // Robinhood's trailing NUL must not change the hash, as it does in the C coordinatool.
         assert_eq!(
             map_hosts(&mappings, b"grouping=test1\0", false),
             Mapped::Host { mapping: 2, host: 2, sent: Some((*b"grouping=8\0").into()) }

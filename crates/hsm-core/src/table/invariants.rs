@@ -1,4 +1,4 @@
-//! Invariants of the table, checked over everything: for tests and simulations.
+//! Checks the table's invariants, for tests and simulations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use crate::ids::{Handle, Id};
 
 impl Table {
     /// # Panics
-    /// When an invariant is broken.
+    /// If an invariant is violated.
     pub fn check(&self) {
         let mut settling = BTreeSet::new();
         self.walk(self.settling, |handle| {
@@ -19,7 +19,12 @@ impl Table {
         });
         for handle in self.handles() {
             let request = self.at(handle);
-            assert_eq!(self.find(request.key()), Some(handle), "{} is found", request.key());
+            assert_eq!(
+                self.find(request.key()),
+                Some(handle),
+                "request {} must be indexed by its key",
+                request.key()
+            );
             assert_eq!(request.state == State::Settling, settling.contains(&handle));
             let wait = (request.fid, request.class, request.timestamp, handle);
             assert_eq!(request.state == State::WaitsForFile, self.file_waits.contains(&wait));
@@ -27,24 +32,24 @@ impl Table {
         self.check_files();
     }
 
-    /// All requests.
+    /// Iterates over all requests.
     pub fn handles(&self) -> impl Iterator<Item = Handle> + '_ {
         (0..self.slab.capacity()).map(Handle::new).filter(|&handle| self.at(handle).state != State::Free)
     }
 
-    /// Goes along a list and checks its links.
-    pub fn walk(&self, list: List, mut see: impl FnMut(Handle)) {
+    /// Calls `visit` for each request of a list and checks the list's links.
+    pub fn walk(&self, list: List, mut visit: impl FnMut(Handle)) {
         let mut at = list.head;
         let mut before = Handle::NONE;
         let mut len = 0;
         while at.is_some() {
-            assert_eq!(self.at(at).prev, before, "list is linked both ways");
-            see(at);
+            assert_eq!(self.at(at).prev, before, "the backward link must match the forward link");
+            visit(at);
             len += 1;
             before = at;
             at = self.at(at).next;
         }
-        assert_eq!((before, len), (list.tail, list.len), "list knows its end and length");
+        assert_eq!((before, len), (list.tail, list.len), "tail and length of a list");
     }
 
     fn check_files(&self) {
@@ -62,8 +67,8 @@ impl Table {
         for (fid, running) in busy {
             let mut known = self.busy.get(&fid).map(|known| known.to_vec()).unwrap_or_default();
             known.sort_unstable();
-            assert_eq!(known, running, "what runs for {fid}");
-            // What a mover brought was not dispatched by us.
+            assert_eq!(known, running, "running requests of file {fid}");
+            // Claimed requests are exempt, because the coordinator did not choose to run them.
             let chosen: Vec<Kind> = running
                 .iter()
                 .map(|&handle| self.at(handle))
@@ -72,13 +77,23 @@ impl Table {
                 .collect();
             let others = chosen.iter().filter(|&&kind| kind != Kind::Archive).count();
             let archives = chosen.len() - others;
-            assert!(others <= 1 && archives <= 1, "one running request for {fid}: {chosen:?}");
-            assert!(!(archives == 1 && chosen.contains(&Kind::Remove)), "no remove beside an archive: {fid}");
+            assert!(
+                others <= 1 && archives <= 1,
+                "conflicting requests are running for file {fid}: {chosen:?}"
+            );
+            assert!(
+                !(archives == 1 && chosen.contains(&Kind::Remove)),
+                "a remove and an archive are both running for file {fid}"
+            );
         }
         for &(fid, class, _, handle) in &self.file_waits {
             let kind = self.at(handle).kind;
-            let waits = self.is_kept_by_file(fid, kind) || self.released.contains_key(&(fid, class));
-            assert!(waits, "{} is held for nothing", self.at(handle).key());
+            let waits = self.is_blocked_by_file(fid, kind) || self.released.contains_key(&(fid, class));
+            assert!(
+                waits,
+                "request {} waits for its file, but no other request blocks it",
+                self.at(handle).key()
+            );
         }
     }
 }

@@ -19,13 +19,13 @@ use coordinatool_hsm_protocol::action::{ActionItem, Target};
 use data::DataTable;
 pub(super) use data::{NO_REPORT, Place};
 pub(super) use file_order::FileWait;
-pub(super) use hints::{Mapped, find_tag, fits_data, hint_value, map_hosts, report_name, without_nuls};
+pub(super) use hints::{Mapped, find_tag, has_hint, hint_value, map_hosts, report_name, without_nuls};
 use lustreapi_sys::Fid;
 pub(super) use request::{
     ASSIGNED, CANCELLING, CLAIMED, ENDED_BEFORE, LISTED, LOST_AT_MDT, MOVED, RECOVERED, REDELIVERED,
     REJOINED, REPORTED, Request, STORED, State, UNACKNOWLEDGED,
 };
-use request::{Few, Rare};
+use request::{HandleList, RareFields};
 use rustc_hash::FxHashMap;
 pub(super) use slab::List;
 use slab::RequestSlab;
@@ -35,7 +35,8 @@ use crate::collections::SideTable;
 use crate::counters::Counters;
 use crate::ids::{ClassId, Handle};
 
-/// What a mover's buffer must hold for one item besides its data (C 0.4: `struct hsm_action_item` twice).
+/// The space that one item needs in a mover's buffer in addition to its data. The C coordinatool 0.4 counts
+/// `struct hsm_action_item` twice.
 pub const ITEM_BYTES: u64 = 144;
 
 /// All requests.
@@ -43,23 +44,24 @@ pub const ITEM_BYTES: u64 = 144;
 pub(super) struct Table {
     slab: RequestSlab,
     by_file: ByFile,
-    /// (cookie, data FID) of requests whose data FID is not the file's own.
+    /// Requests whose data FID differs from the file's FID, by (cookie, data FID).
     aliases: FxHashMap<(u64, Fid), Handle>,
-    /// What runs and has data FIDs other than the file's own, by these.
-    running: FxHashMap<Fid, Few>,
-    rare: FxHashMap<Handle, Box<Rare>>,
-    /// Archive id and `hal_flags`, which the requests of a class have in common.
+    /// Running requests whose data FIDs differ from the file's FID, by data FID.
+    running: FxHashMap<Fid, HandleList>,
+    rare: FxHashMap<Handle, Box<RareFields>>,
+    /// The archive id and `hal_flags` of each class, which all its requests share.
     headers: SideTable<ClassId, (u32, u64)>,
     pub data: DataTable,
-    /// What runs for each file.
-    busy: FxHashMap<Fid, Few>,
+    /// The running requests of each file.
+    busy: FxHashMap<Fid, HandleList>,
     file_waits: BTreeSet<FileWait>,
-    /// The request of each file and class that may go next.
+    /// For each file and class, the request that was requeued after waiting for the file. The others of that
+    /// class wait behind it.
     released: FxHashMap<(Fid, ClassId), Handle>,
     settling: List,
-    /// Requests that the store could not take.
+    /// Requests that are not stored because the store was full.
     unpersisted: BTreeSet<Handle>,
-    /// Where walks along lists go on; `None` for an unused entry.
+    /// The positions of suspended list scans; `None` for an unused entry.
     bookmarks: Vec<Option<Handle>>,
     sequence: u64,
 }
@@ -69,7 +71,7 @@ impl Table {
         self.slab.len()
     }
 
-    /// Handles below this were given out at some time.
+    /// Returns an exclusive upper bound of all handles allocated so far.
     pub fn capacity(&self) -> u32 {
         self.slab.capacity()
     }
@@ -78,7 +80,7 @@ impl Table {
         self.headers.at(self.at(handle).class).0
     }
 
-    /// `hal_flags`.
+    /// Returns the request's `hal_flags`.
     pub fn flags(&self, handle: Handle) -> u64 {
         self.headers.at(self.at(handle).class).1
     }
@@ -88,17 +90,18 @@ impl Table {
         (request.fid, request.kind, self.archive_id(handle))
     }
 
-    /// By what time requests of one priority class are ordered.
+    /// Returns the time by which requests of one priority class are ordered.
     pub fn due(&self, handle: Handle) -> u64 {
         self.at(handle).queued.0
     }
 
-    /// Bytes that the request needs in a mover's buffer.
+    /// Returns the number of bytes that the request needs in a mover's buffer.
     pub fn cost(&self, handle: Handle) -> u64 {
         ITEM_BYTES + self.sent_data(handle).len() as u64
     }
 
-    /// The request as a mover or the store is to see it.
+    /// Builds the request's item. With `original`, it has the user's data, as the store and the MDT need it;
+    /// otherwise it has the data that movers receive.
     pub fn item(&self, handle: Handle, original: bool) -> ActionItem {
         let request = self.at(handle);
         let (archive_id, flags) = *self.headers.at(request.class);
@@ -120,7 +123,7 @@ impl Table {
         }
     }
 
-    /// Sets or clears marks of a request, such as [`STORED`].
+    /// Sets or clears flags of a request, such as [`STORED`].
     pub fn set(&mut self, handle: Handle, bits: u16, on: bool) {
         self.slab.at_mut(handle).set(bits, on);
     }
@@ -132,18 +135,19 @@ impl Table {
         old
     }
 
-    /// A number that tells what happened later from what happened earlier: moves of requests, questions, connections.
+    /// Returns the next sequence number. Sequence numbers order state changes of requests, queries to the
+    /// MDTs, and connections.
     pub fn next_sequence(&mut self) -> u64 {
         self.sequence += 1;
         self.sequence
     }
 
-    /// The last sequence number given out.
+    /// Returns the most recently issued sequence number.
     pub fn sequence(&self) -> u64 {
         self.sequence
     }
 
-    /// A request is in this state from now on.
+    /// Sets the state of a request and gives it a new sequence number.
     pub fn enter(&mut self, handle: Handle, state: State) {
         let linked = self.next_sequence();
         let request = self.slab.at_mut(handle);
@@ -151,10 +155,11 @@ impl Table {
         request.linked = linked;
     }
 
-    /// A request waits no more; it is loose. Whoever has it in a queue of its own takes it out of that.
+    /// Marks a waiting request as detached. If another part holds it in a queue, that part must remove it
+    /// there.
     pub fn leave(&mut self, handle: Handle) {
         let request = self.slab.at_mut(handle);
-        match std::mem::replace(&mut request.state, State::Loose) {
+        match std::mem::replace(&mut request.state, State::Detached) {
             State::WaitsForFile => {
                 self.file_waits.remove(&(request.fid, request.class, request.timestamp, handle));
             }
@@ -162,15 +167,15 @@ impl Table {
                 self.move_bookmarks(handle);
                 self.slab.unlink(&mut self.settling, handle);
             }
-            State::Loose | State::Running | State::Free => {
-                unreachable!("a request that does not wait leaves no queue")
+            State::Detached | State::Running | State::Free => {
+                unreachable!("only a waiting request can be detached")
             }
             _ => {}
         }
     }
 
-    /// A loose request waits until movers have had time to claim it.
-    pub fn let_settle(&mut self, handle: Handle) {
+    /// Holds a detached request back until movers have had time to claim it.
+    pub fn hold_for_claims(&mut self, handle: Handle) {
         self.enter(handle, State::Settling);
         self.slab.insert_before(&mut self.settling, Handle::NONE, handle);
     }
@@ -179,7 +184,7 @@ impl Table {
         self.settling
     }
 
-    /// The store is full: it is to get this request when it has room.
+    /// Remembers a request that must be stored when the store has free space again.
     pub fn persist_later(&mut self, handle: Handle) {
         self.unpersisted.insert(handle);
     }

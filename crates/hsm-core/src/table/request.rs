@@ -1,4 +1,4 @@
-//! One request: where it is, and what is remembered of it.
+//! The state and flags of one request.
 
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::{ActionItem, Kind, RequestKey};
@@ -8,91 +8,93 @@ use smallvec::SmallVec;
 use crate::ids::{ClassId, DataId, Handle, MoverId};
 use crate::selection::RequestState;
 
-/// Requests of which there is one as a rule.
-pub type Few = SmallVec<[Handle; 4]>;
+/// A list of requests that usually has a single element.
+pub type HandleList = SmallVec<[Handle; 4]>;
 
-/// Where a request is.
+/// The state of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum State {
     /// This entry of the slab is unused.
     Free,
-    /// Between two places, inside one step.
-    Loose,
+    /// Neither waiting nor running. A request is in this state only temporarily, within one step.
+    Detached,
     /// In its class's queue.
     Queued,
-    /// Too large for a mover that met it: set aside for one with a larger buffer.
+    /// Too large for the receive buffer of a mover; waiting for a mover with a larger one.
     Oversized,
-    /// Waits until another request for the same file has ended.
+    /// Waiting for another request for the same file to complete.
     WaitsForFile,
-    /// Recovered without a mover, waits for one to claim it.
+    /// Recovered without an assigned mover, and held back so that a mover can claim it.
     Settling,
-    /// Set aside until the MDT has said whether it may be sent.
+    /// Waiting for the result of its pre-dispatch check.
     Checking,
-    /// Bound to a mover that is gone: ended at its MDT, and requested again.
+    /// A restore that is bound to a mover that is gone. It is being failed at its MDT and resubmitted.
     Bound,
-    /// The MDT may have forgotten it: handed out only once that is known.
+    /// The MDT may have forgotten the request, so it is being investigated.
     Lost,
-    /// Waits until a limit has room.
+    /// Waiting because a hint or user limit is reached.
     Limited,
-    /// With a mover.
+    /// Running on a mover.
     Running,
 }
 
-/// The MDT delivered it again while it was running.
+/// The MDT delivered the request again while it was running.
 pub const REDELIVERED: u16 = 1;
-/// Some cursor stands on it.
+/// A bookmark points to the request.
 pub const BOOKMARKED: u16 = 2;
-/// It has an entry in the side table.
+/// The request has a [`RareFields`] entry in the side table.
 pub(super) const RARE: u16 = 4;
-/// The store has it.
+/// The request is in the store.
 pub const STORED: u16 = 8;
-/// The store has its mover.
+/// The request's mover assignment is in the store.
 pub const ASSIGNED: u16 = 16;
-/// A cancel for it exists.
+/// The request is being cancelled.
 pub const CANCELLING: u16 = 32;
-/// Let go by its file; it is the next of its kind for that file.
+/// The request was requeued after waiting for its file, and is the next of its class to run for that file.
 pub const RELEASED: u16 = 64;
-/// A mover brought it, so that rules of dispatch did not apply.
+/// A mover claimed the request, so the dispatch rules were not applied.
 pub const CLAIMED: u16 = 128;
-/// Its mover came back while it ran: the `done` that it sends next may be one that we have had already, of an earlier attempt.
+/// The request's mover reconnected while it ran. The next `done` may therefore be a repetition from an
+/// earlier attempt.
 pub const REJOINED: u16 = 0x400;
-/// Its reporting file counts it.
+/// The request is counted in its reporting file.
 pub const REPORTED: u16 = 256;
-/// It has ended here before and was delivered again, or an archive whose file's copy was removed since.
+/// The request has completed before and was delivered again, or it is an ARCHIVE whose file's copy has since
+/// been removed.
 pub const ENDED_BEFORE: u16 = 0x4000;
-/// It was handed in from a list, and its MDT has not said yet that it still has it.
+/// The request came from a saved list, and its MDT has not confirmed it yet.
 pub const LISTED: u16 = 0x8000;
-/// It waited already when we started, or may have: what happened to its file before that is not known here.
+/// The request may predate the daemon's start, so earlier changes to its file are unknown.
 pub const RECOVERED: u16 = 0x2000;
-/// It was with another mover before.
+/// The request has run on another mover before.
 pub const MOVED: u16 = 0x1000;
-/// A restore that a mover has failed, and that was run again since its MDT still had it.
+/// A mover failed this restore, and it was rerun because its MDT still had it.
 pub const UNACKNOWLEDGED: u16 = 0x800;
-/// It runs, and the MDT has said that it knows nothing of it.
+/// The request is running, but the MDT has reported it as unknown.
 pub const LOST_AT_MDT: u16 = 512;
 
-/// What is known of every request.
+/// The fields that every request has.
 #[derive(Debug, Clone)]
 pub struct Request {
     pub cookie: u64,
     pub fid: Fid,
-    /// Wall-clock nanoseconds of admission.
+    /// The time of admission, in nanoseconds since the epoch.
     pub timestamp: i64,
-    /// When it was admitted, for ageing.
+    /// The time of admission on the monotonic clock, for ageing.
     pub queued: Mono,
-    /// Sequence number of its entry into the list it is in.
+    /// The sequence number at which the request entered its current state.
     pub linked: u64,
     pub class: ClassId,
     pub next: Handle,
     pub prev: Handle,
-    /// From admission until it was sent to its mover, in milliseconds; for what runs.
+    /// For a running request, the time from admission to dispatch in milliseconds.
     pub waited_ms: u32,
     /// Interned data.
     pub data: DataId,
-    /// The mover that runs it.
+    /// The mover that runs the request, or `NONE`.
     pub owner: MoverId,
-    /// Counts the uses of this entry.
+    /// Incremented each time this slab entry is freed, so that stale handles can be detected.
     pub generation: u32,
     pub state: State,
     pub kind: Kind,
@@ -117,19 +119,19 @@ impl Request {
     }
 }
 
-/// What few requests have.
+/// Fields that few requests need. They are kept in a side table to save memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Rare {
+pub struct RareFields {
     pub dfid: Fid,
     pub extent_offset: u64,
     pub extent_length: u64,
     pub gid: u64,
     pub extra: Box<str>,
-    /// Data FIDs other than `dfid` under which it was delivered again.
+    /// Additional data FIDs under which the request was delivered again or claimed.
     pub(super) aliases: Vec<Fid>,
 }
 
-impl Rare {
+impl RareFields {
     pub(super) fn of(item: &ActionItem) -> Box<Self> {
         let ActionItem { dfid, extent_offset, extent_length, gid, .. } = *item;
         Box::new(Self {
@@ -144,7 +146,7 @@ impl Rare {
 }
 
 impl State {
-    /// As operators see it.
+    /// Returns the state as shown to operators.
     pub fn view(self) -> RequestState {
         match self {
             Self::Oversized => RequestState::Oversized,
@@ -155,7 +157,7 @@ impl State {
             Self::Checking => RequestState::Asking,
             Self::Bound => RequestState::Bound,
             Self::Running => RequestState::Running,
-            Self::Queued | Self::Loose | Self::Free => RequestState::Queued,
+            Self::Queued | Self::Detached | Self::Free => RequestState::Queued,
         }
     }
 }

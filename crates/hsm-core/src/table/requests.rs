@@ -1,4 +1,4 @@
-//! Requests by their identities: added, found, started, stopped and removed.
+//! Adds, finds, starts, stops and removes requests in the table.
 
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::{ActionItem, Kind, RequestKey};
@@ -7,7 +7,7 @@ use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
 use super::Table;
-use super::request::{CLAIMED, Few, LOST_AT_MDT, RARE, REJOINED, Rare, Request, STORED, State};
+use super::request::{CLAIMED, HandleList, LOST_AT_MDT, RARE, REJOINED, RareFields, Request, STORED, State};
 use crate::ids::{ClassId, DataId, Handle, MoverId};
 
 impl Table {
@@ -15,27 +15,27 @@ impl Table {
         self.slab.at(handle)
     }
 
-    /// The request with this identity.
+    /// Returns the request with this cookie and FID.
     pub fn find(&self, key: RequestKey) -> Option<Handle> {
         self.by_file.find(&self.slab, key.fid, key.cookie)
     }
 
-    /// The request known to have had this data FID.
+    /// Returns the request with this cookie that has had this data FID.
     pub fn find_alias(&self, cookie: u64, dfid: Fid) -> Option<Handle> {
         self.aliases.get(&(cookie, dfid)).copied()
     }
 
-    /// The request by either of its FIDs, the file's own first.
+    /// Returns the request with this cookie whose file FID or, failing that, data FID is `fid`.
     pub fn find_any(&self, cookie: u64, fid: Fid) -> Option<Handle> {
         self.find(RequestKey { cookie, fid }).or_else(|| self.find_alias(cookie, fid))
     }
 
-    /// All requests for a file, by its own FID; at most so many.
-    pub fn of_file(&self, fid: Fid, most: usize) -> Vec<Handle> {
-        self.by_file.all(&self.slab, fid, most)
+    /// Returns up to `max_count` requests for the file with this FID.
+    pub fn of_file(&self, fid: Fid, max_count: usize) -> Vec<Handle> {
+        self.by_file.all(&self.slab, fid, max_count)
     }
 
-    /// What `owner` runs under the names that it gives.
+    /// Returns the request that `owner` is running, given the cookie and data FID that the mover reported.
     pub fn find_running(&self, cookie: u64, dfid: Fid, owner: MoverId) -> Option<Handle> {
         let own = |handle: &Handle| {
             let request = self.at(*handle);
@@ -47,8 +47,8 @@ impl Table {
             .or_else(|| self.find_truncated(cookie, dfid, owner))
     }
 
-    /// What runs on `owner` under this FID or data FID, with a cookie of the same low half: C movers truncate
-    /// cookies.
+    /// Returns the request that `owner` is running under this FID or data FID, comparing only the low 32 bits
+    /// of the cookie. Movers with the C library truncate cookies.
     fn find_truncated(&self, cookie: u64, dfid: Fid, owner: MoverId) -> Option<Handle> {
         let same = |handle: &Handle| {
             let request = self.at(*handle);
@@ -57,7 +57,7 @@ impl Table {
         self.busy.get(&dfid).into_iter().chain(self.running.get(&dfid)).flatten().copied().find(same)
     }
 
-    /// Adds a request that is not there; it is loose.
+    /// Adds a new request and leaves it detached.
     pub fn add(
         &mut self,
         item: &ActionItem,
@@ -78,7 +78,7 @@ impl Table {
             data,
             kind,
             linked: 0,
-            state: State::Loose,
+            state: State::Detached,
             ..*request
         };
         *self.headers.at_mut(class) = (item.archive_id, item.flags);
@@ -89,7 +89,7 @@ impl Table {
             && item.gid == 0
             && item.extra.is_empty();
         if !usual {
-            self.rare.insert(handle, Rare::of(item));
+            self.rare.insert(handle, RareFields::of(item));
             self.slab.at_mut(handle).set(RARE, true);
             if item.dfid != item.fid {
                 self.aliases.entry((item.cookie, item.dfid)).or_insert(handle);
@@ -98,18 +98,18 @@ impl Table {
         handle
     }
 
-    /// Notes another data FID of a request.
+    /// Records an additional data FID of a request.
     pub fn add_alias(&mut self, handle: Handle, dfid: Fid) {
-        const MOST: usize = 8;
+        const MAX_ALIASES: usize = 8;
         let request = self.slab.at_mut(handle);
         let Request { cookie, fid, kind, state, .. } = *request;
         if dfid == fid {
             return;
         }
         request.set(RARE, true);
-        let usual = || Rare::of(&ActionItem::new(kind.action(), fid, cookie, 0));
+        let usual = || RareFields::of(&ActionItem::new(kind.action(), fid, cookie, 0));
         let rare = self.rare.entry(handle).or_insert_with(usual);
-        if rare.dfid == dfid || rare.aliases.contains(&dfid) || rare.aliases.len() >= MOST {
+        if rare.dfid == dfid || rare.aliases.contains(&dfid) || rare.aliases.len() >= MAX_ALIASES {
             return;
         }
         rare.aliases.push(dfid);
@@ -119,7 +119,7 @@ impl Table {
         }
     }
 
-    pub fn rare(&self, handle: Handle) -> Option<&Rare> {
+    pub fn rare(&self, handle: Handle) -> Option<&RareFields> {
         if !self.at(handle).has(RARE) {
             return None;
         }
@@ -130,7 +130,7 @@ impl Table {
         self.rare(handle).map_or(self.at(handle).fid, |rare| rare.dfid)
     }
 
-    /// Data FIDs other than the file's own.
+    /// Returns the request's data FIDs that differ from its file's FID.
     fn other_fids(&self, handle: Handle) -> SmallVec<[Fid; 2]> {
         let Some(rare) = self.rare(handle) else {
             return SmallVec::new();
@@ -139,7 +139,7 @@ impl Table {
         first.into_iter().chain(rare.aliases.iter().copied()).collect()
     }
 
-    /// A mover has it from now on.
+    /// Marks a request as running on `owner`.
     pub fn start(&mut self, handle: Handle, owner: MoverId, now: Mono) {
         self.clear_released(handle);
         self.enter(handle, State::Running);
@@ -153,21 +153,21 @@ impl Table {
         self.busy.entry(request.fid).or_default().push(handle);
     }
 
-    /// No mover has it any more; it is loose.
+    /// Takes a request from its mover and leaves it detached.
     pub fn stop(&mut self, handle: Handle) {
         for fid in self.other_fids(handle) {
             remove_from(&mut self.running, fid, handle);
         }
         let request = self.slab.at_mut(handle);
         request.owner = MoverId::NONE;
-        request.state = State::Loose;
+        request.state = State::Detached;
         request.set(CLAIMED | REJOINED | LOST_AT_MDT, false);
         remove_from(&mut self.busy, request.fid, handle);
     }
 
-    /// Forgets a loose request.
+    /// Removes a detached request.
     pub fn remove(&mut self, handle: Handle) {
-        assert_eq!(self.at(handle).state, State::Loose, "only a loose request can be forgotten");
+        assert_eq!(self.at(handle).state, State::Detached, "only a detached request can be removed");
         let cookie = self.at(handle).cookie;
         if self.at(handle).has(RARE) {
             for dfid in self.other_fids(handle) {
@@ -186,7 +186,7 @@ impl Table {
     }
 }
 
-fn remove_from(running: &mut FxHashMap<Fid, Few>, fid: Fid, handle: Handle) {
+fn remove_from(running: &mut FxHashMap<Fid, HandleList>, fid: Fid, handle: Handle) {
     if let Some(of_file) = running.get_mut(&fid) {
         of_file.retain(|other| *other != handle);
         if of_file.is_empty() {

@@ -1,4 +1,4 @@
-//! The memory of requests, and the lists that run through it.
+//! The slab that stores requests, and the intrusive lists that link them.
 
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::Kind;
@@ -11,7 +11,7 @@ const CHUNK_BITS: u32 = 12;
 
 const CHUNK: usize = 1 << CHUNK_BITS;
 
-/// A list through [`Request::next`] and [`Request::prev`].
+/// A doubly linked list through [`Request::next`] and [`Request::prev`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct List {
     pub head: Handle,
@@ -31,10 +31,11 @@ impl List {
     }
 }
 
-/// The slab.
+/// Stores requests in chunks, with a free list of unused entries.
 #[derive(Debug, Default)]
 pub struct RequestSlab {
-    /// Of a length that the compiler knows: requests are looked at some seventy times in their life.
+    /// The fixed chunk size saves a bounds check, which matters because each request is accessed about
+    /// seventy times.
     chunks: Vec<Box<[Request; CHUNK]>>,
     free: Handle,
     live: u64,
@@ -53,7 +54,7 @@ impl RequestSlab {
         self.live
     }
 
-    /// Handles below this were given out at some time.
+    /// Returns an exclusive upper bound of all handles allocated so far.
     pub(super) fn capacity(&self) -> u32 {
         u32::try_from(self.chunks.len() << CHUNK_BITS).unwrap_or(u32::MAX)
     }
@@ -85,7 +86,9 @@ impl RequestSlab {
                     bits: 0,
                 })
                 .collect();
-            let Ok(chunk) = chunk.try_into() else { unreachable!("it has as many as were put into it") };
+            let Ok(chunk) = chunk.try_into() else {
+                unreachable!("the chunk was built with exactly CHUNK entries")
+            };
             self.chunks.push(chunk);
             self.free = Handle::new(base);
         }
@@ -106,7 +109,7 @@ impl RequestSlab {
         self.live -= 1;
     }
 
-    /// Puts an entry before another one of the list, `NONE` for the end.
+    /// Inserts `handle` before `at`, or at the end of the list if `at` is `NONE`.
     pub(super) fn insert_before(&mut self, list: &mut List, at: Handle, handle: Handle) {
         let prev = if at.is_none() { list.tail } else { self.at(at).prev };
         let request = self.at_mut(handle);

@@ -1,17 +1,17 @@
-//! Walks over requests that go on in slices while requests come and go.
+//! Scans that continue across steps while requests are added and removed.
 
 use super::Table;
 use super::request::{BOOKMARKED, State};
 use super::slab::List;
 use crate::ids::{Handle, Id};
 
-/// Where a walk over all requests stands. A request keeps its place from admission to its end, so a walk meets each at most
-/// once, and every one that is there all the time.
+/// The position of a scan of all requests. A request keeps its slab entry for its whole life, so a scan
+/// visits it at most once, and always visits it if it exists throughout the scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Cursor(pub u32);
 
 impl Cursor {
-    /// The next request. Each place that is looked at, used or not, costs one of `left`.
+    /// Returns the next request. Each examined slab entry, used or not, decrements the budget `left`.
     pub fn next(&mut self, table: &Table, left: &mut usize) -> Option<Handle> {
         while *left > 0 && self.0 < table.capacity() {
             *left -= 1;
@@ -24,19 +24,20 @@ impl Cursor {
         None
     }
 
-    /// Where to go on; `None` at the end.
+    /// Returns the cursor, or `None` if the scan has reached the end.
     pub fn rest(self, table: &Table) -> Option<Self> {
         (self.0 < table.capacity()).then_some(self)
     }
 }
 
-/// Where a walk along a list stands: when that request leaves the list, the bookmark goes on to the next.
+/// The position of a suspended list scan. If its request leaves the list, the bookmark moves to the next
+/// request.
 #[derive(Debug)]
 #[must_use]
 pub struct Bookmark(usize);
 
 impl Table {
-    /// Puts a request before another one of a list, `NONE` for the end.
+    /// Inserts `handle` before `before`, or at the end of the list if `before` is `NONE`.
     pub fn link(&mut self, list: &mut List, before: Handle, handle: Handle) {
         self.slab.insert_before(list, before, handle);
     }
@@ -46,7 +47,7 @@ impl Table {
         self.slab.unlink(list, handle);
     }
 
-    /// A request and those behind it in its list; nothing for `NONE`.
+    /// Iterates over a list starting at `first`. The iterator is empty if `first` is `NONE`.
     pub fn list_from(&self, first: Handle) -> impl Iterator<Item = Handle> {
         let some = |handle: Handle| handle.is_some().then_some(handle);
         std::iter::successors(some(first), move |&at| some(self.at(at).next))
@@ -62,7 +63,7 @@ impl Table {
         Bookmark(unused)
     }
 
-    /// Gives a bookmark back. Returns where it stands; `NONE` at the end of its list.
+    /// Releases a bookmark and returns its request, or `NONE` at the end of the list.
     pub fn resume(&mut self, bookmark: Bookmark) -> Handle {
         self.bookmarks[bookmark.0].take().unwrap_or(Handle::NONE)
     }

@@ -12,8 +12,9 @@ fn hints(s: &mut Session, conn: u64, client: usize) -> Vec<String> {
     slots.iter().map(|slot| slot["hint"].as_str().unwrap_or("").to_owned()).collect()
 }
 
-/// run_tests.sh 50 and 51: with two slots two tags go first, exactly one more when the idle time is over, the busy one
-/// leaves after its maximal time, and all end. C (24) armed no timer: "stalls in every run once the first slots are used".
+/// Ports tests 50 and 51 of the C coordinatool's run_tests.sh. With two slots, two tags start first, exactly
+/// one more starts after the idle time, the busy tag yields after its maximum time, and all requests
+/// complete. The C version sets no timer and stalls once the first slots are used (C defect 24).
 #[test]
 fn two_slots_five_tags() {
     for (movers, slots) in [(2, 1), (1, 2)] {
@@ -24,7 +25,7 @@ fn two_slots_five_tags() {
             oid += count;
             s.lustre(items)
         };
-        // Runs everything that comes, and notes its tags in order.
+        // Completes every dispatched request and records the tags in order.
         let mut seen: Vec<(u64, String)> = Vec::new();
         let start = s.now.mono;
         let mut work = |s: &mut Session, effects: Vec<Effect>| {
@@ -71,14 +72,14 @@ fn two_slots_five_tags() {
         let tags: Vec<&str> = first.iter().map(|(tag, _)| tag.as_str()).collect();
         assert_eq!(tags, ["one", "two", "three", "four", "five"]);
         assert_eq!(when[..4], [0, 0, 10, 20], "{movers} movers with {slots} slots");
-        assert_eq!(seen.len(), 81, "everything ends");
+        assert_eq!(seen.len(), 81, "all requests must complete");
         assert_eq!(s.core.counters().pending, [0; 3]);
-        // While another tag waited for its slot, `two` gave it up.
+        // `two` yielded its slot because another tag was waiting.
         assert_eq!(when[4], 20);
     }
 }
 
-/// C (25): "batch slots given to any connection, even a status client".
+/// C defect 25: batch slots are given to any connection, even a status client.
 #[test]
 fn slots_are_given_to_movers_only_and_breadth_first() {
     let mut s = Session::with_numbered_movers(batched(10, None, 2), 2);
@@ -88,21 +89,21 @@ fn slots_are_given_to_movers_only_and_breadth_first() {
     s.lustre((1u32..).zip(tags).map(|(oid, tag)| archive(oid, tag)).collect());
     assert_eq!(hints(&mut s, 9, 0), ["", ""]);
     assert_eq!(hints(&mut s, 9, 1), ["", ""]);
-    assert_eq!(hints(&mut s, 9, 2), ["a", "c"], "the newest mover first");
+    assert_eq!(hints(&mut s, 9, 2), ["a", "c"], "the most recently connected mover gets a slot first");
     assert_eq!(hints(&mut s, 9, 3), ["b", "d"]);
-    // The anonymous peer is a mover once it asks for work, and `e` has waited for a slot.
+    // The anonymous peer becomes a mover with its first `recv`, and gets the waiting tag `e`.
     assert_eq!(s.work(10, ANY), [5]);
 }
 
 #[test]
-fn tags_keep_together_and_others_keep_out() {
+fn a_slot_runs_only_requests_of_its_tag() {
     let mut s = Session::with_numbered_movers(batched(10, None, 1), 2);
     let data = ["a", "b", "a", "c", "b\0", "a"];
     s.lustre((1u32..).zip(data).map(|(oid, tag)| archive(oid, tag)).collect());
     assert_eq!(s.work(2, ANY), [1, 3, 6]);
-    assert_eq!(s.work(1, ANY), [2, 5], "a NUL at the end makes no other tag");
+    assert_eq!(s.work(1, ANY), [2, 5], "a trailing NUL must not create a different tag");
     assert_eq!(s.work(1, ANY), [0; 0]);
-    // Restores and removes know no slots.
+    // Restores and removes need no slot.
     assert_eq!(cookies(&s.lustre(vec![restore(7, "a"), remove(8, "z")]), 1), [7, 8]);
 }
 
@@ -110,24 +111,24 @@ fn tags_keep_together_and_others_keep_out() {
 fn a_slot_takes_its_share_of_the_archives() {
     let mut s = Session::with_numbered_movers(batched(10, None, 2), 1);
     s.lustre((1..=10).map(|oid| archive(oid, if oid % 2 == 0 { "a" } else { "b" })).collect());
-    assert_eq!(s.work(1, limits(3, 0, 0)), [1, 2, 3], "two and one");
+    assert_eq!(s.work(1, limits(3, 0, 0)), [1, 2, 3], "two requests of one tag and one of the other");
     s.done(1, 2, 2, 0);
     assert_eq!(s.work(1, limits(3, 0, 0)), [4]);
     let mut one = Session::with_numbered_movers(batched(10, None, 2), 1);
     one.lustre((1..=10).map(|oid| archive(oid, "a")).collect());
-    assert_eq!(one.work(1, limits(3, 0, 0)), [1, 2], "another tag may come");
+    assert_eq!(one.work(1, limits(3, 0, 0)), [1, 2], "capacity stays reserved for the second slot");
 }
 
-/// The maximal time only matters when another tag wants the slot.
+/// The maximum time applies only when another tag needs the slot.
 #[test]
-fn a_tag_keeps_its_slot_while_nobody_else_wants_it() {
+fn a_tag_keeps_its_slot_while_no_other_tag_waits() {
     let mut s = Session::with_numbered_movers(batched(10, Some(20), 1), 1);
     for oid in 1..=8 {
         s.runs(archive(oid, "a"));
         s.done(1, oid.into(), oid, 0);
         s.pass(7);
     }
-    // Idle for too long: shown still, but the next tag gets it at once.
+    // After the idle time, the status still shows the tag, but the next tag gets the slot immediately.
     s.pass(20);
     assert_eq!(hints(&mut s, 1, 0), ["a"]);
     assert_eq!(s.work(1, ANY), [0; 0]);
@@ -142,12 +143,12 @@ fn a_slot_with_running_work_does_not_fall_idle() {
     assert_eq!(s.work(1, ANY), [1]);
     assert_eq!(s.work(1, ANY), [0; 0]);
     assert_eq!(s.pass(25), []);
-    // Its idle time is over already when the last one ends.
+    // The idle time has already passed when the last request completes.
     assert_eq!(cookies(&s.done(1, 1, 1, 0), 1), [2]);
 }
 
 #[test]
-fn what_is_left_of_a_tag_waits_behind_the_others() {
+fn an_evicted_tag_waits_behind_the_other_tags() {
     let mut s = Session::with_numbered_movers(batched(10, Some(20), 1), 1);
     s.lustre((1..=3).map(|oid| archive(oid, "a")).chain([archive(4, "b"), archive(5, "c")]).collect());
     assert_eq!(s.work(1, limits(1, 0, 0)), [1]);
@@ -164,7 +165,7 @@ fn what_is_left_of_a_tag_waits_behind_the_others() {
     assert_eq!(s.core.counters().pending[2], 1);
 }
 
-/// Without data there is nothing to keep together: as in C each such request may take a slot of its own.
+/// Requests without data need not stay together. As in the C version, each may take its own slot.
 #[test]
 fn requests_without_data_are_spread() {
     let mut s = Session::with_numbered_movers(batched(10, None, 1), 3);
@@ -173,10 +174,15 @@ fn requests_without_data_are_spread() {
     got.sort_unstable();
     assert_eq!(got, [1, 2]);
     assert_eq!(s.clients(1).iter().filter(|client| client["batches"][0]["current_count"] == 1).count(), 2);
-    assert_eq!(cookies(&s.lustre(vec![archive(3, "a")]), 1).len(), 1, "the third slot is for others");
+    assert_eq!(
+        cookies(&s.lustre(vec![archive(3, "a")]), 1).len(),
+        1,
+        "the third slot must be free for another tag"
+    );
 }
 
-/// C (3): "reconnect with running batch requests writes to a freed client"; it also forgot the slot's count.
+/// C defect 3: a reconnect with running batch requests writes to a freed client. The C version also loses the
+/// slot's count.
 #[test]
 fn a_mover_keeps_its_slots_during_its_grace() {
     let mut s = Session::with_numbered_movers(batched(100, None, 1), 1);
@@ -190,11 +196,11 @@ fn a_mover_keeps_its_slots_during_its_grace() {
     assert_eq!(s.work(3, limits(2, 0, 0)), [0; 0]);
     assert_eq!(cookies(&s.done(3, 1, 1, 0), 3), [3]);
     s.disconnect(3);
-    // After its grace the tag goes to the other mover, with what was running.
+    // After the grace period, the tag and its running requests go to the other mover.
     assert_eq!(cookies(&s.pass(30), 2), [4, 2, 3]);
 }
 
-/// Only movers of the archive get the tag.
+/// A tag gets a slot only on a mover that serves its archive.
 #[test]
 fn a_tag_takes_a_slot_where_its_archive_is_served() {
     let mut s = Session::new(batched(10, None, 1));
@@ -203,15 +209,16 @@ fn a_tag_takes_a_slot_where_its_archive_is_served() {
     s.lustre(vec![archive(1, "a"), ActionItem { archive_id: 2, ..archive(2, "a") }, archive(3, "b")]);
     assert_eq!(s.work(1, ANY), [2]);
     assert_eq!(s.work(2, ANY), [1]);
-    // A host that comes back serving something else loses the tag.
+    // A mover that reconnects with other archive ids loses the tag.
     s.disconnect(2);
     s.mover_for(3, "m2", &[2]);
     s.mover_for(4, "m4", &[1]);
     assert_eq!(s.work(4, ANY), [3]);
 }
 
-/// run_tests.sh 52 is disabled: "batch + hosts combination broken". A tag goes to one of its hosts and holds a slot there,
-/// others keep out of it, and no host idles while something mapped to it waits and a slot is free.
+/// The C coordinatool disables test 52 of run_tests.sh because batching is broken with host mappings. Here a
+/// tag holds a slot on one of its hosts and excludes other tags. No host with a free slot stays idle while a
+/// request mapped to it waits.
 #[test]
 fn batches_on_hosts() {
     let mappings = vec![any("tag=n0", &["a0"]), any("tag=n1", &["a1", "a2"])];
@@ -227,7 +234,7 @@ fn batches_on_hosts() {
     }
     assert_eq!((x, y), (vec![1, 4], vec![2]));
     assert_eq!(s.work(0, ANY), [5]);
-    assert_eq!(s.core.counters().pending[2], 2, "z and the free one wait for slots");
+    assert_eq!(s.core.counters().pending[2], 2, "tags z and `free` must be waiting for slots");
     for conn in 0..3 {
         assert_eq!(s.work(conn, ANY), [0; 0]);
     }
@@ -235,13 +242,13 @@ fn batches_on_hosts() {
         s.done(conn, u64::from(oid), oid, 0);
     }
     let effects = s.pass(10);
-    assert!(!cookies(&effects, 0).contains(&3), "z is not for a0");
+    assert!(!cookies(&effects, 0).contains(&3), "tag z is not mapped to a0");
     let mut got: Vec<u64> = (0..3).flat_map(|conn| cookies(&effects, conn)).collect();
     got.sort_unstable();
     assert_eq!(got, [3, 6]);
 }
 
-/// A tag of an absent host waits there, also for a slot, and has it when the host comes.
+/// A tag that is mapped to an absent host waits for that host and its slot, and runs when the host connects.
 #[test]
 fn a_tag_of_an_absent_host_holds_its_slot_there() {
     let mappings = vec![any("tag=n0", &["a0"]), any("tag=n1", &["a1", "a2"])];
@@ -254,7 +261,7 @@ fn a_tag_of_an_absent_host_holds_its_slot_there() {
         assert_eq!(
             s.status(9, 6).matches(&format!("\"hai_cookie\": {oid}, ")).count(),
             1,
-            "{oid} is shown once"
+            "request {oid} must be shown once"
         );
     }
     s.mover(1, "a0");
@@ -266,9 +273,10 @@ fn a_tag_of_an_absent_host_holds_its_slot_there() {
     assert_eq!(cookies(&s.pass(30), 1), [2]);
 }
 
-/// Every tag gets its turn with fewer slots than tags (C, 16 movers and 100 tags: 84,000 of 100,000 never received).
+/// Every tag is served even if there are fewer slots than tags. With 16 movers and 100 tags, the C version
+/// never dispatched 84,000 of 100,000 requests.
 #[test]
-fn more_tags_than_slots_all_end() {
+fn all_requests_complete_with_more_tags_than_slots() {
     let mut s = Session::new(batched(1, Some(30), 2));
     for conn in 1..=4 {
         s.mover(conn, &format!("m{conn}"));

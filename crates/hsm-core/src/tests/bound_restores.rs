@@ -4,18 +4,19 @@ use lustreapi_sys::abi::HSM_REQ_BLOCKING;
 
 use super::*;
 
-fn impatient() -> HsmConfig {
+fn short_grace() -> HsmConfig {
     HsmConfig { client_grace: Duration::from_secs(30), ..asking() }
 }
 
-/// Cookie and flags of what the MDT is asked to take again.
+/// Returns the cookie and flags of each resubmitted request.
 fn requested(effects: &[Effect]) -> Vec<(u64, u64)> {
     super::requested(effects).iter().map(|item| (item.cookie, item.flags)).collect()
 }
 
-/// A restore, and an archive, of a mover of the C version that does not come back; another one waits.
+/// Returns a session in which a C mover with a running restore has exceeded its grace period, while another
+/// mover waits for work.
 fn orphaned() -> (Session, Vec<Effect>) {
-    let mut s = Session::new(impatient());
+    let mut s = Session::new(short_grace());
     s.mover(1, "c0");
     s.mover(2, "m1");
     s.runs(ActionItem { flags: HSM_REQ_BLOCKING, ..restore(1, "") });
@@ -26,13 +27,20 @@ fn orphaned() -> (Session, Vec<Effect>) {
 }
 
 #[test]
-fn it_is_ended_and_then_requested_again() {
+fn a_bound_restore_is_failed_and_then_resubmitted() {
     let (mut s, effects) = orphaned();
-    assert_eq!(cookies(&effects, 2), [0; 0], "nobody else may have it");
-    assert_eq!(endings(&effects), [(1, ETIMEDOUT)]);
-    assert_eq!(requested(&effects), [], "the MDT would take it for the old one");
-    assert!(!s.store.contains(&StoreOp::Remove { key: key(1) }), "a crash now repeats it");
-    assert_eq!(requested(&s.ended(1, 0)), [(1, 0)], "nobody is blocked on the new one");
+    assert_eq!(cookies(&effects, 2), [0; 0], "no other mover may get the bound restore");
+    assert_eq!(completions(&effects), [(1, ETIMEDOUT)]);
+    assert_eq!(requested(&effects), [], "the MDT would drop an early resubmission as a duplicate");
+    assert!(
+        !s.store.contains(&StoreOp::Remove { key: key(1) }),
+        "the restore must stay stored, so that a crash repeats the procedure"
+    );
+    assert_eq!(
+        requested(&s.ended(1, 0)),
+        [(1, 0)],
+        "the resubmitted restore must not have the blocking flag"
+    );
     assert_eq!(requested(&s.answer_request(1, EAGAIN)), []);
     assert_eq!(requested(&s.pass(2)), [(1, 0)]);
     s.answer_request(1, 0);
@@ -44,8 +52,9 @@ fn it_is_ended_and_then_requested_again() {
 }
 
 #[test]
-fn who_is_bound() {
-    // Ours or C's, there is a Lustre, it came back, what it ran, and whether that is ended.
+fn only_restores_of_c_movers_count_as_bound() {
+    // Columns: the mover uses our library, Lustre is present, the mover reconnects, the request, and whether
+    // it counts as bound.
     for (own, lustre, back, make, bound) in [
         (false, true, false, restore as fn(u32, &str) -> ActionItem, true),
         (false, true, true, restore, true),
@@ -56,7 +65,7 @@ fn who_is_bound() {
         (false, true, true, remove, false),
     ] {
         let mut s =
-            Session::new(HsmConfig { ask_lustre: lustre, lease: Duration::from_secs(5), ..impatient() });
+            Session::new(HsmConfig { ask_lustre: lustre, lease: Duration::from_secs(5), ..short_grace() });
         let join = |s: &mut Session, conn| match own {
             true => s.join(conn, ours("m0", None)),
             false => s.mover_with(conn, "m0", vec![]),
@@ -76,7 +85,7 @@ fn who_is_bound() {
             effects.extend(s.pass(40));
         }
         assert_eq!(
-            endings(&effects),
+            completions(&effects),
             if bound { vec![(1, ETIMEDOUT)] } else { vec![] },
             "{own} {lustre} {back}"
         );
@@ -84,10 +93,11 @@ fn who_is_bound() {
     }
 }
 
-/// Its restart lets go of the binding, and sends it again with the same cookie.
+/// An MDT restart releases the binding, and the MDT delivers the restore again with the same cookie.
 #[test]
-fn an_mdt_that_restarted_gets_it_run_again() {
-    // It comes again before the end was answered, or after; the answer; whether it is run again.
+fn a_restore_redelivered_by_a_restarted_mdt_is_rerun() {
+    // Columns: the delivery precedes the reply to the completion, the errno of that reply, and whether the
+    // restore is rerun.
     for (early, errno, again) in [(true, ENOENT, true), (false, ENOENT, true), (true, 0, false)] {
         let (mut s, _) = orphaned();
         if early {
@@ -108,7 +118,7 @@ fn an_mdt_that_restarted_gets_it_run_again() {
 }
 
 #[test]
-fn a_mover_that_comes_back_too_late_does_not_get_it_back() {
+fn a_late_mover_cannot_claim_its_bound_restore() {
     let (mut s, _) = orphaned();
     s.mover_with(3, "c0", vec![restore(1, "")]);
     assert_eq!(s.core.counters().running, [0; 3]);
@@ -119,17 +129,18 @@ fn a_mover_that_comes_back_too_late_does_not_get_it_back() {
 }
 
 #[test]
-fn a_cancel_meanwhile_ends_it() {
+fn a_cancel_prevents_the_resubmission() {
     let (mut s, _) = orphaned();
     s.lustre(vec![cancel(1)]);
     assert_eq!(requested(&s.ended(1, 0)), []);
     assert_eq!(s.core.counters().pending, [0; 3]);
 }
 
-/// The mover before had bound it all the same: its successor's end is refused.
+/// The previous mover bound the restore despite using our library, so the MDT rejects the next mover's
+/// completion.
 #[test]
-fn the_mdts_refusal_shows_a_binding() {
-    let mut s = Session::new(impatient());
+fn a_rejected_completion_reveals_a_binding() {
+    let mut s = Session::new(short_grace());
     s.join(1, ours("m0", None));
     s.mover(2, "m1");
     s.lustre(vec![restore(1, ""), restore(2, "")]);
@@ -137,87 +148,93 @@ fn the_mdts_refusal_shows_a_binding() {
     s.disconnect(1);
     s.pass(120);
     assert_eq!(s.work(2, ANY), [2, 1]);
-    assert_eq!(endings(&s.done(2, 2, 2, EINVAL)), [], "its own fault");
+    assert_eq!(
+        completions(&s.done(2, 2, 2, EINVAL)),
+        [],
+        "EINVAL for a restore that never moved is the mover's own error"
+    );
     let effects = s.done(2, 1, 1, EINVAL);
-    assert_eq!(endings(&effects), [(1, ETIMEDOUT)]);
+    assert_eq!(completions(&effects), [(1, ETIMEDOUT)]);
     assert_eq!(requested(&s.ended(1, 0)), [(1, 0)]);
 }
 
 #[test]
-fn a_restart_in_between_repeats_it() {
+fn bound_restores_are_handled_after_a_daemon_restart() {
     let recovered = |s: &mut Session, mover: &str| {
         s.recover(vec![(restore(1, ""), Some(mover))], false);
     };
-    let mut s = Session::new(impatient());
+    let mut s = Session::new(short_grace());
     recovered(&mut s, "c0");
-    assert_eq!(endings(&s.pass(31)), [(1, ETIMEDOUT)]);
+    assert_eq!(completions(&s.pass(31)), [(1, ETIMEDOUT)]);
 
-    // Of a mover of ours it is known over a restart that its restores may move.
-    let mut s = Session::new(impatient());
+    // The store remembers across a restart that a mover uses our library, so its restores can be moved.
+    let mut s = Session::new(short_grace());
     s.join(1, ours("m0", None));
     let notes = records(&s);
     assert_eq!(notes.len(), 1);
-    let mut s = Session::new(impatient());
+    let mut s = Session::new(short_grace());
     recovered(&mut s, "m0");
     s.event(Event::RecoveredNotes(notes.clone()));
     s.mover(2, "m1");
     s.recv(2, ANY);
     s.pass(31);
-    assert_eq!(cookies(&s.still_there(1), 2), [1]);
+    assert_eq!(cookies(&s.confirm_recovered(1), 2), [1]);
     assert!(
         s.store.contains(&StoreOp::Note { name: notes[0].0.clone(), value: None }),
-        "forgotten with the mover"
+        "the record must be deleted together with the mover"
     );
 }
 
-/// An operator queues what the MDT shows as active, or the MDT delivers what it remembers as bound.
+/// A restore arrives bound when an operator queues the MDT's active requests, or when the MDT remembers the
+/// binding.
 #[test]
-fn what_comes_bound_waits_for_its_mover() {
+fn a_restore_that_arrives_bound_waits_for_its_mover() {
     let bound = || ActionItem { dfid: fid(100), ..restore(1, "") };
     for queued in [true, false] {
         let start = || {
-            let mut s = Session::new(impatient());
+            let mut s = Session::new(short_grace());
             s.mover(2, "m1");
             s.recv(2, ANY);
             s.connect(9);
             let effects = if queued { s.queue(9, vec![bound()]) } else { s.lustre(vec![bound()]) };
-            assert_eq!((cookies(&effects, 2), endings(&effects)), (vec![], vec![]));
+            assert_eq!((cookies(&effects, 2), completions(&effects)), (vec![], vec![]));
             s
         };
         let mut s = start();
-        assert_eq!(endings(&s.pass(11)), []);
-        assert_eq!(endings(&s.pass(2)), [(1, ETIMEDOUT)]);
+        assert_eq!(completions(&s.pass(11)), []);
+        assert_eq!(completions(&s.pass(2)), [(1, ETIMEDOUT)]);
         assert_eq!(requested(&s.ended(1, 0)), [(1, 0)]);
 
         let mut s = start();
         s.mover_with(1, "c0", vec![bound()]);
-        assert_eq!(endings(&s.pass(60)), [], "its mover has it");
+        assert_eq!(completions(&s.pass(60)), [], "a restore that its mover claimed must not be failed");
         s.done(1, 1, 100, 0);
         assert_eq!(s.core.counters().done, [1, 0, 0]);
 
         let mut s = start();
         let mut effects = s.lustre(vec![restore(1, "")]);
-        effects.extend(s.still_there(1));
-        assert_eq!(cookies(&effects, 2), [1], "its MDT has let go of it");
+        effects.extend(s.confirm_recovered(1));
+        assert_eq!(cookies(&effects, 2), [1], "a delivery without the binding makes the restore runnable");
     }
 }
 
 #[test]
-fn what_comes_back_bound_is_ended_again() {
+fn a_restore_redelivered_with_its_binding_is_failed_again() {
     let (mut s, _) = orphaned();
     assert_eq!(requested(&s.ended(1, ENOENT)).len(), 1);
     let effects = s.lustre(vec![ActionItem { dfid: fid(100), ..restore(1, "") }]);
-    assert_eq!(endings(&effects), [(1, ETIMEDOUT)]);
+    assert_eq!(completions(&effects), [(1, ETIMEDOUT)]);
     s.answer_request(1, 0);
-    assert_eq!(s.core.counters().ended, 0, "that was about the time before");
+    assert_eq!(s.core.counters().ended, 0, "the reply belonged to the earlier resubmission");
     assert_eq!(requested(&s.ended(1, 0)).len(), 1);
     s.answer_request(1, 0);
     assert_eq!(s.core.counters().ended, 1);
 }
 
-/// Found by the simulator: the daemon died of it when redis had to be written anew.
+/// Regression test from the simulator: the daemon crashed on a bound restore when it had to rewrite the
+/// contents of redis.
 #[test]
-fn a_store_that_lost_it_is_told_whose_it_is() {
+fn a_store_snapshot_includes_the_mover_of_a_bound_restore() {
     let (s, _) = orphaned();
     let mut part = Vec::new();
     assert_eq!(s.core.stored_slice(0, 100, &mut part), None);

@@ -1,4 +1,4 @@
-//! Rules of the coordinator that need a clock of their own.
+//! Tests that control the monotonic clock and the wall clock separately.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ fn item() -> ActionItem {
     ActionItem::new(Action::Archive, fid, 7, 1)
 }
 
-/// What is visible of one event.
+/// Handles one event and returns its visible effects.
 fn handle(core: &mut Coordinator, now: Now, event: Event) -> Vec<Effect> {
     let mut effects = Effects::default();
     core.handle(now, event, &mut effects);
@@ -47,7 +47,8 @@ fn work_of(effects: &[Effect], whom: ConnId) -> usize {
     lists.sum()
 }
 
-/// Peer 34: "grace < 1 s becomes 1 s, wall clock used". Here the grace is 300 ms, and the wall clock stands still.
+/// C defect 34: a grace period under 1 s becomes 1 s, and the wall clock is used. Here the grace period is
+/// 300 ms and the wall clock is frozen.
 #[test]
 fn a_grace_of_less_than_a_second_is_kept() {
     let grace = Duration::from_millis(300);
@@ -64,6 +65,14 @@ fn a_grace_of_less_than_a_second_is_kept() {
     let still = |milliseconds| Now { wall: at(0).wall, ..at(milliseconds) };
     handle(&mut core, still(1000), Event::Disconnected { conn: first });
     assert_eq!(core.next_deadline(), Some(at(1300).mono));
-    assert_eq!(work_of(&handle(&mut core, still(1299), Event::Tick), second), 0, "kept for its mover");
-    assert_eq!(work_of(&handle(&mut core, still(1300), Event::Tick), second), 1, "and no longer");
+    assert_eq!(
+        work_of(&handle(&mut core, still(1299), Event::Tick), second),
+        0,
+        "the request stays assigned during the grace period"
+    );
+    assert_eq!(
+        work_of(&handle(&mut core, still(1300), Event::Tick), second),
+        1,
+        "the request is requeued when the grace period ends"
+    );
 }

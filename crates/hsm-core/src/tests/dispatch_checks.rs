@@ -1,11 +1,11 @@
-//! What is asked at the MDTs before requests are sent, and what the answers do.
+//! Pre-dispatch checks: the queries that are sent to the MDTs, and the effects of their replies.
 
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_EXISTS, HS_RELEASED};
 
 use super::*;
 
-/// A mover waits for the REMOVE of file 1, about which the MDT is being asked.
-fn asked_about_remove() -> Session {
+/// Returns a session in which a mover waits for the REMOVE of file 1, whose check is in progress.
+fn with_pending_check() -> Session {
     let mut s = Session::with_mover(asking());
     s.lustre(vec![remove(1, "")]);
     s.recv(1, ANY);
@@ -15,30 +15,30 @@ fn asked_about_remove() -> Session {
 #[test]
 fn a_remove_is_sent_once_the_mdt_has_confirmed_it() {
     let mut s = Session::with_mover(asking());
-    assert_eq!(questions(&s.lustre(vec![remove(1, "")])), [], "nobody wants it yet");
+    assert_eq!(questions(&s.lustre(vec![remove(1, "")])), [], "no check starts before a mover requests work");
     let effects = s.recv(1, ANY);
     assert_eq!(questions(&effects), [("alive", 1), ("state", 1)]);
     assert_eq!(cookies(&effects, 1), [0; 0]);
-    assert_eq!(cookies(&s.alive(1, 0), 1), [0; 0], "one answer is not enough");
+    assert_eq!(cookies(&s.alive(1, 0), 1), [0; 0], "the check needs both replies");
     assert_eq!(cookies(&s.state(1, HS_ARCHIVED), 1), [1]);
     assert_eq!(s.core.counters().asking, 0);
 }
 
 #[test]
-fn a_remove_of_a_released_file_ends_with_an_error() {
+fn a_remove_of_a_released_file_fails() {
     let mut s = Session::with_mover(asking());
     s.lustre(vec![remove(1, ""), remove(2, "")]);
     s.recv(1, ANY);
     s.state(1, HS_ARCHIVED | HS_RELEASED);
     let effects = s.alive(1, 0);
-    assert_eq!(endings(&effects), [(1, EBUSY)]);
+    assert_eq!(completions(&effects), [(1, EBUSY)]);
     assert_eq!(cookies(&effects, 1), [0; 0]);
-    assert!(s.store.contains(&StoreOp::Remove { key: key(1) }), "it is over");
+    assert!(s.store.contains(&StoreOp::Remove { key: key(1) }), "the refused request must leave the store");
     s.alive(2, 0);
     assert_eq!(
         cookies(&s.answer_state(2, Err(ENOENT)), 1),
         [2],
-        "the other file is gone: only its copy is left"
+        "the REMOVE for a deleted file must be dispatched"
     );
     s.ended(1, 0);
     let counters = s.core.counters();
@@ -46,7 +46,7 @@ fn a_remove_of_a_released_file_ends_with_an_error() {
 }
 
 #[test]
-fn without_a_lustre_nobody_is_asked() {
+fn requests_are_not_checked_without_lustre() {
     let mut s = Session::with_mover(config());
     s.lustre(vec![remove(1, "")]);
     let effects = s.recv(1, ANY);
@@ -54,37 +54,37 @@ fn without_a_lustre_nobody_is_asked() {
 }
 
 #[test]
-fn what_an_mdt_does_not_answer_waits_alone() {
+fn an_unanswered_check_delays_only_its_own_request() {
     let mut s = Session::with_mover(asking());
     s.lustre(vec![remove(1, ""), remove(2, ""), archive(3, ""), restore(4, "")]);
-    assert_eq!(s.work(1, ANY), [4, 3], "restores and archives are not asked about");
-    assert_eq!(questions(&s.recv(1, ANY)), [], "the questions are under way");
+    assert_eq!(s.work(1, ANY), [4, 3], "restores and archives need no check");
+    assert_eq!(questions(&s.recv(1, ANY)), [], "open queries must not be repeated");
     s.alive(1, EAGAIN);
     s.answer_state(1, Err(EAGAIN));
     s.alive(2, 0);
-    assert_eq!(cookies(&s.state(2, 0), 1), [2], "the other one went on");
+    assert_eq!(cookies(&s.state(2, 0), 1), [2], "the other REMOVE must proceed");
     s.recv(1, ANY);
-    assert_eq!(questions(&s.pass(1)), [("alive", 1), ("state", 1)], "asked again");
+    assert_eq!(questions(&s.pass(1)), [("alive", 1), ("state", 1)], "the queries must be repeated");
     s.alive(1, EAGAIN);
     s.state(1, 0);
-    assert_eq!(questions(&s.pass_ms(1900)), [], "with a longer pause");
+    assert_eq!(questions(&s.pass_ms(1900)), [], "the second retry must wait longer");
     assert_eq!(questions(&s.pass_ms(200)), [("alive", 1), ("state", 1)]);
     s.alive(1, 0);
     assert_eq!(cookies(&s.state(1, 0), 1), [1]);
 }
 
 #[test]
-fn lost_answers_are_asked_for_again() {
-    let mut s = asked_about_remove();
+fn unanswered_queries_are_repeated() {
+    let mut s = with_pending_check();
     s.state(1, 0);
     assert_eq!(questions(&s.pass(599)), []);
     assert_eq!(questions(&s.pass(2)), [("alive", 1), ("state", 1)]);
-    assert_eq!(cookies(&s.alive(1, 0), 1), [0; 0], "the state is too old");
+    assert_eq!(cookies(&s.alive(1, 0), 1), [0; 0], "the earlier file state is stale");
     assert_eq!(cookies(&s.state(1, 0), 1), [1]);
 }
 
 #[test]
-fn answers_count_for_a_short_time_only() {
+fn check_results_expire() {
     for (seconds, sent) in [(9, true), (11, false)] {
         let mut s = Session::with_mover(asking());
         s.lustre(vec![remove(1, ""), remove(2, "")]);
@@ -100,18 +100,18 @@ fn answers_count_for_a_short_time_only() {
         assert_eq!(questions(&effects).is_empty(), sent);
         if !sent {
             s.state(2, HS_RELEASED);
-            assert_eq!(endings(&s.alive(2, 0)), [(2, EBUSY)]);
+            assert_eq!(completions(&s.alive(2, 0)), [(2, EBUSY)]);
         }
     }
 }
 
-/// What the next mover needs is known when it asks, so that throughput does not hang on answers.
+/// Requests are checked in advance, so that the MDT's latency does not limit throughput.
 #[test]
-fn removes_are_asked_about_ahead() {
+fn removes_are_checked_in_advance() {
     let mut s = Session::with_mover(asking());
     s.lustre((1..=200).map(|oid| remove(oid, "")).collect());
     let effects = s.recv(1, limits(0, 0, 4));
-    assert_eq!(questions(&effects).len(), 2 * 64, "not all of the queue");
+    assert_eq!(questions(&effects).len(), 2 * 64, "only part of the queue is checked in advance");
     for oid in 1..=64 {
         s.alive(oid, 0);
         s.state(oid, 0);
@@ -124,15 +124,15 @@ fn removes_are_asked_about_ahead() {
         assert!(!work.is_empty(), "the remove after {done} had to wait");
         sent.extend(work);
     }
-    assert_eq!(sent, (1..=64).collect::<Vec<u64>>(), "in order");
-    assert!(questions(&s.visible).len() > 2 * 100, "and so on");
+    assert_eq!(sent, (1..=64).collect::<Vec<u64>>(), "removes must be dispatched in order");
+    assert!(questions(&s.visible).len() > 2 * 100, "checks must continue ahead of dispatch");
 }
 
 #[test]
-fn a_user_may_cancel_it_while_it_is_asked_about() {
-    let mut s = asked_about_remove();
+fn a_request_can_be_cancelled_during_its_check() {
+    let mut s = with_pending_check();
     s.state(1, 0);
-    assert_eq!(endings(&s.alive(1, ECANCELED)), [(1, ECANCELED)]);
+    assert_eq!(completions(&s.alive(1, ECANCELED)), [(1, ECANCELED)]);
 
     s.lustre(vec![remove(2, "")]);
     s.lustre(vec![cancel(2)]);
@@ -141,20 +141,20 @@ fn a_user_may_cancel_it_while_it_is_asked_about() {
     assert_eq!(s.core.counters().pending, [0; 3]);
 }
 
-/// Whether it is asked for anew is decided elsewhere; this one is not sent.
+/// The request is not dispatched. Its investigation decides later whether it is resubmitted.
 #[test]
 fn a_remove_that_its_mdt_does_not_know_is_not_sent() {
-    let mut s = asked_about_remove();
+    let mut s = with_pending_check();
     s.state(1, 0);
     let effects = s.alive(1, ENOENT);
     assert_eq!(cookies(&effects, 1), [0; 0]);
-    assert_eq!(endings(&effects), []);
+    assert_eq!(completions(&effects), []);
     assert_eq!(s.core.counters().doubtful, 1);
 }
 
-/// Nobody wants it yet, and a keepalive finds that the MDT does not know it.
+/// No mover has requested work yet, and a keepalive finds that the MDT does not know the duplicate.
 #[test]
-fn what_ended_before_is_never_asked_for_again() {
+fn a_duplicate_of_a_completed_request_is_never_resubmitted() {
     let mut s = Session::with_mover(asking());
     s.runs(archive(1, ""));
     s.done(1, 1, 1, 0);
@@ -162,13 +162,17 @@ fn what_ended_before_is_never_asked_for_again() {
     s.alive(1, ENOENT);
     s.alive(2, ENOENT);
     let counters = s.core.counters();
-    assert_eq!((counters.late_deliveries, counters.doubtful), (1, 1), "the other one is another matter");
+    assert_eq!(
+        (counters.late_deliveries, counters.doubtful),
+        (1, 1),
+        "only the duplicate is dropped; the new request is investigated"
+    );
 }
 
-/// An archive whose end was lost is held by the remove that came after it: it must not be done after that unless the MDT
-/// still wants it.
+/// An archive whose completion was lost waits behind a newer remove. It may run afterwards only if the MDT
+/// still knows it.
 #[test]
-fn an_archive_from_before_a_remove_is_done_only_when_the_mdt_wants_it() {
+fn an_archive_older_than_a_remove_runs_only_if_the_mdt_knows_it() {
     for known in [true, false] {
         let mut s = Session::with_mover(asking());
         s.lustre(vec![item(Action::Remove, 1, 3, "")]);
@@ -186,7 +190,7 @@ fn an_archive_from_before_a_remove_is_done_only_when_the_mdt_wants_it() {
 }
 
 #[test]
-fn a_restore_asks_nothing_and_waits_for_no_archive() {
+fn a_restore_needs_no_check_and_does_not_wait_for_an_archive() {
     let mut s = Session::with_mover(asking());
     s.runs(archive(1, ""));
     s.lustre(vec![item(Action::Restore, 1, 2, "")]);
@@ -195,7 +199,7 @@ fn a_restore_asks_nothing_and_waits_for_no_archive() {
 }
 
 #[test]
-fn what_comes_again_after_its_end_runs_only_when_the_mdt_wants_it() {
+fn a_duplicate_of_a_completed_request_runs_only_if_the_mdt_knows_it() {
     type Make = fn(u32, &str) -> ActionItem;
     for (make, released, errno, sent) in [
         (remove as Make, false, ENOENT, false),
@@ -227,28 +231,28 @@ fn what_comes_again_after_its_end_runs_only_when_the_mdt_wants_it() {
 
 #[test]
 fn requests_set_aside_are_shown() {
-    let mut s = asked_about_remove();
+    let mut s = with_pending_check();
     s.connect(9);
     let status: serde_json::Value = serde_json::from_str(&s.status(9, 6)).unwrap();
     assert_eq!(status["waiting_remove"][0]["hai_cookie"], 1);
     assert_eq!(status["pending_remove"], 1);
 }
 
-/// An MDT that is away is not asked about everything that is queued.
+/// An unavailable MDT is not queried about every queued request.
 #[test]
-fn a_limit_on_what_is_asked_about() {
+fn the_number_of_checks_in_progress_is_bounded() {
     let mut s = Session::with_mover(asking());
     s.lustre((1..=5000).map(|oid| remove(oid, "")).collect());
     s.lustre(vec![archive(6000, "")]);
     s.recv(1, limits(0, 0, 100));
-    // Not through the session, which checks everything each time.
+    // Skip the invariant check for these events, because it would be too slow.
     for oid in 1..=5000 {
         let key = key(oid);
         for answer in [
             LustreAnswer::KeptAlive { key, number: u64::MAX, errno: EAGAIN },
             LustreAnswer::State { key, number: u64::MAX, state: Err(EAGAIN) },
         ] {
-            s.core_only(Event::LustreAnswered(answer));
+            s.event_unchecked(Event::LustreAnswered(answer));
         }
     }
     s.core.check();
@@ -257,8 +261,8 @@ fn a_limit_on_what_is_asked_about() {
     assert_eq!(s.core.counters().pending, [0, 5000, 1]);
 }
 
-/// Answers all questions about these requests that are among the effects, and returns the cookies that were looked up in the
-/// log, and what else happened.
+/// Answers all queries among `effects` and those that follow from them. Returns the cookies that were looked
+/// up in the MDT's log, and all other effects.
 fn answer_all(s: &mut Session, mut effects: Vec<Effect>, logged: bool) -> (Vec<u64>, Vec<Effect>) {
     let mut looked_up = Vec::new();
     let mut others = Vec::new();
@@ -277,15 +281,16 @@ fn answer_all(s: &mut Session, mut effects: Vec<Effect>, logged: bool) -> (Vec<u
             }
             call => call.answer(0),
         };
-        effects.extend(s.hear(answer));
+        effects.extend(s.mdt_reply(answer));
     }
     looked_up.sort_unstable();
     (looked_up, others)
 }
 
-/// Nobody told the daemon: it was stopped. The MDT goes on taking keepalives of what it has purged.
+/// The daemon missed the purge because it was stopped, and the MDT still accepts keepalives for purged
+/// requests.
 #[test]
-fn what_was_purged_before_a_start_is_ended_and_not_sent() {
+fn requests_purged_before_startup_are_cancelled_and_not_sent() {
     for purged in [true, false] {
         let mut s = Session::new(asking());
         s.recover(vec![(restore(1, ""), None), (archive(2, ""), None), (remove(3, ""), None)], false);
@@ -296,8 +301,13 @@ fn what_was_purged_before_a_start_is_ended_and_not_sent() {
         assert_eq!(looked_up, [1, 2, 3]);
         effects.extend(s.recv(1, ANY));
         let sent = effects.iter().filter(|effect| matches!(effect, Effect::Work { .. })).count();
-        assert_eq!((sent > 0, endings(&effects).len()), (!purged, if purged { 3 } else { 0 }), "{effects:?}");
-        // Once the log is known to have one, the others of its MDT need no question; what comes now needs none at all.
+        assert_eq!(
+            (sent > 0, completions(&effects).len()),
+            (!purged, if purged { 3 } else { 0 }),
+            "{effects:?}"
+        );
+        // Once one request is found in an MDT's log, its other recovered requests need no log lookup. New
+        // requests need no check at all.
         let more = vec![(restore(4, ""), None)];
         s.recover(more, false);
         let (looked_up, _) = answer_all(&mut s, Vec::new(), true);
@@ -307,21 +317,21 @@ fn what_was_purged_before_a_start_is_ended_and_not_sent() {
 }
 
 #[test]
-fn an_answer_to_an_older_question_does_not_count_for_a_younger_one() {
+fn a_reply_to_an_old_query_does_not_satisfy_a_newer_one() {
     let mut s = Session::with_mover(asking());
     s.recv(1, ANY);
     let first = first_number(&s.lustre(vec![remove(1, "")])).unwrap();
-    // It ends, comes again, and is asked about anew; only then the MDT answers the first question.
+    // The request is cancelled, delivered again and checked again before the MDT answers the first query.
     s.lustre(vec![cancel(1)]);
     s.ended(1, 0);
     let second = first_number(&s.lustre(vec![remove(1, "")])).unwrap();
     assert!(second > first);
     let clean = Ok(FileState { states: HS_ARCHIVED | HS_EXISTS, archive_id: 1 });
     let answer = |s: &mut Session, number| {
-        let mut effects = s.hear(LustreAnswer::KeptAlive { key: key(1), number, errno: 0 });
-        effects.extend(s.hear(LustreAnswer::State { key: key(1), number, state: clean }));
+        let mut effects = s.mdt_reply(LustreAnswer::KeptAlive { key: key(1), number, errno: 0 });
+        effects.extend(s.mdt_reply(LustreAnswer::State { key: key(1), number, state: clean }));
         effects.iter().filter(|effect| matches!(effect, Effect::Work { .. })).count()
     };
-    assert_eq!(answer(&mut s, first), 0, "that was said of the one that has ended");
+    assert_eq!(answer(&mut s, first), 0, "a reply about the earlier request must be ignored");
     assert_eq!(answer(&mut s, second), 1);
 }

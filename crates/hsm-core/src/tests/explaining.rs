@@ -1,12 +1,13 @@
-//! Why requests wait.
+//! Explanations of why requests wait.
 
 use super::*;
 use crate::views::RequestState;
 use crate::views::reason::Reason;
 
-/// The request of file 1 waits for this alone, and goes to the mover at connection 1 once that is removed.
+/// Asserts that `want` is the only reason why the request for file 1 waits, and that it is dispatched to
+/// connection 1 after `remove` has removed that obstacle.
 #[track_caller]
-fn is_kept_by(mut s: Session, want: &str, remove: impl FnOnce(&mut Session) -> Vec<Effect>) {
+fn assert_blocked_only_by(mut s: Session, want: &str, remove: impl FnOnce(&mut Session) -> Vec<Effect>) {
     assert_eq!(s.why(1), [want]);
     let explanation = &s.core.explain(&Find::Request(key(1)))[0];
     let text = explanation.reasons[0].text(s.now.wall);
@@ -15,9 +16,9 @@ fn is_kept_by(mut s: Session, want: &str, remove: impl FnOnce(&mut Session) -> V
     assert_eq!(s.why(1), ["running"]);
 }
 
-/// Every obstacle is named, and what is named keeps the request: once it is gone, the request goes to the mover.
+/// Each obstacle is reported, and removing the reported obstacle lets the request run.
 #[test]
-fn an_obstacle_that_is_named_and_removed_was_the_one() {
+fn removing_the_reported_obstacle_lets_the_request_run() {
     let mapped = |hosts| Session::new(HsmConfig { host_mappings: vec![any("tag=a", hosts)], ..config() });
     let comes = |s: &mut Session, id| {
         s.mover(1, id);
@@ -28,27 +29,27 @@ fn an_obstacle_that_is_named_and_removed_was_the_one() {
     s.mover_for(9, "other", &[2]);
     s.recv(9, ANY);
     s.lustre(vec![archive(1, "")]);
-    is_kept_by(s, "no_mover", |s| comes(s, "m0"));
+    assert_blocked_only_by(s, "no_mover", |s| comes(s, "m0"));
 
     let mut s = Session::with_mover(config());
     s.recv(1, ANY);
     s.lock(1, Lock::Locked);
     s.lustre(vec![archive(1, "")]);
-    is_kept_by(s, "locked", |s| s.lock(1, Lock::Unlocked));
+    assert_blocked_only_by(s, "locked", |s| s.lock(1, Lock::Unlocked));
 
     for (want, hosts, host) in [("host_absent", &["m0"][..], "m0"), ("hosts_absent", &["m0", "m1"], "m1")] {
         let mut s = mapped(hosts);
         s.mover(9, "other");
         s.recv(9, ANY);
         s.lustre(vec![archive(1, "tag=a")]);
-        is_kept_by(s, want, |s| comes(s, host));
+        assert_blocked_only_by(s, want, |s| comes(s, host));
     }
 
     let mut s = mapped(&["m0"]);
     s.mover_for(1, "m0", &[2]);
     s.recv(1, ANY);
     s.lustre(vec![archive(1, "tag=a")]);
-    is_kept_by(s, "not_served", |s| {
+    assert_blocked_only_by(s, "not_served", |s| {
         s.disconnect(1);
         s.mover_for(1, "m0", &[1, 2]);
         s.recv(1, ANY)
@@ -56,42 +57,42 @@ fn an_obstacle_that_is_named_and_removed_was_the_one() {
 
     let mut s = Session::with_mover(config());
     s.lustre(vec![archive(1, "")]);
-    is_kept_by(s, "mover_not_asking", |s| s.recv(1, ANY));
+    assert_blocked_only_by(s, "mover_not_asking", |s| s.recv(1, ANY));
 
     let mut s = Session::with_mover(config());
     s.lustre(vec![archive(8, ""), archive(1, "")]);
     assert_eq!(s.work(1, limits(1, 9, 9)), [8]);
     s.recv(1, limits(1, 9, 9));
-    is_kept_by(s, "mover_full", |s| s.done(1, 8, 8, 0));
+    assert_blocked_only_by(s, "mover_full", |s| s.done(1, 8, 8, 0));
 
     let mut s = Session::with_mover(config());
     s.runs(item(Action::Archive, 1, 8, ""));
     s.recv(1, ANY);
     s.lustre(vec![archive(1, "")]);
-    is_kept_by(s, "file_busy", |s| s.done(1, 8, 1, 0));
+    assert_blocked_only_by(s, "file_busy", |s| s.done(1, 8, 1, 0));
 
     let mut s = Session::new(config());
     s.mover(9, "small");
     s.recv(9, ONE);
     s.lustre(vec![archive(1, &"x".repeat(100))]);
-    is_kept_by(s, "too_large", |s| comes(s, "m0"));
+    assert_blocked_only_by(s, "too_large", |s| comes(s, "m0"));
 
     let mut s = Session::new(HsmConfig { settle: Duration::from_secs(30), ..config() });
     s.recover(vec![(ActionItem { timestamp: 5, ..archive(1, "") }, None)], true);
     comes(&mut s, "m0");
-    is_kept_by(s, "settling", |s| s.pass(30));
+    assert_blocked_only_by(s, "settling", |s| s.pass(30));
 
     let mut s = Session::with_mover(config());
     s.recv(1, ANY);
     s.order(Order::Drain { mover: "m0".into(), on: true });
     s.lustre(vec![archive(1, "")]);
-    is_kept_by(s, "draining", |s| s.order(Order::Drain { mover: "m0".into(), on: false }).1);
+    assert_blocked_only_by(s, "draining", |s| s.order(Order::Drain { mover: "m0".into(), on: false }).1);
 
     let mut s = Session::with_mover(HsmConfig { batch: batch(10, Some(20), 1), ..config() });
     s.runs(archive(8, "tag=a"));
     s.recv(1, ANY);
     s.lustre(vec![archive(1, "tag=b")]);
-    is_kept_by(s, "slot_held", |s| {
+    assert_blocked_only_by(s, "slot_held", |s| {
         s.done(1, 8, 8, 0);
         s.pass(10)
     });
@@ -100,11 +101,11 @@ fn an_obstacle_that_is_named_and_removed_was_the_one() {
     s.lustre(vec![archive(8, "tag=a"), archive(1, "tag=a")]);
     assert_eq!(s.work(1, limits(2, 0, 0)), [8]);
     s.recv(1, limits(2, 0, 0));
-    is_kept_by(s, "batch_full", |s| s.done(1, 8, 8, 0));
+    assert_blocked_only_by(s, "batch_full", |s| s.done(1, 8, 8, 0));
 }
 
 #[test]
-fn what_runs_says_where() {
+fn a_running_request_is_explained_with_its_mover() {
     let mut s = Session::with_mover(config());
     s.lustre(vec![archive(1, "tag=a")]);
     s.pass(7);
@@ -135,7 +136,7 @@ fn all_requests_of_a_file_are_explained() {
     let names: Vec<_> = all.iter().map(|one| (one.request.key.cookie, one.reasons[0].name())).collect();
     assert_eq!(names, [(1, "running"), (2, "file_busy"), (3, "file_busy")]);
     s.done(1, 1, 1, 0);
-    // 2 is let go, 3 has to wait for it.
+    // Request 2 is requeued, and request 3 must wait for it.
     let all = s.core.explain(&Find::File(fid(1)));
     let names: Vec<_> = all.iter().map(|one| (one.request.key.cookie, one.reasons[0].name())).collect();
     assert_eq!(names, [(2, "mover_not_asking"), (3, "file_turn")]);
@@ -144,10 +145,10 @@ fn all_requests_of_a_file_are_explained() {
 }
 
 #[test]
-fn places_in_queues_are_counted_near_the_ends_and_estimated_between() {
+fn queue_positions_are_exact_near_the_ends_and_estimated_between() {
     let mut s = Session::new(config());
     let many = 20_000u32;
-    s.core_only(Event::Lustre { items: (1..=many).map(|oid| archive(oid, "")).collect() });
+    s.event_unchecked(Event::Lustre { items: (1..=many).map(|oid| archive(oid, "")).collect() });
     for oid in [1, 2, 4097, 4098, 10_000, 15_000, many - 4097, many - 4096, many] {
         let position = s.core.explain(&Find::Request(key(oid)))[0].position.unwrap();
         let ahead = u64::from(oid - 1);
@@ -165,7 +166,7 @@ fn places_in_queues_are_counted_near_the_ends_and_estimated_between() {
 }
 
 #[test]
-fn times_are_spoken() {
+fn durations_are_formatted_in_one_unit() {
     let now = Wall(1_795_217_000_000_000_000);
     let later = |seconds: i64| Wall(now.0 + seconds * SECOND as i64);
     let quarantined = |until| Reason::Quarantined { mover: "m0".into(), until };
@@ -179,6 +180,6 @@ fn times_are_spoken() {
         (-5, "0 s"),
     ] {
         let text = quarantined(later(seconds)).text(now);
-        assert_eq!(text, format!("mover m0 failed too often and gets nothing for another {want}"));
+        assert_eq!(text, format!("mover m0 failed too often and is in quarantine for another {want}"));
     }
 }

@@ -1,4 +1,4 @@
-//! What fails on movers: attempts, retries, the list of what was given up.
+//! Failed requests: their attempts, their retries, and the list that keeps them.
 
 use super::super::Attributes;
 use super::*;
@@ -7,24 +7,24 @@ fn retrying(limit: u32) -> HsmConfig {
     HsmConfig { retry_limit: limit, retry_backoff: Duration::from_secs(60), ..config() }
 }
 
-/// The MDT answers the last question for a request.
+/// Replies to the latest resubmission of a request.
 fn answer(s: &mut Session, key: RequestKey, errno: i32) -> Vec<Effect> {
     let asked = calls(&s.visible).rev().find_map(|call| match call {
         LustreCall::Request { item, number } if item.key() == key => Some(*number),
         _ => None,
     });
-    s.hear(LustreAnswer::Requested { key, number: asked.unwrap_or(0), errno })
+    s.mdt_reply(LustreAnswer::Requested { key, number: asked.unwrap_or(0), errno })
 }
 
-/// One request is given to the mover and fails.
-fn fail(s: &mut Session, what: ActionItem, errno: i32) -> Vec<Effect> {
-    s.runs(what.clone());
-    s.message(1, Message::Done(Done { cookie: what.cookie, dfid: what.fid, status: errno }))
+/// Dispatches a request and fails it with `errno`.
+fn fail(s: &mut Session, request: ActionItem, errno: i32) -> Vec<Effect> {
+    s.runs(request.clone());
+    s.message(1, Message::Done(Done { cookie: request.cookie, dfid: request.fid, status: errno }))
 }
 
 #[test]
-fn what_failed_is_kept_or_not() {
-    // With what errno, whether it is kept, whether it is tried again.
+fn the_errno_decides_whether_a_failure_is_kept() {
+    // Columns: the errno, and whether the failure is kept and can be retried.
     let cases = [(EIO, true), (121, true), (38, true), (16, true), (2, false), (125, false)];
     for (errno, kept) in cases {
         for limit in [0, 1] {
@@ -33,17 +33,21 @@ fn what_failed_is_kept_or_not() {
             assert_eq!(s.core.dead_letters().len(), usize::from(kept), "{errno}");
             assert_eq!(notes(&s).len(), usize::from(kept), "{errno}");
             let tried = limit > 0 && kept;
-            assert_eq!(asked(&s.pass(61)), if tried { vec![1] } else { vec![] }, "{errno} {limit}");
+            assert_eq!(
+                resubmitted_cookies(&s.pass(61)),
+                if tried { vec![1] } else { vec![] },
+                "{errno} {limit}"
+            );
         }
     }
 }
 
 #[test]
-fn the_answer_to_another_question_is_not_taken() {
+fn a_reply_to_another_resubmission_is_ignored() {
     let mut s = Session::with_mover(retrying(1));
     fail(&mut s, archive(1, ""), EIO);
     s.pass(60);
-    // A mover had it as well, and its request was asked for again later.
+    // This reply belongs to a different, later resubmission of the same request.
     s.answer_request(1, 0);
     assert!(s.core.dead_letters()[0].asking);
     answer(&mut s, key(1), 0);
@@ -51,23 +55,23 @@ fn the_answer_to_another_question_is_not_taken() {
 }
 
 #[test]
-fn attempts_grow_apart_and_end() {
+fn retries_back_off_and_stop_at_the_limit() {
     let mut s = Session::with_mover(retrying(3));
     fail(&mut s, archive(1, "tag=a"), EIO);
     for (attempt, seconds) in [(1u64, 60), (2, 120), (3, 240)] {
-        assert_eq!(asked(&s.pass(seconds - 1)), [0; 0], "{attempt}");
+        assert_eq!(resubmitted_cookies(&s.pass(seconds - 1)), [0; 0], "{attempt}");
         let letters = s.core.dead_letters();
         assert_eq!(letters[0].failures, attempt as u32);
         assert!(letters[0].retry.is_some());
         let effects = s.pass(1);
-        assert_eq!(asked(&effects), [if attempt == 1 { 1 } else { 98 + attempt }], "{attempt}");
+        assert_eq!(resubmitted_cookies(&effects), [if attempt == 1 { 1 } else { 98 + attempt }], "{attempt}");
         let Some(LustreCall::Request { item, .. }) = calls(&effects).next() else { panic!("asked") };
         assert_eq!((&*item.data, item.action, item.archive_id), (&b"tag=a"[..], Action::Archive, 1));
         let key = item.key();
         assert!(s.core.dead_letters()[0].asking);
         answer(&mut s, key, 0);
-        assert!(s.core.dead_letters().is_empty(), "alive again");
-        // The MDT gives it a cookie of its own.
+        assert!(s.core.dead_letters().is_empty(), "a request that is being retried must not be listed");
+        // The MDT assigns a new cookie.
         let again = ActionItem { cookie: 99 + attempt, ..archive(1, "tag=a") };
         s.lustre(vec![again]);
         let why = s.core.explain(&Find::File(fid(1)));
@@ -76,7 +80,7 @@ fn attempts_grow_apart_and_end() {
         assert_eq!(s.work(1, ANY), [99 + attempt]);
         s.done(1, 99 + attempt, 1, EIO);
     }
-    assert_eq!(asked(&s.pass(100_000)), [0; 0]);
+    assert_eq!(resubmitted_cookies(&s.pass(100_000)), [0; 0]);
     let letters = s.core.dead_letters();
     assert_eq!((letters.len(), letters[0].failures, letters[0].retry), (1, 4, None));
     assert_eq!(letters[0].attempts.len(), 4);
@@ -84,8 +88,8 @@ fn attempts_grow_apart_and_end() {
 }
 
 #[test]
-fn success_a_cancel_and_a_lost_file_end_the_matter() {
-    for how in ["success", "cancel of what waits", "cancel", "operator", "file gone", "forgotten"] {
+fn success_cancel_and_file_deletion_clear_a_failure() {
+    for how in ["success", "cancel while queued", "cancel", "operator", "file gone", "forgotten"] {
         let mut s = Session::with_mover(retrying(1));
         fail(&mut s, archive(1, ""), EIO);
         s.pass(60);
@@ -117,15 +121,15 @@ fn success_a_cancel_and_a_lost_file_end_the_matter() {
                 }
             }
         }
-        // What the MDT is owed is another matter.
+        // Ignore the records of pending completions.
         let left: Vec<_> = notes(&s).into_keys().filter(|name| !name.starts_with("owed/")).collect();
         assert_eq!(left, [""; 0], "{how}");
         assert!(s.core.dead_letters().is_empty(), "{how}");
-        assert_eq!(asked(&s.pass(10_000)), [0; 0], "{how}");
+        assert_eq!(resubmitted_cookies(&s.pass(10_000)), [0; 0], "{how}");
     }
 }
 
-/// Other actions and archives are other matters.
+/// Failures are tracked separately for each action and archive id.
 #[test]
 fn each_action_has_attempts_of_its_own() {
     let mut s = Session::with_mover(retrying(0));
@@ -141,21 +145,21 @@ fn each_action_has_attempts_of_its_own() {
 }
 
 #[test]
-fn an_mdt_that_is_away_is_asked_later() {
+fn a_resubmission_is_repeated_while_the_mdt_is_unavailable() {
     let mut s = Session::with_mover(retrying(1));
     fail(&mut s, restore(1, ""), EIO);
-    assert_eq!(asked(&s.pass(60)), [1]);
+    assert_eq!(resubmitted_cookies(&s.pass(60)), [1]);
     for errno in [11, 107, 110] {
         answer(&mut s, key(1), errno);
-        assert_eq!(asked(&s.pass(59)), [0; 0], "{errno}");
-        assert_eq!(asked(&s.pass(1)), [1], "{errno}");
+        assert_eq!(resubmitted_cookies(&s.pass(59)), [0; 0], "{errno}");
+        assert_eq!(resubmitted_cookies(&s.pass(1)), [1], "{errno}");
     }
     answer(&mut s, key(1), 0);
     assert_eq!(s.core.counters().retried, 1);
 }
 
 #[test]
-fn an_operator_tries_again() {
+fn an_operator_can_retry_and_forget_failed_requests() {
     let mut s = Session::with_mover(retrying(0));
     for oid in 1..=100 {
         fail(&mut s, archive(oid, if oid <= 90 { "tag=a" } else { "tag=b" }), EIO);
@@ -163,12 +167,12 @@ fn an_operator_tries_again() {
     let select = Select { hint: Some("tag=a".into()), ..Select::default() };
     let (reply, effects) = s.order(Order::Retry { select });
     assert_eq!(reply, OperatorReply::Letters(90));
-    let first = asked(&effects);
-    assert_eq!(first, (1..=64).collect::<Vec<_>>(), "so many at a time");
+    let first = resubmitted_cookies(&effects);
+    assert_eq!(first, (1..=64).collect::<Vec<_>>(), "at most 64 resubmissions may be in progress");
     let mut next = Vec::new();
     for oid in 1..=64 {
         answer(&mut s, key(oid), 0);
-        next.extend(asked(&s.pass_ms(1)));
+        next.extend(resubmitted_cookies(&s.pass_ms(1)));
     }
     assert_eq!(next, (65..=90).collect::<Vec<_>>());
     for oid in 65..=90 {
@@ -180,18 +184,18 @@ fn an_operator_tries_again() {
     assert_eq!(s.core.dead_letters().len(), 0);
 }
 
-/// A user was faster: the MDT is not asked for what is there.
+/// A user has already repeated the request, so no resubmission is needed.
 #[test]
-fn what_is_there_again_is_not_asked_for() {
+fn a_request_that_a_user_repeated_is_not_resubmitted() {
     let mut s = Session::with_mover(retrying(1));
     fail(&mut s, archive(1, ""), EIO);
     s.lustre(vec![item(Action::Archive, 1, 9, "")]);
-    assert_eq!(asked(&s.pass(1000)), [0; 0]);
+    assert_eq!(resubmitted_cookies(&s.pass(1000)), [0; 0]);
     assert!(s.core.dead_letters().is_empty());
 }
 
 #[test]
-fn what_failed_survives_a_restart() {
+fn failed_requests_survive_a_restart() {
     let mut s = Session::with_mover(retrying(2));
     fail(&mut s, archive(1, "tag=a"), EIO);
     s.pass(30);
@@ -217,10 +221,14 @@ fn what_failed_survives_a_restart() {
         let same = after.iter().find(|other| other.key == letter.key).unwrap();
         assert_eq!((same.failures, same.retry, &same.attempts), (1, letter.retry, &letter.attempts));
     }
-    assert_eq!(asked(&next.pass(30)), [1]);
+    assert_eq!(resubmitted_cookies(&next.pass(30)), [1]);
     let item = requested(&next.pass(30)).remove(0);
-    assert_eq!(item, ActionItem { timestamp: item.timestamp, ..odd }, "with all that belongs to it");
-    // What cannot be read does no harm, and stays.
+    assert_eq!(
+        item,
+        ActionItem { timestamp: item.timestamp, ..odd },
+        "the resubmission must keep all fields of the request"
+    );
+    // An unreadable record is ignored and stays in the store.
     for value in ["", "{}", "rubbish", "{\"version\":2}"] {
         let odd = Session::with_records(retrying(2), vec![(stored[0].0.clone(), value.into())]);
         assert!(odd.core.dead_letters().is_empty() && odd.store.is_empty());
@@ -243,17 +251,17 @@ fn the_list_is_bounded() {
     assert!(none.core.dead_letters().is_empty() && notes(&none).is_empty());
 }
 
-/// A request of which only the beginning of the data is known would come back as another one.
+/// Resubmitting a request with truncated data would create a different request.
 #[test]
-fn truncated_data_is_not_asked_for() {
+fn a_request_with_truncated_data_is_not_retried() {
     let mut s = Session::with_mover(retrying(3));
     fail(&mut s, truncated(archive(1, "tag=a")), EIO);
-    assert_eq!(asked(&s.pass(100_000)), [0; 0]);
+    assert_eq!(resubmitted_cookies(&s.pass(100_000)), [0; 0]);
     assert_eq!(s.core.dead_letters().len(), 1);
 }
 
 #[test]
-fn history_tells_what_ended_and_how() {
+fn the_history_records_completed_requests() {
     let mut s = Session::with_mover(HsmConfig { history_size: 4, ..config() });
     s.lustre(vec![archive(1, "tag=a"), restore(2, ""), archive(3, ""), archive(4, ""), archive(5, "")]);
     s.pass(10);
@@ -271,7 +279,7 @@ fn history_tells_what_ended_and_how() {
     assert_eq!(
         find(query()),
         [(6, Outcome::Cancelled, 125), (4, Outcome::Done, 2), (3, Outcome::Done, 0), (1, Outcome::Done, EIO)],
-        "2 is forgotten"
+        "request 2 must have been evicted"
     );
     assert_eq!(find(HistoryQuery { fid: Some(fid(3)), ..query() }), [(3, Outcome::Done, 0)]);
     assert_eq!(find(HistoryQuery { status: Some(EIO), ..query() }), [(1, Outcome::Done, EIO)]);
@@ -286,7 +294,11 @@ fn history_tells_what_ended_and_how() {
     let archives = &flows.iter().find(|(action, _, _)| *action == Action::Archive).unwrap().2;
     assert_eq!((archives.done, archives.failed, archives.cancelled), (1, 2, 1));
     assert_eq!((archives.waiting, archives.running), (0, 1));
-    assert_eq!((archives.waited.total(), archives.waited.counts[4]), (3, 3), "within 15 s");
+    assert_eq!(
+        (archives.waited.total(), archives.waited.counts[4]),
+        (3, 3),
+        "all waiting times must be in the 15 s bucket"
+    );
     assert_eq!(s.core.errors(), [(2, 1), (EIO, 1)]);
     let top = s.walk(10).0.top;
     assert_eq!(top.movers.len(), 1);
@@ -294,38 +306,38 @@ fn history_tells_what_ended_and_how() {
     assert!((top.classes[0].2.rate - 1.0 / 60.0).abs() < 1e-9);
 }
 
-/// Work that no mover could take is ended at the MDT, but an operator can have it back.
+/// A request without an eligible mover is failed at the MDT, but an operator can retry it.
 #[test]
-fn what_nobody_could_take_is_kept() {
+fn a_request_without_an_eligible_mover_can_be_retried() {
     let timeout = Duration::from_secs(3600);
     let request_timeout = Duration::from_secs(100_000);
     let of = HsmConfig { stranded_timeout: timeout, request_timeout, retry_limit: 5, ..config() };
     let mut s = Session::new(of);
     s.mover_for(1, "m0", &[2]);
     s.lustre(vec![archive(1, "tag=a")]);
-    let ends = endings(&s.pass(3 * 3600));
+    let ends = completions(&s.pass(3 * 3600));
     assert_eq!(ends.len(), 1);
     let letters = s.core.dead_letters();
     assert_eq!((letters.len(), &*letters[0].mover, letters[0].retry), (1, "", None));
     let ended = s.core.history(&HistoryQuery::default());
     assert_eq!((ended[0].outcome, ended[0].status), (Outcome::Dropped, 110));
     let (reply, effects) = s.order(Order::Retry { select: Select::default() });
-    assert_eq!((reply, asked(&effects)), (OperatorReply::Letters(1), vec![1]));
+    assert_eq!((reply, resubmitted_cookies(&effects)), (OperatorReply::Letters(1), vec![1]));
 }
 
-/// The list is read in parts, and counts need no walk over it.
+/// The list is read in parts, and its counts need no scan.
 #[test]
 fn failed_requests_are_listed_in_parts_and_counted() {
     let mut s = Session::with_mover(retrying(0));
     let count = 600;
-    s.core_only(Event::Lustre { items: (1..=count).map(|oid| archive(oid, "")).collect() });
+    s.event_unchecked(Event::Lustre { items: (1..=count).map(|oid| archive(oid, "")).collect() });
     let mut failed = 0;
     while failed < count {
-        let work = s.core_only(Event::Message { conn: ConnId(1), message: Message::Recv(ANY) });
+        let work = s.event_unchecked(Event::Message { conn: ConnId(1), message: Message::Recv(ANY) });
         for cookie in cookies(&work, 1) {
             failed += 1;
             let done = Done { cookie, dfid: fid(cookie as u32), status: EIO };
-            s.core_only(Event::Message { conn: ConnId(1), message: Message::Done(done) });
+            s.event_unchecked(Event::Message { conn: ConnId(1), message: Message::Done(done) });
         }
     }
     let (part, next) = s.core.letters_part(0, &Select::default(), false);
@@ -333,7 +345,7 @@ fn failed_requests_are_listed_in_parts_and_counted() {
     assert_eq!((s.core.dead_letters().len(), s.core.letter_counts()), (600, (600, 600)));
     let errors = &s.walk(0).0.movers[0].errors;
     assert_eq!(*errors, [(EIO, 600)]);
-    // One is asked for again, and there is a request for it then.
+    // Retry one request, and let the MDT accept the resubmission.
     let select = Select { fids: vec![fid(7)], ..Select::default() };
     s.order(Order::Retry { select: select.clone() });
     assert_eq!(s.core.letter_counts(), (599, 600));
@@ -346,7 +358,8 @@ fn failed_requests_are_listed_in_parts_and_counted() {
     assert_eq!(s.core.letter_counts(), (0, 0));
 }
 
-/// Bytes count for movers where sizes are known, and are looked up when that is wanted.
+/// A mover's bytes are counted for requests with a known size. `count_bytes` makes the coordinator look up
+/// the sizes.
 #[test]
 fn bytes_are_counted_where_they_are_known() {
     let mut s = Session::with_mover(config());

@@ -1,4 +1,4 @@
-//! Priorities and fair share: who goes first, and that nobody is forgotten.
+//! Priorities and fair share: the order of dispatch, and the absence of starvation.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ fn blocked(item: ActionItem) -> ActionItem {
     ActionItem { flags: lustreapi_sys::abi::HSM_REQ_BLOCKING, ..item }
 }
 
-/// Takes so many items one at a time.
+/// Receives `count` requests, one at a time.
 fn take(s: &mut Session, count: usize) -> Vec<u64> {
     (0..count).flat_map(|_| s.work(1, ONE)).collect()
 }
@@ -33,7 +33,7 @@ fn owned(uid: u32) -> Option<Attributes> {
 }
 
 #[test]
-fn one_request_waits_for_one_turn_whatever_another_share_has_queued() {
+fn a_new_share_waits_one_turn_regardless_of_the_backlog() {
     let mut s = Session::with_mover(by_hint(&[]));
     s.lustre((1..=500).map(|oid| restore(oid, "u=a")).collect());
     assert_eq!(take(&mut s, 3), [1, 2, 3]);
@@ -41,7 +41,7 @@ fn one_request_waits_for_one_turn_whatever_another_share_has_queued() {
     s.lustre(vec![restore(2000, "u=b")]);
     let given = take(&mut s, 3);
     assert!(given[..2].contains(&2000), "{given:?}");
-    // In one answer as well.
+    // Shares also take turns within one work list.
     s.lustre(vec![restore(2001, "u=b"), restore(2002, "u=b")]);
     let given = s.work(1, Recv { max_restore: Some(10 + 6), ..ANY });
     let second = given.iter().position(|&cookie| cookie == 2002).unwrap();
@@ -54,8 +54,8 @@ fn shares_take_turns_by_weight() {
     s.lustre((1..=400).map(|oid| restore(oid, if oid % 2 == 0 { "u=a" } else { "u=b" })).collect());
     let given = take(&mut s, 200);
     let of_b = given.iter().filter(|&cookie| cookie % 2 == 1).count();
-    assert!((148..=152).contains(&of_b), "three of four are of b, not {of_b}");
-    // At no time is anybody far from what is due to it.
+    assert!((148..=152).contains(&of_b), "share b must get about 150 of 200 requests, but got {of_b}");
+    // The ratio also holds over short intervals.
     for part in given.chunks(8) {
         let of_b = part.iter().filter(|&cookie| cookie % 2 == 1).count();
         assert!((5..=7).contains(&of_b), "{part:?}");
@@ -67,9 +67,9 @@ fn shares_take_turns_by_weight() {
     }
 }
 
-/// A share that always has but one request is no better off than one with many, and a pause saves nothing up.
+/// A share gains nothing by queuing one request at a time, or by staying idle for a while.
 #[test]
-fn neither_trickling_nor_pausing_pays() {
+fn trickling_or_idling_gains_no_extra_turns() {
     let mut s = Session::with_mover(by_hint(&[]));
     s.lustre((1..=500).map(|oid| restore(oid, "u=a")).collect());
     let mut next = 1000;
@@ -83,7 +83,7 @@ fn neither_trickling_nor_pausing_pays() {
         }
     }
     assert!((49..=51).contains(&of_b), "{of_b} of 100");
-    // b did nothing while a was served: it does not get more than every other turn afterwards.
+    // Share b was idle while share a was served, and still gets only every second turn afterwards.
     let mut s = Session::with_mover(by_hint(&[]));
     s.lustre((1..=300).map(|oid| restore(oid, "u=a")).collect());
     take(&mut s, 100);
@@ -93,9 +93,9 @@ fn neither_trickling_nor_pausing_pays() {
     assert!((10..=11).contains(&of_b), "{given:?}");
 }
 
-/// Users that come with one request each do not keep away the one who was there first.
+/// A stream of new users with one request each does not starve an existing user.
 #[test]
-fn a_stream_of_newcomers_starves_nobody() {
+fn new_shares_do_not_starve_an_existing_one() {
     let mut s = Session::with_mover(by_hint(&[]));
     s.lustre((1..=50).map(|oid| restore(oid, "u=a")).collect());
     let mut served = 0;
@@ -109,7 +109,7 @@ fn a_stream_of_newcomers_starves_nobody() {
     assert!(served >= 3, "{served}");
 }
 
-/// What a share has with other flags or for another archive is the same share's.
+/// Requests with other flags or archive ids are charged to the same share.
 #[test]
 fn a_share_has_one_turn_for_all_its_queues() {
     let mut s = Session::with_mover(by_hint(&[]));
@@ -131,14 +131,14 @@ fn users_are_looked_up_and_never_waited_for() {
         Effect::LookUp { wanted, .. } => Some(*wanted),
         _ => None,
     });
-    assert_eq!(wanted, Some(Wanted::default()), "user and group cost nothing more");
-    // Nobody answers, and the work goes on.
+    assert_eq!(wanted, Some(Wanted::default()), "sharing by user needs no optional attributes");
+    // Dispatch does not wait for the lookups.
     assert_eq!(take(&mut s, 1), [1]);
     let found = vec![(key(1), owned(7)), (key(2), owned(7)), (key(3), owned(8))];
     s.event(Event::LookedUp(found));
     let select = Select { fids: vec![key(2).fid], user: Some(7), ..Select::default() };
     assert_eq!(s.core.list_requests(Default::default(), &select, 9).requests.len(), 1);
-    // User 7 had its turn already, before anybody knew.
+    // User 7 is charged for the request that was dispatched before its lookup.
     assert_eq!(take(&mut s, 2), [3, 2]);
 }
 
@@ -152,26 +152,30 @@ fn unknown_owners_are_one_share() {
     let given = take(&mut s, 10);
     let first: Vec<bool> = given.iter().take(6).map(|&cookie| cookie <= 5).collect();
     assert_eq!(first.iter().filter(|&&unknown| unknown).count(), 3, "{given:?}");
-    assert_eq!(s.core.counters().shares, 2, "the unknown and the one user");
+    assert_eq!(s.core.counters().shares, 2, "one share for unknown owners and one for the user");
 }
 
-/// Lookups are bounded, and one who comes after a crowd is found before the crowd is through.
+/// The number of lookups in progress is bounded, and the newest requests are looked up without waiting for
+/// the whole backlog.
 #[test]
 fn lookups_are_bounded_and_the_newest_are_among_them() {
     let mut s = Session::new(by_user());
     let mut keys = looked_up(&s.lustre((1..=1500).map(|oid| restore(oid, "")).collect()));
     assert_eq!(keys.len(), 512);
-    assert!(keys.iter().filter(|key| key.cookie > 1400).count() >= 50, "some of the newest");
+    assert!(
+        keys.iter().filter(|key| key.cookie > 1400).count() >= 50,
+        "the first lookups must include some of the newest requests"
+    );
     let mut seen = 0;
     while !keys.is_empty() {
         seen += keys.len();
         keys = looked_up(&s.event(Event::LookedUp(keys.iter().map(|&key| (key, owned(1))).collect())));
         assert!(keys.len() <= 512);
     }
-    assert_eq!(seen, 1500, "each is looked up once");
+    assert_eq!(seen, 1500, "each request must be looked up once");
 }
 
-/// What a store held is looked up when somebody carries it out.
+/// Lookups for recovered requests are postponed until the shell carries them out.
 #[test]
 fn recovered_requests_are_looked_up_later() {
     let mut s = Session::new(by_user());
@@ -181,7 +185,7 @@ fn recovered_requests_are_looked_up_later() {
 }
 
 #[test]
-fn a_new_rule_for_shares_holds_for_what_waits() {
+fn a_new_fair_share_rule_applies_to_queued_requests() {
     let mut s = Session::with_mover(config());
     s.lustre((1..=100).map(|oid| restore(oid, "u=a")).collect());
     s.lustre(vec![restore(200, "u=b")]);
@@ -199,7 +203,7 @@ fn a_new_rule_for_shares_holds_for_what_waits() {
 }
 
 #[test]
-fn shares_are_forgotten() {
+fn idle_shares_are_removed() {
     let mut s = Session::with_mover(by_hint(&[]));
     for oid in 1..=200 {
         s.lustre(vec![restore(oid, &format!("u=x{oid}"))]);
@@ -225,9 +229,9 @@ fn blocked_readers_go_first_and_bulk_restores_last() {
     assert_eq!(take(&mut s, 5), [5, 4, 3, 2, 1]);
 }
 
-/// Each lane's head start is all that it has: what has waited for longer goes first.
+/// A request overtakes more urgent ones once it has waited longer than the delay of its priority class.
 #[test]
-fn nothing_waits_for_ever_behind_what_is_more_urgent() {
+fn old_requests_overtake_more_urgent_ones() {
     let cases: [(ActionItem, u64); 4] =
         [(restore(1, ""), 60), (restore(1, "class=bulk"), 300), (remove(1, ""), 600), (archive(1, ""), 3600)];
     for (item, seconds) in cases {
@@ -242,7 +246,7 @@ fn nothing_waits_for_ever_behind_what_is_more_urgent() {
     }
 }
 
-/// Without `priorities` a flag changes nothing.
+/// Without `priorities on`, the blocking flag has no effect.
 #[test]
 fn by_default_all_restores_are_alike() {
     let mut s = Session::with_mover(config());
@@ -267,7 +271,7 @@ fn before_the_flag_existed_a_restore_without_data_may_count_as_blocked() {
 }
 
 #[test]
-fn what_a_share_has_beyond_a_number_is_bulk() {
+fn restores_beyond_the_threshold_of_a_share_are_bulk() {
     let priorities = Priorities { bulk_restores: 3, ..Priorities::default() };
     let mut s = Session::with_mover(HsmConfig { priorities: Some(priorities), ..by_hint(&[]) });
     s.lustre((1..=10).map(|oid| restore(oid, "u=a")).collect());
@@ -279,7 +283,7 @@ fn what_a_share_has_beyond_a_number_is_bulk() {
 }
 
 #[test]
-fn a_lane_with_a_weight_gets_it_however_late_the_others_are() {
+fn a_weighted_priority_class_gets_its_minimum_percentage() {
     let mut weights = [0; 5];
     weights[4] = 20;
     let priorities = Priorities { weights, ..Priorities::default() };
@@ -289,7 +293,7 @@ fn a_lane_with_a_weight_gets_it_however_late_the_others_are() {
     let given = take(&mut s, 100);
     let archives = given.iter().filter(|&&cookie| cookie > 1000).count();
     assert!((18..=22).contains(&archives), "{archives} of 100");
-    // Once the restores are gone it is not held back to its weight.
+    // The weight is only a minimum: once the restores are gone, all archives are dispatched.
     let rest = take(&mut s, 300);
     assert_eq!(rest.len(), 300);
 }
@@ -304,15 +308,16 @@ fn archives_go_first_while_the_file_system_is_nearly_full() {
         take(&mut s, 1)[0]
     };
     let firsts = [89, 90, 89, 88, 95].map(|percent| first(percent) > 10);
-    assert_eq!(firsts, [false, true, true, false, true], "with some hysteresis");
-    // A restore that has waited for long goes before an archive of now.
+    assert_eq!(firsts, [false, true, true, false, true], "archives must go first with hysteresis");
+    // A restore that has waited long enough goes before a new archive.
     s.pass(3601);
     s.lustre(vec![archive(30, "")]);
     let given = take(&mut s, 17);
     assert_eq!(given.last(), Some(&30), "{given:?}");
 }
 
-/// Shares, lanes and limits together: everything is served, and nobody waits for more turns than there are shares.
+/// With many weighted shares, every request is served, and no share waits for more turns than the sum of the
+/// weights.
 #[test]
 fn every_request_is_served_within_a_bound_of_turns() {
     let shares = 40u32;
@@ -320,7 +325,7 @@ fn every_request_is_served_within_a_bound_of_turns() {
     let mut owners = BTreeMap::new();
     let mut oid = 0u32;
     for share in 0..shares {
-        // The first has a lot, the others less and less.
+        // The first share has the most requests, and each further share has fewer.
         for _ in 0..(120 / (share + 1)) {
             oid += 1;
             owners.insert(u64::from(oid), share);
@@ -328,13 +333,13 @@ fn every_request_is_served_within_a_bound_of_turns() {
     }
     s.lustre(owners.iter().map(|(&oid, share)| restore(oid as u32, &format!("u=s{share}"))).collect());
     let given = take(&mut s, oid as usize);
-    assert_eq!(given.len(), oid as usize, "all are served");
+    assert_eq!(given.len(), oid as usize, "all requests must be dispatched");
     let mut last = vec![0; shares as usize];
     let mut left: Vec<usize> =
         (0..shares).map(|share| owners.values().filter(|&&of| of == share).count()).collect();
     for (turn, cookie) in given.iter().enumerate() {
         let share = owners[cookie] as usize;
-        // Weights add up to 49: that many turns at most, and a few for rounding.
+        // The weights add up to 49. Allow a few more turns for rounding.
         assert!(turn - last[share] <= 52, "share {share} waited for {} turns", turn - last[share]);
         last[share] = turn;
         left[share] -= 1;

@@ -1,10 +1,10 @@
-//! What those are told who follow what happens.
+//! The feed of request and mover events.
 
 use super::super::views::feed::{Happening, MoverChange, RequestChange, Subject};
 use super::*;
 use crate::config::QuarantineConfig;
 
-/// What happened since, each in a few words.
+/// Drains the feed and formats each event as a short string.
 fn happened(s: &mut Session) -> Vec<String> {
     let words = |Happening { subject, .. }: Happening| match subject {
         Subject::Request { key, mover, change, .. } => {
@@ -23,11 +23,11 @@ fn happened(s: &mut Session) -> Vec<String> {
 }
 
 #[test]
-fn those_who_follow_are_told_everything_once() {
+fn the_feed_reports_every_change_once() {
     let quarantine = QuarantineConfig { errors: 1, ..QuarantineConfig::default() };
     let mut s = Session::new(HsmConfig { quarantine, ..config() });
     s.lustre(vec![archive(1, "")]);
-    assert!(happened(&mut s).is_empty(), "nobody follows");
+    assert!(happened(&mut s).is_empty(), "the feed must be empty while it is off");
     s.core.watch(true);
     s.mover(1, "m0");
     s.lustre(vec![archive(2, "")]);

@@ -1,5 +1,5 @@
-//! Explanations do not lie: whatever happened, somebody who knows nothing but what they say, and removes one named
-//! obstacle after the other, brings every request to its end.
+//! Explanations are complete and correct: after any sequence of events, removing the reported obstacles one
+//! by one completes every request.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -83,7 +83,7 @@ struct World {
     s: Session,
     conns: [Option<u64>; MOVERS],
     next_conn: u64,
-    /// What each runs: key and data FID.
+    /// The requests that each mover runs, with their data FIDs.
     running: [BTreeMap<RequestKey, Fid>; MOVERS],
     known: BTreeSet<RequestKey>,
     cookie: u64,
@@ -103,13 +103,13 @@ impl World {
         }
     }
 
-    /// Does something, and all that follows from it.
+    /// Performs an action and simulates the reactions to its effects.
     fn play(&mut self, act: impl FnOnce(&mut Session) -> Vec<Effect>) {
         let effects = act(&mut self.s);
         self.absorb(effects);
     }
 
-    /// Plays the movers and the MDT.
+    /// Simulates how the movers and the MDT react to `effects`.
     fn absorb(&mut self, effects: Vec<Effect>) {
         for effect in effects {
             match effect {
@@ -137,15 +137,15 @@ impl World {
                             self.cookie += 1;
                             let again = ActionItem { cookie: self.cookie, ..(**item).clone() };
                             self.known.insert(again.key());
-                            self.play(|s| s.hear(call.answer(0)));
+                            self.play(|s| s.mdt_reply(call.answer(0)));
                             self.s.lustre(vec![again])
                         }
-                        LustreCall::State { key, number } => self.s.hear(LustreAnswer::State {
+                        LustreCall::State { key, number } => self.s.mdt_reply(LustreAnswer::State {
                             key: *key,
                             number: *number,
                             state: Ok(FileState::default()),
                         }),
-                        _ => self.s.hear(call.answer(0)),
+                        _ => self.s.mdt_reply(call.answer(0)),
                     };
                     self.absorb(more);
                 }
@@ -172,7 +172,7 @@ impl World {
         }
     }
 
-    /// It comes anew, for all archives and with nothing to do.
+    /// Reconnects a mover without running requests, serving all archives.
     fn reconnect(&mut self, mover: usize) {
         self.disconnect(mover);
         self.connect(mover, false);
@@ -193,7 +193,7 @@ impl World {
     }
 
     fn pass_ms(&mut self, ms: u64) {
-        // In parts, so that what is asked meanwhile is answered.
+        // Advance in small steps, so that queries are answered in between.
         for _ in 0..ms.div_ceil(500) {
             self.play(|s| s.pass_ms(500));
         }
@@ -262,7 +262,7 @@ impl World {
         name.strip_prefix('m').and_then(|number| number.parse().ok()).unwrap()
     }
 
-    /// Removes one obstacle, knowing nothing but its name.
+    /// Removes one obstacle, using only the information in `reason`.
     fn remove(&mut self, reason: &Reason) {
         let wide = |world: &mut Self, mover: usize| {
             world.recv(mover, Recv { max_bytes: 1 << 16, ..ANY });
@@ -270,11 +270,11 @@ impl World {
         match reason {
             Reason::Locked { .. } => self.step(&Step::Lock(false)),
             Reason::NoMover { .. } => {
-                // Whoever is there serves the wrong archives.
+                // The connected movers serve other archives.
                 let mover = self.conns.iter().position(Option::is_none).unwrap_or(3);
                 self.reconnect(mover);
             }
-            // Whoever serves the archive will do.
+            // Any mover that serves the archive helps, so the accompanying `NoMover` reason is enough.
             Reason::Refused { .. } => {}
             Reason::HostAbsent { mover, .. } | Reason::MoverAway { mover, .. } => {
                 self.connect(self.mover(mover), false);
@@ -291,11 +291,11 @@ impl World {
             | Reason::BatchFull { mover, .. } => {
                 let mover = self.mover(mover);
                 if self.conns[mover].is_none() || self.running[mover].is_empty() {
-                    // It asked for less than it could do.
+                    // The mover's own limits are too low, so reconnect it without limits.
                     self.reconnect(mover);
                     return wide(self, mover);
                 }
-                // A cancel may have to reach it first.
+                // The mover may have to receive a cancel first.
                 wide(self, mover);
                 self.done(mover, 0);
                 wide(self, mover);
@@ -311,13 +311,13 @@ impl World {
                         self.connect(mover, false);
                         self.done(mover, 0);
                     });
-                    // Somebody was let in who cannot run: the next one is, a little later.
+                    // A requeued request may be unable to run. The limit admits the next one a little later.
                     self.pass_ms(1000);
                 }
             },
             Reason::ArchivePaused(paused) => {
-                // Somebody has made room.
-                self.play(|s| s.obeys(Order::Resume { archive_id: paused.archive_id }));
+                // Simulate an administrator who has freed space in the archive.
+                self.play(|s| s.run_order(Order::Resume { archive_id: paused.archive_id }));
             }
             Reason::Settling { until } | Reason::Quarantined { until, .. } => self.until(*until),
             Reason::TooLarge { .. } => {
@@ -358,8 +358,12 @@ impl World {
             while let Some(explanation) = self.s.core.explain(&Find::Request(key)).first().cloned() {
                 assert!(!explanation.reasons.is_empty());
                 path.push(format!("{:?} {:?}", explanation.request.state, explanation.reasons));
-                assert!(path.len() < 200, "{key} does not end:\n{}", path[path.len() - 8..].join("\n"));
-                // One that is named is as good as another; not always the same one.
+                assert!(
+                    path.len() < 200,
+                    "request {key} never completes:\n{}",
+                    path[path.len() - 8..].join("\n")
+                );
+                // Removing any of the reported obstacles must help, so vary the choice.
                 let at = path.len() % explanation.reasons.len();
                 let reason = explanation.reasons[at].clone();
                 self.remove(&reason);
@@ -367,11 +371,12 @@ impl World {
             self.known.remove(&key);
         }
         let counters = self.s.core.counters();
-        assert_eq!((counters.pending, counters.running), ([0; 3], [0; 3]), "nothing else is left");
+        assert_eq!((counters.pending, counters.running), ([0; 3], [0; 3]), "no requests may remain");
     }
 }
 
-/// Its batch loses the slot on a mover whose buffer is too small, and gets one on a mover that has been waiting all along.
+/// The request's batch loses its slot on a mover whose buffer is too small, and gets a slot on a mover that
+/// was already waiting.
 #[test]
 fn an_oversized_request_follows_its_batch_to_another_mover() {
     use Step::{Connect, Drain, Lustre, Recv};
@@ -389,7 +394,7 @@ fn an_oversized_request_follows_its_batch_to_another_mover() {
     assert_eq!(world.running[1].len(), 1);
 }
 
-/// More of them with `PROPTEST_CASES`.
+/// Runs 40 cases unless `PROPTEST_CASES` is set.
 fn cases() -> ProptestConfig {
     let usual = ProptestConfig::default();
     let cases = if std::env::var_os("PROPTEST_CASES").is_some() { usual.cases } else { 40 };
@@ -400,7 +405,7 @@ proptest! {
     #![proptest_config(cases())]
 
     #[test]
-    fn who_follows_explanations_gets_everything_done(
+    fn following_explanations_completes_every_request(
         number in 0..6u8,
         steps in prop::collection::vec(step(), 1..60),
     ) {

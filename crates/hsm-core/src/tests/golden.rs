@@ -1,8 +1,8 @@
-//! The sessions recorded with the C server, as far as they show the core; the codec has its own tests.
+//! Replays the sessions that were recorded with the C server against the core. The codec has its own tests.
 
 use super::*;
 
-/// What a text says that was recorded with other times and ports: `TIME` stands for any number.
+/// Compares `got` with a recorded text, in which `TIME` matches any number.
 fn assert_like(got: &str, want: &str) {
     let mut got_rest = got;
     for (number, part) in want.split("TIME").enumerate() {
@@ -16,15 +16,15 @@ fn assert_like(got: &str, want: &str) {
         };
         got_rest = rest;
     }
-    assert_eq!(got_rest, "", "too much in {got}");
+    assert_eq!(got_rest, "", "unexpected trailing text in {got}");
 }
 
 fn archive2(oid: u32, data: &str) -> ActionItem {
     ActionItem { archive_id: 2, ..archive(oid, data) }
 }
 
-/// t0: batching with two slots. In C `tag=b` got a slot of the asker's own connection, a status client that can run
-/// nothing (defect 25); here it gets the mover's second slot.
+/// Recording t0: batching with two slots. The C server gave `tag=b` a slot on the status client's connection,
+/// which cannot run requests (C defect 25). Here it gets the mover's second slot.
 #[test]
 fn t0_both_sides() {
     let mut s = Session::new(HsmConfig { batch: batch(5, Some(60), 2), ..config() });
@@ -97,7 +97,7 @@ fn t0_both_sides() {
     let effects = s.recv(53308, ANY);
     let text = "Client must send EHLO first and not already be in RECV";
     assert_eq!(error(&effects, 53308), Some(("recv", 22, text)));
-    // The restore still runs, so there is no end yet.
+    // The restore is still running, so the daemon does not exit yet.
     assert!(!s.lock(53308, Lock::LockedQuit).contains(&Effect::Terminate));
 }
 
@@ -110,7 +110,8 @@ fn queued_t1() -> Vec<ActionItem> {
     ]
 }
 
-/// t1: the protocol, status, cancels and `queue`, with C's leaks of `pending_cancel` and of the line end left out.
+/// Recording t1: the protocol, status, cancels and `queue`. The C server's leaks of `pending_cancel` and of
+/// the line ending are not reproduced.
 #[test]
 fn t1_protocol_status_cancel_queue() {
     let mut s = Session::new(HsmConfig {
@@ -128,7 +129,7 @@ fn t1_protocol_status_cancel_queue() {
     s.connect(2);
     assert_eq!(s.ehlo(2, m0()), [Effect::Probe { conn: ConnId(1) }]);
     assert_eq!(error(&s.pass(3), 2), Some(("ehlo", 17, "id already used by another client")));
-    // C answers with command "done".
+    // The C server replies with the command name "done" here.
     let effects = s.message(2, Message::EhloBadArchiveId);
     assert_eq!(error(&effects, 2), Some(("ehlo", 22, "Bad archive id in list")));
 
@@ -168,7 +169,7 @@ fn t1_protocol_status_cancel_queue() {
 
     let cancel = |oid, cookie| item(Action::Cancel, oid, cookie, "");
     let effects = s.lustre(vec![cancel(1, 0x692f_08f5), cancel(3, 0x692f_08f7), cancel(9, 0x99)]);
-    assert_eq!(endings(&effects), [(0x692f_08f7, 125), (0x99, 125)]);
+    assert_eq!(completions(&effects), [(0x692f_08f7, 125), (0x99, 125)]);
     assert_eq!(reports(&effects), ["job1: cancel [0x200000401:0x1:0x0]"]);
     let effects = s.recv(1, Recv { max_archive: Some(2), ..ANY });
     let work = list(&effects, 1).unwrap();
@@ -220,8 +221,8 @@ fn t1_protocol_status_cancel_queue() {
     );
 }
 
-/// t2: C dropped the second delivery of a running request and then forgot it when the first attempt failed; it could not
-/// take data that is not UTF-8 at all.
+/// Recording t2: the C server dropped the second delivery of a running request, and so lost the request when
+/// the first attempt failed. It also could not handle data that is not UTF-8.
 #[test]
 fn t2_redelivery_and_odd_bytes() {
     let mut s = Session::new(config());
@@ -235,13 +236,13 @@ fn t2_redelivery_and_odd_bytes() {
     assert_eq!(s.work(1, ANY), [0x1001]);
     s.lustre(vec![item(Action::Restore, 21, 0x1001, "")]);
     assert_eq!(replies(&s.done(1, 0x1001, 21, 5), 1), [&Reply::Done]);
-    assert_eq!(s.work(1, ANY), [0x1001], "it is run again");
+    assert_eq!(s.work(1, ANY), [0x1001], "the redelivered request must run again");
     s.done(1, 0x1001, 21, 5);
-    assert_eq!(s.work(1, ANY), [0; 0], "but not for ever");
+    assert_eq!(s.work(1, ANY), [0; 0], "it must run again only once");
     assert_eq!(s.core.counters().redeliveries, 1);
 }
 
-/// t6: `protocol_reply_recv: Assertion "archive_id != 0" failed` in C.
+/// Recording t6: the C server aborts with `protocol_reply_recv: Assertion "archive_id != 0" failed`.
 #[test]
 fn t6_archive_id_zero() {
     let mut s = Session::new(config());
@@ -252,7 +253,8 @@ fn t6_archive_id_zero() {
     assert_eq!(cookies(&effects, 1), [0x4000]);
 }
 
-/// t7: batching with host mapping. `xtag=n0` is no `tag=n0` here, so it waits for a slot of m1 instead of m0's.
+/// Recording t7: batching with host mapping. Here `xtag=n0` does not match `tag=n0`, so it waits for a slot
+/// on m1 instead of m0.
 #[test]
 fn t7_batch_and_host_mapping() {
     let mut s = Session::new(HsmConfig {

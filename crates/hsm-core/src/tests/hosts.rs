@@ -6,7 +6,8 @@ fn mapped(mappings: Vec<HostMapping>) -> Session {
     Session::new(HsmConfig { host_mappings: mappings, client_grace: Duration::from_secs(5), ..config() })
 }
 
-/// run_tests.sh 10: n0 goes to 0, n1 to 1 and 2, n2 only to 3 since 4 is absent.
+/// Ports test 10 of the C coordinatool's run_tests.sh: tag n0 goes to host a0, n1 to a1 and a2, and n2 only
+/// to a3, because a4 is absent.
 #[test]
 fn archives_go_to_their_hosts_only() {
     let hosts = vec![any("tag=n0", &["a0"]), any("tag=n1", &["a1", "a2"]), any("tag=n2", &["a3", "a4"])];
@@ -24,9 +25,10 @@ fn archives_go_to_their_hosts_only() {
     assert_eq!(s.work(0, ANY), [1]);
 }
 
-/// run_tests.sh 11: what was for 1 or 2 moves to 2 when 1 is gone, what is for 0 waits for it.
+/// Ports test 11 of run_tests.sh: requests for a1 or a2 move to a2 when a1 is gone, and requests for a0 wait
+/// for it.
 #[test]
-fn an_absent_host_keeps_what_only_it_may_take() {
+fn requests_mapped_to_an_absent_host_wait_for_it() {
     let mut s = mapped(vec![any("tag=n0", &["a0"]), any("tag=n1", &["a1", "a2"])]);
     s.mover(1, "a1");
     s.lustre(vec![archive(1, "tag=n0"), archive(2, "tag=n1"), archive(3, "tag=n1")]);
@@ -49,7 +51,8 @@ fn an_absent_host_keeps_what_only_it_may_take() {
     assert_eq!(s.clients(2).len(), 1, "an absent host without work is not shown");
 }
 
-/// Requests for several hosts, none of them there, are shown under one of them and taken by any.
+/// If all hosts of a mapping are absent, the status shows its requests under one of them, and any of them can
+/// take the requests.
 #[test]
 fn a_set_of_absent_hosts() {
     let mut s = mapped(vec![any("tag=n1", &["a1", "a2"])]);
@@ -63,10 +66,11 @@ fn a_set_of_absent_hosts() {
     assert_eq!(s.status(9, 6).matches("\"hai_cookie\": 1, ").count(), 1);
     assert_eq!(s.work(1, ANY), [1, 2]);
     s.pass(6);
-    assert_eq!(s.clients(9).len(), 2, "the absent one is forgotten");
+    assert_eq!(s.clients(9).len(), 2, "the absent host must be removed");
 }
 
-/// run_tests.sh 13 and 15; C (30): "`_ch` value re-hashed at each requeue" (7 becomes 8, another mover).
+/// Ports tests 13 and 15 of run_tests.sh. C defect 30: the `_ch` value is hashed again at each requeue, so 7
+/// becomes 8 and selects another mover.
 #[test]
 fn a_value_is_hashed_once() {
     let cases = [("test0", "7", "a1"), ("test1", "8", "a2"), ("test2", "9", "a0")];
@@ -95,7 +99,7 @@ fn a_value_is_hashed_once() {
 }
 
 #[test]
-fn data_that_was_cut_short_is_not_hashed() {
+fn truncated_data_is_not_hashed() {
     let mut s = mapped(vec![hash("g=", Some(10), &["a0", "a1", "a2"])]);
     s.mover(1, "a0");
     s.mover(2, "a1");
@@ -106,7 +110,7 @@ fn data_that_was_cut_short_is_not_hashed() {
 }
 
 #[test]
-fn a_new_configuration_moves_what_waits() {
+fn a_new_configuration_moves_queued_requests() {
     let mut s = mapped(vec![any("tag=n0", &["a0"])]);
     s.mover(1, "a1");
     s.lustre(vec![archive(1, "tag=n0"), archive(2, "")]);
@@ -116,9 +120,9 @@ fn a_new_configuration_moves_what_waits() {
     assert_eq!(cookies(&s.reconfigure(new), 1), [1]);
 }
 
-/// Of two requests for one file the second waited behind the first; a new configuration sends it elsewhere.
+/// A request waits behind another one for the same file, and a new configuration maps it to a different host.
 #[test]
-fn a_new_configuration_lets_go_what_waited_for_another_class() {
+fn reclassification_unblocks_a_request_that_waited_for_its_file() {
     let mut s = mapped(Vec::new());
     s.mover(1, "a1");
     let items = [(1, ""), (2, ""), (3, "tag=n0")];
@@ -134,7 +138,7 @@ fn a_new_configuration_lets_go_what_waited_for_another_class() {
     assert_eq!(s.core.counters().waiting_for_file, 0);
 }
 
-/// A mover that does not serve the archive is no host for it.
+/// A mapped host gets no requests for an archive that it does not serve.
 #[test]
 fn a_host_that_does_not_serve_the_archive_gets_nothing() {
     let mut s = mapped(vec![any("tag=n1", &["a1", "a2"])]);

@@ -1,9 +1,10 @@
-//! Keepalives, and what their answers say.
+//! Keepalives and the handling of their replies.
 
 use super::*;
 
 impl Session {
-    /// Lets time pass second by second and answers each keepalive with 0. Returns the times of those of each cookie.
+    /// Advances the clock in one-second steps and answers each keepalive with success. Returns the keepalive
+    /// times by cookie.
     pub(super) fn live(&mut self, seconds: u64) -> std::collections::BTreeMap<u64, Vec<u64>> {
         let mut times = std::collections::BTreeMap::<u64, Vec<u64>>::new();
         for _ in 0..seconds {
@@ -17,17 +18,17 @@ impl Session {
     }
 }
 
-/// Longest time between two keepalives, or from the beginning to the first.
+/// Returns the longest interval between keepalives, including the one from `from` to the first.
 fn longest_gap(from: u64, times: &[u64]) -> u64 {
     let mut before = from;
     times.iter().map(|&at| at - std::mem::replace(&mut before, at)).max().unwrap_or(u64::MAX)
 }
 
 #[test]
-fn what_waits_is_kept_alive_every_quarter_of_the_timeout() {
-    let mut s = Session::new(HsmConfig { host_mappings: vec![any("tag=n0", &["m0"])], ..watched() });
+fn waiting_requests_get_a_keepalive_every_quarter_of_the_timeout() {
+    let mut s = Session::new(HsmConfig { host_mappings: vec![any("tag=n0", &["m0"])], ..with_keepalives() });
     let from = s.now.mono.0 / SECOND;
-    // Queued, for a host that is not there, and held for its file.
+    // Cover a queued request, one for an absent host, and one that waits for its file.
     s.mover(1, "m1");
     s.lustre(vec![archive(1, ""), archive(2, "tag=n0"), restore(3, "")]);
     assert_eq!(s.work(1, limits(1, 0, 0)), [1]);
@@ -39,53 +40,55 @@ fn what_waits_is_kept_alive_every_quarter_of_the_timeout() {
         assert!((9..=12).contains(&times.len()), "{cookie}: {times:?}");
         assert!(longest_gap(from, times) <= 105, "{cookie}: {times:?}");
     }
-    assert_eq!(s.waiting(), 3, "they outlive the timeout");
+    assert_eq!(s.waiting(), 3, "the requests must outlive the timeout");
 }
 
 #[test]
-fn many_are_spread_and_new_ones_do_not_delay_the_old() {
-    let mut s = Session::new(watched());
+fn keepalives_are_spread_evenly_while_the_table_grows() {
+    let mut s = Session::new(with_keepalives());
     let from = s.now.mono.0 / SECOND;
     let mut times = std::collections::BTreeMap::<u64, Vec<u64>>::new();
-    let mut most = 0;
+    let mut max_per_second = 0;
     for second in 0..350u64 {
-        // The slab grows in the middle of rounds.
+        // Grow the table in the middle of rounds.
         if second < 200 && second % 20 == 0 {
             let first = second as u32 * 50 + 1;
-            s.core_only(Event::Lustre { items: (first..first + 1000).map(|oid| archive(oid, "")).collect() });
+            s.event_unchecked(Event::Lustre {
+                items: (first..first + 1000).map(|oid| archive(oid, "")).collect(),
+            });
         }
         s.now.mono += Duration::from_secs(1);
         let mut in_second = 0;
         while s.core.next_deadline().is_some_and(|at| at <= s.now.mono) {
-            let effects = s.core_only(Event::Tick);
+            let effects = s.event_unchecked(Event::Tick);
             s.now.mono.0 += 1000;
-            for cookie in kept(&effects) {
+            for cookie in keepalives(&effects) {
                 in_second += 1;
                 times.entry(cookie).or_default().push(s.now.mono.0 / SECOND - from);
                 let answer = LustreAnswer::KeptAlive { key: key(cookie as u32), number: u64::MAX, errno: 0 };
-                s.core_only(Event::LustreAnswered(answer));
+                s.event_unchecked(Event::LustreAnswered(answer));
             }
         }
-        most = most.max(in_second);
+        max_per_second = max_per_second.max(in_second);
     }
     assert_eq!(times.len(), 10_000);
     for (cookie, times) in &times {
         let admitted = (cookie - 1) / 1000 * 20;
-        assert!(longest_gap(admitted, times) <= 110, "{cookie} of {admitted}: {times:?}");
+        assert!(longest_gap(admitted, times) <= 110, "request {cookie}, admitted at {admitted} s: {times:?}");
     }
-    // 10,000 in 100 s.
-    assert!(most < 400, "{most} in one second");
+    // An even pace is 10,000 keepalives in 100 s.
+    assert!(max_per_second < 400, "{max_per_second} keepalives in one second");
 }
 
 #[test]
-fn the_rate_is_a_limit_and_so_is_what_one_mdt_leaves_unanswered() {
-    let mut s = Session::new(HsmConfig { keepalive_rate: 50, ..watched() });
+fn the_rate_and_the_unanswered_keepalives_per_mdt_are_limited() {
+    let mut s = Session::new(HsmConfig { keepalive_rate: 50, ..with_keepalives() });
     s.lustre((1..=3000).map(|oid| archive(oid, "")).collect());
-    // A daemon that starts sends them at once, but not faster than this.
+    // After a start, the daemon sends keepalives as fast as the rate limit allows.
     s.recover(Vec::new(), false);
     let mut sent = 0;
     for _ in 0..10 {
-        let cookies = kept(&s.pass(1));
+        let cookies = keepalives(&s.pass(1));
         assert!(cookies.len() <= 60, "{}", cookies.len());
         sent += cookies.len();
         for cookie in cookies {
@@ -93,34 +96,34 @@ fn the_rate_is_a_limit_and_so_is_what_one_mdt_leaves_unanswered() {
         }
     }
     assert!((400..600).contains(&sent), "{sent}");
-    // The MDT of this sequence does not answer.
-    let mut silent = Session::new(watched());
+    // The MDT of this FID sequence does not reply.
+    let mut silent = Session::new(with_keepalives());
     silent.lustre((1..=3000).map(|oid| archive(oid, "")).collect());
-    assert_eq!(kept(&silent.pass(300)).len(), 1024);
-    // The one of another does.
+    assert_eq!(keepalives(&silent.pass(300)).len(), 1024);
+    // Keepalives for another sequence are still sent.
     let other = ActionItem { fid: Fid::new(0x2_4000_0401, 1, 0), ..archive(9999, "") };
     silent.lustre(vec![other]);
-    assert_eq!(kept(&silent.pass(101)), [9999]);
-    // It does again.
+    assert_eq!(keepalives(&silent.pass(101)), [9999]);
+    // One reply from the first MDT allows one more keepalive.
     silent.alive(1, 0);
-    assert_eq!(kept(&silent.pass(101)).len(), 1);
+    assert_eq!(keepalives(&silent.pass(101)).len(), 1);
 }
 
 #[test]
-fn nothing_is_sent_when_there_is_nothing_or_it_is_off() {
-    let mut s = Session::new(watched());
+fn no_keepalives_are_sent_when_idle_or_disabled() {
+    let mut s = Session::new(with_keepalives());
     s.lustre(vec![archive(1, "")]);
     assert!(s.core.next_deadline().is_some());
     s.lustre(vec![cancel(1)]);
-    assert_eq!(s.core.next_deadline(), None, "no timer without a reason");
+    assert_eq!(s.core.next_deadline(), None, "an idle coordinator must have no timer");
     let mut off = Session::new(config());
     off.lustre(vec![archive(1, "")]);
-    assert_eq!(kept(&off.pass(100_000)), [0; 0]);
+    assert_eq!(keepalives(&off.pass(100_000)), [0; 0]);
 }
 
-/// Lustre's own value goes before the configured one, unless keepalives are off.
+/// The value from Lustre overrides the configured one, unless keepalives are off.
 #[test]
-fn the_timeout_is_what_lustre_says() {
+fn the_timeout_from_lustre_overrides_the_configuration() {
     for (configured, want) in [(400, 10), (0, 0)] {
         let timeout = Duration::from_secs(configured);
         let mut s = Session::new(HsmConfig { request_timeout: timeout, ..config() });
@@ -132,20 +135,21 @@ fn the_timeout_is_what_lustre_says() {
 }
 
 #[test]
-fn what_runs_is_kept_alive_while_its_mover_lives() {
+fn running_requests_get_keepalives_while_their_mover_is_alive() {
     #[derive(Debug, Clone, Copy, PartialEq)]
     enum Fate {
         Stays,
-        /// Its connection stays, its lease ends.
+        /// The mover stays connected, but its lease expires.
         Hangs,
         Away,
     }
     use Fate::*;
-    // Mover with a lease or a C mover, what becomes of it, for how long it is looked at, keepalives wanted.
+    // Columns: the mover supports leases, its fate, the observed seconds, and the expected number of
+    // keepalives.
     let cases =
         [(false, Stays, 1000, 10), (true, Stays, 1000, 10), (true, Hangs, 1000, 0), (false, Away, 500, 5)];
     for (lease, fate, seconds, want) in cases {
-        let mut s = Session::new(watched());
+        let mut s = Session::new(with_keepalives());
         s.join(1, Ehlo { features: Features { lease, ..Features::default() }, ..ours("m0", None) });
         s.runs(archive(1, ""));
         if fate == Away {
@@ -166,24 +170,26 @@ fn what_runs_is_kept_alive_while_its_mover_lives() {
 }
 
 #[test]
-fn what_runs_for_too_long_is_left_to_its_copytool() {
-    let mut s =
-        Session::with_mover(HsmConfig { keepalive_running_max: Duration::from_secs(1000), ..watched() });
+fn keepalives_stop_after_the_maximum_running_time() {
+    let mut s = Session::with_mover(HsmConfig {
+        keepalive_running_max: Duration::from_secs(1000),
+        ..with_keepalives()
+    });
     s.runs(archive(1, ""));
     assert!(s.live(900).remove(&1).unwrap_or_default().len() >= 8);
     s.live(300);
     assert_eq!(s.live(1000).remove(&1), None);
-    // What waits knows no such limit.
+    // The limit no longer applies once the request is requeued.
     s.disconnect(1);
     s.live(700);
     assert!(s.live(300).remove(&1).unwrap_or_default().len() >= 2);
 }
 
-/// A user's cancel that is stuck at the MDT behind `max_requests`.
+/// A keepalive reveals a user's cancel that is stuck at the MDT behind `max_requests`.
 #[test]
-fn a_cancelled_request_is_ended() {
+fn a_keepalive_reveals_a_cancel() {
     for running in [false, true] {
-        let mut s = Session::with_mover(watched());
+        let mut s = Session::with_mover(with_keepalives());
         s.lustre(vec![archive(1, "tag=a")]);
         if running {
             assert_eq!(s.work(1, ANY), [1]);
@@ -193,16 +199,16 @@ fn a_cancelled_request_is_ended() {
         if running {
             let work = list(&effects, 1).unwrap();
             assert_eq!((work.items[0].action, work.items[0].cookie), (Action::Cancel, 1));
-            // Told once, however often the MDT says so.
+            // The mover gets one cancel, however often the MDT reports it.
             assert_eq!(s.work(1, ANY), [0; 0]);
             assert_eq!(cookies(&s.alive(1, ECANCELED), 1), [0; 0]);
             s.done(1, 1, 1, 125);
         } else {
-            assert_eq!(endings(&effects), [(1, 125)]);
+            assert_eq!(completions(&effects), [(1, 125)]);
         }
         let counters = s.core.counters();
         assert_eq!((counters.pending[2], counters.running[2], counters.found_cancelled), (0, 0, 1));
-        // The cancel itself comes at last.
+        // The real cancel finally arrives.
         s.lustre(vec![cancel(1)]);
         s.ended(1, ENOENT);
         assert_eq!(s.core.counters().ending, 0);
@@ -210,24 +216,24 @@ fn a_cancelled_request_is_ended() {
 }
 
 #[test]
-fn an_mdt_that_cannot_say_changes_nothing() {
+fn an_inconclusive_reply_has_no_effect() {
     for errno in [EAGAIN, 4, 5, 38, 107, 110, 1] {
-        let mut s = Session::with_mover(watched());
+        let mut s = Session::with_mover(with_keepalives());
         s.lustre(vec![archive(1, "")]);
-        assert_eq!(kept(&s.pass(101)), [1]);
+        assert_eq!(keepalives(&s.pass(101)), [1]);
         s.alive(1, errno);
         assert_eq!(s.core.counters().unanswered, 1);
-        assert_eq!(kept(&s.pass(101)), [1], "asked again in the next round");
+        assert_eq!(keepalives(&s.pass(101)), [1], "the next round must send another keepalive");
         assert_eq!(s.work(1, ANY), [1]);
     }
 }
 
-/// An answer for what has ended meanwhile, or for what nobody asked.
+/// Replies about a completed request, and unsolicited replies, have no effect.
 #[test]
 fn late_answers_are_harmless() {
-    let mut s = Session::with_mover(watched());
+    let mut s = Session::with_mover(with_keepalives());
     s.lustre(vec![archive(1, "")]);
-    assert_eq!(kept(&s.pass(101)), [1]);
+    assert_eq!(keepalives(&s.pass(101)), [1]);
     assert_eq!(s.work(1, ANY), [1]);
     s.done(1, 1, 1, 0);
     for errno in [0, ENOENT, ECANCELED, EAGAIN] {

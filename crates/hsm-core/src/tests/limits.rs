@@ -1,4 +1,4 @@
-//! Limits of hints: what is at its limit waits, what is behind it does not.
+//! Hint limits: requests at their limit wait without blocking the requests behind them.
 
 use super::*;
 use crate::config::{Limit, Limits, Rate};
@@ -13,7 +13,7 @@ fn max(max: u32) -> Limit {
 }
 
 #[test]
-fn a_limit_keeps_only_its_own() {
+fn a_limit_blocks_only_matching_requests() {
     let mut s = Session::with_mover(hints(&[("project=", Some("a"), max(2))]));
     s.lustre((1..=5).map(|oid| archive(oid, "project=a")).collect());
     s.lustre(vec![
@@ -27,7 +27,7 @@ fn a_limit_keeps_only_its_own() {
     assert_eq!((s.why(3), s.why(8)), (vec!["limit"], vec!["limit"]));
     let counters = s.core.counters();
     assert_eq!((counters.pending[2], counters.limited), (4, 4));
-    // In the order in which they came, one for each that ends.
+    // Each completion admits one waiting request, in order of arrival.
     assert_eq!(cookies(&s.done(1, 2, 2, 0), 1), [3]);
     s.done(1, 1, 1, 0);
     assert_eq!(s.work(1, ANY), [4]);
@@ -64,28 +64,28 @@ fn values_have_limits_of_their_own() {
     assert_eq!(names, want.map(|(name, running)| (name.to_owned(), running)));
 }
 
-/// What one project has queued does not delay what another queues later.
+/// The backlog of one project does not delay later requests of another.
 #[test]
-fn a_great_queue_at_its_limit_lets_others_pass() {
+fn a_long_queue_at_its_limit_does_not_block_other_requests() {
     let mut s = Session::with_mover(hints(&[("p=", Some("a"), max(1))]));
-    s.core_only(Event::Lustre { items: (1..=50_000).map(|oid| restore(oid, "p=a")).collect() });
+    s.event_unchecked(Event::Lustre { items: (1..=50_000).map(|oid| restore(oid, "p=a")).collect() });
     assert_eq!(s.work(1, limits(0, 9, 0)), [1]);
     let mut effects = s.recv(1, limits(0, 9, 0));
     for _ in 0..400 {
-        effects.extend(s.core_only(Event::Tick));
+        effects.extend(s.event_unchecked(Event::Tick));
     }
     assert_eq!(cookies(&effects, 1), [0; 0]);
-    effects = s.core_only(Event::Lustre { items: vec![restore(60_000, "p=b")] });
+    effects = s.event_unchecked(Event::Lustre { items: vec![restore(60_000, "p=b")] });
     assert_eq!(cookies(&effects, 1), [60_000]);
-    s.core_only(Event::Message { conn: ConnId(1), message: Message::Recv(limits(0, 9, 0)) });
-    effects = s.core_only(Event::Lustre { items: vec![restore(60_001, "p=a"), restore(60_002, "")] });
+    s.event_unchecked(Event::Message { conn: ConnId(1), message: Message::Recv(limits(0, 9, 0)) });
+    effects = s.event_unchecked(Event::Lustre { items: vec![restore(60_001, "p=a"), restore(60_002, "")] });
     assert_eq!(cookies(&effects, 1), [60_002]);
     s.core.check();
 }
 
-/// Who was let in and then cancelled, or has no mover, does not keep the others out.
+/// A requeued request that is cancelled or cannot run does not block the others under its limit.
 #[test]
-fn room_that_is_not_used_goes_to_others() {
+fn unused_capacity_goes_to_other_requests() {
     for how in ["cancelled", "no mover", "file busy"] {
         let mut s = Session::new(hints(&[("p=", None, max(1))]));
         s.mover_for(1, "m0", &[1]);
@@ -131,15 +131,15 @@ fn rates_of_hints() {
 }
 
 #[test]
-fn a_limit_that_is_gone_lets_everybody_in_order() {
+fn removing_a_limit_requeues_its_requests() {
     let mut s = Session::with_mover(hints(&[("p=", None, max(1))]));
     s.lustre((1..=3000).map(|oid| restore(oid, "p=a")).collect());
     assert_eq!(s.work(1, limits(0, 1, 0)), [1]);
     assert_eq!(s.work(1, limits(0, 2, 0)), [0; 0]);
     s.pass(1);
-    s.core_only(Event::Reconfigured(Box::new(config())));
+    s.event_unchecked(Event::Reconfigured(Box::new(config())));
     for _ in 0..20 {
-        s.core_only(Event::Tick);
+        s.event_unchecked(Event::Tick);
     }
     s.core.check();
     s.done(1, 1, 1, 0);
@@ -149,9 +149,9 @@ fn a_limit_that_is_gone_lets_everybody_in_order() {
     assert_eq!(s.core.explain(&Find::File(fid(3000)))[0].request.state.name(), "queued");
 }
 
-/// Cancels, requeues and lost movers give the room back.
+/// Cancels, requeues and lost movers all release the limit's capacity.
 #[test]
-fn every_way_out_gives_the_room_back() {
+fn every_way_of_stopping_releases_the_capacity() {
     for how in ["cancel", "mover gone", "claimed without", "redelivered"] {
         let mut s = Session::with_mover(hints(&[("p=", None, max(1))]));
         s.lustre(vec![archive(1, "p=a"), archive(2, "p=a")]);

@@ -1,4 +1,4 @@
-//! Requests of lists that somebody saved, handed in with `queue`.
+//! Requests from saved lists that a client submits with `queue`.
 
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_EXISTS, HS_RELEASED};
 
@@ -11,19 +11,20 @@ fn session() -> Session {
     s
 }
 
-/// One of each kind.
+/// Returns one request of each kind.
 fn all() -> Vec<ActionItem> {
     vec![archive(1, "tag=a"), remove(2, ""), restore(3, "")]
 }
 
 impl Session {
-    /// Answers these questions and all that come for so long: what the MDT knows, and in what state its files are. Returns what
-    /// else happened.
+    /// Answers the queries in `effects` and all that follow within `seconds`. `knows` decides by cookie
+    /// whether the MDT knows a request. Returns the other effects.
     fn answer(&mut self, effects: Vec<Effect>, seconds: u64, knows: impl Fn(u64) -> bool) -> Vec<Effect> {
         self.answer_with(effects, seconds, &[], knows)
     }
 
-    /// The same for an MDT that has restarted: it has forgotten these and has their records.
+    /// Like `answer`, for a restarted MDT that has forgotten the requests in `logged` but still has them in
+    /// its log.
     fn answer_with(
         &mut self,
         mut effects: Vec<Effect>,
@@ -64,16 +65,17 @@ impl Session {
                         call.answer(0)
                     }
                 };
-                effects.extend(self.hear(answer));
+                effects.extend(self.mdt_reply(answer));
             }
         }
         others
     }
 }
 
-/// A list can only bring back what its MDT still has: an old one, or another file system's, would remove copies.
+/// A list may restore only requests that the MDT still has. Otherwise an outdated list, or one from another
+/// file system, could remove copies.
 #[test]
-fn what_only_a_list_knows_is_neither_done_nor_asked_for() {
+fn listed_requests_unknown_to_the_mdt_are_dropped() {
     for waits in [true, false] {
         let mut s = session();
         if waits {
@@ -81,7 +83,7 @@ fn what_only_a_list_knows_is_neither_done_nor_asked_for() {
         }
         let effects = s.queue(9, all());
         assert_eq!(*replies(&effects, 9)[0], Reply::Queue { enqueued: 3, skipped: 0, status: 0, error: "" });
-        // A mover looks for work, or nobody does until the next round of keepalives.
+        // The requests are checked either when a mover waits for work, or by the next round of keepalives.
         let effects = s.answer(effects, 1000, |_| false);
         assert_eq!(cookies(&effects, 1), [0; 0], "{waits}");
         assert_eq!(calls(&effects).count(), 0, "{waits}: {effects:?}");
@@ -89,9 +91,9 @@ fn what_only_a_list_knows_is_neither_done_nor_asked_for() {
     }
 }
 
-/// The next daemon knows from the store that it must ask.
+/// The store records that a request came from a list, so a restarted daemon still verifies it.
 #[test]
-fn a_restart_does_not_make_a_request_of_it() {
+fn listed_requests_are_still_verified_after_a_restart() {
     let mut s = session();
     s.queue(9, vec![ActionItem { extra: "\"x\":1".into(), ..remove(2, "") }, remove(4, "")]);
     let requests: Vec<_> = puts(&s).map(|item| (item.clone(), None)).collect();
@@ -103,32 +105,41 @@ fn a_restart_does_not_make_a_request_of_it() {
     let effects = s.recv(1, ANY);
     let effects = s.answer(effects, 1, |_| true);
     let work = list(&effects, 1).unwrap();
-    assert_eq!((work.items.len(), &*work.items[0].extra), (1, "\"x\":1"), "movers see none of that");
+    assert_eq!(
+        (work.items.len(), &*work.items[0].extra),
+        (1, "\"x\":1"),
+        "movers must not receive the list marker"
+    );
 }
 
-/// Found by the simulator: the daemon and the MDT have restarted since it was handed in. It is as wanted as any other.
+/// Regression test from the simulator: the daemon and the MDT both restarted after the request was queued. It
+/// is in the MDT's log, so it must be resubmitted.
 #[test]
-fn what_is_in_the_log_is_asked_for_again() {
+fn a_listed_request_in_the_mdt_log_is_resubmitted() {
     let mut s = session();
     let item = ActionItem { extra: "\"hai_from_list\":true".into(), ..remove(2, "") };
     s.recover(vec![(item, None)], false);
     let effects = s.answer_with(Vec::new(), 1000, &[2], |_| false);
-    assert_eq!(asked(&effects).len(), 1, "{effects:?}");
+    assert_eq!(resubmitted_cookies(&effects).len(), 1, "{effects:?}");
 }
 
 #[test]
-fn what_the_mdt_has_is_done_and_is_then_as_good_as_any() {
+fn confirmed_listed_requests_are_treated_like_any_other() {
     let mut s = session();
     s.queue(9, all());
     s.answer(Vec::new(), 200, |_| true);
-    // It restarts: archives and removes are asked for again, as if they had come through the pipe.
+    // The MDT restarts. Archives and removes are resubmitted like those that came through the kernel pipe.
     let effects = s.answer(Vec::new(), 1000, |_| false);
-    assert_eq!(asked(&effects), [2], "the archive is done already, a restore comes by itself");
+    assert_eq!(
+        resubmitted_cookies(&effects),
+        [2],
+        "only the remove is resubmitted: the archive is done, and the MDT redelivers restores"
+    );
 }
 
-/// A list says nothing of what is here: it is older.
+/// A list is older than the coordinator's state, so it does not count as a new delivery of a known request.
 #[test]
-fn what_is_here_stays_as_it_is() {
+fn a_list_does_not_affect_known_requests() {
     let mut s = session();
     s.runs(restore(1, ""));
     assert_eq!(

@@ -5,7 +5,8 @@ use lustreapi_sys::abi::HS_ARCHIVED;
 
 use super::*;
 
-/// Movers m1, m2, ... with our library at the connections 1, 2, ... Each has requested work once.
+/// Creates a session with the movers m1, m2, ... on the connections 1, 2, ... They use our library and are
+/// waiting for work.
 fn site(movers: u32) -> Session {
     let mut s = Session::new(with_lustre());
     for number in 1..=movers {
@@ -19,7 +20,7 @@ fn add_mover(s: &mut Session, number: u32) -> Vec<Effect> {
     s.recv(number.into(), ANY)
 }
 
-/// The connection that these effects send one request to. That mover requests more work at once.
+/// Returns the only connection to which these effects send work, and lets that mover request more.
 #[track_caller]
 fn taker(s: &mut Session, effects: &[Effect]) -> u64 {
     let takers: Vec<u64> = (1..=9).filter(|&conn| !cookies(effects, conn).is_empty()).collect();
@@ -33,7 +34,7 @@ fn withhold(s: &mut Session, conn: u64, oid: u32, status: i32) -> Vec<Effect> {
 }
 
 fn still_released(s: &mut Session, key: RequestKey) -> Vec<Effect> {
-    s.hear(LustreAnswer::Released { key, number: u64::MAX, released: Ok(Some("dir/file".to_owned())) })
+    s.mdt_reply(LustreAnswer::Released { key, number: u64::MAX, released: Ok(Some("dir/file".to_owned())) })
 }
 
 fn lost_and_unconfirmed(s: &Session) -> (u64, u64) {
@@ -41,7 +42,7 @@ fn lost_and_unconfirmed(s: &Session) -> (u64, u64) {
 }
 
 fn drain(s: &mut Session, mover: &str, on: bool) -> Vec<Effect> {
-    s.obeys(Order::Drain { mover: mover.into(), on })
+    s.run_order(Order::Drain { mover: mover.into(), on })
 }
 
 #[test]
@@ -51,20 +52,20 @@ fn a_copy_is_lost_only_after_every_mover_has_tried() {
         let mut effects = s.lustre(vec![restore(1, "")]);
         let mut tried = Vec::new();
         for _ in 0..3 {
-            assert_eq!(endings(&effects), [], "readers keep waiting");
+            assert_eq!(completions(&effects), [], "readers keep waiting");
             let conn = taker(&mut s, &effects);
             tried.push(conn);
             effects = withhold(&mut s, conn, 1, status);
         }
         tried.sort_unstable();
-        assert_eq!((tried, endings(&effects)), (vec![1, 2, 3], vec![(1, status)]));
+        assert_eq!((tried, completions(&effects)), (vec![1, 2, 3], vec![(1, status)]));
         still_released(&mut s, key(1));
         assert_eq!(lost_and_unconfirmed(&s), (1, 0));
         assert_eq!(s.core.counters().quarantines, 0);
     }
 }
 
-/// The C version's library reports the error to the MDT, so the restore has to be submitted again.
+/// The C library reports the error to the MDT, so the restore must be resubmitted.
 #[test]
 fn a_restore_that_failed_at_the_mdt_is_submitted_again_for_another_mover() {
     let mut s = site(2);
@@ -72,11 +73,11 @@ fn a_restore_that_failed_at_the_mdt_is_submitted_again_for_another_mover() {
     let first = taker(&mut s, &effects);
     s.done(first, 1, 1, ENOENT);
     for _ in 0..2 {
-        assert_eq!(kept(&s.pass(1)), [1]);
+        assert_eq!(keepalives(&s.pass(1)), [1]);
         s.alive(1, ENOENT);
     }
     still_released(&mut s, key(1));
-    assert_eq!((asked(&s.pass(1)), lost_and_unconfirmed(&s)), (vec![1], (0, 0)));
+    assert_eq!((resubmitted_cookies(&s.pass(1)), lost_and_unconfirmed(&s)), (vec![1], (0, 0)));
     s.answer_request(1, 0);
     // The first mover has waited longer when the second one reconnects, and would be preferred.
     let second = 3 - first;
@@ -106,19 +107,19 @@ fn a_mover_that_misses_three_copies_is_put_into_quarantine() {
     let effects = s.lustre(vec![archive(7, "")]);
     assert_eq!(taker(&mut s, &effects), 2);
 
-    // Reports from before the repair do not count against it.
-    s.obeys(Order::Release { mover: "m1".into() });
+    // Misses that the mover reported before its quarantine ended do not count against it.
+    s.run_order(Order::Release { mover: "m1".into() });
     (4..=6).for_each(|oid| drop(s.done(2, oid.into(), oid, 0)));
     assert_eq!(s.core.counters().quarantines, 1);
 }
 
-/// m1 has failed the restore of file 1 while m2 is drained.
+/// Returns a session in which m1 has found no copy of file 1 while m2 is drained.
 fn with_unconfirmed_copy() -> Session {
     let mut s = site(2);
     drain(&mut s, "m2", true);
     let effects = s.lustre(vec![restore(1, "")]);
     assert_eq!(taker(&mut s, &effects), 1);
-    assert_eq!(endings(&withhold(&mut s, 1, 1, ENOENT)), [(1, ENOENT)]);
+    assert_eq!(completions(&withhold(&mut s, 1, 1, ENOENT)), [(1, ENOENT)]);
     s.ended(1, 0);
     still_released(&mut s, key(1));
     assert_eq!(lost_and_unconfirmed(&s), (0, 1));
@@ -128,9 +129,9 @@ fn with_unconfirmed_copy() -> Session {
 #[test]
 fn the_search_continues_when_an_untried_mover_is_available_again() {
     let mut s = with_unconfirmed_copy();
-    assert_eq!(asked(&s.pass(60)), [0; 0]);
+    assert_eq!(resubmitted_cookies(&s.pass(60)), [0; 0]);
     drain(&mut s, "m2", false);
-    assert_eq!(asked(&s.pass(1)), [1]);
+    assert_eq!(resubmitted_cookies(&s.pass(1)), [1]);
     let effects = s.lustre(vec![item(Action::Restore, 1, 50, "")]);
     assert_eq!(taker(&mut s, &effects), 2);
 }
@@ -141,9 +142,9 @@ fn the_search_survives_a_restart_of_the_daemon() {
         records(&with_unconfirmed_copy()).into_iter().filter(|(name, _)| name.starts_with("letter/"));
     let mut s = Session::with_records(with_lustre(), letters.collect());
     add_mover(&mut s, 1);
-    assert_eq!((asked(&s.pass(1)), lost_and_unconfirmed(&s)), (vec![], (0, 1)));
+    assert_eq!((resubmitted_cookies(&s.pass(1)), lost_and_unconfirmed(&s)), (vec![], (0, 1)));
     add_mover(&mut s, 2);
-    assert_eq!(asked(&s.pass(1)), [1]);
+    assert_eq!(resubmitted_cookies(&s.pass(1)), [1]);
 }
 
 #[test]
@@ -154,7 +155,7 @@ fn a_copy_is_lost_when_the_last_untried_mover_is_gone_and_a_new_mover_is_still_t
     s.pass(700);
     assert_eq!(lost_and_unconfirmed(&s), (1, 0));
     add_mover(&mut s, 3);
-    assert_eq!(asked(&s.pass(1)), [1]);
+    assert_eq!(resubmitted_cookies(&s.pass(1)), [1]);
     s.answer_request(1, 0);
     let effects = s.lustre(vec![item(Action::Restore, 1, 50, "")]);
     assert_eq!(taker(&mut s, &effects), 3);
@@ -195,7 +196,7 @@ fn a_cancelled_restore_whose_error_was_withheld_is_ended_at_the_mdt() {
     let effects = s.lustre(vec![restore(1, "")]);
     let conn = taker(&mut s, &effects);
     s.lustre(vec![cancel(1)]);
-    assert_eq!(endings(&withhold(&mut s, conn, 1, ENOENT)), [(1, ECANCELED)]);
+    assert_eq!(completions(&withhold(&mut s, conn, 1, ENOENT)), [(1, ECANCELED)]);
     assert_eq!(s.waiting(), 0);
 }
 
@@ -214,7 +215,7 @@ fn a_remove_is_tried_once_on_every_mover() {
         if cookie < 12 {
             s.pass(1);
             s.state(key, HS_ARCHIVED);
-            assert_eq!(asked(&s.pass(1)), [cookie]);
+            assert_eq!(resubmitted_cookies(&s.pass(1)), [cookie]);
             s.answer_request(key, 0);
         }
     }
@@ -240,7 +241,7 @@ fn a_remove_is_not_repeated_on_movers_that_were_tried_before_the_last_one_was_dr
         s.pass(1);
         s.state(key, HS_ARCHIVED);
         let expected: &[u64] = if cookie < 12 { &[cookie] } else { &[] };
-        assert_eq!(asked(&s.pass(1)), expected);
+        assert_eq!(resubmitted_cookies(&s.pass(1)), expected);
         s.answer_request(key, 0);
     }
 }

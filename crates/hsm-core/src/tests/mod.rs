@@ -1,4 +1,4 @@
-//! Sessions with the coordinator as scripts.
+//! Scripted sessions with the coordinator, and the helpers that all of these tests share.
 
 mod batches;
 mod bound_restores;
@@ -49,7 +49,8 @@ use coordinatool_hsm_protocol::store_op::StoreOp;
 use libc::{EACCES, EAGAIN, EALREADY, EBUSY, ECANCELED, EINVAL, EIO, ENOENT, ENOSPC, EPERM, ETIMEDOUT};
 use lustreapi_sys::Fid;
 use mdt::{
-    asked, asking, calls, first_number, kept, looked, of_file, questions, requested, watched, with_lustre,
+    asking, calls, first_number, keepalives, of_file, questions, requested, resubmitted_cookies,
+    state_queries, with_keepalives, with_lustre,
 };
 
 use super::config::{BatchConfig, HostChoice, HostMapping, HsmConfig};
@@ -61,7 +62,7 @@ use super::{Coordinator, TopWalk};
 
 pub(super) const SECOND: u64 = 1_000_000_000;
 
-/// A coordinator with a clock, and all that it asked for.
+/// A coordinator with a virtual clock and a log of all its effects.
 pub(super) struct Session {
     pub(super) core: Coordinator,
     pub(super) now: Now,
@@ -94,12 +95,12 @@ fn cancel(oid: u32) -> ActionItem {
     item(Action::Cancel, oid, u64::from(oid), "")
 }
 
-/// As a listing shows it: with the beginning of its data only.
+/// Marks an item's data as truncated, as in an MDT's listing.
 fn truncated(item: ActionItem) -> ActionItem {
     ActionItem { extra: "\"hai_data_truncated\":true".into(), ..item }
 }
 
-/// What a mover with our library says of itself.
+/// Returns the `ehlo` of a mover that uses our library.
 fn ours(id: &str, hai_list: Option<Vec<ActionItem>>) -> Ehlo {
     let features = Features { lease: true, ..Features::default() };
     Ehlo { id: Some(id.into()), hai_list, features, ..Ehlo::default() }
@@ -118,7 +119,7 @@ pub(super) fn batch(idle: u64, max: Option<u64>, slots: u32) -> Option<BatchConf
     Some(BatchConfig { idle: Duration::from_secs(idle), max: max.map(Duration::from_secs), slots })
 }
 
-/// Without keepalives, which would be everywhere among the effects.
+/// Returns a configuration without keepalives, which would clutter the effects.
 pub(super) fn config() -> HsmConfig {
     HsmConfig { fsname: "testfs".into(), request_timeout: Duration::ZERO, ..HsmConfig::default() }
 }
@@ -126,7 +127,7 @@ pub(super) fn config() -> HsmConfig {
 pub(super) const ANY: Recv =
     Recv { max_archive: None, max_restore: None, max_remove: None, max_bytes: 1 << 20 };
 
-/// One item of four bytes fits.
+/// A `recv` whose buffer fits one item with a few bytes of data.
 const ONE: Recv = Recv { max_bytes: 172, ..ANY };
 
 pub(super) const fn limits(archive: u32, restore: u32, remove: u32) -> Recv {
@@ -139,28 +140,28 @@ impl Session {
         Self { core: Coordinator::new(config, 1, now), now, store: Vec::new(), visible: Vec::new(), asks: 0 }
     }
 
-    /// With mover m0 at connection 1.
+    /// Creates a session with mover m0 on connection 1.
     fn with_mover(config: HsmConfig) -> Self {
         let mut s = Self::new(config);
         s.mover(1, "m0");
         s
     }
 
-    /// With m1 at connection 2 as well.
+    /// Creates a session with mover m0 on connection 1 and m1 on connection 2.
     fn with_two_movers(config: HsmConfig) -> Self {
         let mut s = Self::with_mover(config);
         s.mover(2, "m1");
         s
     }
 
-    /// With so many movers: m1 at connection 1, and so on.
+    /// Creates a session with `count` movers: m1 on connection 1, m2 on connection 2, and so on.
     fn with_numbered_movers(config: HsmConfig, count: u64) -> Self {
         let mut s = Self::new(config);
         (1..=count).for_each(|conn| drop(s.mover(conn, &format!("m{conn}"))));
         s
     }
 
-    /// With the records of an earlier run.
+    /// Creates a session that has recovered these store records.
     fn with_records(config: HsmConfig, records: Vec<(String, String)>) -> Self {
         let mut s = Self::new(config);
         s.event(Event::RecoveredNotes(records));
@@ -176,7 +177,7 @@ impl Session {
         effects.visible
     }
 
-    /// What is going on, and after how many steps that is known.
+    /// Runs a complete `top` scan. Returns its result and the number of steps.
     pub(super) fn walk(&self, most: usize) -> (TopWalk, usize) {
         let mut walk = TopWalk::new(most);
         let mut steps = 1;
@@ -186,8 +187,8 @@ impl Session {
         (walk, steps)
     }
 
-    /// An event without the check of all invariants, which looks at everything.
-    pub(super) fn core_only(&mut self, event: Event) -> Vec<Effect> {
+    /// Handles an event without the slow check of all invariants.
+    pub(super) fn event_unchecked(&mut self, event: Event) -> Vec<Effect> {
         let mut effects = Effects::default();
         self.core.handle(self.now, event, &mut effects);
         effects.visible
@@ -209,7 +210,7 @@ impl Session {
         self.message(conn, Message::Ehlo(ehlo))
     }
 
-    /// A peer connects and says who it is.
+    /// Connects a peer and sends its `ehlo`.
     fn join(&mut self, conn: u64, ehlo: Ehlo) -> Vec<Effect> {
         self.connect(conn);
         self.ehlo(conn, ehlo)
@@ -224,7 +225,7 @@ impl Session {
         self.mover_for(conn, id, &[])
     }
 
-    /// Connects a mover that says it still runs `items`.
+    /// Connects a mover that claims to be running `items`.
     pub(super) fn mover_with(&mut self, conn: u64, id: &str, items: Vec<ActionItem>) -> Vec<Effect> {
         self.join(conn, Ehlo { id: Some(id.into()), hai_list: Some(items), ..Ehlo::default() })
     }
@@ -233,7 +234,7 @@ impl Session {
         self.message(conn, Message::Recv(recv))
     }
 
-    /// Cookies of what a `recv` is answered with at once; empty for no answer.
+    /// Sends a `recv` and returns the cookies in its immediate reply; empty if there is none.
     pub(super) fn work(&mut self, conn: u64, recv: Recv) -> Vec<u64> {
         cookies(&self.recv(conn, recv), conn)
     }
@@ -242,7 +243,7 @@ impl Session {
         self.event(Event::Lustre { items })
     }
 
-    /// A request comes, and is all that the mover at connection 1 gets when it asks.
+    /// Delivers a request and asserts that it is the only one dispatched to the mover on connection 1.
     #[track_caller]
     fn runs(&mut self, item: ActionItem) {
         let cookie = item.cookie;
@@ -250,7 +251,7 @@ impl Session {
         assert_eq!(self.work(1, ANY), [cookie]);
     }
 
-    /// A store hands over requests, with their movers.
+    /// Recovers requests and their assigned movers from the store.
     fn recover(&mut self, requests: Vec<(ActionItem, Option<&str>)>, suspect: bool) -> Vec<Effect> {
         let requests = requests.into_iter().map(|(item, mover)| (item, mover.map(str::to_owned))).collect();
         self.event(Event::Recovered { requests, suspect })
@@ -276,7 +277,7 @@ impl Session {
         self.message(conn, Message::Lock(Some(lock)))
     }
 
-    /// What came of an order, and what else happened until then.
+    /// Executes an operator command. Returns its reply and all effects up to that reply.
     pub(super) fn order(&mut self, order: Order) -> (OperatorReply, Vec<Effect>) {
         self.asks += 1;
         let ask = AskId(self.asks);
@@ -291,17 +292,17 @@ impl Session {
             }
             all.extend(self.event(Event::Tick));
         }
-        panic!("no answer to an order");
+        panic!("the operator command got no reply");
     }
 
-    /// What follows from an order that is carried out.
-    fn obeys(&mut self, order: Order) -> Vec<Effect> {
+    /// Executes an operator command that must succeed, and returns its effects.
+    fn run_order(&mut self, order: Order) -> Vec<Effect> {
         let (reply, effects) = self.order(order);
         assert_eq!(reply, OperatorReply::Done);
         effects
     }
 
-    /// What a cancel hits.
+    /// Executes a cancel command. Returns its report and its effects.
     pub(super) fn cancel(&mut self, select: Select, preview: bool) -> (CancelReport, Vec<Effect>) {
         match self.order(Order::Cancel { select, preview, examples: 3 }) {
             (OperatorReply::Cancel(report), effects) => (report, effects),
@@ -309,10 +310,10 @@ impl Session {
         }
     }
 
-    /// Short names of the reasons for which the request of a file waits.
+    /// Returns the names of the reasons why the request for file `oid` is waiting.
     pub(super) fn why(&self, oid: u32) -> Vec<&'static str> {
         let mut all = self.core.explain(&Find::Request(key(oid)));
-        assert_eq!(all.len(), 1, "one request");
+        assert_eq!(all.len(), 1, "exactly one request must match");
         let reasons = all.remove(0).reasons;
         reasons.iter().map(|reason| reason.name()).collect()
     }
@@ -331,7 +332,7 @@ impl Session {
         all
     }
 
-    /// Lets time pass, waking the coordinator when it wants to be woken.
+    /// Advances the clock, and sends a tick at each of the coordinator's deadlines.
     pub(super) fn pass(&mut self, seconds: u64) -> Vec<Effect> {
         self.pass_ms(seconds * 1000)
     }
@@ -344,7 +345,7 @@ impl Session {
         String::from_utf8(out).unwrap()
     }
 
-    /// What `status` says of the member `name` in one client, or of all when `client` is empty.
+    /// Returns the `clients` array of a verbose `status` reply.
     pub(super) fn clients(&mut self, conn: u64) -> Vec<serde_json::Value> {
         let status: serde_json::Value = serde_json::from_str(&self.status(conn, 6)).unwrap();
         status["clients"].as_array().unwrap().clone()
@@ -361,14 +362,14 @@ pub(super) fn status_cursor(effects: &[Effect]) -> StatusCursor {
         .unwrap()
 }
 
-/// The answer to a `recv` among these effects.
+/// Returns the work list that these effects send to connection `to`.
 pub(super) fn list(effects: &[Effect], to: u64) -> Option<&WorkList> {
     let mut lists = effects.iter().filter_map(|effect| match effect {
         Effect::Work { conn, list } if conn.0 == to => Some(list),
         _ => None,
     });
     let list = lists.next();
-    assert!(lists.next().is_none(), "one answer for one recv");
+    assert!(lists.next().is_none(), "a recv must get at most one reply");
     list
 }
 
@@ -391,7 +392,7 @@ fn ehlo_reply(effects: &[Effect], conn: u64) -> Option<EhloReply> {
     })
 }
 
-/// Requests whose owners are asked for.
+/// Returns the requests whose owners these effects look up.
 fn looked_up(effects: &[Effect]) -> Vec<RequestKey> {
     let keys = |effect: &Effect| match effect {
         Effect::LookUp { keys, .. } => Some(keys.clone()),
@@ -400,7 +401,7 @@ fn looked_up(effects: &[Effect]) -> Vec<RequestKey> {
     effects.iter().filter_map(keys).flatten().collect()
 }
 
-/// Command, status and text of an error answered to `conn`.
+/// Returns the command, status and message of an error reply to connection `to`.
 pub(super) fn error(effects: &[Effect], to: u64) -> Option<(&'static str, i32, &'static str)> {
     replies(effects, to).into_iter().find_map(|reply| match reply {
         Reply::Error { command, status, error } => Some((*command, *status, *error)),
@@ -417,7 +418,7 @@ pub(super) fn reports(effects: &[Effect]) -> Vec<String> {
     effects.iter().filter_map(line).collect()
 }
 
-pub(super) fn endings(effects: &[Effect]) -> Vec<(u64, i32)> {
+pub(super) fn completions(effects: &[Effect]) -> Vec<(u64, i32)> {
     let end = |effect: &Effect| match effect {
         Effect::EndAtLustre { item, errno } => Some((item.cookie, *errno)),
         _ => None,
@@ -429,7 +430,7 @@ pub(super) fn key(oid: u32) -> RequestKey {
     RequestKey { cookie: u64::from(oid), fid: fid(oid) }
 }
 
-/// Names and values of notes as the store would have them.
+/// Returns the store records that result from the session's store operations.
 pub(super) fn notes(s: &Session) -> std::collections::BTreeMap<String, String> {
     let mut notes = std::collections::BTreeMap::new();
     for op in &s.store {
@@ -446,12 +447,12 @@ pub(super) fn notes(s: &Session) -> std::collections::BTreeMap<String, String> {
     notes
 }
 
-/// The same for the next session.
+/// Returns the store records in the form in which a new session recovers them.
 fn records(s: &Session) -> Vec<(String, String)> {
     notes(s).into_iter().collect()
 }
 
-/// The requests that the store was given.
+/// Returns the requests that were written to the store.
 fn puts(s: &Session) -> impl Iterator<Item = &ActionItem> {
     s.store.iter().filter_map(|op| if let StoreOp::Put(item) = op { Some(item) } else { None })
 }

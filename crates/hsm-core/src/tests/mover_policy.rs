@@ -4,16 +4,16 @@ use super::*;
 use crate::config::{Limit, Limits, QuarantineConfig, Rate};
 
 fn drain(s: &mut Session, mover: &str, on: bool) -> Vec<Effect> {
-    s.obeys(Order::Drain { mover: mover.into(), on })
+    s.run_order(Order::Drain { mover: mover.into(), on })
 }
 
 fn view(s: &Session, id: &str) -> crate::views::mover_views::MoverView {
     s.walk(0).0.movers.into_iter().find(|view| view.id == id).unwrap()
 }
 
-/// Maintenance of an archive does not end because the daemon is upgraded meanwhile.
+/// A lock that was set for archive maintenance must survive an upgrade of the daemon.
 #[test]
-fn a_lock_lasts_over_a_restart() {
+fn a_lock_survives_a_restart() {
     for (locks, locked) in [
         (&[Lock::Locked][..], true),
         (&[Lock::Locked, Lock::Unlocked], false),
@@ -38,12 +38,12 @@ fn a_drained_mover_finishes_and_gets_nothing_new() {
     drain(&mut s, "m0", true);
     assert_eq!(notes(&s).keys().collect::<Vec<_>>(), ["drain/m0"]);
     s.lustre(vec![archive(2, ""), cancel(1)]);
-    assert_eq!(s.work(1, ANY), [1], "cancels reach it");
+    assert_eq!(s.work(1, ANY), [1], "a drained mover must still receive cancels");
     s.done(1, 1, 1, 0);
     assert_eq!(s.work(1, ANY), [0; 0]);
     assert_eq!(s.why(2), ["draining"]);
     assert!(view(&s, "m0").drained);
-    // Another takes it; the drained one gets work when it may again.
+    // Another mover takes the request. The drained mover gets work again once it is undrained.
     s.mover(2, "m1");
     assert_eq!(s.work(2, limits(1, 0, 0)), [2]);
     s.lustre(vec![archive(3, "")]);
@@ -56,7 +56,7 @@ fn a_drained_mover_finishes_and_gets_nothing_new() {
 fn draining_survives_restarts_and_reconnects() {
     let mut s = Session::new(config());
     drain(&mut s, "m0", true);
-    assert_eq!(s.core.drained(), ["m0"], "also one that is not here");
+    assert_eq!(s.core.drained(), ["m0"], "an unknown mover can be drained");
     let stored = records(&s);
     let mut s = Session::with_records(config(), stored);
     s.lustre(vec![archive(1, "")]);
@@ -72,7 +72,7 @@ fn draining_survives_restarts_and_reconnects() {
     assert_eq!(cookies(&drain(&mut s, "m0", false), 9), [1]);
 }
 
-/// What only the drained mover may take waits for it; what others may take goes to them.
+/// Requests that only the drained mover may take wait for it. All others go to other movers.
 #[test]
 fn host_mappings_and_batches_of_a_drained_mover() {
     let mappings = vec![any("tag=n0", &["m0"]), any("tag=n1", &["m0", "m1"])];
@@ -89,21 +89,21 @@ fn host_mappings_and_batches_of_a_drained_mover() {
     assert_eq!(s.work(1, limits(1, 0, 0)), [1]);
     s.mover(2, "m1");
     drain(&mut s, "m0", true);
-    assert_eq!(s.work(2, limits(9, 0, 0)), [2, 3, 4], "its batch goes on elsewhere");
+    assert_eq!(s.work(2, limits(9, 0, 0)), [2, 3, 4], "the drained mover's batch must move to another mover");
     s.lustre(vec![archive(5, "tag=b")]);
     assert_eq!(s.why(5), ["draining", "slot_held"]);
     drain(&mut s, "m0", false);
-    assert_eq!(s.why(5), ["mover_full"], "it has the slot");
+    assert_eq!(s.why(5), ["mover_full"], "the tag must now hold a slot");
 }
 
-fn strict(errors: u32) -> HsmConfig {
+fn with_quarantine(errors: u32) -> HsmConfig {
     let quarantine =
         QuarantineConfig { errors, window: Duration::from_secs(600), time: Duration::from_secs(900) };
     HsmConfig { quarantine, ..config() }
 }
 
-/// Gives `mover` so many requests that end with these errors.
-fn ends(s: &mut Session, conn: u64, first: u32, errnos: &[i32]) {
+/// Runs one request on connection `conn` for each errno, and completes it with that errno.
+fn complete_with(s: &mut Session, conn: u64, first: u32, errnos: &[i32]) {
     for (at, &errno) in errnos.iter().enumerate() {
         let oid = first + at as u32;
         s.lustre(vec![archive(oid, "")]);
@@ -112,16 +112,17 @@ fn ends(s: &mut Session, conn: u64, first: u32, errnos: &[i32]) {
     }
 }
 
-/// Of two movers, m0 has just gone into quarantine.
+/// Returns a session with two movers, of which m0 has just been quarantined.
 fn quarantined() -> Session {
-    let mut s = Session::with_two_movers(strict(1));
-    ends(&mut s, 1, 1, &[EIO]);
+    let mut s = Session::with_two_movers(with_quarantine(1));
+    complete_with(&mut s, 1, 1, &[EIO]);
     s
 }
 
 #[test]
 fn errors_that_lead_to_quarantine() {
-    // Errors of m0, whether there is another that can do its work, whether it is in quarantine then.
+    // Columns: the results on m0, the archive ids of a second mover if there is one, and whether m0 is
+    // quarantined.
     type Case<'a> = (&'a [i32], Option<&'a [u32]>, bool);
     let cases: &[Case<'_>] = &[
         (&[EIO, EIO], Some(&[]), false),
@@ -133,55 +134,56 @@ fn errors_that_lead_to_quarantine() {
         (&[EIO, EIO, EIO], Some(&[1]), false),
     ];
     for (errnos, other, want) in cases {
-        let mut s = Session::with_mover(strict(3));
+        let mut s = Session::with_mover(with_quarantine(3));
         if let Some(ids) = other {
             s.mover_for(2, "m1", ids);
         }
-        ends(&mut s, 1, 1, errnos);
+        complete_with(&mut s, 1, 1, errnos);
         assert_eq!(view(&s, "m0").quarantined.is_some(), *want, "{errnos:?} {other:?}");
-        let mut off = Session::with_two_movers(strict(0));
-        ends(&mut off, 1, 1, errnos);
+        let mut off = Session::with_two_movers(with_quarantine(0));
+        complete_with(&mut off, 1, 1, errnos);
         assert_eq!(view(&off, "m0").quarantined, None);
     }
 }
 
-/// A mover whose archive is not mounted fails with ENOENT. That may be the file's as well, so it is shown, and no quarantine.
+/// A mover whose archive is not mounted fails with ENOENT, but so does a request for a deleted file. The
+/// error is therefore counted as a failure without causing a quarantine.
 #[test]
-fn what_may_be_the_files_fault_is_shown_as_failed() {
-    let mut s = Session::with_two_movers(strict(3));
-    ends(&mut s, 1, 1, &[2, 2, 2, 125, 0]);
+fn file_errors_count_as_failures_without_a_quarantine() {
+    let mut s = Session::with_two_movers(with_quarantine(3));
+    complete_with(&mut s, 1, 1, &[2, 2, 2, 125, 0]);
     let seen = view(&s, "m0");
     assert_eq!((seen.failed, seen.quarantined, seen.recent.0), (3, None, 0));
     assert!(seen.errors.contains(&(2, 3)), "{:?}", seen.errors);
 }
 
 #[test]
-fn errors_of_long_ago_do_not_count() {
-    let mut s = Session::with_two_movers(strict(3));
-    ends(&mut s, 1, 1, &[EIO, EIO]);
+fn errors_outside_the_window_do_not_count() {
+    let mut s = Session::with_two_movers(with_quarantine(3));
+    complete_with(&mut s, 1, 1, &[EIO, EIO]);
     s.pass(601);
-    ends(&mut s, 1, 3, &[EIO, EIO]);
+    complete_with(&mut s, 1, 3, &[EIO, EIO]);
     assert_eq!(view(&s, "m0").recent, (2, 0));
-    ends(&mut s, 1, 5, &[EIO]);
+    complete_with(&mut s, 1, 5, &[EIO]);
     assert!(view(&s, "m0").quarantined.is_some());
 }
 
 #[test]
 fn a_quarantine_ends_with_a_trial() {
-    let mut s = Session::with_two_movers(strict(2));
-    ends(&mut s, 1, 1, &[EIO, EIO]);
+    let mut s = Session::with_two_movers(with_quarantine(2));
+    complete_with(&mut s, 1, 1, &[EIO, EIO]);
     s.lustre((10..=12).map(|oid| archive(oid, "")).collect());
     assert_eq!(s.work(1, ANY), [0; 0]);
     assert_eq!(s.why(10), ["quarantined", "mover_not_asking"]);
-    // The trial fails: twice as long.
+    // The trial fails, which doubles the quarantine.
     assert_eq!(cookies(&s.pass(899), 1), [0; 0]);
-    assert_eq!(cookies(&s.pass(1), 1), [10], "one only");
+    assert_eq!(cookies(&s.pass(1), 1), [10], "the trial is a single request");
     assert!(view(&s, "m0").on_probation);
     assert_eq!(s.work(1, ANY), [0; 0]);
     assert_eq!(s.why(11), ["on_trial", "mover_not_asking"]);
     s.done(1, 10, 10, EIO);
     assert_eq!(cookies(&s.pass(1799), 1), [0; 0]);
-    // The next one is cancelled by its user, which proves nothing; the one after it is done.
+    // The next trial request is cancelled, which gives no verdict. The one after it succeeds.
     assert_eq!(cookies(&s.pass(1), 1), [11]);
     s.recv(1, ANY);
     assert_eq!(cookies(&s.lustre(vec![cancel(11)]), 1), [11]);
@@ -191,12 +193,12 @@ fn a_quarantine_ends_with_a_trial() {
     let seen = view(&s, "m0");
     assert_eq!((seen.quarantined, seen.on_probation, seen.recent), (None, false, (0, 0)));
     s.lustre((13..=15).map(|oid| archive(oid, "")).collect());
-    assert_eq!(s.work(1, ANY), [13, 14], "its share again");
+    assert_eq!(s.work(1, ANY), [13, 14], "the mover must get its normal share again");
     assert_eq!(s.core.counters().quarantines, 2);
 }
 
 #[test]
-fn a_quarantine_ends_when_the_mover_is_needed_or_an_operator_says_so() {
+fn a_quarantine_ends_when_the_mover_is_needed_or_on_command() {
     for how in ["disconnect", "drain", "release"] {
         let mut s = quarantined();
         s.lustre(vec![archive(9, "")]);
@@ -211,12 +213,12 @@ fn a_quarantine_ends_when_the_mover_is_needed_or_an_operator_says_so() {
 }
 
 #[test]
-fn a_quarantine_lasts_over_a_restart() {
+fn a_quarantine_survives_a_restart() {
     let s = quarantined();
     let stored = records(&s);
     let began = s.now;
-    // Half of its time is over when the daemon comes back.
-    let mut s = Session::new(strict(1));
+    // The daemon restarts halfway through the quarantine.
+    let mut s = Session::new(with_quarantine(1));
     s.now = Now { mono: Mono(7 * SECOND), wall: began.wall_at(began.mono + Duration::from_secs(450)) };
     s.event(Event::RecoveredNotes(stored));
     s.lustre(vec![archive(9, "")]);
@@ -225,9 +227,9 @@ fn a_quarantine_lasts_over_a_restart() {
     assert_eq!(s.why(9), ["quarantined"]);
     s.mover(2, "m1");
     assert_eq!(cookies(&s.pass(449), 1), [0; 0]);
-    assert_eq!(cookies(&s.pass(1), 1), [9], "on trial");
+    assert_eq!(cookies(&s.pass(1), 1), [9], "the mover must get a trial request");
     assert!(records(&s).iter().any(|(name, value)| name == "quarantine/m0" && value.starts_with("trial")));
-    // It fails again: for twice as long, since the one before counts.
+    // The trial fails. The quarantine doubles, because the one before the restart counts.
     s.done(1, 9, 9, EIO);
     s.lustre(vec![archive(10, "")]);
     s.recv(1, ANY);
@@ -237,31 +239,31 @@ fn a_quarantine_lasts_over_a_restart() {
     assert!(!records(&s).iter().any(|(name, _)| name.starts_with("quarantine/")), "{:?}", records(&s));
 }
 
-/// Others had time to come back, and nobody did: the one in quarantine is all there is.
+/// A recovered quarantine ends if no other mover has connected after the reconnection period.
 #[test]
-fn a_quarantine_of_before_ends_when_nobody_else_comes() {
+fn a_recovered_quarantine_ends_if_no_other_mover_connects() {
     let s = quarantined();
     let stored = records(&s);
-    let mut s = Session::with_records(strict(1), stored.clone());
+    let mut s = Session::with_records(with_quarantine(1), stored.clone());
     s.lustre(vec![archive(9, "")]);
     s.mover(1, "m0");
     s.recv(1, ANY);
     assert_eq!(cookies(&s.pass(59), 1), [0; 0]);
     assert_eq!(cookies(&s.pass(1), 1), [9]);
-    // Where there are no quarantines any more, it is over at once.
+    // If quarantines have been disabled, it ends immediately.
     let s = Session::with_records(config(), stored);
     assert!(s.walk(0).0.movers.is_empty());
 }
 
 #[test]
-fn operators_limit_movers_and_that_lasts() {
-    let limit = |s: &mut Session, most| s.obeys(Order::Limit { mover: "m0".into(), most });
+fn a_mover_limit_set_by_an_operator_survives_a_restart() {
+    let limit = |s: &mut Session, most| s.run_order(Order::Limit { mover: "m0".into(), most });
     let mut s = Session::new(config());
     limit(&mut s, Some(2));
     let stored = records(&s);
     assert_eq!(stored, [("limit/m0".to_owned(), "max=2".to_owned())]);
     let mut s = Session::with_records(config(), stored);
-    assert_eq!(view(&s, "m0").limit, Some(2), "it is shown before it comes");
+    assert_eq!(view(&s, "m0").limit, Some(2), "a limited mover must be shown before it connects");
     s.mover(1, "m0");
     s.lustre((1..=5).map(|oid| archive(oid, "")).collect());
     assert_eq!(s.work(1, ANY), [1, 2]);
@@ -274,12 +276,12 @@ fn operators_limit_movers_and_that_lasts() {
     assert!(matches!(reply, OperatorReply::Refused(_)));
 }
 
-/// The last one that can do the work never goes into quarantine, whatever it does.
+/// The last mover that can do the work is never quarantined.
 #[test]
-fn never_all_movers() {
-    let mut s = Session::with_numbered_movers(strict(1), 3);
+fn the_last_healthy_mover_is_never_quarantined() {
+    let mut s = Session::with_numbered_movers(with_quarantine(1), 3);
     for conn in 1..=3 {
-        ends(&mut s, conn, conn as u32, &[EIO]);
+        complete_with(&mut s, conn, conn as u32, &[EIO]);
     }
     let held: Vec<_> =
         s.walk(0).0.movers.iter().filter(|view| view.quarantined.is_some()).map(|v| v.id.clone()).collect();
@@ -304,7 +306,7 @@ fn limits_of_movers() {
             assert_eq!(s.work(1, ANY), [0; 0]);
             let waiting = s.core.explain(&Find::File(fid(5)));
             assert_eq!(waiting[0].reasons[0].name(), "mover_limit");
-            assert_eq!(cookies(&s.done(1, 2, 2, 0), 1).len(), 1, "one ends, one goes");
+            assert_eq!(cookies(&s.done(1, 2, 2, 0), 1).len(), 1, "each completion must admit one request");
         }
     }
 }
@@ -326,7 +328,7 @@ fn rates_and_bytes_of_movers() {
     let part = |oid, bytes| ActionItem { extent_length: bytes, ..archive(oid, "") };
     let mut s = Session::with_mover(limited("m0", Limit { bytes: Some(100), ..Limit::default() }));
     s.lustre(vec![part(1, 60), part(2, 60), part(3, 500), part(4, 1)]);
-    assert_eq!(s.work(1, ANY), [1, 2], "it is over the limit now");
+    assert_eq!(s.work(1, ANY), [1, 2], "the second request takes the mover over its byte limit");
     s.recv(1, ANY);
     assert_eq!(cookies(&s.done(1, 1, 1, 0), 1), [3]);
     s.recv(1, ANY);
@@ -335,7 +337,7 @@ fn rates_and_bytes_of_movers() {
 }
 
 #[test]
-fn a_new_configuration_counts_at_once() {
+fn a_new_configuration_applies_immediately() {
     let mut s = Session::with_mover(limited("m0", Limit { max: Some(1), ..Limit::default() }));
     s.lustre((1..=3).map(|oid| archive(oid, "")).collect());
     assert_eq!(s.work(1, ANY), [1]);

@@ -1,4 +1,4 @@
-//! Connections, identities, grace, leases and who may say that something is done.
+//! Connections, mover ids, grace periods, leases and the ownership of requests.
 
 use super::*;
 
@@ -7,7 +7,7 @@ fn leased(id: &str, items: Vec<ActionItem>) -> Ehlo {
     Ehlo { id: Some(id.into()), hai_list: Some(items), features, ..Ehlo::default() }
 }
 
-/// C (15): "a half-open mover blocks its own id".
+/// C defect 15: a half-open connection blocks its mover's id.
 #[test]
 fn a_second_connection_takes_over_when_the_first_is_dead() {
     let mut s = Session::with_mover(config());
@@ -16,7 +16,7 @@ fn a_second_connection_takes_over_when_the_first_is_dead() {
     s.connect(2);
     let claim = || Ehlo { id: Some("m0".into()), hai_list: Some(vec![archive(1, "")]), ..Ehlo::default() };
     assert_eq!(s.ehlo(2, claim()), [Effect::Probe { conn: ConnId(1) }]);
-    // A third one does not wait, and nobody asks twice.
+    // A third connection is refused immediately, and the second cannot repeat its `ehlo`.
     s.connect(3);
     let taken = Some(("ehlo", 17, "id already used by another client"));
     assert_eq!(error(&s.ehlo(3, claim()), 3), taken);
@@ -25,21 +25,22 @@ fn a_second_connection_takes_over_when_the_first_is_dead() {
     assert_eq!(error(&s.recv(2, ANY), 2), Some(("recv", 22, text)));
     let effects = s.disconnect(1);
     assert!(ehlo_reply(&effects, 2).is_some());
-    assert_eq!(s.work(2, limits(1, 0, 0)), [0; 0], "it still runs the first");
+    assert_eq!(s.work(2, limits(1, 0, 0)), [0; 0], "the mover is still running the first request");
     assert_eq!(cookies(&s.done(2, 1, 1, 0), 2), [2]);
-    // The first one lives: 17 after 3 s, and the connection may try again.
+    // If the existing connection is alive, the new one gets EEXIST (17) after 3 s and may try again.
     assert_eq!(s.ehlo(3, claim()), [Effect::Probe { conn: ConnId(2) }]);
     assert_eq!(s.pass_ms(2999), []);
     assert_eq!(error(&s.pass_ms(1), 3), taken);
     assert_eq!(s.ehlo(3, claim()), [Effect::Probe { conn: ConnId(2) }]);
-    // The claimant goes away itself.
+    // The new connection closes during the probe.
     assert_eq!(s.disconnect(3), []);
     assert_eq!(s.pass(5), []);
 }
 
-/// C (27): "`done` without ownership check closes others' work, counter 4294967295".
+/// C defect 27: `done` has no ownership check, so it completes other movers' requests and a counter wraps to
+/// 4294967295.
 #[test]
-fn only_the_owner_ends_a_request() {
+fn only_the_owner_completes_a_request() {
     let mut s = Session::with_two_movers(config());
     s.lustre(vec![archive(1, ""), archive(2, "")]);
     assert_eq!(s.work(1, limits(1, 0, 0)), [1]);
@@ -49,13 +50,14 @@ fn only_the_owner_ends_a_request() {
     let counters = s.core.counters();
     assert_eq!((counters.foreign_dones, counters.running[2], counters.pending[2]), (3, 1, 1));
     s.done(1, 1, 1, 0);
-    // A double acknowledgement.
+    // Send a duplicate `done`.
     s.done(1, 1, 1, 0);
     let counters = s.core.counters();
     assert_eq!((counters.done[2], counters.ended, counters.running[2]), (1, 1, 0));
 }
 
-/// C (a): "cookies >= 2^32, or >= 2^31 sign-extended: request stays running for ever".
+/// C defect (a): a request stays running forever if its cookie is at least 2^32, or at least 2^31 and
+/// sign-extended.
 #[test]
 fn truncated_cookies_of_c_movers_are_understood() {
     let cases = [
@@ -68,14 +70,14 @@ fn truncated_cookies_of_c_movers_are_understood() {
             let mut s = Session::with_two_movers(config());
             s.runs(ActionItem { dfid: fid(dfid), ..item(Action::Archive, 1, cookie, "") });
             s.done(2, sent, dfid, 0);
-            assert_eq!(s.core.counters().running[2], 1, "not another's");
+            assert_eq!(s.core.counters().running[2], 1, "another mover must not complete the request");
             s.done(1, sent, dfid, 0);
             assert_eq!(s.core.counters().done[2], 1, "{cookie:#x} as {sent:#x}");
         }
     }
 }
 
-/// The data FID that a redelivery brought is known as well.
+/// `done` may use the data FID of a repeated delivery.
 #[test]
 fn a_later_data_fid_is_an_alias() {
     let mut s = Session::with_mover(config());
@@ -85,7 +87,8 @@ fn a_later_data_fid_is_an_alias() {
     assert_eq!(s.core.counters().done[0], 1);
 }
 
-/// C (26): "reconnect loses `current_*`: the mover gets twice its max, counter -16".
+/// C defect 26: a reconnect loses `current_*`, so the mover gets twice its maximum and a counter drops to
+/// -16.
 #[test]
 fn limits_hold_across_reconnects() {
     let mut s = Session::with_mover(config());
@@ -100,7 +103,7 @@ fn limits_hold_across_reconnects() {
 }
 
 #[test]
-fn what_a_returning_mover_does_not_claim_goes_back_to_the_end() {
+fn unclaimed_requests_of_a_reconnected_mover_are_requeued() {
     for hai_list in [None, Some(Vec::new())] {
         let mut s = Session::with_mover(config());
         s.lustre((1..=4).map(|oid| archive(oid, "")).collect());
@@ -113,7 +116,7 @@ fn what_a_returning_mover_does_not_claim_goes_back_to_the_end() {
 }
 
 #[test]
-fn a_mover_may_bring_what_we_do_not_know() {
+fn a_mover_may_claim_unknown_requests() {
     let mut s = Session::new(config());
     let stranger = ActionItem { timestamp: 1_700_000_000_000_000_000, ..archive(1, "tag=a") };
     let nowhere = ActionItem { archive_id: 0, ..archive(2, "") };
@@ -122,13 +125,13 @@ fn a_mover_may_bring_what_we_do_not_know() {
     assert_eq!(s.store, want);
     s.done(1, 1, 1, 0);
     assert_eq!(s.core.counters().done[2], 1);
-    // What has ended is not brought back to life: C creates it again.
+    // A claim does not revive a completed request, as it does in the C version.
     s.disconnect(1);
     s.mover_with(2, "m0", vec![archive(1, "tag=a")]);
     assert_eq!(s.core.counters().running, [0; 3]);
 }
 
-/// Found by the simulator: two restores of one file with two movers.
+/// Regression test from the simulator: two movers ran two restores of one file.
 #[test]
 fn a_claim_waits_for_another_request_of_its_file() {
     let second = || item(Action::Archive, 1, 9, "");
@@ -141,28 +144,29 @@ fn a_claim_waits_for_another_request_of_its_file() {
         let reply = ehlo_reply(&s.join(2, leased("m1", vec![second()])), 2).unwrap();
         assert_eq!(reply.refused, [second().key()]);
         assert_eq!(s.core.counters().running, [0, 0, 1]);
-        // It was not lost by that, and a mover that cannot be stopped goes on.
+        // The refused request is kept. A mover without lease support cannot be stopped, so its claim is
+        // accepted.
         s.mover_with(3, "m2", vec![second()]);
         assert_eq!(s.core.counters().running, [0, 0, 2]);
     }
 }
 
 #[test]
-fn claims_of_what_another_has_are_refused() {
+fn a_claim_to_the_request_of_another_mover_is_refused() {
     let mut s = Session::with_mover(config());
     s.lustre(vec![archive(1, ""), archive(2, "")]);
     assert_eq!(s.work(1, limits(1, 0, 0)), [1]);
     let reply = ehlo_reply(&s.join(2, leased("m1", vec![archive(1, ""), archive(2, "")])), 2).unwrap();
     assert_eq!(reply, EhloReply { lease_ms: 60_000, refused: vec![key(1)] });
-    assert_eq!(s.core.counters().running[2], 2, "the queued one is its own");
-    // A C mover cannot be told; its done is ignored.
+    assert_eq!(s.core.counters().running[2], 2, "the claim to the queued request must succeed");
+    // A C mover cannot be notified of the refusal, so its `done` is ignored.
     let effects = s.mover_with(3, "m2", vec![archive(1, "")]);
     assert_eq!(ehlo_reply(&effects, 3).unwrap(), EhloReply::default());
     s.done(3, 1, 1, 0);
     assert_eq!(s.core.counters().foreign_dones, 1);
 }
 
-/// C (34): "grace < 1 s becomes 1 s, wall clock used".
+/// C defect 34: a grace period under 1 s becomes 1 s, and the wall clock is used.
 #[test]
 fn grace_is_exact_and_on_the_monotonic_clock() {
     let mut s = Session::with_two_movers(HsmConfig { client_grace: Duration::from_millis(250), ..config() });
@@ -172,10 +176,10 @@ fn grace_is_exact_and_on_the_monotonic_clock() {
     s.now.wall = Wall(s.now.wall.0 + 3_600_000_000_000);
     assert_eq!(s.pass_ms(249), []);
     assert_eq!(cookies(&s.pass_ms(1), 2), [1]);
-    assert_eq!(s.clients(2).len(), 1, "the mover is forgotten");
+    assert_eq!(s.clients(2).len(), 1, "the expired mover must be removed");
 }
 
-/// A mover that is cut off from us alone may still work until its lease is over.
+/// A mover that has lost only its connection to the coordinator may keep working until its lease expires.
 #[test]
 fn work_of_a_leased_mover_waits_for_the_lease() {
     for id in [Some("m0".to_owned()), None] {
@@ -199,7 +203,7 @@ fn work_of_a_leased_mover_waits_for_the_lease() {
 }
 
 #[test]
-fn an_anonymous_mover_loses_its_work_at_once() {
+fn an_anonymous_mover_gets_no_grace_period() {
     let mut s = Session::new(config());
     s.join(1, Ehlo::default());
     s.lustre((1..=3).map(|oid| archive(oid, "")).collect());
@@ -211,9 +215,9 @@ fn an_anonymous_mover_loses_its_work_at_once() {
     assert!(!s.store.iter().any(|op| matches!(op, StoreOp::Assign { .. })));
 }
 
-/// More than one step can do goes back in slices, and nothing is lost on the way.
+/// A large number of requests is requeued in slices without losing any.
 #[test]
-fn a_great_deal_of_work_goes_back_in_slices() {
+fn many_requests_are_requeued_in_slices() {
     let mut s = Session::with_mover(HsmConfig { client_grace: Duration::from_secs(1), ..config() });
     s.lustre((1..=3000).map(|oid| archive(oid, "")).collect());
     for _ in 0..30 {
@@ -225,7 +229,7 @@ fn a_great_deal_of_work_goes_back_in_slices() {
     s.event(Event::Tick);
     let after = s.core.counters().running[2];
     assert!((1..3000).contains(&after), "{after} left after one step");
-    // One that comes back in the middle keeps what it claims of the rest.
+    // A mover that reconnects in the middle keeps the remaining requests that it claims.
     s.mover_with(2, "m0", vec![archive(3000, "")]);
     s.pass(1);
     assert_eq!(s.core.counters().running[2], 1);

@@ -1,17 +1,17 @@
-//! Work that no mover can take.
+//! Requests that have no eligible mover.
 
 use super::*;
 use crate::Stranded;
 
-/// What the tests have for a day.
+/// The number of seconds that stand for a day in these tests.
 const DAY: u64 = 600;
 
-/// Few keepalives, so that time passes fast.
+/// Returns a configuration with rare keepalives, so that simulated time passes quickly.
 fn slow() -> HsmConfig {
     HsmConfig {
         request_timeout: Duration::from_secs(100_000),
         stranded_timeout: Duration::from_secs(3 * DAY),
-        ..watched()
+        ..with_keepalives()
     }
 }
 
@@ -26,12 +26,12 @@ fn stranded(s: &Session) -> Vec<(Action, u32, Vec<String>, u64)> {
         .collect()
 }
 
-/// Lets time pass; the MDT knows everything.
+/// Advances the clock and answers every keepalive with success.
 fn live(s: &mut Session, seconds: u64) -> Vec<Effect> {
     let mut effects = Vec::new();
     for _ in 0..seconds / 20 {
         let more = s.pass(20);
-        for cookie in kept(&more) {
+        for cookie in keepalives(&more) {
             effects.extend(s.alive(cookie as u32, 0));
         }
         effects.extend(more);
@@ -40,11 +40,11 @@ fn live(s: &mut Session, seconds: u64) -> Vec<Effect> {
 }
 
 #[test]
-fn what_has_no_mover_is_shown_and_what_has_one_is_not() {
+fn only_requests_without_an_eligible_mover_are_reported() {
     let mappings = vec![any("tag=n0", &["m7"]), any("tag=n1", &["m7", "m0"]), hash("g=", None, &["m8"])];
     let mut s = Session::new(HsmConfig { host_mappings: mappings, ..slow() });
     s.mover_for(1, "m0", &[1]);
-    // It is busy and at its limit, but it serves archive 1.
+    // A mover that is at its limit still counts as eligible for archive 1.
     s.lustre(vec![of_archive(1, 1)]);
     assert_eq!(s.work(1, limits(1, 1, 1)), [1]);
     s.lustre(vec![
@@ -68,7 +68,7 @@ fn what_has_no_mover_is_shown_and_what_has_one_is_not() {
     ];
     assert_eq!(shown, want);
     assert_eq!(s.core.counters().stranded, 5);
-    // Seen at once when a mover comes.
+    // The list changes as soon as a mover connects.
     s.mover_for(2, "m7", &[1, 2]);
     s.recv(2, limits(1, 1, 1));
     assert_eq!(stranded(&s), [(Action::Archive, 1, vec!["m8".to_owned()], 1)]);
@@ -77,69 +77,69 @@ fn what_has_no_mover_is_shown_and_what_has_one_is_not() {
 }
 
 #[test]
-fn it_is_ended_after_a_time_and_the_rest_is_not() {
+fn requests_without_an_eligible_mover_time_out() {
     for timeout in [0, 3 * DAY] {
         let mut s = Session::new(HsmConfig { stranded_timeout: Duration::from_secs(timeout), ..slow() });
         s.mover_for(1, "m0", &[1]);
         s.lustre(vec![of_archive(1, 1), of_archive(2, 2)]);
-        assert_eq!(endings(&live(&mut s, 2 * DAY)), []);
+        assert_eq!(completions(&live(&mut s, 2 * DAY)), []);
         s.lustre(vec![of_archive(3, 2)]);
-        // Each has its own time.
+        // Each request has its own timeout.
         let effects = live(&mut s, DAY + 60);
         let ended = if timeout > 0 { vec![(2, 110)] } else { Vec::new() };
-        assert_eq!(endings(&effects), ended);
+        assert_eq!(completions(&effects), ended);
         s.ended(2, 0);
         assert_eq!(s.core.counters().stranded_ended, ended.len() as u64);
-        assert_eq!(s.core.counters().done_cancel, 0, "nobody cancelled anything");
+        assert_eq!(s.core.counters().done_cancel, 0, "a timeout must not count as a cancel");
         assert_eq!(s.core.counters().pending[2], 3 - ended.len() as u64);
     }
 }
 
-/// A restore that waits over the night for a mover that comes back is served.
+/// The timeout restarts whenever an eligible mover connects.
 #[test]
-fn a_mover_that_comes_back_begins_the_time_anew() {
+fn a_connecting_mover_restarts_the_timeout() {
     let mut s = Session::new(slow());
     s.lustre(vec![restore(1, "")]);
     for conn in [1, 2] {
-        assert_eq!(endings(&live(&mut s, 2 * DAY)), []);
+        assert_eq!(completions(&live(&mut s, 2 * DAY)), []);
         s.mover(conn, "m0");
         live(&mut s, 60);
         assert_eq!(stranded(&s), []);
         s.disconnect(conn);
     }
-    assert_eq!(endings(&live(&mut s, 2 * DAY)), []);
-    assert_eq!(endings(&live(&mut s, 2 * DAY)), [(1, 110)]);
+    assert_eq!(completions(&live(&mut s, 2 * DAY)), []);
+    assert_eq!(completions(&live(&mut s, 2 * DAY)), [(1, 110)]);
 }
 
 #[test]
-fn too_many_are_ended_the_last_ones_first() {
+fn excess_requests_fail_newest_first() {
     let mut s = Session::new(HsmConfig { stranded_max: 3, ..slow() });
     s.lustre((1..=5).map(|oid| archive(oid, "")).chain([restore(6, "")]).collect());
-    // Movers restart.
-    assert_eq!(endings(&live(&mut s, 40)), []);
-    assert_eq!(endings(&live(&mut s, 100)), [(5, 19), (4, 19)]);
+    // No request fails in the first minute, which allows for mover restarts.
+    assert_eq!(completions(&live(&mut s, 40)), []);
+    assert_eq!(completions(&live(&mut s, 100)), [(5, 19), (4, 19)]);
     s.mover(1, "m0");
     assert_eq!(s.work(1, limits(1, 1, 1)), [6, 1]);
-    // With a mover, any number may wait.
+    // With an eligible mover, the queue length is not limited.
     s.lustre((10..=20).map(|oid| archive(oid, "")).collect());
-    assert_eq!(endings(&live(&mut s, 1000)), []);
+    assert_eq!(completions(&live(&mut s, 1000)), []);
 }
 
-/// More than one step can do.
+/// More requests fail than one step can handle.
 #[test]
-fn a_great_many_are_ended_in_slices() {
+fn many_requests_fail_in_slices() {
     let mut s = Session::new(HsmConfig { stranded_max: 10, ..slow() });
-    s.core_only(Event::Lustre { items: (1..=2000).map(|oid| archive(oid, "")).collect() });
-    let ended = endings(&live(&mut s, 140));
+    s.event_unchecked(Event::Lustre { items: (1..=2000).map(|oid| archive(oid, "")).collect() });
+    let ended = completions(&live(&mut s, 140));
     assert_eq!(ended.len(), 1990);
     assert_eq!(s.core.counters().pending[2], 10);
 }
 
-/// Without a Lustre nobody could be told, and the request would be nowhere.
+/// Without Lustre, no MDT could be notified and the request would be lost.
 #[test]
-fn nothing_is_ended_when_nobody_can_be_told() {
+fn no_request_fails_while_keepalives_are_off() {
     let mut s = Session::new(HsmConfig { stranded_max: 1, request_timeout: Duration::ZERO, ..slow() });
     s.lustre(vec![archive(1, ""), archive(2, "")]);
-    assert_eq!(endings(&s.pass(10 * DAY)), []);
+    assert_eq!(completions(&s.pass(10 * DAY)), []);
     assert_eq!(stranded(&s), [(Action::Archive, 1, vec![], 2)]);
 }

@@ -8,7 +8,7 @@ fn of(change: impl FnOnce(&mut Select)) -> Select {
     select
 }
 
-/// Two movers, one request running on each, six waiting.
+/// Returns a session with two movers, one running request on each, and six waiting requests.
 fn busy() -> Session {
     let mut s =
         Session::with_two_movers(HsmConfig { host_mappings: vec![any("tag=n1", &["m1"])], ..config() });
@@ -27,8 +27,8 @@ fn busy() -> Session {
 }
 
 #[test]
-fn a_cancel_hits_what_is_selected_and_nothing_else() {
-    // What is selected, the cookies of what waits and of what runs.
+fn a_cancel_affects_exactly_the_selected_requests() {
+    // Columns: the selection, and the cookies of the matching waiting and running requests.
     let fids = |fids: &[u32]| fids.iter().map(|&oid| fid(oid)).collect::<Vec<_>>();
     let cases: Vec<(Select, &[u64], &[u64])> = vec![
         (of(|_| ()), &[3, 4, 5, 6, 7, 8], &[1, 2]),
@@ -54,17 +54,22 @@ fn a_cancel_hits_what_is_selected_and_nothing_else() {
             &[],
         ),
     ];
-    // Of no user's cancel: an ARCHIVE must not make its file dirty, others are to be seen as failed and cancelled.
+    // An operator's cancel completes an ARCHIVE with EALREADY, which does not mark its file dirty. Other
+    // requests get ENOSYS, so that they appear as failed and cancelled.
     let ended_with = |cookie| if [6, 7].contains(&cookie) { 38 } else { 114 };
     for (select, waiting, running) in cases {
         let mut s = busy();
         let (seen, effects) = s.cancel(select.clone(), true);
         assert_eq!((seen.waiting, seen.running), (waiting.len() as u64, running.len() as u64), "{select:?}");
-        assert_eq!((endings(&effects), s.core.counters().pending_cancel), (vec![], 0), "only looked at");
+        assert_eq!(
+            (completions(&effects), s.core.counters().pending_cancel),
+            (vec![], 0),
+            "a preview must not cancel any request"
+        );
         assert_eq!(seen.examples.len(), (waiting.len() + running.len()).min(3));
         let (report, effects) = s.cancel(select.clone(), false);
         assert_eq!(report, CancelReport { preview: false, ..seen }, "{select:?}");
-        let mut ended = endings(&effects);
+        let mut ended = completions(&effects);
         ended.sort_unstable();
         assert_eq!(
             ended,
@@ -78,7 +83,10 @@ fn a_cancel_hits_what_is_selected_and_nothing_else() {
             let effects = s.recv(conn, ANY);
             let work = &list(&effects, conn).unwrap().items;
             assert_eq!(work[0].cookie, cookie);
-            assert!(work.iter().all(|item| item.action == Action::Cancel), "cancels go alone");
+            assert!(
+                work.iter().all(|item| item.action == Action::Cancel),
+                "cancels must be sent in a list of their own"
+            );
             s.done(conn, cookie, cookie as u32, 125);
         }
         assert_eq!(s.core.counters().done_cancel, running.len() as u64);
@@ -88,7 +96,7 @@ fn a_cancel_hits_what_is_selected_and_nothing_else() {
 }
 
 #[test]
-fn orders_that_make_no_sense_are_refused() {
+fn invalid_commands_are_refused() {
     let mut s = busy();
     let refused = |s: &mut Session, order: Order| match s.order(order) {
         (OperatorReply::Refused(why), _) => why,
@@ -97,7 +105,7 @@ fn orders_that_make_no_sense_are_refused() {
     let cancel = |select| Order::Cancel { select, preview: false, examples: 0 };
     refused(&mut s, cancel(of(|s| s.hint = Some(String::new()))));
     refused(&mut s, cancel(of(|s| s.mover = Some(String::new()))));
-    assert!(refused(&mut s, cancel(of(|s| s.user = Some(0)))).contains("not known"));
+    assert!(refused(&mut s, cancel(of(|s| s.user = Some(0)))).contains("owner lookup is off"));
     refused(&mut s, Order::Retry { select: of(|s| s.running = Some(true)) });
     refused(&mut s, Order::Forget { select: of(|s| s.user = Some(1)) });
     refused(&mut s, Order::Drain { mover: String::new(), on: true });
@@ -106,7 +114,7 @@ fn orders_that_make_no_sense_are_refused() {
 }
 
 #[test]
-fn a_great_cancel_goes_in_slices_and_spares_what_comes_meanwhile() {
+fn a_large_cancel_runs_in_slices_and_spares_new_requests() {
     let mut s = Session::new(config());
     s.connect(1);
     s.lustre((1..=20_000).map(|oid| archive(oid, if oid % 2 == 0 { "tag=a" } else { "" })).collect());
@@ -114,12 +122,12 @@ fn a_great_cancel_goes_in_slices_and_spares_what_comes_meanwhile() {
     let mut effects = Effects::default();
     let order = Order::Cancel { select, preview: false, examples: 2 };
     s.core.handle(s.now, Event::Operator { ask: AskId(9), who: "me".into(), order }, &mut effects);
-    let first = endings(&effects.visible).len();
-    assert!(first < 10_000, "a part of it in one step: {first}");
+    let first = completions(&effects.visible).len();
+    assert!(first < 10_000, "one step must cancel only some of the requests, but cancelled {first}");
     let progress = s.core.orders();
     assert_eq!((progress.len(), progress[0].0), (1, AskId(9)));
     assert_eq!(progress[0].1.waiting, first as u64);
-    // The first of these takes the place of one that was cancelled, before the walk or behind it.
+    // These requests reuse the table entries of cancelled ones, either before or after the scan's cursor.
     s.now.wall = s.now.wall_at(s.now.mono + Duration::from_secs(1));
     s.core.handle(s.now, Event::Lustre { items: vec![archive(30_000, "tag=a")] }, &mut effects);
     s.core.handle(s.now, Event::Lustre { items: vec![archive(30_001, "tag=a")] }, &mut effects);
@@ -133,38 +141,38 @@ fn a_great_cancel_goes_in_slices_and_spares_what_comes_meanwhile() {
     });
     let report = report.unwrap();
     assert_eq!((report.waiting, report.progress, report.examples.len()), (10_000, 1000, 2));
-    assert_eq!(endings(&effects.visible).len(), 10_000);
+    assert_eq!(completions(&effects.visible).len(), 10_000);
     assert_eq!(s.core.counters().pending[2], 10_002);
     assert!(s.core.orders().is_empty());
     assert_eq!(s.why(30_000), ["no_mover", "behind"]);
 }
 
-/// A request whose mover goes away after an operator's cancel is nobody else's.
+/// A request is not given to another mover if its mover disconnects after an operator's cancel.
 #[test]
-fn a_cancelled_request_is_fenced_off() {
+fn a_cancelled_request_is_not_given_to_another_mover() {
     let mut s = Session::with_two_movers(config());
     s.runs(archive(1, ""));
     s.work(2, ANY);
     s.cancel(of(|select| select.fids = vec![fid(1)]), false);
-    // The same once more changes nothing.
+    // Repeating the command has no further effect.
     let (again, _) = s.cancel(of(|select| select.fids = vec![fid(1)]), false);
     assert_eq!((again.running, again.cancelling), (1, 1));
     assert_eq!(s.core.counters().pending_cancel, 1);
     s.disconnect(1);
     let effects = s.pass(601);
-    assert_eq!((endings(&effects), cookies(&effects, 2)), (vec![(1, 114)], vec![]));
+    assert_eq!((completions(&effects), cookies(&effects, 2)), (vec![(1, 114)], vec![]));
 }
 
-/// The end of a cancelled request lets the next one of its file go.
+/// Cancelling any request for a file lets the remaining ones run.
 #[test]
-fn cancelling_what_is_held_or_holds_harms_nobody() {
+fn cancelling_one_request_for_a_file_lets_the_others_run() {
     for cancelled in [1, 2, 3] {
         let mut s = Session::with_mover(config());
         s.lustre((1..=3).map(|cookie| item(Action::Archive, 1, cookie, "")).collect());
         assert_eq!(s.work(1, ANY), [1]);
         s.cancel(of(|select| select.cookie = Some(cancelled)), false);
         if cancelled == 1 {
-            assert_eq!(s.work(1, ANY), [1], "the cancel");
+            assert_eq!(s.work(1, ANY), [1], "the mover must receive the cancel");
         }
         s.done(1, 1, 1, 0);
         let rest: Vec<u64> = [2, 3].into_iter().filter(|&cookie| cookie != cancelled).collect();

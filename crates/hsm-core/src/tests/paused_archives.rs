@@ -4,7 +4,7 @@ use super::*;
 use crate::paused::PausedArchive;
 
 const MINUTE: u64 = 60;
-/// One request of each kind.
+/// A `recv` with a limit of one request of each kind.
 const EACH: Recv = limits(1, 1, 1);
 
 fn paused(s: &Session) -> PausedArchive {
@@ -13,12 +13,12 @@ fn paused(s: &Session) -> PausedArchive {
     all.remove(0)
 }
 
-/// The MDT takes everything that is asked for again, under cookies from 1000 on.
-fn take_again(s: &mut Session, effects: Vec<Effect>) -> usize {
+/// Accepts every resubmission and delivers the request again with its cookie plus 1000. Returns their number.
+fn accept_resubmissions(s: &mut Session, effects: Vec<Effect>) -> usize {
     let mut taken = 0;
     for effect in effects {
         if let Effect::AskLustre(call @ LustreCall::Request { item, .. }) = &effect {
-            s.hear(call.answer(0));
+            s.mdt_reply(call.answer(0));
             s.lustre(vec![ActionItem { cookie: item.cookie + 1000, ..(**item).clone() }]);
             taken += 1;
         }
@@ -26,7 +26,8 @@ fn take_again(s: &mut Session, effects: Vec<Effect>) -> usize {
     taken
 }
 
-/// The queue stays, restores go on, one request is tried at a time with growing pauses, and nothing has failed in the end.
+/// The queue is kept, restores continue, single trial requests run after growing pauses, and every request
+/// finally succeeds.
 #[test]
 fn a_full_archive_pauses_instead_of_failing_its_queue() {
     let mut s = Session::with_mover(config());
@@ -35,17 +36,17 @@ fn a_full_archive_pauses_instead_of_failing_its_queue() {
     assert_eq!(s.work(1, EACH), [60, 1]);
     s.done(1, 1, 1, ENOSPC);
     s.done(1, 60, 60, 0);
-    assert_eq!(s.work(1, EACH), [0; 0], "no other request of it is given out");
+    assert_eq!(s.work(1, EACH), [0; 0], "no further ARCHIVE may be dispatched for the paused archive");
     assert_eq!(s.why(2), ["archive_paused", "behind"][..1]);
     let state = paused(&s);
     assert_eq!(
         (state.archive_id, state.errno, state.whole, &state.movers[..]),
         (1, ENOSPC, true, &["m0".to_owned()][..])
     );
-    assert_eq!(cookies(&s.lustre(vec![restore(61, "")]), 1), [61], "restores go on");
+    assert_eq!(cookies(&s.lustre(vec![restore(61, "")]), 1), [61], "restores must continue");
     s.done(1, 61, 61, 0);
     s.lustre(vec![ActionItem { archive_id: 2, ..archive(70, "") }]);
-    assert_eq!(s.work(1, EACH), [70], "and so do other archives");
+    assert_eq!(s.work(1, EACH), [70], "other archives must continue");
     s.done(1, 70, 70, 0);
 
     s.recv(1, EACH);
@@ -53,18 +54,18 @@ fn a_full_archive_pauses_instead_of_failing_its_queue() {
     for minutes in [1, 2, 4, 8, 16, 32, 60, 60] {
         let effects = s.pass(minutes * MINUTE - 1);
         assert_eq!(cookies(&effects, 1), [0; 0], "{minutes}");
-        take_again(&mut s, effects);
+        accept_resubmissions(&mut s, effects);
         let effects = s.pass(1);
-        assert_eq!(cookies(&effects, 1), [tried], "one request after {minutes} min");
-        take_again(&mut s, effects);
+        assert_eq!(cookies(&effects, 1), [tried], "one trial request must run after {minutes} min");
+        accept_resubmissions(&mut s, effects);
         assert_eq!(s.work(1, EACH), [0; 0]);
         s.done(1, tried, tried as u32, ENOSPC);
         tried += 1;
     }
-    assert_eq!(s.core.letter_counts().0, 0, "none is given up");
-    // Room again.
+    assert_eq!(s.core.letter_counts().0, 0, "no request may fail permanently");
+    // The archive has free space again.
     let effects = s.pass(60 * MINUTE);
-    take_again(&mut s, effects);
+    accept_resubmissions(&mut s, effects);
     s.done(1, tried, tried as u32, 0);
     assert_eq!(s.core.paused_archives(), []);
     let mut done = 1;
@@ -76,7 +77,7 @@ fn a_full_archive_pauses_instead_of_failing_its_queue() {
             for cookie in cookies(&effects, 1) {
                 s.done(1, cookie, (cookie % 1000) as u32, 0);
             }
-            if take_again(&mut s, effects) == 0 && s.core.counters().pending == [0; 3] {
+            if accept_resubmissions(&mut s, effects) == 0 && s.core.counters().pending == [0; 3] {
                 break;
             }
             continue;
@@ -86,10 +87,10 @@ fn a_full_archive_pauses_instead_of_failing_its_queue() {
             s.done(1, cookie, (cookie % 1000) as u32, 0);
         }
     }
-    assert_eq!((done, s.core.dead_letters().len()), (50, 0), "every file is archived once");
+    assert_eq!((done, s.core.dead_letters().len()), (50, 0), "every file must be archived once");
 }
 
-/// One mount is missing: the other movers have no part in it.
+/// A missing mount on one mover does not affect the other movers.
 #[test]
 fn a_mover_that_alone_cannot_write_leaves_the_archive_to_others() {
     for batching in [false, true] {
@@ -112,8 +113,8 @@ fn a_mover_that_alone_cannot_write_leaves_the_archive_to_others() {
             done += work.len();
             work.iter().for_each(|&cookie| drop(s.done(2, cookie, cookie as u32, 0)));
         }
-        assert_eq!(done, 19, "the other one does all the rest, batches included: {batching}");
-        // Its own time comes, and one request shows that it is mended.
+        assert_eq!(done, 19, "the healthy mover must run all other requests (batching: {batching})");
+        // After its pause, a successful trial shows that the mover has been fixed.
         s.pass(MINUTE);
         assert_eq!(cookies(&s.lustre(vec![archive(30, "t=c"), archive(31, "t=d")]), 1), [30]);
         s.done(1, 30, 30, 0);
@@ -121,9 +122,9 @@ fn a_mover_that_alone_cannot_write_leaves_the_archive_to_others() {
     }
 }
 
-/// A mover that never works again must not be the only one that is let try.
+/// A permanently broken mover must not get all the trials.
 #[test]
-fn movers_take_turns_in_trying() {
+fn failed_movers_take_turns_with_trials() {
     let mut s = Session::new(config());
     let names = ["m0", "m1", "m2"];
     for (conn, name) in (1..).zip(names) {
@@ -139,9 +140,9 @@ fn movers_take_turns_in_trying() {
     let mut turns = Vec::new();
     for _ in 0..6 {
         let effects = s.pass(3600);
-        // While a request is tried for long, others are tried as well: the first is what matters.
+        // Other movers also get trials while a long one is running, so record only the first.
         let first = (1..=3).find(|&conn| !cookies(&effects, conn).is_empty());
-        let first = first.expect("somebody tries");
+        let first = first.expect("a mover must get a trial request");
         turns.push(first);
         for conn in 1..=3 {
             for cookie in cookies(&effects, conn) {
@@ -155,9 +156,9 @@ fn movers_take_turns_in_trying() {
     assert_eq!(turns, [1, 2, 3]);
 }
 
-/// Errors that may be one file's matter are the archive's after three in a row.
+/// Errors that a single file can cause are attributed to the archive after three in a row.
 #[test]
-fn one_file_without_rights_pauses_nothing() {
+fn isolated_permission_errors_do_not_pause_an_archive() {
     let mut s = Session::with_mover(config());
     let fail = |s: &mut Session, oid: u32, errno| {
         s.lustre(vec![archive(oid, "")]);
@@ -172,13 +173,17 @@ fn one_file_without_rights_pauses_nothing() {
     assert_eq!((s.core.paused_archives().len(), s.core.letter_counts()), (0, (4, 4)));
     fail(&mut s, 6, EACCES);
     assert_eq!(paused(&s).errno, EACCES);
-    assert_eq!(s.core.letter_counts(), (2, 5), "those of this row are tried again");
-    assert_eq!(asked(&s.pass(MINUTE)), [4, 5, 6]);
+    assert_eq!(
+        s.core.letter_counts(),
+        (2, 5),
+        "the three consecutive failures must be scheduled for a retry"
+    );
+    assert_eq!(resubmitted_cookies(&s.pass(MINUTE)), [4, 5, 6]);
 }
 
-/// A file that was removed shows nothing; the next request does, at once.
+/// A trial for a deleted file gives no verdict, so the next request is tried immediately.
 #[test]
-fn a_try_that_shows_nothing_is_followed_by_another() {
+fn an_inconclusive_trial_is_followed_by_another() {
     let mut s = Session::with_mover(config());
     s.lustre((1..=5).map(|oid| archive(oid, "")).collect());
     s.work(1, EACH);
@@ -188,7 +193,7 @@ fn a_try_that_shows_nothing_is_followed_by_another() {
     s.done(1, 2, 2, 2);
     assert_eq!(s.work(1, EACH), [3]);
     s.done(1, 3, 3, 5);
-    assert_eq!(s.work(1, EACH), [0; 0], "any other error is a failure");
+    assert_eq!(s.work(1, EACH), [0; 0], "any other error must count as a failed trial");
     assert!(s.core.dead_letters().iter().any(|letter| letter.errno == 5 && letter.retry.is_none()));
 }
 
@@ -206,7 +211,7 @@ fn an_operator_resumes_and_a_pause_outlasts_a_restart() {
         stored.into_iter().filter(|(name, _)| name.starts_with("paused/")).collect(),
     ));
     assert_eq!(PausedArchive { until: before.until, ..paused(&next) }, before);
-    // A mover that comes back is tried.
+    // A mover that reconnects gets a trial immediately.
     next.mover(1, "m0");
     next.lustre(vec![archive(7, ""), archive(8, "")]);
     assert_eq!(next.work(1, ANY), [7]);
@@ -220,7 +225,7 @@ fn an_operator_resumes_and_a_pause_outlasts_a_restart() {
     assert!(matches!(s.order(Order::Resume { archive_id: 1 }).0, OperatorReply::Refused(_)));
 }
 
-/// Without pauses everything fails as it comes, as in the C version.
+/// Without pauses, every request fails in turn, as in the C version.
 #[test]
 fn pauses_can_be_turned_off() {
     let mut s = Session::with_mover(HsmConfig { archive_pause: Duration::ZERO, ..config() });
@@ -232,7 +237,7 @@ fn pauses_can_be_turned_off() {
     assert_eq!(s.core.letter_counts(), (5, 5));
 }
 
-/// All failures are counted, not only those that are remembered.
+/// Failures that do not fit into the list are still counted.
 #[test]
 fn failures_beyond_the_list_are_counted() {
     let mut s = Session::with_mover(HsmConfig { dead_letters: 3, ..config() });
@@ -246,7 +251,7 @@ fn failures_beyond_the_list_are_counted() {
     assert_eq!((s.core.letter_counts(), s.core.counters().letters_unlisted), ((0, 0), 0));
 }
 
-/// A mover without a limit has taken more than the list holds before the first one fails.
+/// A mover with a high limit has taken more requests than the list holds before the first one fails.
 #[test]
 fn retries_that_do_not_fit_into_the_list_are_counted() {
     let mut s = Session::with_mover(HsmConfig { dead_letters: 3, ..config() });
@@ -258,7 +263,7 @@ fn retries_that_do_not_fit_into_the_list_are_counted() {
     assert_eq!((s.core.letter_counts(), s.core.counters().letters_unlisted), ((0, 3), 7));
 }
 
-/// A mover without `max_archive` that requests work until it gets none. Returns how many requests it got.
+/// Requests work without `max_archive` until none arrives. Returns the number of received requests.
 fn take_all(s: &mut Session) -> usize {
     std::iter::repeat_with(|| s.work(1, ANY).len()).take_while(|&count| count > 0).sum()
 }
@@ -286,12 +291,12 @@ fn the_slow_start_ends_with_a_success_and_widens_without_one() {
 }
 
 #[test]
-fn resume_submits_the_failed_requests_of_that_archive_at_once() {
+fn resume_resubmits_the_failed_requests_of_the_archive_immediately() {
     let mut s = Session::with_mover(config());
     for (oid, archive_id) in [(1, 1), (2, 2)] {
         s.runs(ActionItem { archive_id, ..archive(oid, "") });
         s.done(1, oid.into(), oid, ENOSPC);
     }
-    assert_eq!(asked(&s.pass(15)), [0; 0]);
-    assert_eq!(asked(&s.obeys(Order::Resume { archive_id: 1 })), [1]);
+    assert_eq!(resubmitted_cookies(&s.pass(15)), [0; 0]);
+    assert_eq!(resubmitted_cookies(&s.run_order(Order::Resume { archive_id: 1 })), [1]);
 }

@@ -1,40 +1,41 @@
-//! Ends that are owed to the MDTs.
+//! Completions that still have to be reported to the MDTs.
 
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_RELEASED};
 
 use super::*;
 
-fn impatient() -> HsmConfig {
+fn short_timeout() -> HsmConfig {
     HsmConfig { stranded_timeout: Duration::from_secs(60), ..with_lustre() }
 }
 
-/// Names of the ends that the store says are owed.
-fn owed(s: &Session) -> Vec<String> {
+/// Returns the names of the store records for pending completions.
+fn pending_records(s: &Session) -> Vec<String> {
     notes(s).into_keys().filter(|name| name.starts_with("owed/")).collect()
 }
 
-/// A daemon that starts with what the store of this one holds; with the notes come these requests.
+/// Returns a new session that has recovered `requests` and the store records of `s`.
 fn restarted(s: &Session, requests: Vec<ActionItem>) -> Session {
     let mut next = Session::new(with_lustre());
     let requests = requests.into_iter().map(|item| (item, None)).collect();
     next.recover(requests, false);
     next.event(Event::RecoveredNotes(records(s)));
-    // It is the same store.
+    // Both sessions share one store.
     next.store = s.store.clone();
     next
 }
 
-/// Each way in which a request ends without a mover, and what its MDT is to be told of file 1.
+/// Completes the request for file 1 without a mover in the way that `how` names. Returns the action and the
+/// errno that the MDT must receive.
 fn ended(how: &str) -> (Session, Action, i32) {
     let mut s = Session::new(with_lustre());
     let (action, errno) = match how {
-        "cancel of what waits" => {
+        "cancel of a queued request" => {
             s.lustre(vec![archive(1, ""), cancel(1)]);
             (Action::Cancel, 125)
         }
-        "cancel of what is not here" => {
+        "cancel of an unknown request" => {
             s.lustre(vec![cancel(1)]);
-            // It may be an archive that has succeeded.
+            // The unknown request may be an ARCHIVE that has succeeded.
             (Action::Cancel, 114)
         }
         "an operator's cancel" => {
@@ -51,7 +52,7 @@ fn ended(how: &str) -> (Session, Action, i32) {
             (Action::Remove, EBUSY)
         }
         _ => {
-            s.reconfigure(impatient());
+            s.reconfigure(short_timeout());
             s.lustre(vec![restore(1, "")]);
             s.pass(120);
             (Action::Restore, 110)
@@ -60,16 +61,21 @@ fn ended(how: &str) -> (Session, Action, i32) {
     (s, action, errno)
 }
 
-const WAYS: [&str; 5] =
-    ["cancel of what waits", "cancel of what is not here", "an operator's cancel", "refused", "stranded"];
+const WAYS: [&str; 5] = [
+    "cancel of a queued request",
+    "cancel of an unknown request",
+    "an operator's cancel",
+    "refused",
+    "stranded",
+];
 
 #[test]
-fn an_end_is_owed_until_the_mdt_has_it_over_restarts() {
+fn a_pending_completion_survives_restarts_until_the_mdt_accepts_it() {
     for how in WAYS {
         let (mut s, action, errno) = ended(how);
-        assert_eq!(endings(&s.visible), [(1, errno)], "{how}");
-        assert_eq!(owed(&s), ["owed/[0x200000401:0x1:0x0]/0x1"], "{how}");
-        // No crash comes between the two.
+        assert_eq!(completions(&s.visible), [(1, errno)], "{how}");
+        assert_eq!(pending_records(&s), ["owed/[0x200000401:0x1:0x0]/0x1"], "{how}");
+        // The record must be written before the request is removed, so that a crash cannot lose both.
         let note = s
             .store
             .iter()
@@ -77,9 +83,9 @@ fn an_end_is_owed_until_the_mdt_has_it_over_restarts() {
         let gone = s.store.iter().position(|op| *op == StoreOp::Remove { key: key(1) });
         assert!(gone.is_none_or(|gone| note.unwrap() < gone), "{how}");
         s.ended(1, EAGAIN);
-        assert_eq!(owed(&s).len(), 1, "{how}");
+        assert_eq!(pending_records(&s).len(), 1, "{how}");
 
-        // What a cancel was about is not known any more.
+        // After a restart, the action of the cancelled request is unknown, so EALREADY is used.
         let errno = if action == Action::Cancel { 114 } else { errno };
         let mut next = restarted(&s, Vec::new());
         let given = next.event(Event::Tick);
@@ -92,99 +98,100 @@ fn an_end_is_owed_until_the_mdt_has_it_over_restarts() {
             .collect();
         assert_eq!(told, [(key(1), action, errno)], "{how}");
         next.ended(1, EAGAIN);
-        assert_eq!(endings(&next.pass(5)), [(1, errno)], "{how}");
-        assert_eq!(owed(&next).len(), 1, "{how}");
+        assert_eq!(completions(&next.pass(5)), [(1, errno)], "{how}");
+        assert_eq!(pending_records(&next).len(), 1, "{how}");
         next.ended(1, 0);
-        assert_eq!(owed(&next), [""; 0], "{how}");
-        assert_eq!((next.core.counters().ending, endings(&next.pass(20))), (0, vec![]), "{how}");
+        assert_eq!(pending_records(&next), [""; 0], "{how}");
+        assert_eq!((next.core.counters().ending, completions(&next.pass(20))), (0, vec![]), "{how}");
     }
 }
 
 #[test]
-fn a_full_store_is_given_nothing_new() {
+fn no_record_is_written_to_a_full_store() {
     let mut s = Session::new(with_lustre());
     s.lustre(vec![archive(1, "")]);
     s.event(Event::StoreFull(true));
     let before = s.store.len();
-    assert_eq!(endings(&s.lustre(vec![cancel(1)])), [(1, 125)]);
+    assert_eq!(completions(&s.lustre(vec![cancel(1)])), [(1, 125)]);
     s.ended(1, 0);
     assert_eq!(s.store[before..], [StoreOp::Remove { key: key(1) }]);
 }
 
 #[test]
-fn an_end_that_the_mdt_refuses_is_owed_no_longer() {
+fn a_rejected_completion_is_no_longer_pending() {
     for errno in [2, 22] {
         let (mut s, ..) = ended(WAYS[0]);
         s.ended(1, errno);
-        assert_eq!(owed(&s), [""; 0], "{errno}");
+        assert_eq!(pending_records(&s), [""; 0], "{errno}");
     }
 }
 
-/// The mover that had it when it was cancelled comes back.
+/// A mover that ran the cancelled request reconnects and claims it.
 #[test]
-fn what_is_owed_its_end_cannot_be_claimed() {
+fn a_request_with_a_pending_completion_cannot_be_claimed() {
     let (s, ..) = ended(WAYS[0]);
     let mut next = restarted(&s, Vec::new());
     let effects = next.join(1, ours("m0", Some(vec![archive(1, "")])));
     assert_eq!(ehlo_reply(&effects, 1).unwrap().refused, [key(1)], "{effects:?}");
 }
 
-/// The error of an archive would lock a file that was archived and released since.
+/// Any error but EALREADY would make the file unreadable if it has since been archived and released.
 #[test]
-fn an_archive_is_ended_harmlessly_after_a_restart() {
-    let mut s = Session::new(impatient());
+fn a_recovered_archive_completion_uses_ealready() {
+    let mut s = Session::new(short_timeout());
     s.lustre(vec![archive(1, "")]);
     s.pass(120);
-    assert_eq!(endings(&s.visible), [(1, 110)]);
-    assert_eq!(endings(&restarted(&s, Vec::new()).event(Event::Tick)), [(1, 114)]);
+    assert_eq!(completions(&s.visible), [(1, 110)]);
+    assert_eq!(completions(&restarted(&s, Vec::new()).event(Event::Tick)), [(1, 114)]);
 }
 
-/// Found by the simulator: an MDT was slow to take the error of a cancelled archive. The file was archived and released meanwhile,
-/// and the error made it dirty.
+/// Regression test from the simulator: an MDT was slow to accept the error of a cancelled ARCHIVE. The file
+/// was archived and released in the meantime, and the error then marked it dirty.
 #[test]
-fn no_archive_is_given_out_while_the_end_of_another_is_owed() {
+fn an_archive_waits_for_the_pending_completion_of_another() {
     for (next, waits) in [(Action::Archive, true), (Action::Restore, false)] {
         let mut s = Session::with_mover(with_lustre());
         s.lustre(vec![archive(1, ""), cancel(1)]);
-        assert_eq!(endings(&s.visible), [(1, 125)]);
+        assert_eq!(completions(&s.visible), [(1, 125)]);
         s.lustre(vec![item(next, 1, 2, "")]);
         assert_eq!(s.work(1, ANY), if waits { vec![] } else { vec![2] });
         assert_eq!(cookies(&s.state(of_file(1, 2), 0), 1), [0; 0]);
         s.ended(1, EAGAIN);
         s.pass(40);
-        assert_eq!(cookies(&s.state(of_file(1, 2), 0), 1), [0; 0], "it is still owed");
+        assert_eq!(cookies(&s.state(of_file(1, 2), 0), 1), [0; 0], "the completion is still pending");
         s.ended(1, 0);
         s.pass(5);
         assert_eq!(cookies(&s.alive(of_file(1, 2), 0), 1), if waits { vec![2] } else { vec![] });
     }
 }
 
-/// Found by the simulator: an operator cancelled a restore that a copytool worked on at the wrong MDT.
+/// Regression test from the simulator: an operator cancelled a restore whose copytool was reporting to the
+/// wrong MDT.
 #[test]
-fn what_was_cancelled_and_ended_unheard_is_ended_by_us() {
+fn the_coordinator_repeats_the_rejected_completion_of_a_cancelled_request() {
     for (unheard, told) in [(true, vec![(1, 38)]), (false, vec![])] {
         let mut s = Session::with_mover(with_lustre());
         s.runs(restore(1, ""));
         s.cancel(Select::default(), false);
         let done = Done { cookie: 1, dfid: fid(1), status: 2 };
         s.message(1, if unheard { Message::Unheard(done) } else { Message::Done(done) });
-        assert_eq!(endings(&s.visible), told);
-        assert_eq!(owed(&s).len(), told.len());
+        assert_eq!(completions(&s.visible), told);
+        assert_eq!(pending_records(&s).len(), told.len());
     }
 }
 
-/// A store that lost something may have the request and the note.
+/// A store that lost its latest changes may contain both the request and the record of its completion.
 #[test]
-fn a_note_whose_request_is_there_means_nothing() {
+fn a_record_is_discarded_if_its_request_is_still_stored() {
     let (s, ..) = ended(WAYS[2]);
     let mut next = restarted(&s, vec![ActionItem { timestamp: 1, ..restore(1, "") }]);
-    assert_eq!(endings(&next.event(Event::Tick)), []);
-    assert_eq!(owed(&next), [""; 0]);
+    assert_eq!(completions(&next.event(Event::Tick)), []);
+    assert_eq!(pending_records(&next), [""; 0]);
     assert_eq!(next.core.counters().pending[0], 1);
 }
 
 #[test]
-fn notes_that_cannot_be_read_do_no_harm() {
+fn unreadable_records_are_ignored() {
     let mut s = Session::new(with_lustre());
     let good = "1 23 125 0 1";
     for (name, value) in [
@@ -201,6 +208,6 @@ fn notes_that_cannot_be_read_do_no_harm() {
     ] {
         s.event(Event::RecoveredNotes(vec![(name.into(), value.into())]));
     }
-    assert_eq!(endings(&s.event(Event::Tick)), []);
+    assert_eq!(completions(&s.event(Event::Tick)), []);
     assert_eq!(s.core.counters().ending, 0);
 }

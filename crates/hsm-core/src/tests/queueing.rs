@@ -1,8 +1,8 @@
-//! Admission, order, limits and sharing.
+//! Admission, dispatch order, mover limits and the distribution of work.
 
 use super::*;
 
-/// C (k): "same cookie with another dfid is queued twice".
+/// C defect (k): the same cookie with another data FID is queued twice.
 #[test]
 fn a_request_is_known_by_cookie_and_file() {
     let mut s = Session::new(config());
@@ -16,7 +16,7 @@ fn a_request_is_known_by_cookie_and_file() {
     assert_eq!(puts(&s).count(), 2);
 }
 
-/// C gives all requests of one list the same time, and order is lost at a restart (defect 21).
+/// C defect 21: all requests of one list get the same timestamp, so their order is lost in a restart.
 #[test]
 fn timestamps_rise_strictly_even_when_the_clock_is_set_back() {
     let mut s = Session::new(config());
@@ -24,13 +24,13 @@ fn timestamps_rise_strictly_even_when_the_clock_is_set_back() {
     s.now.wall = Wall(s.now.wall.0 - 5_000_000_000);
     s.lustre(vec![archive(4, "")]);
     let times: Vec<i64> = puts(&s).map(|item| item.timestamp).collect();
-    assert_eq!(times.len(), s.store.len(), "nothing else is stored");
+    assert_eq!(times.len(), s.store.len(), "only the requests may be stored");
     assert!(times.windows(2).all(|pair| pair[0] < pair[1]), "{times:?}");
 }
 
-/// Stores keep notes under FIDs that no MDT gives out.
+/// The stores reserve a FID sequence for their records, which no MDT uses.
 #[test]
-fn a_fid_of_notes_is_no_request() {
+fn a_request_with_a_reserved_fid_is_refused() {
     let mut s = Session::new(config());
     s.connect(9);
     let note = Fid { seq: u64::MAX, ..fid(1) };
@@ -40,13 +40,13 @@ fn a_fid_of_notes_is_no_request() {
 }
 
 #[test]
-fn what_queue_refuses() {
+fn queue_refuses_invalid_items_and_a_full_store() {
     let mut s = Session::new(config());
     s.connect(9);
     let queue = |s: &mut Session, items| replies(&s.queue(9, items), 9)[0].clone();
     let bad = "Error while parsing hsm action items";
     let answer = |enqueued, skipped, status, error| Reply::Queue { enqueued, skipped, status, error };
-    // The good ones are kept.
+    // Valid items are kept.
     let cancel = item(Action::Cancel, 1, 1, "");
     assert_eq!(queue(&mut s, vec![cancel, archive(1, "")]), answer(1, 0, -22, bad));
     let nowhere = ActionItem { archive_id: 0, ..archive(2, "") };
@@ -59,7 +59,7 @@ fn what_queue_refuses() {
     assert_eq!(queue(&mut s, vec![archive(4, "")]), answer(1, 0, 0, ""));
 }
 
-/// A full store does not keep Lustre's requests out; they are stored when there is room.
+/// Requests from Lustre are accepted while the store is full, and are stored once it has free space.
 #[test]
 fn lustre_is_served_while_the_store_is_full() {
     let mut s = Session::with_mover(config());
@@ -91,7 +91,7 @@ fn store_operations_follow_a_request() {
     s.runs(archive(1, ""));
     s.disconnect(1);
     s.pass(601);
-    assert_eq!(s.work(2, ANY), [1], "an anonymous mover");
+    assert_eq!(s.work(2, ANY), [1], "the anonymous mover must get the request");
     s.done(2, 1, 1, 0);
     let (put, rest) = s.store.split_first().unwrap();
     assert!(matches!(put, StoreOp::Put(_)));
@@ -107,18 +107,18 @@ fn restores_go_first_but_nothing_starves() {
     for oid in 1..=3 {
         s.done(1, oid, oid as u32, 0);
     }
-    // With room for one item: restore, then remove, then archive.
+    // With a buffer for one item, the order is restore, remove, archive.
     let one = Recv { max_bytes: 172, ..ANY };
     s.lustre(vec![archive(4, ""), remove(5, ""), restore(6, "")]);
     assert_eq!([s.work(1, one), s.work(1, one), s.work(1, one)], [[6], [5], [4]]);
-    // An archive that has waited for more than an hour goes before a restore of now.
+    // An archive that has waited for more than an hour goes before a new restore.
     s.lustre(vec![archive(7, "")]);
     s.pass(3601);
     s.lustre(vec![restore(8, "")]);
     assert_eq!([s.work(1, one), s.work(1, one)], [[7], [8]]);
 }
 
-/// One answer is for one archive id and one value of the flags.
+/// All requests in one work list have the same archive id and flags.
 #[test]
 fn an_answer_is_for_one_archive_and_flags() {
     let mut s = Session::with_mover(config());
@@ -134,7 +134,7 @@ fn an_answer_is_for_one_archive_and_flags() {
     assert_eq!(s.work(1, ANY), [3]);
 }
 
-/// C: "a mover of archive 2 starves behind 150 requests of archive 1" (defect 28).
+/// C defect 28: a mover for archive 2 starves behind 150 requests for archive 1.
 #[test]
 fn a_mover_finds_its_archive_behind_many_others() {
     let mut s = Session::new(config());
@@ -146,7 +146,7 @@ fn a_mover_finds_its_archive_behind_many_others() {
     assert_eq!(s.work(1, ANY), [0; 0]);
 }
 
-/// C: "an item larger than max_bytes blocks its mover" (defect 29).
+/// C defect 29: an item larger than `max_bytes` blocks its mover.
 #[test]
 fn an_item_that_is_too_large_is_left_to_others() {
     let mut s = Session::new(config());
@@ -156,8 +156,9 @@ fn an_item_that_is_too_large_is_left_to_others() {
     let small = Recv { max_bytes: 200, ..ANY };
     assert_eq!(s.work(1, small), [3]);
     assert_eq!(s.core.counters().oversized, 2);
-    assert!(s.status(1, 6).contains("\"hai_cookie\": 1, "), "still to be seen");
-    // One that waits already is woken when another mover meets such an item.
+    assert!(s.status(1, 6).contains("\"hai_cookie\": 1, "), "the status must show oversized requests");
+    // A mover with a larger buffer gets the oversized requests, including one that arrives while it is
+    // waiting.
     s.mover(2, "large");
     assert_eq!(s.work(2, Recv { max_bytes: 444, ..ANY }), [1]);
     assert_eq!(s.work(2, ANY), [2]);
@@ -167,7 +168,7 @@ fn an_item_that_is_too_large_is_left_to_others() {
     assert_eq!(s.core.counters().pending, [0; 3]);
 }
 
-/// C's figure: each item costs 144 bytes and its data.
+/// As in the C version, each item needs 144 bytes plus its data.
 #[test]
 fn answers_fit_the_buffer() {
     let mut s = Session::with_mover(config());
@@ -179,7 +180,7 @@ fn answers_fit_the_buffer() {
 }
 
 #[test]
-fn limits_are_on_what_runs() {
+fn mover_limits_count_running_requests() {
     let mut s = Session::with_mover(config());
     s.lustre((1..=5).map(|oid| archive(oid, "")).collect());
     assert_eq!(s.work(1, limits(2, 0, 0)), [1, 2]);
@@ -188,7 +189,7 @@ fn limits_are_on_what_runs() {
     assert_eq!(s.work(1, limits(4, 0, 0)), [4, 5]);
 }
 
-/// Movers are counted, not connections: in C a status client took its share.
+/// Work is divided by the number of movers. The C version counts connections, including status clients.
 #[test]
 fn work_is_shared_among_movers() {
     let mut s = Session::with_numbered_movers(config(), 4);
@@ -202,51 +203,51 @@ fn work_is_shared_among_movers() {
     let shares: Vec<usize> = (1..=4).map(|conn| cookies(&effects, conn).len()).collect();
     assert_eq!(shares, [18, 13, 10, 0]);
     assert_eq!(s.core.counters().pending[2], 29);
-    // No answer has more than a hundred of a kind.
+    // A work list has at most 100 requests of one kind.
     s.lustre((100..900).map(|oid| archive(oid, "")).collect());
     assert_eq!(s.work(4, ANY).len(), 100);
 }
 
-/// C (23): "QUEUE and disconnects wake nobody".
+/// C defect 23: `queue` and disconnects do not wake waiting movers.
 #[test]
-fn every_cause_wakes_who_waits() {
+fn every_source_of_work_wakes_a_waiting_mover() {
     let mut s = Session::with_mover(config());
     s.connect(9);
-    // A queue command.
+    // A `queue` message wakes the mover.
     assert_eq!(s.work(1, ANY), [0; 0]);
     let effects = s.queue(9, vec![archive(1, "")]);
     assert_eq!(cookies(&effects, 1), [1]);
-    // A disconnect of an anonymous mover.
+    // So does the disconnect of an anonymous mover.
     s.join(2, Ehlo::default());
     s.lustre(vec![archive(2, "")]);
     assert_eq!(s.work(2, ANY), [2]);
     assert_eq!(s.work(1, ANY), [0; 0]);
     assert_eq!(cookies(&s.disconnect(2), 1), [2]);
-    // The end of a grace.
+    // So does the expiry of a grace period.
     s.mover(3, "m3");
     s.lustre(vec![archive(3, "")]);
     assert_eq!(s.work(3, ANY), [3]);
     assert_eq!(s.work(1, ANY), [0; 0]);
     s.disconnect(3);
     assert_eq!(cookies(&s.pass(600), 1), [3]);
-    // An unlock.
+    // So does an unlock.
     s.lock(9, Lock::Locked);
     s.lustre(vec![archive(4, "")]);
     assert_eq!(s.work(1, ANY), [0; 0]);
     assert_eq!(cookies(&s.lock(9, Lock::Unlocked), 1), [4]);
-    // The end of what ran for the same file.
+    // So does the completion of another request for the same file.
     s.lustre(vec![item(Action::Remove, 4, 40, "")]);
     assert_eq!(s.work(1, ANY), [0; 0]);
     assert_eq!(cookies(&s.done(1, 4, 4, 0), 1), [40]);
 }
 
 #[test]
-fn lock_and_quit_waits_for_what_runs() {
+fn lock_and_quit_waits_for_running_requests() {
     let mut s = Session::with_mover(config());
     s.lustre(vec![archive(1, ""), archive(2, "")]);
     assert_eq!(s.work(1, limits(1, 0, 0)), [1]);
     assert!(!s.lock(1, Lock::LockedQuit).contains(&Effect::Terminate));
-    // C (27): a foreign done made the counters negative, and lock-and-quit never quit.
+    // C defect 27: a `done` from another peer makes the counters negative, so lock-and-quit never exits.
     s.connect(2);
     assert!(!s.done(2, 1, 1, 0).contains(&Effect::Terminate));
     let effects = s.done(1, 1, 1, 0);
@@ -257,13 +258,14 @@ fn lock_and_quit_waits_for_what_runs() {
     assert_eq!(idle.lock(1, Lock::LockedQuit).last(), Some(&Effect::Terminate));
 }
 
-/// Two archives of one file share a temporary file in lhsmtool_posix.
+/// Requests for one file must not overlap. For example, two archives of one file share a temporary file in
+/// lhsmtool_posix.
 #[test]
 fn one_request_runs_for_a_file() {
     let cases: [(Action, Action, bool); 9] = [
         (Action::Archive, Action::Archive, true),
         (Action::Archive, Action::Remove, true),
-        // The archive may be blocked itself, reading the released file.
+        // The archive may itself be blocked reading the released file.
         (Action::Archive, Action::Restore, false),
         (Action::Restore, Action::Archive, true),
         (Action::Restore, Action::Restore, true),
@@ -287,7 +289,7 @@ fn one_request_runs_for_a_file() {
 }
 
 #[test]
-fn what_waits_for_a_file_keeps_its_order() {
+fn requests_that_wait_for_a_file_keep_their_order() {
     let mut s = Session::with_mover(config());
     s.lustre((1..=4).map(|cookie| item(Action::Archive, 1, cookie, "")).chain([archive(9, "")]).collect());
     assert_eq!(s.work(1, ANY), [1, 9]);
@@ -302,7 +304,7 @@ fn what_waits_for_a_file_keeps_its_order() {
     }
 }
 
-/// A thousand requests for one file cost a bounded amount of work at a time.
+/// A thousand requests for one file need only bounded work per step.
 #[test]
 fn many_requests_for_one_file() {
     let mut s = Session::with_mover(config());
@@ -329,10 +331,11 @@ fn archive_zero_is_for_movers_of_all_archives_if_there_are_any() {
     assert_eq!(s.work(2, ANY), [1]);
     s.lustre(vec![anywhere(2)]);
     let effects = s.disconnect(2);
-    assert_eq!(cookies(&effects, 1), [2], "nobody else is there");
+    assert_eq!(cookies(&effects, 1), [2], "the remaining mover must now serve archive 0");
 }
 
-/// C (c): "non-UTF-8 data: request dropped (ENOMEM)". Only our own movers take such data as it is, so they go first.
+/// C defect (c): a request with non-UTF-8 data is dropped with ENOMEM. Only movers with our library receive
+/// such data intact, so they are preferred.
 #[test]
 fn data_that_is_not_utf8_goes_to_our_movers_first() {
     let mut s = Session::new(config());
@@ -341,11 +344,11 @@ fn data_that_is_not_utf8_goes_to_our_movers_first() {
     s.join(2, Ehlo { id: Some("ours".into()), features, ..Ehlo::default() });
     s.recv(1, limits(1, 1, 1));
     s.recv(2, limits(1, 1, 1));
-    // The one that waits longest would be next, were it not for the data.
+    // With ordinary data, the first mover would be chosen, because it has waited longest.
     let binary = |oid| ActionItem { data: b"tag=\xff".as_slice().into(), ..archive(oid, "") };
     let effects = s.lustre(vec![binary(1)]);
     assert_eq!((cookies(&effects, 1), cookies(&effects, 2)), (vec![], vec![1]));
-    // Nobody else waits: better with replacement characters than not at all.
+    // If only the C mover is waiting, it gets the request with replacement characters.
     let effects = s.lustre(vec![binary(2)]);
     assert_eq!(cookies(&effects, 1), [2]);
     assert!(!list(&effects, 1).expect("work").binary_data);

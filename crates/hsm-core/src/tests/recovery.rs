@@ -1,4 +1,4 @@
-//! What a store held.
+//! Recovery of requests from the store.
 
 use super::*;
 
@@ -6,7 +6,8 @@ fn stored(oid: u32, data: &str, second: i64) -> ActionItem {
     ActionItem { timestamp: 1_795_217_000_000_000_000 + second * 1_000_000_000, ..archive(oid, data) }
 }
 
-/// C (h): "SIGTERM loses assignments" and running requests were given to another mover before the first was back.
+/// C defect (h): SIGTERM loses the assignments, so running requests go to another mover before their own has
+/// reconnected.
 #[test]
 fn movers_have_their_grace_to_come_back() {
     let mut s = Session::new(HsmConfig { client_grace: Duration::from_secs(10), ..config() });
@@ -14,7 +15,7 @@ fn movers_have_their_grace_to_come_back() {
         vec![(stored(1, "", 1), Some("m0")), (stored(2, "", 2), None), (stored(3, "", 3), Some("m1"))],
         true,
     );
-    assert_eq!(s.store, [], "the store knows it all");
+    assert_eq!(s.store, [], "recovery must not write to the store");
     s.mover(5, "other");
     assert_eq!(s.work(5, ANY), [2]);
     assert_eq!(s.work(5, ANY), [0; 0]);
@@ -27,7 +28,7 @@ fn movers_have_their_grace_to_come_back() {
     assert!(ops.iter().all(|op| s.store.contains(op)));
 }
 
-/// C (21): order lost at a restart.
+/// C defect 21: the order of requests is lost in a restart.
 #[test]
 fn order_survives() {
     let mut s = Session::new(config());
@@ -57,13 +58,14 @@ fn suspect_requests_wait_for_claims() {
     s.lock(5, Lock::Locked);
     s.lustre(vec![archive(6, "")]);
     s.pass(12);
-    // They were before what has come since.
+    // The recovered requests go before those that arrived later.
     assert_eq!(cookies(&s.lock(5, Lock::Unlocked), 5).first(), Some(&1));
     s.pass(700);
     assert_eq!(s.core.counters().running[2] + s.core.counters().pending[2], 6);
 }
 
-/// Found by the simulator: a daemon that was stopped at once left a store that was not suspect any more.
+/// Regression test from the simulator: a daemon that was stopped right after its start left a store that was
+/// no longer marked as suspect.
 #[test]
 fn a_store_is_suspect_until_movers_could_claim() {
     for (settle, suspect, noted) in [(12, true, true), (12, false, false), (0, true, false)] {
@@ -78,15 +80,19 @@ fn a_store_is_suspect_until_movers_could_claim() {
     Session::with_records(config(), vec![(coordinatool_hsm_protocol::store_op::SETTLING.into(), "1".into())]);
 }
 
-/// A store that lost its last changes may name the mover before the one that has it: that one coming back without it says
-/// nothing.
+/// A store that lost its latest changes may name a previous mover of a request. If that mover reconnects
+/// without the request, the real mover can still claim it.
 #[test]
-fn what_a_suspect_store_gives_to_the_wrong_mover_can_be_claimed_by_the_right_one() {
+fn the_real_mover_can_claim_a_request_that_a_suspect_store_misassigns() {
     for (suspect, claimed) in [(true, true), (true, false), (false, false)] {
         let mut s = Session::new(HsmConfig { settle: Duration::from_secs(12), ..config() });
         s.recover(vec![(stored(1, "", 1), Some("m0"))], suspect);
         s.mover(1, "m0");
-        assert_eq!(s.work(1, ANY).is_empty(), suspect, "what nobody can claim needs not wait");
+        assert_eq!(
+            s.work(1, ANY).is_empty(),
+            suspect,
+            "the request must be held back only if the store is suspect"
+        );
         if claimed {
             s.mover_with(2, "m1", vec![archive(1, "")]);
             s.pass(20);
@@ -99,15 +105,15 @@ fn what_a_suspect_store_gives_to_the_wrong_mover_can_be_claimed_by_the_right_one
     }
 }
 
-/// The MDT asks for it again, or knows it after all: it could be claimed before, and still can.
+/// A request that the MDT forgets and then delivers again can still be claimed during the settling time.
 #[test]
-fn doubts_do_not_let_go_what_could_be_claimed() {
+fn an_investigation_does_not_shorten_the_settling_time() {
     let mut s = Session::with_mover(HsmConfig { settle: Duration::from_secs(12), ..with_lustre() });
     s.recover(vec![(stored(1, "", 1), None)], true);
     s.work(1, ANY);
     s.alive(1, ENOENT);
     assert_eq!(s.core.counters().doubtful, 1);
-    // Delivered again.
+    // The MDT delivers the request again.
     assert_eq!(cookies(&s.lustre(vec![archive(1, "")]), 1), [0; 0]);
     assert_eq!(s.core.counters().doubtful, 0);
     s.mover_with(2, "m1", vec![archive(1, "")]);
@@ -116,7 +122,7 @@ fn doubts_do_not_let_go_what_could_be_claimed() {
 }
 
 #[test]
-fn odd_records_do_no_harm() {
+fn invalid_stored_requests_are_tolerated() {
     let mut s = Session::new(config());
     let cancel = item(Action::Cancel, 9, 9, "");
     s.recover(vec![(stored(1, "", 1), None), (stored(1, "", 1), Some("m0")), (cancel, None)], false);
@@ -132,9 +138,10 @@ fn odd_records_do_no_harm() {
     assert!(times[0] < times[1] && times[1] < i64::MAX);
 }
 
-/// A store that applies operations, and parts of a snapshot between them, ends up with what one has that saw everything.
+/// A store that is rebuilt from snapshot slices, interleaved with new operations, equals a store that
+/// received all operations.
 #[test]
-fn what_the_store_should_hold_is_told_in_slices_while_things_change() {
+fn a_sliced_snapshot_is_consistent_under_concurrent_changes() {
     use std::collections::BTreeMap;
 
     type Held = BTreeMap<RequestKey, (ActionItem, Option<String>)>;
@@ -178,7 +185,7 @@ fn what_the_store_should_hold_is_told_in_slices_while_things_change() {
         for (item, mover) in part {
             lost.insert(item.key(), (item, mover));
         }
-        // Some end, others are given out and queued: before and behind where the slices are.
+        // Complete, dispatch and queue requests both before and after the snapshot's cursor.
         s.done(1, next.into(), next, 0);
         s.done(1, u64::from(next) + 1, next + 1, 0);
         next += 2;

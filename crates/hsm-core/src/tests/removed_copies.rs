@@ -1,4 +1,4 @@
-//! Copies that are gone although the MDT does not know it.
+//! Copies that were removed although the MDT still lists them.
 
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_EXISTS, HS_RELEASED};
 
@@ -6,27 +6,27 @@ use super::*;
 
 const ARCHIVED: u32 = HS_EXISTS | HS_ARCHIVED;
 
-/// A REMOVE of file 1 with this cookie.
+/// Returns a REMOVE of file 1 with this cookie.
 fn again(cookie: u64) -> ActionItem {
     item(Action::Remove, 1, cookie, "")
 }
 
 impl Session {
-    /// What the MDT says of the request of file 1 with this cookie.
-    fn says(&mut self, cookie: u64, alive: i32, states: u32) -> Vec<Effect> {
+    /// Answers the keepalive and the state query for the request of file 1 with this cookie.
+    fn answer_check(&mut self, cookie: u64, alive: i32, states: u32) -> Vec<Effect> {
         let mut all = self.alive(of_file(1, cookie), alive);
         all.extend(self.answer_state(of_file(1, cookie), Ok(states)));
         all.extend(self.pass_ms(1));
         all
     }
 
-    fn unheard(&mut self, cookie: u64, errno: i32) -> Vec<Effect> {
+    fn report_rejected_success(&mut self, cookie: u64, errno: i32) -> Vec<Effect> {
         let mut all = self.message(1, Message::Unheard(Done { cookie, dfid: fid(1), status: errno }));
         all.extend(self.pass_ms(1));
         all
     }
 
-    fn told(&mut self, cookie: u64, errno: i32) -> Vec<Effect> {
+    fn answer_completion(&mut self, cookie: u64, errno: i32) -> Vec<Effect> {
         let mut all = self.ended(of_file(1, cookie), errno);
         all.extend(self.pass_ms(1));
         all
@@ -38,49 +38,51 @@ impl Session {
     }
 }
 
-/// A mover runs the REMOVE of file 1.
+/// Returns a session in which a mover runs the REMOVE of file 1.
 fn removing() -> Session {
     let mut s = Session::with_mover(with_lustre());
     s.lustre(vec![remove(1, "")]);
     s.recv(1, ANY);
-    assert_eq!(cookies(&s.says(1, 0, ARCHIVED), 1), [1]);
+    assert_eq!(cookies(&s.answer_check(1, 0, ARCHIVED), 1), [1]);
     s
 }
 
-/// A mover has removed the copy of file 1, and its MDT had restarted: it was asked for the REMOVE again.
-fn removed_and_asked_again() -> Session {
+/// Returns a session in which a mover has removed the copy of file 1, the restarted MDT rejected the
+/// completion, and the REMOVE was resubmitted.
+fn removed_and_resubmitted() -> Session {
     let mut s = removing();
-    assert_eq!(looked(&s.unheard(1, ENOENT)), [1]);
-    assert_eq!(requested(&s.says(1, ENOENT, ARCHIVED)).len(), 1);
-    assert_eq!(s.known(), 1, "until the MDT has taken it");
+    assert_eq!(state_queries(&s.report_rejected_success(1, ENOENT)), [1]);
+    assert_eq!(requested(&s.answer_check(1, ENOENT, ARCHIVED)).len(), 1);
+    assert_eq!(s.known(), 1, "the request must be kept until the MDT accepts the resubmission");
     s.answer_request(1, 0);
-    assert_eq!((s.known(), notes(&s).len()), (0, 1), "what happened is durable");
+    assert_eq!((s.known(), notes(&s).len()), (0, 1), "the removal of the copy must be stored");
     s
 }
 
 #[test]
-fn a_remove_that_is_done_is_ended_without_a_mover() {
-    let mut s = removed_and_asked_again();
-    // Nobody waits for work.
+fn a_remove_whose_copy_is_gone_completes_without_a_mover() {
+    let mut s = removed_and_resubmitted();
+    // No mover is needed.
     s.disconnect(1);
     let asked = s.lustre(vec![again(100)]);
-    assert_eq!(looked(&asked), [100]);
-    assert_eq!(endings(&s.says(100, 0, ARCHIVED)), [(100, 0)]);
-    assert_eq!(s.known(), 1, "until the MDT has taken it");
-    s.told(100, 0);
+    assert_eq!(state_queries(&asked), [100]);
+    assert_eq!(completions(&s.answer_check(100, 0, ARCHIVED)), [(100, 0)]);
+    assert_eq!(s.known(), 1, "the request must be kept until the MDT accepts the completion");
+    s.answer_completion(100, 0);
     assert_eq!((s.known(), notes(&s).len(), s.core.counters().removes_told), (0, 0, 1));
-    // What comes later is about another copy.
+    // A later REMOVE refers to a new copy and goes to a mover.
     s.mover(2, "m1");
     s.lustre(vec![again(101)]);
     s.recv(2, ANY);
-    assert_eq!(cookies(&s.says(101, 0, ARCHIVED), 2), [101]);
+    assert_eq!(cookies(&s.answer_check(101, 0, ARCHIVED), 2), [101]);
 }
 
-/// The daemon is killed at either of two moments: the next one knows what the last one knew.
+/// The daemon is killed before or after the resubmitted REMOVE arrives. In both cases it remembers that the
+/// copy is gone.
 #[test]
-fn a_restart_remembers_it() {
+fn a_removed_copy_is_remembered_across_a_restart() {
     for arrived in [false, true] {
-        let mut s = removed_and_asked_again();
+        let mut s = removed_and_resubmitted();
         if arrived {
             s.lustre(vec![again(100)]);
         }
@@ -95,115 +97,119 @@ fn a_restart_remembers_it() {
             next.lustre(vec![again(100)]);
         }
         assert_eq!(next.work(1, ANY), [0; 0]);
-        assert_eq!(endings(&next.says(100, 0, ARCHIVED)), [(100, 0)], "{arrived}");
-        next.told(100, 0);
+        assert_eq!(completions(&next.answer_check(100, 0, ARCHIVED)), [(100, 0)], "{arrived}");
+        next.answer_completion(100, 0);
         assert_eq!((next.known(), notes(&next).len()), (0, 0));
     }
 }
 
-/// It may have made a copy, which somebody has to remove.
+/// The ARCHIVE may have created a new copy, which a mover must remove.
 #[test]
-fn an_archive_in_between_makes_the_next_remove_a_mover_s() {
-    let mut s = removed_and_asked_again();
+fn a_remove_after_a_new_archive_goes_to_a_mover() {
+    let mut s = removed_and_resubmitted();
     s.runs(item(Action::Archive, 1, 50, ""));
     assert_eq!(notes(&s).len(), 0);
     s.lustre(vec![again(100)]);
     s.done(1, 50, 1, 0);
     s.recv(1, ANY);
-    let effects = s.says(100, 0, ARCHIVED);
-    assert_eq!((cookies(&effects, 1), endings(&effects)), (vec![100], vec![]));
+    let effects = s.answer_check(100, 0, ARCHIVED);
+    assert_eq!((cookies(&effects, 1), completions(&effects)), (vec![100], vec![]));
 }
 
 #[test]
-fn another_archive_s_copy_is_still_there() {
-    let mut s = removed_and_asked_again();
+fn a_remove_for_another_archive_goes_to_a_mover() {
+    let mut s = removed_and_resubmitted();
     s.lustre(vec![ActionItem { archive_id: 2, ..again(100) }]);
     s.recv(1, ANY);
-    let effects = s.says(100, 0, ARCHIVED);
-    assert_eq!((cookies(&effects, 1), endings(&effects)), (vec![100], vec![]));
+    let effects = s.answer_check(100, 0, ARCHIVED);
+    assert_eq!((cookies(&effects, 1), completions(&effects)), (vec![100], vec![]));
 }
 
-/// The MDT cannot take the end now, or has restarted once more.
+/// The MDT is temporarily unavailable, or has restarted again.
 #[test]
-fn the_mdt_is_told_until_it_has_taken_it() {
-    // What it said to the mover, and to the first try of ours.
+fn the_success_is_repeated_until_the_mdt_accepts_it() {
+    // The MDT's replies to the mover's completion and to the coordinator's first attempt.
     for (first, second) in [(EAGAIN, EAGAIN), (107, ENOENT), (EAGAIN, 0)] {
         let mut s = removing();
-        assert_eq!(endings(&s.unheard(1, first)), [(1, 0)], "the same request is ended");
-        let mut then = s.told(1, second);
+        assert_eq!(
+            completions(&s.report_rejected_success(1, first)),
+            [(1, 0)],
+            "the coordinator must repeat the completion of the same request"
+        );
+        let mut then = s.answer_completion(1, second);
         then.extend(s.pass(2));
         match second {
             0 => assert_eq!((s.known(), notes(&s).len()), (0, 0)),
             ENOENT => {
-                assert_eq!(looked(&then), [1]);
-                assert_eq!(requested(&s.says(1, ENOENT, ARCHIVED)).len(), 1);
+                assert_eq!(state_queries(&then), [1]);
+                assert_eq!(requested(&s.answer_check(1, ENOENT, ARCHIVED)).len(), 1);
                 s.answer_request(1, 0);
                 s.lustre(vec![again(100)]);
-                assert_eq!(endings(&s.says(100, 0, ARCHIVED)), [(100, 0)]);
+                assert_eq!(completions(&s.answer_check(100, 0, ARCHIVED)), [(100, 0)]);
             }
             _ => {
-                assert_eq!(endings(&then), [(1, 0)]);
-                s.told(1, 0);
+                assert_eq!(completions(&then), [(1, 0)]);
+                s.answer_completion(1, 0);
                 assert_eq!((s.known(), notes(&s).len()), (0, 0));
             }
         }
     }
 }
 
-/// The data is lost then. Nobody may say that all is well.
+/// The file's data is lost in this case, so the REMOVE must not be reported as a success.
 #[test]
-fn a_file_that_was_released_meanwhile_is_not_ended_with_success() {
-    let mut s = removed_and_asked_again();
+fn the_remove_of_a_file_released_in_the_meantime_does_not_succeed() {
+    let mut s = removed_and_resubmitted();
     s.lustre(vec![again(100)]);
-    assert_eq!(endings(&s.says(100, 0, ARCHIVED | HS_RELEASED)), [(100, EBUSY)]);
+    assert_eq!(completions(&s.answer_check(100, 0, ARCHIVED | HS_RELEASED)), [(100, EBUSY)]);
 
     let mut s = removing();
-    s.unheard(1, ENOENT);
-    assert_eq!(requested(&s.says(1, ENOENT, ARCHIVED | HS_RELEASED)), []);
+    s.report_rejected_success(1, ENOENT);
+    assert_eq!(requested(&s.answer_check(1, ENOENT, ARCHIVED | HS_RELEASED)), []);
     assert_eq!((s.known(), notes(&s).len()), (0, 0));
 }
 
-/// The file must not stay archived for the MDT, whatever the user or the operator wanted.
+/// The MDT must stop marking the file as archived, even if a user or an operator cancels the REMOVE.
 #[test]
 fn a_cancel_comes_too_late() {
     for operator in [false, true] {
-        let mut s = removed_and_asked_again();
+        let mut s = removed_and_resubmitted();
         s.lustre(vec![again(100)]);
         if operator {
             let (_, effects) = s.cancel(Select::default(), false);
-            assert_eq!(endings(&effects), []);
+            assert_eq!(completions(&effects), []);
         } else {
-            assert_eq!(endings(&s.lustre(vec![item(Action::Cancel, 1, 100, "")])), []);
+            assert_eq!(completions(&s.lustre(vec![item(Action::Cancel, 1, 100, "")])), []);
         }
-        assert_eq!(endings(&s.says(100, ECANCELED, ARCHIVED)), [(100, 0)]);
-        s.told(100, 0);
+        assert_eq!(completions(&s.answer_check(100, ECANCELED, ARCHIVED)), [(100, 0)]);
+        s.answer_completion(100, 0);
         assert_eq!(s.known(), 0);
     }
 }
 
 #[test]
-fn what_nobody_asks_for_again_is_forgotten_in_the_end() {
-    let mut s = removed_and_asked_again();
+fn the_record_of_a_removed_copy_expires() {
+    let mut s = removed_and_resubmitted();
     s.pass(8 * 86_400);
     s.lustre(vec![again(100)]);
     s.recv(1, ANY);
-    assert_eq!(cookies(&s.says(100, 0, ARCHIVED), 1), [100]);
-    // The next one that is noted clears it away.
-    s.unheard(100, ENOENT);
+    assert_eq!(cookies(&s.answer_check(100, 0, ARCHIVED), 1), [100]);
+    // The next record of a removed copy replaces the expired one.
+    s.report_rejected_success(100, ENOENT);
     assert_eq!(notes(&s).len(), 1);
 }
 
-/// C movers cannot say it: for them an ENOENT may be their copytool's own.
+/// C movers cannot report a rejected success, so their ENOENT may be the copytool's own error.
 #[test]
-fn a_plain_error_says_nothing_about_the_copy() {
+fn a_plain_error_does_not_mark_the_copy_as_removed() {
     let mut s = removing();
     s.done(1, 1, 1, ENOENT);
     s.pass_ms(1);
-    s.says(1, ENOENT, ARCHIVED);
+    s.answer_check(1, ENOENT, ARCHIVED);
     s.answer_request(1, 0);
     assert_eq!(notes(&s).len(), 0);
     s.lustre(vec![again(100)]);
     s.recv(1, ANY);
-    let effects = s.says(100, 0, ARCHIVED);
-    assert_eq!((cookies(&effects, 1), endings(&effects)), (vec![100], vec![]));
+    let effects = s.answer_check(100, 0, ARCHIVED);
+    assert_eq!((cookies(&effects, 1), completions(&effects)), (vec![100], vec![]));
 }

@@ -37,9 +37,9 @@ fn the_lines_of_a_request() {
     }
 }
 
-/// The MDTs show five bytes of a request's data: `cr=re` may be the beginning of `cr=rep1`.
+/// The MDTs list only five bytes of a request's data, so `cr=re` may be the start of `cr=rep1`.
 #[test]
-fn a_name_that_may_be_cut_short_is_no_name() {
+fn a_possibly_truncated_name_is_ignored() {
     for (data, reported) in [("cr=re", false), ("cr=r,", true), ("g=cr=", false)] {
         let mut s = Session::new(reporting(0));
         s.lustre(vec![truncated(archive(1, data))]);
@@ -47,7 +47,8 @@ fn a_name_that_may_be_cut_short_is_no_name() {
     }
 }
 
-/// run_tests.sh 61: removed 1 to 2 intervals after its last request ended, not while one is there.
+/// Ports test 61 of the C coordinatool's run_tests.sh: a file is removed one to two intervals after its last
+/// request has completed, and never while it has a request.
 #[test]
 fn files_are_removed_when_nothing_reports_to_them() {
     let mut s = Session::with_mover(reporting(1000));
@@ -56,21 +57,21 @@ fn files_are_removed_when_nothing_reports_to_them() {
     s.visible.clear();
     s.done(1, 1, 1, 0);
     s.pass_ms(1900);
-    // A new request keeps it.
+    // A new request keeps the file.
     s.runs(archive(2, "cr=j"));
     s.pass(10);
     assert!(!reports(&s.visible).contains(&"j removed".to_owned()));
     s.done(1, 2, 2, 0);
     assert_eq!(reports(&s.pass_ms(1000)), [""; 0]);
     assert_eq!(reports(&s.pass_ms(1000)), ["j removed"]);
-    assert_eq!(s.core.next_deadline(), None, "no timer without a reason");
+    assert_eq!(s.core.next_deadline(), None, "an idle coordinator must have no timer");
     let mut never = Session::with_mover(reporting(0));
     never.runs(archive(1, "cr=j"));
     never.done(1, 1, 1, 0);
     assert_eq!(never.core.next_deadline(), None);
 }
 
-/// run_tests.sh 62: progress of restores that wait, every interval.
+/// Ports test 62 of run_tests.sh: the progress of waiting restores is reported at every interval.
 #[test]
 fn progress_of_waiting_restores() {
     let mut s = Session::new(reporting(1000));
@@ -87,7 +88,7 @@ fn progress_of_waiting_restores() {
     assert_eq!(reports(&s.pass(1)), ["k: progress [0x200000401:0x3:0x0] global_queue 1/1"]);
 }
 
-/// More than one step's worth of restores is reported on in slices, each once.
+/// Progress lines for more restores than one step can handle are written in slices, each exactly once.
 #[test]
 fn progress_in_slices() {
     let mut s = Session::with_mover(reporting(1000));
@@ -97,7 +98,7 @@ fn progress_in_slices() {
     s.event(Event::Tick);
     let first = reports(&s.visible).len();
     assert!((1..3000).contains(&first), "{first}");
-    // The request under the cursor leaves.
+    // Cancel the request at the scan's cursor.
     s.lustre(vec![item(Action::Cancel, first as u32 + 1, first as u64 + 1, "")]);
     s.pass_ms(10);
     let lines = reports(&s.visible);

@@ -1,4 +1,5 @@
-//! Archives of files that may be archived already: neither they nor their errors do harm.
+//! ARCHIVEs of files that may already be archived. Neither these requests nor their errors may damage the
+//! file.
 
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_RELEASED, HSM_FORCE_ACTION};
 
@@ -32,7 +33,7 @@ fn a_held_archive_is_sent_only_when_there_is_something_to_archive() {
         assert_eq!(cookies(&effects, 1), [0; 0]);
         let effects = state_of_second(&mut s, states, archive_id);
         assert_eq!(cookies(&effects, 1), if sent { vec![100] } else { vec![] }, "{states:#x} {archive_id}");
-        assert_eq!(endings(&effects), if sent { vec![] } else { vec![(100, EALREADY)] });
+        assert_eq!(completions(&effects), if sent { vec![] } else { vec![(100, EALREADY)] });
     }
 }
 
@@ -43,20 +44,20 @@ fn a_forced_archive_is_sent() {
     assert_eq!(cookies(&state_of_second(&mut s, HS_ARCHIVED, 1), 1), [100]);
 }
 
-/// Another may have archived the file before the restart.
+/// Another request may have archived the file before the restart.
 #[test]
-fn a_recovered_archive_is_asked_about() {
+fn a_recovered_archive_is_checked() {
     let mut s = Session::new(asking());
     s.recover(vec![(archive(1, ""), None), (archive(2, ""), None)], false);
     s.mover(1, "m0");
     assert_eq!(questions(&s.recv(1, ANY)), [("alive", 1), ("state", 1), ("alive", 2), ("state", 2)]);
-    s.still_there(1);
-    s.still_there(2);
-    assert_eq!(endings(&s.state(1, HS_ARCHIVED | HS_RELEASED)), [(1, EALREADY)]);
+    s.confirm_recovered(1);
+    s.confirm_recovered(2);
+    assert_eq!(completions(&s.state(1, HS_ARCHIVED | HS_RELEASED)), [(1, EALREADY)]);
     assert_eq!(cookies(&s.state(2, 0), 1), [2]);
 }
 
-/// Its mover died after the MDT had taken its end, before we heard of it.
+/// The mover crashed after the MDT had accepted its completion, and before it sent `done`.
 #[test]
 fn an_archive_that_lost_its_mover_is_not_repeated_when_it_was_done() {
     let mut s = Session::with_two_movers(asking());
@@ -64,24 +65,25 @@ fn an_archive_that_lost_its_mover_is_not_repeated_when_it_was_done() {
     s.recv(2, ANY);
     s.disconnect(1);
     assert_eq!(questions(&s.pass(601)), [("state", 1)]);
-    assert_eq!(endings(&s.state(1, HS_ARCHIVED)), [(1, EALREADY)]);
+    assert_eq!(completions(&s.state(1, HS_ARCHIVED)), [(1, EALREADY)]);
 }
 
-/// The error of an ARCHIVE makes an archived file dirty, and a released one unreadable.
+/// Failing an ARCHIVE marks an archived file dirty, and makes a released file unreadable.
 #[test]
-fn a_cancel_of_what_may_be_archived_does_not_make_the_file_dirty() {
+fn cancelling_an_archive_does_not_make_an_archived_file_dirty() {
     let (mut s, second) = duplicate(0);
     s.done(1, 1, 1, 0);
     let cancel = |item: &ActionItem| ActionItem { action: Action::Cancel, ..item.clone() };
-    assert_eq!(endings(&s.lustre(vec![cancel(&second)])), [(100, EALREADY)]);
+    assert_eq!(completions(&s.lustre(vec![cancel(&second)])), [(100, EALREADY)]);
     let other = archive(2, "");
     s.lock(1, Lock::Locked);
     s.lustre(vec![other.clone()]);
-    assert_eq!(endings(&s.lustre(vec![cancel(&other)])), [(2, ECANCELED)]);
+    assert_eq!(completions(&s.lustre(vec![cancel(&other)])), [(2, ECANCELED)]);
 }
 
-/// Found by the simulator: an operator queued an archive that the MDT had handed to who we were before; the file had been
-/// archived and released since, and the end of its cancel locked the data away.
+/// Regression test from the simulator: an operator queued an ARCHIVE that the MDT had sent to an earlier run
+/// of the daemon. The file had since been archived and released, and completing its cancel made the data
+/// unreadable.
 #[test]
 fn the_cancel_of_a_queued_archive_is_harmless() {
     for queued in [true, false] {
@@ -93,12 +95,13 @@ fn the_cancel_of_a_queued_archive_is_harmless() {
             s.lustre(vec![archive(1, "")]);
         }
         let effects = s.lustre(vec![ActionItem { action: Action::Cancel, ..archive(1, "") }]);
-        // EALREADY leaves the file as it is.
-        assert_eq!(endings(&effects), [(1, if queued { 114 } else { 125 })]);
+        // EALREADY leaves the file unchanged.
+        assert_eq!(completions(&effects), [(1, if queued { 114 } else { 125 })]);
     }
 }
 
-/// Found by the simulator: the mover that had an earlier archive had ended it, and was cut off before it could say so.
+/// Regression test from the simulator: a mover had completed an earlier ARCHIVE, and was disconnected before
+/// it could send `done`.
 #[test]
 fn the_cancel_of_an_archive_is_harmless_while_a_mover_has_another_one() {
     for (other, errno) in [(Action::Archive, 114), (Action::Remove, 125)] {
@@ -111,13 +114,13 @@ fn the_cancel_of_an_archive_is_harmless_while_a_mover_has_another_one() {
         }
         assert_eq!(s.core.counters().running.iter().sum::<u64>(), 1);
         s.lustre(vec![item(Action::Archive, 1, 2, "")]);
-        assert_eq!(endings(&s.lustre(vec![item(Action::Cancel, 1, 2, "")])), [(2, errno)]);
+        assert_eq!(completions(&s.lustre(vec![item(Action::Cancel, 1, 2, "")])), [(2, errno)]);
     }
 }
 
-/// What another request did to the file makes earlier answers worthless.
+/// A check becomes stale when an ARCHIVE of the same file stops.
 #[test]
-fn an_archive_that_stopped_since_makes_answers_old() {
+fn a_stopped_archive_invalidates_earlier_checks() {
     let mut s = Session::with_mover(asking());
     let again = ActionItem { fid: fid(2), dfid: fid(2), ..archive(3, "") };
     s.lustre(vec![remove(1, ""), remove(2, "")]);
@@ -127,7 +130,7 @@ fn an_archive_that_stopped_since_makes_answers_old() {
         s.state(oid, 0);
     }
     s.lustre(vec![again]);
-    assert_eq!(s.work(1, limits(1, 0, 1)), [3], "the archive of the file of 2 is first");
+    assert_eq!(s.work(1, limits(1, 0, 1)), [3], "the ARCHIVE of file 2 must run first");
     s.pass(1);
     s.done(1, 3, 2, 0);
     s.done(1, 1, 1, 0);

@@ -1,4 +1,4 @@
-//! Peers that come while the store is still being read.
+//! Peers that connect while the store is still being read.
 
 use super::*;
 
@@ -6,7 +6,7 @@ fn answered(effects: &[Effect], to: u64) -> bool {
     ehlo_reply(effects, to).is_some()
 }
 
-/// The store is being read, and so many peers have connected.
+/// Returns a session that is reading its store and has `peers` connections.
 fn begin(peers: u64) -> Session {
     let mut s = Session::new(config());
     s.core.read_store_first();
@@ -14,7 +14,7 @@ fn begin(peers: u64) -> Session {
     s
 }
 
-/// The store hands over archives of these files, with their movers.
+/// Recovers archive requests for these files, with their assigned movers.
 fn read(s: &mut Session, requests: &[(u32, Option<&str>)]) {
     let stored =
         |oid: u32| ActionItem { timestamp: 1_795_217_000_000_000_000 + i64::from(oid), ..archive(oid, "") };
@@ -27,23 +27,23 @@ fn ehlo(id: &str, list: Option<Vec<ActionItem>>, lease: bool) -> Message {
 }
 
 #[test]
-fn a_mover_is_answered_at_once_and_gets_work_when_all_is_known() {
+fn a_mover_is_answered_immediately_and_gets_work_after_recovery() {
     let mut s = begin(1);
     assert!(answered(&s.message(1, ehlo("m0", None, false)), 1));
-    assert_eq!(s.recv(1, ANY), [], "it waits");
+    assert_eq!(s.recv(1, ANY), [], "the recv must wait");
     read(&mut s, &[(2, None), (3, None)]);
     assert!(s.status(1, 4).contains("\"recovering\": 2"));
     read(&mut s, &[(4, None)]);
-    assert_eq!(s.core.next_deadline(), None, "nothing is due before");
+    assert_eq!(s.core.next_deadline(), None, "no timer may fire while the store is read");
     let effects = s.event(Event::RecoveryEnded);
-    assert!(!answered(&effects, 1), "not twice");
+    assert!(!answered(&effects, 1), "the ehlo must not be answered twice");
     assert_eq!(cookies(&effects, 1), [2, 3, 4]);
     assert!(!s.status(1, 4).contains("recovering"));
 }
 
-/// What C says of itself is judged by all requests, not by those that happen to be known when it comes.
+/// The claims of a C mover are evaluated against all stored requests, not only those loaded when it connects.
 #[test]
-fn claims_are_judged_at_the_end() {
+fn claims_are_evaluated_after_recovery() {
     let mut s = begin(2);
     assert!(answered(&s.message(1, ehlo("m0", Some(vec![archive(1, "")]), false)), 1));
     assert!(answered(&s.message(2, ehlo("m1", Some(vec![archive(5, "")]), false)), 2));
@@ -51,7 +51,7 @@ fn claims_are_judged_at_the_end() {
     read(&mut s, &[(1, Some("m0")), (2, Some("m0")), (5, Some("m0"))]);
     let effects = s.event(Event::RecoveryEnded);
     assert!(!answered(&effects, 1) && !answered(&effects, 2));
-    // m0 goes on with 1; 2 and 5, which it did not name, are nobody's any more, and m1 goes on with 5.
+    // m0 keeps request 1. It did not claim 2 and 5, so they are requeued, and m1 then claims 5.
     assert_eq!(cookies(&effects, 2), [2]);
     s.done(2, 5, 5, 0);
     s.done(2, 2, 2, 0);
@@ -59,7 +59,8 @@ fn claims_are_judged_at_the_end() {
     assert_eq!((s.core.counters().done[2], s.core.counters().running[2]), (3, 0));
 }
 
-/// A mover of ours is told what it must stop, which is not known yet.
+/// A mover with our library is sent the requests that it must abandon, which are unknown until the store has
+/// been read.
 #[test]
 fn a_mover_of_ours_with_claims_waits_for_its_answer() {
     let mut s = begin(3);
@@ -71,7 +72,7 @@ fn a_mover_of_ours_with_claims_waits_for_its_answer() {
 }
 
 #[test]
-fn of_two_with_one_id_the_second_waits() {
+fn a_second_connection_with_the_same_id_waits() {
     let mut s = begin(3);
     assert!(answered(&s.message(1, ehlo("m0", None, false)), 1));
     assert!(!answered(&s.message(2, ehlo("m0", None, false)), 2));
@@ -83,12 +84,15 @@ fn of_two_with_one_id_the_second_waits() {
     assert!(!answered(&s.message(3, ehlo("m0", None, false)), 3));
     read(&mut s, &[(1, Some("m0"))]);
     let effects = s.event(Event::RecoveryEnded);
-    assert!(answered(&effects, 2), "the first is gone");
-    assert!(effects.contains(&Effect::Probe { conn: ConnId(2) }), "and now it is asked about: {effects:?}");
+    assert!(answered(&effects, 2), "the second connection must succeed after the first has closed");
+    assert!(
+        effects.contains(&Effect::Probe { conn: ConnId(2) }),
+        "the third connection must trigger a probe of the second: {effects:?}"
+    );
 }
 
 #[test]
-fn nothing_else_overtakes_what_is_read() {
+fn queued_requests_do_not_overtake_recovered_ones() {
     let mut s = begin(1);
     let queue =
         Message::Queue(Queue { items: Some(vec![archive(1, ""), archive(9, "")]), ..Queue::default() });

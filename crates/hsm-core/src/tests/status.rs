@@ -1,4 +1,4 @@
-//! `status` in slices.
+//! `status` replies that are written in chunks.
 
 use super::*;
 
@@ -22,7 +22,11 @@ fn slices_make_the_same_answer() {
     let whole = s.status(1, 6);
     let parsed: serde_json::Value = serde_json::from_str(&whole).unwrap();
     for oid in (1..=70).chain(80..=91).chain([500]) {
-        assert_eq!(whole.matches(&format!("\"hai_cookie\": {oid}, ")).count(), 1, "{oid} is shown once");
+        assert_eq!(
+            whole.matches(&format!("\"hai_cookie\": {oid}, ")).count(),
+            1,
+            "request {oid} must be shown once"
+        );
     }
     assert_eq!(parsed["command"], "status");
     for limit in [1, 7, 100, 1000] {
@@ -33,14 +37,15 @@ fn slices_make_the_same_answer() {
             turns += 1;
             assert!(turns < 100_000);
         }
-        assert!(limit > 200 || turns > 5, "it was cut");
+        assert!(limit > 200 || turns > 5, "a small limit must split the reply");
         assert_eq!(String::from_utf8(out).unwrap(), whole, "{limit}");
     }
 }
 
-/// C: the whole server was blocked, and crashed in a third of the runs with big queues.
+/// The C server blocks completely while it writes a status, and crashed in a third of the runs with long
+/// queues.
 #[test]
-fn an_answer_survives_what_happens_meanwhile() {
+fn a_reply_stays_consistent_under_concurrent_changes() {
     let mut s = Session::with_mover(config());
     s.connect(2);
     s.lustre((1..=100).map(|oid| archive(oid, "")).collect());
@@ -48,7 +53,7 @@ fn an_answer_survives_what_happens_meanwhile() {
         let cursor = status_cursor(&s.message(2, Message::Status { verbose: 6 }));
         let mut out = Vec::new();
         let done = chunks(&mut s, cursor, stop, &mut out);
-        // What is next in the list leaves, others come.
+        // Remove the next requests from the list and add others.
         let work = s.work(1, limits(5, 0, 0));
         s.lustre(vec![cancel(60), archive(60, "")]);
         if !done {
@@ -60,7 +65,7 @@ fn an_answer_survives_what_happens_meanwhile() {
         for oid in 1..=100u64 {
             let shown = text.matches(&format!("\"hai_cookie\": {oid}, ")).count();
             let moved = work.contains(&oid) || oid == 60;
-            assert!(shown == 1 || (moved && shown == 0), "{oid} is shown {shown} times");
+            assert!(shown == 1 || (moved && shown == 0), "request {oid} is shown {shown} times");
         }
         s.disconnect(1);
         s.mover(1, "m0");
@@ -69,7 +74,7 @@ fn an_answer_survives_what_happens_meanwhile() {
 }
 
 #[test]
-fn a_dropped_answer_is_forgotten() {
+fn a_dropped_reply_is_discarded() {
     let mut s = Session::new(config());
     s.connect(1);
     s.lustre((1..=10).map(|oid| archive(oid, "")).collect());
@@ -98,7 +103,7 @@ fn data_is_shown_as_c_shows_it() {
 }
 
 #[test]
-fn what_a_mover_runs_is_shown_though_its_first_request_ends_meanwhile() {
+fn running_requests_are_shown_even_if_the_first_completes_during_the_reply() {
     for stop in (1..600).step_by(10) {
         let mut s = Session::with_mover(config());
         s.lustre(vec![archive(1, ""), archive(2, "")]);

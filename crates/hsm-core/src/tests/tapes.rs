@@ -1,10 +1,10 @@
-//! Tapes: who gets what, in which order, judged by what movers are given.
+//! Tape scheduling, verified by the requests that each mover receives and their order.
 
 use super::*;
 use crate::config::{HostRule, Locating, ShareBy, TapeRules};
 use crate::{Located, Location, Sought};
 
-/// No waiting, one tape for each mover.
+/// Returns rules with no collecting time and one tape per mover.
 fn rules() -> TapeRules {
     TapeRules { wait: Duration::ZERO, wait_most: 1000, max: Duration::from_secs(100), per_mover: 1 }
 }
@@ -33,7 +33,8 @@ fn at_host(host: &str) -> Located {
     Located::At(Location { host: Some(host.into()), ..Location::default() })
 }
 
-/// Restores of these files on a tape, in this order of coming; the number is the position as well.
+/// Delivers restores of these files in this order, and locates them on `tape` with each object id as the
+/// position.
 fn restores(s: &mut Session, tape: &str, oids: &[u32]) -> Vec<Effect> {
     let effects = s.lustre(oids.iter().map(|&oid| restore(oid, "")).collect());
     assert_eq!(sought(&effects).len(), oids.len());
@@ -46,7 +47,7 @@ fn finish(s: &mut Session, conn: u64, cookies: &[u64]) {
     }
 }
 
-/// The first mover asks so often, and each time finishes what it gets.
+/// Lets the first mover request work `times` times and complete everything that it receives.
 fn one_by_one(s: &mut Session, times: usize, recv: Recv) -> Vec<u64> {
     let mut given = Vec::new();
     for _ in 0..times {
@@ -58,7 +59,7 @@ fn one_by_one(s: &mut Session, times: usize, recv: Recv) -> Vec<u64> {
 }
 
 #[test]
-fn nothing_is_given_out_before_it_is_located() {
+fn a_restore_is_not_dispatched_before_it_is_located() {
     let mut s = Session::with_mover(with_rules(rules()));
     let asked = sought(&s.lustre(vec![restore(1, "x"), archive(2, "")]));
     let want = Sought {
@@ -72,7 +73,7 @@ fn nothing_is_given_out_before_it_is_located() {
     assert_eq!(s.work(1, ANY), [2]);
     assert_eq!(s.work(1, ANY), [0; 0]);
     let effects = s.event(Event::Located(vec![(key(1), on("A", 1))]));
-    assert_eq!(cookies(&effects, 1), [1], "the mover that waits gets it");
+    assert_eq!(cookies(&effects, 1), [1], "the waiting mover must get the located request");
 }
 
 #[test]
@@ -92,14 +93,15 @@ fn a_locator_that_fails_or_is_silent_costs_a_bounded_time() {
             effects.extend(s.pass(2));
         }
         assert_eq!(cookies(&effects, 1), [1]);
-        // An answer that comes too late changes nothing.
+        // A late result has no effect.
         s.event(Event::Located(vec![(key(1), on("A", 1))]));
     }
 }
 
-/// As C 0.4 with phobos: asked again after the grace, and never given to anybody meanwhile.
+/// Like the C coordinatool 0.4 with phobos: the locator is queried again after the grace period, and the
+/// request is not dispatched in the meantime.
 #[test]
-fn with_retry_a_failure_is_asked_again() {
+fn with_retry_a_failed_locator_query_is_repeated() {
     let rule = Locating { retry: true, tapes: rules(), ..Locating::default() };
     let mut s = Session::with_mover(HsmConfig { client_grace: Duration::from_secs(30), ..locating(rule) });
     s.lustre(vec![restore(1, "")]);
@@ -116,15 +118,15 @@ fn with_retry_a_failure_is_asked_again() {
 fn one_tape_is_with_one_mover_and_read_in_order() {
     let mut s = Session::with_two_movers(with_rules(rules()));
     restores(&mut s, "A", &[5, 3, 9, 1]);
-    assert_eq!(s.work(1, limits(0, 2, 0)), [1, 3], "in the order of the tape");
-    assert_eq!(s.work(2, ANY), [0; 0], "the tape is with the other");
+    assert_eq!(s.work(1, limits(0, 2, 0)), [1, 3], "requests must be dispatched in tape order");
+    assert_eq!(s.work(2, ANY), [0; 0], "the first mover holds the tape");
     finish(&mut s, 1, &[1]);
     assert_eq!(s.work(1, limits(0, 2, 0)), [5]);
-    // What lies before what was read is read in the next round.
+    // A request before the current position is read in the next pass.
     restores(&mut s, "A", &[2, 7]);
     finish(&mut s, 1, &[3, 5]);
     assert_eq!(one_by_one(&mut s, 3, limits(0, 1, 0)), [7, 9, 2]);
-    // Nothing is left of it: the other may have it next.
+    // The tape has no requests left, so the other mover may take it next.
     let effects = restores(&mut s, "A", &[11]);
     assert_eq!(cookies(&effects, 2), [11]);
 }
@@ -138,12 +140,12 @@ fn different_tapes_go_to_different_movers() {
     let first = s.work(1, ANY);
     let second = s.work(2, ANY);
     for given in [&first, &second] {
-        assert_eq!(given.len(), 3, "all of one tape: {given:?}");
+        assert_eq!(given.len(), 3, "a mover must get all requests of one tape: {given:?}");
         assert!(given.iter().all(|cookie| cookie % 3 == given[0] % 3), "{given:?}");
     }
     assert_ne!(first[0] % 3, second[0] % 3);
-    assert_eq!(s.work(1, ANY), [0; 0], "one tape at a time");
-    // The third goes to whoever is done with its own.
+    assert_eq!(s.work(1, ANY), [0; 0], "a mover may hold only one tape");
+    // The third tape goes to the first mover that finishes its own.
     finish(&mut s, 2, &second);
     let effects = s.recv(2, ANY);
     assert_eq!(cookies(&effects, 2).len(), 3);
@@ -159,7 +161,8 @@ fn a_tape_gathers_requests_before_it_is_mounted() {
     assert_eq!(cookies(&restores(&mut s, "A", &[4]), 1), [0; 0]);
     assert_eq!(cookies(&s.pass(9), 1), [0; 0]);
     assert_eq!(cookies(&s.pass(2), 1), [4, 8]);
-    // It stays for as long, so that more of it needs no other mount, and then it is anybody's.
+    // An idle tape stays mounted for the same time, so that further requests need no new mount. Afterwards
+    // any mover may take it.
     finish(&mut s, 1, &[4, 8]);
     s.mover(2, "m1");
     s.work(2, ANY);
@@ -168,12 +171,12 @@ fn a_tape_gathers_requests_before_it_is_mounted() {
     assert_eq!(cookies(&restores(&mut s, "A", &[20]), 1), [20]);
     finish(&mut s, 1, &[20]);
     s.pass(30);
-    // Enough requests need not wait.
+    // A tape with enough requests is mounted immediately.
     let effects = restores(&mut s, "B", &[31, 32, 33, 34]);
     assert_eq!(cookies(&effects, 2), [31, 32, 33, 34]);
 }
 
-/// A tape with work without end does not keep another waiting for longer than its time.
+/// A busy tape does not keep another tape waiting for longer than `tape_max_ms`.
 #[test]
 fn no_tape_starves_others() {
     let mut s = Session::with_mover(with_rules(rules()));
@@ -186,13 +189,19 @@ fn no_tape_starves_others() {
         finish(&mut s, 1, &next);
         given.extend(next);
     }
-    let first = given.iter().position(|&cookie| cookie > 1000).expect("B is read");
-    assert!((30..=36).contains(&first), "after 100 seconds, not after {first} requests of 3");
+    let first = given.iter().position(|&cookie| cookie > 1000).expect("tape B must be read");
+    assert!(
+        (30..=36).contains(&first),
+        "tape B must start after 100 s, but started after {first} requests of 3 s each"
+    );
     assert_eq!(&given[first..first + 2], [1001, 1002]);
-    assert!(given[first + 2..].is_sorted() && given[first + 2] < 1000, "then A goes on where it was");
+    assert!(
+        given[first + 2..].is_sorted() && given[first + 2] < 1000,
+        "tape A must then continue at its previous position"
+    );
 }
 
-/// Alone, a tape is not taken off for its time being over.
+/// A tape is not unmounted after its maximum time if no other tape is waiting.
 #[test]
 fn a_tape_stays_while_no_other_waits() {
     let mut s = Session::with_two_movers(with_rules(rules()));
@@ -208,7 +217,7 @@ fn a_tape_stays_while_no_other_waits() {
             finish(&mut s, conn, &next);
         }
     }
-    assert!(of.contains(&0), "one mover has it all: {of:?}");
+    assert!(of.contains(&0), "one mover must get all requests: {of:?}");
 }
 
 #[test]
@@ -217,10 +226,10 @@ fn a_mover_may_have_several_tapes() {
     for (tape, oid) in [("A", 1), ("B", 2), ("C", 3)] {
         restores(&mut s, tape, &[oid]);
     }
-    assert_eq!(s.work(1, ANY), [1, 2], "two of three");
+    assert_eq!(s.work(1, ANY), [1, 2], "the mover must get two of the three tapes");
 }
 
-/// What a mover that is gone had of a tape, and the tape, go to another.
+/// The tape and the running requests of a lost mover go to another mover.
 #[test]
 fn a_tape_of_a_mover_that_is_gone_goes_to_another() {
     let mut s =
@@ -230,10 +239,10 @@ fn a_tape_of_a_mover_that_is_gone_goes_to_another() {
     s.mover(2, "m1");
     assert_eq!(s.work(2, ANY), [0; 0]);
     s.disconnect(1);
-    assert_eq!(cookies(&s.pass(29), 2), [0; 0], "it may come back");
+    assert_eq!(cookies(&s.pass(29), 2), [0; 0], "the tape stays assigned during the grace period");
     let effects = s.pass(2);
     assert_eq!(cookies(&effects, 2), [2, 3]);
-    // What it was running is located again.
+    // The request that the lost mover was running is located again.
     assert_eq!(sought(&effects).len(), 1);
     s.event(Event::Located(vec![(key(1), on("A", 1))]));
     assert_eq!(s.work(2, ANY), [1]);
@@ -260,9 +269,10 @@ fn hosts_are_ignored_preferred_or_strict() {
     }
 }
 
-/// C 0.4 with phobos: for a host that is not there the request waits, and after the grace it is located again.
+/// Like the C coordinatool 0.4 with phobos: a request waits for its absent host, and is located again after
+/// the grace period.
 #[test]
-fn a_strict_host_that_stays_away_is_asked_for_again() {
+fn a_request_for_an_absent_strict_host_is_located_again() {
     let rule = Locating { host: HostRule::Strict, tapes: rules(), ..Locating::default() };
     let mut s = Session::with_mover(HsmConfig { client_grace: Duration::from_secs(30), ..locating(rule) });
     s.lustre(vec![restore(1, "")]);
@@ -285,9 +295,9 @@ fn removes_are_located_where_configured() {
     }
 }
 
-/// Within the turns of shares, a tape that is mounted is read to its end.
+/// Fair share does not interrupt a mounted tape, which is read to its end.
 #[test]
-fn a_mounted_tape_serves_all_who_want_something_on_it() {
+fn a_mounted_tape_serves_all_shares() {
     let mut s = Session::with_mover(HsmConfig {
         fair_share: Some(ShareBy::Hint("u=".into())),
         ..with_rules(rules())
@@ -296,11 +306,15 @@ fn a_mounted_tape_serves_all_who_want_something_on_it() {
     let tape = |oid: u32| if oid <= 10 { "A" } else { "B" };
     s.event(Event::Located((1..=20).map(|oid| (key(oid), on(tape(oid), oid.into()))).collect()));
     let given = one_by_one(&mut s, 20, ONE);
-    assert_eq!(given, (1..=20).collect::<Vec<u64>>(), "one tape after the other, each in its order");
+    assert_eq!(
+        given,
+        (1..=20).collect::<Vec<u64>>(),
+        "the tapes must be read one after the other, each in order"
+    );
 }
 
 #[test]
-fn tapes_are_forgotten_and_cancels_find_what_is_on_them() {
+fn tapes_are_removed_after_their_requests_complete_or_are_cancelled() {
     let mut s = Session::with_mover(with_rules(TapeRules { wait: Duration::from_secs(5), ..rules() }));
     restores(&mut s, "A", &[1, 2]);
     s.lustre(vec![restore(3, "")]);
@@ -321,7 +335,7 @@ fn tapes_are_forgotten_and_cancels_find_what_is_on_them() {
 
 /// A request that is too large for the mover of its tape goes to another mover.
 #[test]
-fn what_is_too_large_leaves_its_tape() {
+fn an_oversized_request_leaves_its_tape() {
     let mut s = Session::with_two_movers(with_rules(rules()));
     let long = "x".repeat(100);
     s.lustre(vec![restore(1, ""), restore(2, &long), restore(3, "")]);
@@ -330,9 +344,9 @@ fn what_is_too_large_leaves_its_tape() {
     assert_eq!(s.work(2, ANY), [2]);
 }
 
-/// Each thing that may keep a tape is named by `explain`.
+/// `explain` reports each reason why a tape can delay a request.
 #[test]
-fn what_keeps_a_tape_is_explained() {
+fn tape_delays_are_explained() {
     let wait = Duration::from_secs(10);
     let mut s = Session::with_two_movers(with_rules(TapeRules { wait, ..rules() }));
     assert_eq!(s.work(1, ONE), [0; 0]);
@@ -344,17 +358,18 @@ fn what_keeps_a_tape_is_explained() {
     restores(&mut s, "A", &[2, 3]);
     let first = s.pass(10);
     let (conn, other) = if cookies(&first, 1).is_empty() { (2, 1) } else { (1, 2) };
-    assert_eq!(cookies(&first, conn), [1], "one mover has the tape");
+    assert_eq!(cookies(&first, conn), [1], "one mover must get the tape");
     assert_eq!(cookies(&first, other), [0; 0]);
     assert_eq!(s.why(2)[..2], ["tape_mounted", "mover_not_asking"]);
-    // Its mover goes away for good, or is drained with nothing to do: the other may have the tape.
+    // Once the tape's mover is drained and idle, the other mover may take the tape.
     finish(&mut s, conn, &[1]);
     let drained = if conn == 1 { "m0" } else { "m1" };
     let (_, effects) = s.order(Order::Drain { mover: drained.into(), on: true });
     assert_eq!(cookies(&effects, other), [2]);
 }
 
-/// Found by the simulator: a mover left for good while a request that was located there was held for its file, in no queue.
+/// Regression test from the simulator: a mover was removed while a request located on it was waiting for its
+/// file, and so was in no queue.
 #[test]
 fn the_host_of_a_held_request_is_not_forgotten() {
     let mut s = Session::with_two_movers(locating(Locating {
@@ -368,7 +383,7 @@ fn the_host_of_a_held_request_is_not_forgotten() {
     s.event(Event::Located(vec![(second, at_host("m1"))]));
     s.disconnect(2);
     s.pass(601);
-    // Another takes the number that it had, were it forgotten.
+    // This mover would reuse the host id of m1 if that had been freed.
     s.mover(3, "m2");
     s.done(1, 1, 1, 0);
     s.pass(601);

@@ -1,4 +1,4 @@
-//! Why a request is where it is: asked of the same state and by the same rules by which work is handed out.
+//! Explains why a request is waiting, using the same state and rules as the scheduler.
 
 use coordinatool_base::time::{Mono, Wall};
 use coordinatool_hsm_protocol::action::Kind;
@@ -12,16 +12,17 @@ use crate::dispatch::{ClassKey, DispatchTimer, TapeState};
 use crate::ids::{Handle, Id, MoverId, TagId, TapeId};
 use crate::table::{CANCELLING, Place, REDELIVERED, STORED, State};
 
-/// How many requests of a file, and movers or slots in a reason, are shown at most.
-const MOST: usize = 64;
+/// The maximum number of requests, movers or slots that an explanation lists.
+const MAX_LISTED: usize = 64;
 
-/// How far a queue is counted from the request to its ends.
-const COUNTED: u64 = 4096;
+/// The maximum number of requests counted in each direction to find a queue position. Beyond that, the
+/// position is estimated.
+const MAX_COUNTED_REQUESTS: u64 = 4096;
 
 impl Inspector<'_> {
     pub fn explain(&self, find: &Find) -> Vec<Explanation> {
         let handles = match *find {
-            Find::File(fid) => self.cx.table.of_file(fid, MOST),
+            Find::File(fid) => self.cx.table.of_file(fid, MAX_LISTED),
             Find::Request(key) => self.cx.table.find_any(key.cookie, key.fid).into_iter().collect(),
         };
         handles.into_iter().map(|handle| self.explain_one(handle)).collect()
@@ -53,14 +54,14 @@ impl Inspector<'_> {
         }
     }
 
-    /// The place of a queued request in its queue.
+    /// Returns the position of a queued request in its queue.
     fn position(&self, handle: Handle) -> Position {
         let list = self.queues.classes.at(self.cx.table.at(handle).class).list;
         let of = u64::from(list.len);
         let steps = |next: &dyn Fn(Handle) -> Handle| {
             let mut at = next(handle);
             let mut steps = 0;
-            while at.is_some() && steps < COUNTED {
+            while at.is_some() && steps < MAX_COUNTED_REQUESTS {
                 at = next(at);
                 steps += 1;
             }
@@ -72,15 +73,16 @@ impl Inspector<'_> {
         if let Some(behind) = steps(&|at| self.cx.table.at(at).next) {
             return Position { ahead: of - behind - 1, of, exact: true };
         }
-        // What is queued later has a larger number, but for the few that were put at the front.
+        // Estimate the position from the sequence numbers. They ascend along the queue, except for the few
+        // requests that were put at the front.
         let number = |at: Handle| self.cx.table.at(at).linked;
         let first = number(list.head);
         let last = number(list.tail);
         let own = number(handle);
         let span = last.saturating_sub(first).max(1);
         let ahead = u128::from(of) * u128::from(own.saturating_sub(first).min(span)) / u128::from(span);
-        let most = of.saturating_sub(COUNTED + 1);
-        Position { ahead: (ahead as u64).clamp(COUNTED.min(most), most), of, exact: false }
+        let most = of.saturating_sub(MAX_COUNTED_REQUESTS + 1);
+        Position { ahead: (ahead as u64).clamp(MAX_COUNTED_REQUESTS.min(most), most), of, exact: false }
     }
 
     fn name(&self, mover: MoverId) -> String {
@@ -145,13 +147,13 @@ impl Inspector<'_> {
         Reason::MoverAway { mover: entry.id.to_string(), since: entry.disconnected_at, until }
     }
 
-    /// What runs for the file and keeps the request.
+    /// Adds a reason for each running request that blocks this one's file.
     fn why_file(&self, handle: Handle, reasons: &mut Vec<Reason>) {
         let request = self.cx.table.at(handle);
-        if !self.cx.table.is_kept_by_file(request.fid, request.kind) {
+        if !self.cx.table.is_blocked_by_file(request.fid, request.kind) {
             return;
         }
-        for other in self.cx.table.running_for(request.fid).take(MOST) {
+        for other in self.cx.table.running_for(request.fid).take(MAX_LISTED) {
             if request.kind == Kind::Restore && other.kind == Kind::Archive {
                 continue;
             }
@@ -162,18 +164,19 @@ impl Inspector<'_> {
         }
     }
 
-    /// No connected mover serves the archive; one that is refused may.
-    fn why_nobody_serves(&self, archive_id: u32, reasons: &mut Vec<Reason>) {
+    /// Adds the reason that no connected mover serves the archive, and one for each refused copytool that
+    /// would serve it.
+    fn why_archive_has_no_mover(&self, archive_id: u32, reasons: &mut Vec<Reason>) {
         reasons.push(Reason::NoMover { archive_id });
         let refused = self.roster.refused_movers(self.cx.now).into_iter();
         let serves = |ids: &[u32]| ids.is_empty() || ids.contains(&archive_id);
         let refused = refused.filter(|refused| serves(&refused.archive_ids));
         reasons.extend(
-            refused.take(MOST).map(|refused| Reason::Refused { mover: refused.id, peer: refused.peer }),
+            refused.take(MAX_LISTED).map(|refused| Reason::Refused { mover: refused.id, peer: refused.peer }),
         );
     }
 
-    /// Why each mover that could take the request does not.
+    /// Adds the reasons why no mover is taking the request.
     fn why_no_mover(&self, handle: Handle, key: ClassKey, kind: Kind, reasons: &mut Vec<Reason>) {
         let present = |mover: &MoverId| self.movers.at(*mover).is_present();
         let by_place: Vec<MoverId> = match key.place {
@@ -181,7 +184,7 @@ impl Inspector<'_> {
             _ => self.movers.connected_of(self.dispatch.hosts_at(&key.place)).collect(),
         };
         if by_place.is_empty() {
-            return reasons.push(self.nobody(key));
+            return reasons.push(self.no_connected_mover(key));
         }
         let serving: Vec<MoverId> = by_place
             .iter()
@@ -190,9 +193,9 @@ impl Inspector<'_> {
             .collect();
         if serving.is_empty() {
             match key.place {
-                Place::Any => self.why_nobody_serves(key.archive_id, reasons),
+                Place::Any => self.why_archive_has_no_mover(key.archive_id, reasons),
                 _ => {
-                    reasons.extend(by_place.into_iter().take(MOST).map(|mover| Reason::NotServed {
+                    reasons.extend(by_place.into_iter().take(MAX_LISTED).map(|mover| Reason::NotServed {
                         mover: self.name(mover),
                         archive_id: key.archive_id,
                     }))
@@ -201,7 +204,7 @@ impl Inspector<'_> {
             return;
         }
         let (kept, serving): (Vec<MoverId>, Vec<MoverId>) =
-            serving.into_iter().partition(|&mover| self.movers.is_kept_from(mover, kind, key.archive_id));
+            serving.into_iter().partition(|&mover| self.movers.is_paused_for(mover, kind, key.archive_id));
         if !kept.is_empty() {
             let mut all = self.roster.paused_archives(self.cx).into_iter();
             reasons.extend(all.find(|paused| paused.archive_id == key.archive_id).map(Reason::ArchivePaused));
@@ -221,8 +224,9 @@ impl Inspector<'_> {
             return;
         }
         if candidates.is_empty() {
-            // Whoever has the batch's slot is away, and keeps it for a while.
-            let away = self.queues.tags.at(key.tag).slots.keys().take(MOST);
+            // The movers that hold the batch's slots are disconnected and keep the slots during their grace
+            // period.
+            let away = self.queues.tags.at(key.tag).slots.keys().take(MAX_LISTED);
             return reasons.extend(away.map(|&mover| self.away(mover)));
         }
         let cost = self.cx.table.cost(handle);
@@ -231,15 +235,17 @@ impl Inspector<'_> {
         if let Some(largest) = largest.filter(|&largest| largest < cost) {
             reasons.push(Reason::TooLarge { bytes: cost, largest });
         }
-        // Said once is enough.
+        // Cap the size, so that `TooLarge` is not repeated for each mover.
         let cost = largest.map_or(cost, |largest| cost.min(largest));
         let obstacles: Option<Vec<Reason>> =
-            candidates.iter().take(MOST).map(|&mover| self.obstacle(mover, key, kind, cost)).collect();
-        // A mover without an obstacle is about to take it, or what is before it.
+            candidates.iter().take(MAX_LISTED).map(|&mover| self.obstacle(mover, key, kind, cost)).collect();
+        // If any mover has no obstacle, report none: that mover is about to take this request or those ahead
+        // of it.
         reasons.extend(obstacles.into_iter().flatten());
     }
 
-    /// What keeps the request's tape. Returns the movers that could take the request all the same; `None` for nobody.
+    /// Adds the reasons related to the request's tape. Returns the movers that could still take the request,
+    /// or `None` if no mover could.
     fn why_tape(
         &self,
         key: ClassKey,
@@ -272,14 +278,14 @@ impl Inspector<'_> {
             TapeState::Ready => {
                 let (free, busy): (Vec<MoverId>, Vec<MoverId>) =
                     serving.into_iter().partition(|&mover| self.dispatch.has_room_for_tape(self.cx, mover));
-                let busy = busy.into_iter().take(MOST);
+                let busy = busy.into_iter().take(MAX_LISTED);
                 reasons.extend(busy.map(|mover| Reason::TapesBusy { mover: self.name(mover) }));
                 (!free.is_empty()).then_some(free)
             }
         }
     }
 
-    fn nobody(&self, key: ClassKey) -> Reason {
+    fn no_connected_mover(&self, key: ClassKey) -> Reason {
         match key.place {
             Place::Any => Reason::NoMover { archive_id: key.archive_id },
             Place::Host(host) => {
@@ -288,14 +294,15 @@ impl Inspector<'_> {
                 Reason::HostAbsent { mover: entry.name.to_string(), since: since.filter(|at| at.0 > 0) }
             }
             Place::Set(set) => {
-                let hosts = self.queues.sets[set.index()].hosts.iter().take(MOST);
+                let hosts = self.queues.sets[set.index()].hosts.iter().take(MAX_LISTED);
                 let movers = hosts.map(|&host| self.movers.host(host).name.to_string()).collect();
                 Reason::HostsAbsent { movers }
             }
         }
     }
 
-    /// Why this mover does not take a request, in the order in which that is decided; `None` if nothing keeps it.
+    /// Returns the first reason why this mover does not take a request, in the scheduler's order, or `None`
+    /// if there is none.
     fn obstacle(&self, mover: MoverId, key: ClassKey, kind: Kind, cost: u64) -> Option<Reason> {
         let entry = self.movers.at(mover);
         let name = || entry.id.to_string();
@@ -317,7 +324,7 @@ impl Inspector<'_> {
                 None => Reason::MoverLimit {
                     mover: name(),
                     running: u32::try_from(entry.load()).unwrap_or(u32::MAX),
-                    until: self.movers.mover_opens(self.cx, mover).map(|at| self.cx.now.wall_at(at)),
+                    until: self.movers.rate_limit_opens_at(self.cx, mover).map(|at| self.cx.now.wall_at(at)),
                 },
             });
         }
@@ -335,7 +342,7 @@ impl Inspector<'_> {
         entry.waiting.is_none().then(|| Reason::MoverNotAsking { mover: name() })
     }
 
-    /// What keeps a mover from work for a long time.
+    /// Returns a reason if the mover is drained or in quarantine.
     fn why_barred(&self, mover: MoverId) -> Option<Reason> {
         let policy = self.movers.policy(mover)?;
         match policy.quarantine {
@@ -351,7 +358,7 @@ impl Inspector<'_> {
         deadline.map(|at| self.cx.now.wall_at(at))
     }
 
-    /// Who has the slots that a batch waits for.
+    /// Adds reasons that name the holders of the slots that a batch is waiting for.
     fn why_no_slot(&self, serving: &[MoverId], reasons: &mut Vec<Reason>) {
         let before = reasons.len();
         for &mover in serving {
@@ -373,7 +380,7 @@ impl Inspector<'_> {
                     until: until.map(|at| self.cx.now.wall_at(at)),
                 });
             }
-            if reasons.len() - before >= MOST {
+            if reasons.len() - before >= MAX_LISTED {
                 return;
             }
         }

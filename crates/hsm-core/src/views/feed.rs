@@ -1,6 +1,6 @@
-//! What happens, for those who follow it: collected only while somebody does.
+//! The feed of request and mover events. Events are collected only while a client is subscribed.
 //!
-//! Nothing here decides anything, and nothing is kept: the shell takes what there is after each event.
+//! The feed does not affect scheduling and keeps no history: the shell drains it after each step.
 
 use std::sync::Arc;
 
@@ -14,61 +14,61 @@ pub use crate::dispatch::movers::MoverChange;
 use crate::ids::Handle;
 use crate::outcome::Outcome;
 
-/// What happened to a request.
+/// A change in the state of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequestChange {
-    /// It came, and is queued or set aside.
+    /// The request arrived and was queued or set aside.
     Admitted,
-    /// It was given to a mover.
+    /// The request was dispatched to a mover.
     Sent,
-    /// A mover says that it has been running it.
+    /// A mover reported that it was already running the request.
     Claimed,
-    /// It went back to its queue from a mover.
+    /// The request was taken from a mover and requeued.
     Requeued,
-    /// It ended.
+    /// The request completed.
     Ended {
-        /// How.
+        /// How the request completed.
         outcome: Outcome,
         /// 0 or a positive errno.
         status: i32,
     },
 }
 
-/// To whom it happened.
+/// The request or mover that changed, and the change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Subject {
     /// A request.
     Request {
-        /// Its identity.
+        /// The request's cookie and FID.
         key: RequestKey,
-        /// What is to be done.
+        /// The HSM action.
         action: Action,
         /// Archive id.
         archive_id: u32,
-        /// The mover that has it, or had it last in this step.
+        /// The mover that runs the request, or that ran it until this step.
         mover: Option<Arc<str>>,
-        /// What happened.
+        /// The change.
         change: RequestChange,
     },
     /// A mover.
     Mover {
-        /// Its id.
+        /// The mover's id.
         id: Arc<str>,
-        /// What happened.
+        /// The change.
         change: MoverChange,
     },
 }
 
-/// Something that happened.
+/// An entry of the event feed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Happening {
-    /// When.
+    /// The time of the change.
     pub at: Wall,
-    /// What, to whom.
+    /// The request or mover that changed.
     pub subject: Subject,
 }
 
-/// What happened in this step.
+/// The events of the current step.
 #[derive(Debug, Default)]
 pub(super) struct Feed {
     on: bool,
@@ -87,7 +87,8 @@ impl Views {
         self.feed.happened.drain(..)
     }
 
-    /// Something happened to a request. `mover` runs it, or ran it last in this step.
+    /// Logs a change of a request and adds it to the feed. `mover` runs the request, or ran it until this
+    /// step.
     pub fn request_changed(
         &mut self,
         cx: &Context,
@@ -115,7 +116,7 @@ impl Views {
         self.feed.happened.push(Happening { at: cx.now.wall, subject });
     }
 
-    /// Something happened to a mover.
+    /// Adds a change of a mover to the feed.
     pub fn mover_changed(&mut self, cx: &Context, id: &str, change: MoverChange) {
         if self.feed.on {
             let subject = Subject::Mover { id: id.into(), change };

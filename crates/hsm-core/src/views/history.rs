@@ -1,4 +1,4 @@
-//! Requests that have ended, and what went through.
+//! The history of completed requests, and throughput statistics.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::mover_views::Flow;
 use super::request_log::log_ended;
 use super::requests::{Ended, HistoryQuery};
 use super::{Inspector, Views};
-use crate::collections::{PACE, Window, capped};
+use crate::collections::{RATE_WINDOW, Window, key_or_overflow};
 use crate::context::Context;
 use crate::dispatch::movers::Movers;
 use crate::dispatch::{Dispatch, Owner};
@@ -22,45 +22,45 @@ use crate::ids::Handle;
 use crate::mdt::MdtView;
 use crate::outcome::Outcome;
 
-/// How much of a request's data is remembered.
-const MOST_DATA: usize = 128;
+/// The maximum number of bytes of a request's data that the history keeps.
+const MAX_DATA_BYTES: usize = 128;
 
-/// The most (action, archive id) pairs and errors that are counted each on its own.
-const MOST_KINDS: usize = 4096;
+/// The maximum number of (action, archive id) pairs, errnos or owners that are counted separately.
+const MAX_COUNTED_KEYS: usize = 4096;
 
-/// What is known of the end of a request that is about to be forgotten.
+/// The result of the request that is about to be removed.
 #[derive(Debug)]
-pub struct NextEnd {
+pub struct PendingOutcome {
     handle: Handle,
-    /// The mover that had it last, when it was sent there and for how long.
+    /// The last mover that ran the request, and for how long.
     pub ran: Option<(Arc<str>, Duration)>,
     pub outcome: Outcome,
     pub status: i32,
 }
 
-impl Default for NextEnd {
+impl Default for PendingOutcome {
     fn default() -> Self {
         Self { handle: Handle::NONE, ran: None, outcome: Outcome::Dropped, status: 0 }
     }
 }
 
-/// What ended.
+/// Completed requests and their statistics.
 #[derive(Debug, Default)]
 pub struct History {
     ring: VecDeque<Ended>,
-    /// For the record, if there is one.
+    /// Completed requests that the shell has not yet written to the record files; `None` if recording is off.
     unrecorded: Option<Vec<Ended>>,
-    pub next_end: NextEnd,
-    /// By action and archive id.
+    pub pending_outcome: PendingOutcome,
+    /// Statistics by action and archive id.
     pub flows: BTreeMap<(Kind, u32), Flow>,
-    /// Ends of the last minute, likewise.
+    /// Completions in the last minute, by action and archive id.
     pub(super) paces: BTreeMap<(Kind, u32), Window>,
     errors: BTreeMap<i32, u64>,
-    /// What ended of whom, where there are shares.
+    /// Completions by owner, if fair share is on.
     pub owners: BTreeMap<Owner, Tally>,
 }
 
-/// What ended of one owner's.
+/// The completion statistics of one owner.
 #[derive(Debug, Default)]
 pub struct Tally {
     pub done: u64,
@@ -70,15 +70,15 @@ pub struct Tally {
 
 impl History {
     fn flow_key(&self, kind: Kind, archive_id: u32) -> (Kind, u32) {
-        capped(&self.flows, MOST_KINDS, (kind, archive_id), (kind, u32::MAX))
+        key_or_overflow(&self.flows, MAX_COUNTED_KEYS, (kind, archive_id), (kind, u32::MAX))
     }
 
-    /// What is known of the end of this request; what was known of another is forgotten.
-    fn next_end_of(&mut self, handle: Handle) -> &mut NextEnd {
-        if self.next_end.handle != handle {
-            self.next_end = NextEnd { handle, ..NextEnd::default() };
+    /// Returns the pending result for this request, discarding one that belongs to another request.
+    fn pending_outcome_of(&mut self, handle: Handle) -> &mut PendingOutcome {
+        if self.pending_outcome.handle != handle {
+            self.pending_outcome = PendingOutcome { handle, ..PendingOutcome::default() };
         }
-        &mut self.next_end
+        &mut self.pending_outcome
     }
 }
 
@@ -90,51 +90,55 @@ impl Views {
         self.history.flows.entry(at).or_default()
     }
 
-    /// A request has come.
+    /// Counts a newly admitted request.
     pub fn admitted(&mut self, cx: &mut Context, handle: Handle) {
         self.report_join(cx, handle);
         self.flow(cx, handle).waiting += 1;
     }
 
-    /// A request is being sent to a mover.
+    /// Counts a request that is being dispatched.
     pub fn started(&mut self, cx: &Context, handle: Handle) {
         let flow = self.flow(cx, handle);
         flow.waiting = flow.waiting.saturating_sub(1);
         flow.running += 1;
     }
 
-    /// A request is being taken from its mover; if it is forgotten in the same step, that is who had it.
+    /// Counts a request that is being taken from its mover. If it is removed in the same step, the history
+    /// names that mover.
     pub fn stopped(&mut self, cx: &Context, movers: &Movers, handle: Handle) {
         let request = cx.table.at(handle);
         let since = request.queued + Duration::from_millis(u64::from(request.waited_ms));
         let mover = movers.at(request.owner).id.clone();
-        self.history.next_end_of(handle).ran = Some((mover, cx.now.mono.since(since)));
+        self.history.pending_outcome_of(handle).ran = Some((mover, cx.now.mono.since(since)));
         let flow = self.flow(cx, handle);
         flow.running = flow.running.saturating_sub(1);
         flow.waiting += 1;
     }
 
-    /// Says how a request ends that is about to be forgotten. Whoever does not say so drops it.
+    /// Sets the outcome of a request that is about to be removed. Without this call, the outcome is
+    /// `Dropped`.
     pub fn set_outcome(&mut self, handle: Handle, outcome: Outcome, status: i32) {
-        let next_end = self.history.next_end_of(handle);
-        next_end.outcome = outcome;
-        next_end.status = status;
+        let pending_outcome = self.history.pending_outcome_of(handle);
+        pending_outcome.outcome = outcome;
+        pending_outcome.status = status;
     }
 
-    /// A request is dropped because the MDT no longer has it, unless somebody said otherwise.
+    /// Sets the outcome to `Dropped` with ENOENT (unknown to the MDT), unless the request already has a
+    /// pending result.
     pub fn set_unknown_at_mdt(&mut self, handle: Handle) {
-        if self.history.next_end.handle != handle {
+        if self.history.pending_outcome.handle != handle {
             self.set_outcome(handle, Outcome::Dropped, ENOENT);
         }
     }
 
-    /// A request is being forgotten.
+    /// Logs, counts and adds to the history a request that is being removed.
     pub fn ended(&mut self, cx: &Context, dispatch: &Dispatch, mdt: MdtView<'_>, handle: Handle) {
         self.report_ended(cx, handle);
-        let next_end = std::mem::take(self.history.next_end_of(handle));
-        log_ended(cx, handle, &next_end);
-        let mover = next_end.ran.as_ref().map(|(mover, _)| mover);
-        let change = RequestChange::Ended { outcome: next_end.outcome, status: next_end.status };
+        let pending_outcome = std::mem::take(self.history.pending_outcome_of(handle));
+        log_ended(cx, handle, &pending_outcome);
+        let mover = pending_outcome.ran.as_ref().map(|(mover, _)| mover);
+        let change =
+            RequestChange::Ended { outcome: pending_outcome.outcome, status: pending_outcome.status };
         self.request_changed(cx, handle, mover, change);
         let request = cx.table.at(handle);
         let key = request.key();
@@ -143,8 +147,8 @@ impl Views {
         let waited_ms = request.waited_ms;
         let data = request.data;
         let archive_id = cx.table.archive_id(handle);
-        self.count_ended(cx, handle, &next_end);
-        self.count_owner(cx, dispatch, handle, &next_end);
+        self.count_ended(cx, handle, &pending_outcome);
+        self.count_owner(cx, dispatch, handle, &pending_outcome);
         if cx.config.history_size == 0 {
             self.history.ring.clear();
             if self.history.unrecorded.is_none() {
@@ -157,13 +161,16 @@ impl Views {
             key,
             action: kind.action(),
             archive_id,
-            data: SmallVec::from_slice(&data[..data.len().min(MOST_DATA)]),
-            sent: next_end.ran.is_some().then(|| Wall(queued.0.saturating_add(sent.as_nanos() as i64))),
-            mover: next_end.ran.map(|(mover, _)| mover),
+            data: SmallVec::from_slice(&data[..data.len().min(MAX_DATA_BYTES)]),
+            sent: pending_outcome
+                .ran
+                .is_some()
+                .then(|| Wall(queued.0.saturating_add(sent.as_nanos() as i64))),
+            mover: pending_outcome.ran.map(|(mover, _)| mover),
             queued,
             ended: cx.now.wall,
-            outcome: next_end.outcome,
-            status: next_end.status,
+            outcome: pending_outcome.outcome,
+            status: pending_outcome.status,
             failed_before: mdt.failed_before(cx, handle),
             user: dispatch.user_of(cx, handle),
             size: dispatch.size_of(cx, handle),
@@ -180,45 +187,53 @@ impl Views {
         self.history.ring.push_back(ended);
     }
 
-    fn count_ended(&mut self, cx: &Context, handle: Handle, next_end: &NextEnd) {
+    fn count_ended(&mut self, cx: &Context, handle: Handle, pending_outcome: &PendingOutcome) {
         let request = cx.table.at(handle);
         let at = self.history.flow_key(request.kind, cx.table.archive_id(handle));
-        let good = (next_end.outcome, next_end.status) == (Outcome::Done, 0);
-        self.history.paces.entry(at).or_default().add(PACE, cx.now.mono, good);
+        let good = (pending_outcome.outcome, pending_outcome.status) == (Outcome::Done, 0);
+        self.history.paces.entry(at).or_default().add(RATE_WINDOW, cx.now.mono, good);
         let flow = self.history.flows.entry(at).or_default();
         flow.waiting = flow.waiting.saturating_sub(1);
-        match (next_end.outcome, next_end.status) {
+        match (pending_outcome.outcome, pending_outcome.status) {
             (Outcome::Done, 0) => flow.done += 1,
             (Outcome::Done, _) => flow.failed += 1,
             (Outcome::Cancelled, _) => flow.cancelled += 1,
             (Outcome::Dropped, _) => flow.dropped += 1,
         }
-        if let Some((_, ran)) = &next_end.ran {
+        if let Some((_, ran)) = &pending_outcome.ran {
             flow.waited.add(Duration::from_millis(u64::from(request.waited_ms)));
             flow.ran.add(*ran);
         }
-        if next_end.outcome == Outcome::Done && next_end.status != 0 {
+        if pending_outcome.outcome == Outcome::Done && pending_outcome.status != 0 {
             let errors = &mut self.history.errors;
-            *errors.entry(capped(errors, MOST_KINDS, next_end.status, i32::MAX)).or_insert(0) += 1;
+            *errors
+                .entry(key_or_overflow(errors, MAX_COUNTED_KEYS, pending_outcome.status, i32::MAX))
+                .or_insert(0) += 1;
         }
     }
 
-    fn count_owner(&mut self, cx: &Context, dispatch: &Dispatch, handle: Handle, next_end: &NextEnd) {
+    fn count_owner(
+        &mut self,
+        cx: &Context,
+        dispatch: &Dispatch,
+        handle: Handle,
+        pending_outcome: &PendingOutcome,
+    ) {
         let share = dispatch.key_of(cx, handle).share;
-        if share.is_none() || next_end.outcome != Outcome::Done {
+        if share.is_none() || pending_outcome.outcome != Outcome::Done {
             return;
         }
         let owners = &mut self.history.owners;
         let owner = dispatch.view().owner(share);
         if !owners.contains_key(owner) {
-            if owners.len() >= MOST_KINDS {
+            if owners.len() >= MAX_COUNTED_KEYS {
                 return;
             }
             owners.insert(owner.clone(), Tally::default());
         }
         let Some(tally) = owners.get_mut(owner) else { return };
-        tally.pace.add(PACE, cx.now.mono, next_end.status == 0);
-        if next_end.status == 0 { tally.done += 1 } else { tally.failed += 1 }
+        tally.pace.add(RATE_WINDOW, cx.now.mono, pending_outcome.status == 0);
+        if pending_outcome.status == 0 { tally.done += 1 } else { tally.failed += 1 }
     }
 
     pub fn record_ends(&mut self) {
@@ -254,7 +269,7 @@ impl Inspector<'_> {
         self.views.history.errors.iter().map(|(&errno, &count)| (errno, count)).collect()
     }
 
-    /// How many requests wait and run, by kind; used by the check of invariants.
+    /// Returns the numbers of waiting and running requests by kind, for the invariant check.
     pub fn flow_totals(&self) -> ([u64; 3], [u64; 3]) {
         let mut totals = ([0; 3], [0; 3]);
         for ((kind, _), flow) in &self.views.history.flows {

@@ -1,5 +1,4 @@
-//! All requests, part by part, for whoever wants to see them.
-//! Nothing is kept here between two parts.
+//! Lists all requests in parts. The caller holds the cursor, so no state is kept between parts.
 
 use std::collections::BTreeMap;
 
@@ -9,29 +8,29 @@ use super::Inspector;
 use crate::selection::{RequestState, RequestView, Select};
 use crate::table::Cursor;
 
-/// Where a walk over all requests stands.
+/// The position of a listing of all requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ListCursor(Cursor);
 
-/// A part of a walk.
+/// One part of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListPart {
-    /// What was found, in no order.
+    /// The matching requests, in no particular order.
     pub requests: Vec<RequestView>,
-    /// Where to go on; `None` at the end.
+    /// The cursor for the next part; `None` at the end.
     pub next: Option<ListCursor>,
 }
 
-/// Requests by the sequence of their FIDs, which is on one MDT, and action: how many are in each state.
+/// Request counts by FID sequence and action, and then by state. All files of a sequence are on one MDT.
 pub type BySequence = BTreeMap<(u64, Action), BTreeMap<RequestState, u64>>;
 
-/// Places looked at for one part.
-const LOOK: usize = 8192;
+/// The maximum number of table entries scanned for one part.
+const MAX_SCANNED_ENTRIES: usize = 8192;
 
 impl Inspector<'_> {
     pub fn count_by_sequence(&self, from: ListCursor, counts: &mut BySequence) -> Option<ListCursor> {
         let mut cursor = from.0;
-        let mut left = LOOK;
+        let mut left = MAX_SCANNED_ENTRIES;
         while let Some(handle) = cursor.next(&self.cx.table, &mut left) {
             let request = self.cx.table.at(handle);
             let of_sequence = counts.entry((request.fid.seq, request.kind.action())).or_default();
@@ -42,7 +41,7 @@ impl Inspector<'_> {
 
     pub fn list_requests(&self, from: ListCursor, select: &Select, most: usize) -> ListPart {
         let mut cursor = from.0;
-        let mut left = LOOK;
+        let mut left = MAX_SCANNED_ENTRIES;
         let mut requests = Vec::new();
         while requests.len() < most
             && let Some(at) = cursor.next(&self.cx.table, &mut left)
@@ -62,7 +61,7 @@ mod tests {
     use super::*;
     use crate::tests::{Session, archive, config, fid, item};
 
-    /// All parts of a walk, the first `change` times with something done in between.
+    /// Lists the object ids of all selected requests, calling `between` after each part.
     fn walk(session: &mut Session, select: &Select, mut between: impl FnMut(&mut Session)) -> Vec<u32> {
         let mut found = Vec::new();
         let mut next = Some(ListCursor::default());
@@ -76,14 +75,14 @@ mod tests {
     }
 
     #[test]
-    fn each_request_is_listed_once_while_others_come_and_go() {
+    fn each_request_is_listed_once_despite_concurrent_changes() {
         let mut session = Session::new(config());
         session.lustre((1..=100).map(|oid| archive(oid, "")).collect());
         let all = Select::default();
         let mut found = walk(&mut session, &all, |_| ());
         found.sort_unstable();
         assert_eq!(found, (1..=100).collect::<Vec<_>>());
-        // Some are cancelled and others come while the list is read.
+        // Cancel some requests and add others while the listing is in progress.
         let mut victim = 50;
         let mut fresh = 200;
         let mut found = walk(&mut session, &all, |session| {
@@ -97,9 +96,9 @@ mod tests {
         found.sort_unstable();
         let count = found.len();
         found.dedup();
-        assert_eq!(found.len(), count, "none is listed twice");
+        assert_eq!(found.len(), count, "no request may be listed twice");
         for oid in (1..50).chain(60..=100) {
-            assert!(found.contains(&oid), "{oid} was there all the time");
+            assert!(found.contains(&oid), "request {oid} existed throughout and must be listed");
         }
     }
 
@@ -132,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_selected_is_listed() {
+    fn only_matching_requests_are_listed() {
         let mut session = Session::new(config());
         session
             .lustre((1..=20).map(|oid| archive(oid, if oid % 2 == 0 { "tag=a" } else { "tag=b" })).collect());

@@ -35,7 +35,7 @@ use crate::dispatch::{Dispatch, QueuesView};
 use crate::ids::TagId;
 use crate::mdt::MdtView;
 
-/// What is remembered only to be shown.
+/// State that is kept only for display.
 #[derive(Debug, Default)]
 pub(super) struct Views {
     history: History,
@@ -63,7 +63,7 @@ impl Views {
     }
 }
 
-/// All parts, lent for reading.
+/// Read-only access to all parts.
 pub(super) struct Inspector<'a> {
     pub cx: &'a Context,
     pub movers: &'a Movers,
@@ -72,14 +72,14 @@ pub(super) struct Inspector<'a> {
     pub queues: QueuesView<'a>,
     pub mdt: MdtView<'a>,
     pub views: &'a Views,
-    /// How many requests the store handed over so far, while it is being read.
+    /// The number of requests loaded so far, while the store is being read.
     pub read_so_far: Option<u64>,
     /// When recovered requests without a mover are released to their queues.
     pub settle_until: Option<Mono>,
 }
 
 impl Inspector<'_> {
-    /// What the requests of a batch have in common.
+    /// Returns the data that the requests of a batch share.
     fn label(&self, tag: TagId) -> &[u8] {
         &self.cx.table.data.at(self.queues.tags.at(tag).key.label).bytes
     }

@@ -1,4 +1,4 @@
-//! What operators are shown of movers, of the flow of work and of what failed.
+//! Views of movers, load statistics and failed requests for operators.
 
 use std::time::Duration;
 
@@ -7,125 +7,126 @@ use coordinatool_hsm_protocol::action::Action;
 
 pub use crate::mdt::{FailedRequest, FailedRequest as DeadLetter};
 
-/// A mover, connected or awaited.
+/// A mover, which may be connected or disconnected.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MoverView {
-    /// What it calls itself, or `host:port`.
+    /// The id that the mover sent, or `host:port` if it sent none.
     pub id: String,
-    /// It has no name of its own: it loses its work when it disconnects.
+    /// The mover sent no id, so it loses its requests when it disconnects.
     pub anonymous: bool,
-    /// It identified itself or asked for work; others are peers like `coordinatool-client`.
+    /// The peer has sent an id or requested work. Other peers are clients such as `ctool`.
     pub is_mover: bool,
-    /// Whether it is connected.
+    /// Whether the mover is connected.
     pub connected: bool,
-    /// When it disconnected, and until when its work stays its own, for one that is away.
+    /// For a disconnected mover, the time of the disconnection and the end of its grace period.
     pub away: Option<(Wall, Wall)>,
-    /// It waits for work now.
+    /// The mover is waiting for work.
     pub waiting: bool,
-    /// What it serves; empty for all.
+    /// The archive ids that the mover serves; empty for all.
     pub archive_ids: Vec<u32>,
-    /// Requests of each kind that it runs: restore, remove, archive.
+    /// The numbers of running restores, removes and archives.
     pub running: [u32; 3],
-    /// The most of each kind that it asked for; `None` for no limit, or when it never asked.
+    /// The mover's own limit for each kind; `None` for no limit, or if it has not requested work yet.
     pub most: [Option<u32>; 3],
-    /// Requests of each kind that it ended since it connected first.
+    /// The requests of each kind that the mover has completed since it first connected.
     pub done: [u64; 3],
-    /// Of those, how many failed.
+    /// The number of completed requests that failed.
     pub failed: u64,
-    /// Errors that it told, by errno, also those that say nothing about it.
+    /// The errors that the mover reported, by errno, including those that do not count toward a quarantine.
     pub errors: Vec<(i32, u64)>,
-    /// Bytes of what it ended well, by action and archive id, as far as sizes are known.
+    /// The bytes of successful requests whose size is known, by action and archive id.
     pub bytes: Vec<(Action, u32, u64)>,
-    /// Errors and successes within the window of `quarantine_window_ms`.
+    /// Errors and successes within `quarantine_window_ms`.
     pub recent: (u32, u32),
-    /// Requests that only it may take.
+    /// The number of queued requests that only this mover may take.
     pub own_queue: u64,
-    /// Cancels to be sent to it.
+    /// The number of cancels that have not been sent to the mover yet.
     pub cancels: u64,
-    /// Tags of its batch slots; `None` for a free one.
+    /// The tag in each batch slot; `None` for a free slot.
     pub slots: Vec<Option<Box<[u8]>>>,
-    /// Gets nothing new, by an operator's order.
+    /// An operator has drained the mover, so it gets no new requests.
     pub drained: bool,
-    /// Gets nothing new because it failed too often, until then.
+    /// The end of the mover's quarantine.
     pub quarantined: Option<Wall>,
-    /// One request is on trial after a quarantine.
+    /// The quarantine has expired, and the mover gets one trial request.
     pub on_probation: bool,
-    /// Limits keep it from getting more now.
+    /// A limit currently prevents the mover from getting more requests.
     pub limited: bool,
-    /// The most requests that it may run, by an operator's order.
+    /// The operator's limit on the mover's concurrent requests.
     pub limit: Option<u32>,
-    /// When its lease ends, for movers that have one.
+    /// When the mover's lease expires, if it has one.
     pub lease_until: Option<Wall>,
 }
 
-/// One line of `top`: what has something in common.
+/// The statistics of one group of requests, shown as a line of `top`.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Load {
-    /// Requests that wait, for whatever reason.
+    /// Requests that are waiting for any reason.
     pub waiting: u64,
-    /// Requests with movers.
+    /// Requests that are running on movers.
     pub running: u64,
-    /// How long the one at the head of a queue has waited; what is set aside does not count.
+    /// The age of the oldest request at the head of a queue. Requests that are set aside are not considered.
     pub oldest: Option<Duration>,
-    /// Requests that ended well since the start.
+    /// Requests that have succeeded since the daemon started.
     pub done: u64,
     /// Requests that failed.
     pub failed: u64,
-    /// Ends per second, over about the last minute.
+    /// Completions per second, averaged over about the last minute.
     pub rate: f64,
 }
 
-/// A batch with work.
+/// A batch with queued or running requests.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TagLoad {
-    /// What its requests have in common.
+    /// The data that the batch's requests share.
     pub tag: Box<[u8]>,
     /// Archive id.
     pub archive_id: u32,
-    /// Requests in its queue.
+    /// Queued requests.
     pub waiting: u64,
-    /// Requests with movers.
+    /// Requests that are running on movers.
     pub running: u64,
-    /// How long the one at the head of its queue has waited.
+    /// The age of the request at the head of the batch's queue.
     pub oldest: Option<Duration>,
-    /// Movers with a slot for it.
+    /// The movers on which the batch holds a slot.
     pub movers: Vec<String>,
 }
 
-/// What somebody has here: the shares of `fair_share`.
+/// The load of one `fair_share` owner.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct OwnerLoad {
-    /// `user`, `group`, `project`, `job`, `hint`, or `unknown` for those whose owner is not known, or not yet.
+    /// `user`, `group`, `project`, `job` or `hint`, or `unknown` if the owner is unknown or has not been
+    /// looked up yet.
     pub kind: &'static str,
-    /// A number, or the name of a job, or the value of a hint.
+    /// A numeric id, a job name or a hint value.
     pub name: String,
-    /// How much. What ended is counted for the first 4096 owners only.
+    /// The statistics. Completions are counted only for the first 4096 owners.
     pub load: Load,
 }
 
-/// What is going on, by several measures.
+/// The current load, grouped in several ways.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Top {
     /// By action and archive id.
     pub classes: Vec<(Action, u32, Load)>,
-    /// By mover, without peers that never asked for work; `waiting` and `oldest` are of what only it may take.
+    /// By mover, without clients. `waiting` and `oldest` cover the requests that only this mover may take.
     pub movers: Vec<(String, Load)>,
-    /// By batch, those with the most work first.
+    /// By batch, busiest first.
     pub tags: Vec<TagLoad>,
-    /// How many batches are left out.
+    /// The number of batches omitted from `tags`.
     pub more_tags: usize,
-    /// By owner where there are shares, those with the most work first.
+    /// By owner if fair share is on, busiest first.
     pub owners: Vec<OwnerLoad>,
-    /// How many owners with work are left out.
+    /// The number of owners with requests that are omitted from `owners`.
     pub more_owners: usize,
 }
 
-/// Times of requests: how many took at most so many seconds.
+/// A histogram of durations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Histogram {
-    /// For each of [`Histogram::BOUNDS`], how many took at most that (not cumulative); the last for the rest.
+    /// One count for each of [`Histogram::BOUNDS`], not cumulative, and a last one for longer durations.
     pub counts: [u64; 13],
-    /// Their sum, in milliseconds.
+    /// The sum of all durations, in milliseconds.
     pub sum_ms: u64,
 }
 
@@ -134,7 +135,7 @@ impl Histogram {
     pub const BOUNDS: [f64; 12] =
         [0.1, 0.5, 1.0, 5.0, 15.0, 60.0, 300.0, 900.0, 3600.0, 14_400.0, 43_200.0, 86_400.0];
 
-    /// Counts one.
+    /// Adds one duration.
     pub fn add(&mut self, time: Duration) {
         let seconds = time.as_secs_f64();
         let at = Self::BOUNDS.iter().position(|bound| seconds <= *bound).unwrap_or(Self::BOUNDS.len());
@@ -142,20 +143,20 @@ impl Histogram {
         self.sum_ms = self.sum_ms.saturating_add(u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
     }
 
-    /// How many were counted.
+    /// Returns the number of durations.
     pub fn total(&self) -> u64 {
         self.counts.iter().sum()
     }
 }
 
-/// What went through, for one action and archive id, since the start.
+/// Statistics for one action and archive id since the daemon started.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Flow {
-    /// Requests that wait, for whatever reason.
+    /// Requests that are waiting for any reason.
     pub waiting: u64,
-    /// Requests with movers.
+    /// Requests that are running on movers.
     pub running: u64,
-    /// Requests that ended well.
+    /// Requests that succeeded.
     pub done: u64,
     /// Requests that failed on a mover.
     pub failed: u64,
@@ -163,8 +164,8 @@ pub struct Flow {
     pub cancelled: u64,
     /// Requests that were dropped.
     pub dropped: u64,
-    /// From admission to when it was sent to the mover that ended it.
+    /// The time from admission to the final dispatch.
     pub waited: Histogram,
-    /// From then to the end.
+    /// The time from the final dispatch to completion.
     pub ran: Histogram,
 }

@@ -1,16 +1,16 @@
-//! The state as a whole, for status and metrics.
+//! The global state of the coordinator, for status and metrics.
 
 use coordinatool_hsm_protocol::message::Lock;
 
-/// The state as a whole.
+/// The global state of the coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Overview {
     /// The wall clock, in nanoseconds since the epoch.
     pub now: i64,
-    /// Whether work is handed out.
+    /// Whether dispatch is locked.
     pub lock: Lock,
-    /// The store takes no more.
+    /// The store is full.
     pub store_full: bool,
-    /// How often a configuration was loaded.
+    /// How many times a configuration has been loaded.
     pub configurations: u32,
 }

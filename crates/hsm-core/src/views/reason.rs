@@ -1,4 +1,4 @@
-//! What a request waits for, with the facts, and in words.
+//! The reasons why a request is waiting, and their descriptions for users.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,198 +8,199 @@ use coordinatool_hsm_protocol::action::{Action, RequestKey};
 
 use crate::dispatch::movers::PausedArchive;
 
-/// What keeps a request where it is.
+/// A reason for the current state of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reason {
-    /// A mover runs it.
+    /// A mover is running the request.
     Running {
-        /// Which.
+        /// The mover's id.
         mover: String,
-        /// Since when.
+        /// When the request was dispatched.
         since: Wall,
     },
-    /// A mover that is away runs it, or did.
+    /// The mover that has the request, or its batch's slot, is disconnected.
     MoverAway {
-        /// Which.
+        /// The mover's id.
         mover: String,
-        /// Since when.
+        /// When the mover disconnected.
         since: Wall,
-        /// When others may have its work.
+        /// The end of its grace period, after which other movers may take its requests.
         until: Wall,
     },
     /// The coordinator is locked.
     Locked {
-        /// It stops when nothing runs any more.
+        /// The daemon exits when the running requests have completed.
         quitting: bool,
     },
     /// No connected mover serves the archive.
     NoMover {
-        /// Which; 0 for any.
+        /// The archive id, or 0 for any archive.
         archive_id: u32,
     },
-    /// A copytool that serves the archive is refused, since another one has its id.
+    /// A copytool that would serve the archive was refused because its id is in use.
     Refused {
-        /// The id.
+        /// The duplicate id.
         mover: String,
-        /// `host:port` from where it came.
+        /// The address from which it connected, as `host:port`.
         peer: String,
     },
-    /// It may go to one mover only, by `archive_on_hosts`, and that is not connected.
+    /// Only one mover may run the request, for example because of `archive_on_hosts`, and it is not
+    /// connected.
     HostAbsent {
-        /// Which.
+        /// The mover's id.
         mover: String,
-        /// Since when, if it was there.
+        /// When the mover disconnected, if that is known.
         since: Option<Wall>,
     },
-    /// It may go to some movers only, by `archive_on_hosts`, and none of them is connected.
+    /// `archive_on_hosts` restricts the request to several movers, and none of them is connected.
     HostsAbsent {
-        /// Which.
+        /// The movers' ids.
         movers: Vec<String>,
     },
     /// The mover does not serve the archive.
     NotServed {
-        /// Which.
+        /// The mover's id.
         mover: String,
-        /// The archive.
+        /// The archive id.
         archive_id: u32,
     },
-    /// Another request of the same file runs.
+    /// Another request for the same file is running.
     FileBusy {
-        /// Which.
+        /// The other request.
         key: RequestKey,
-        /// What it does.
+        /// The other request's action.
         action: Action,
-        /// On which mover.
+        /// The mover that runs the other request.
         mover: String,
     },
-    /// Another request of the same file is before it.
+    /// Another request for the same file must run first.
     FileTurn {
-        /// Which.
+        /// The other request.
         key: RequestKey,
     },
-    /// It was recovered without a mover: movers may still claim it.
+    /// The request was recovered without an assigned mover, and a mover may still claim it.
     Settling {
-        /// Until then.
+        /// The end of the period for claims.
         until: Wall,
     },
-    /// The MDT does not seem to know it any more: it is asked.
+    /// The MDT may have forgotten the request, and this is being investigated.
     Doubtful,
-    /// A mover waits for it, and the MDT is asked first whether it may still be done.
+    /// The request is waiting for its pre-dispatch check with the MDT.
     Asking,
-    /// It was bound to a mover that is gone: the MDT is told that it has ended, and asked for it again.
+    /// The restore is bound to a mover that is gone, so it is being failed at the MDT and resubmitted.
     Bound,
-    /// A limit of the configuration is reached.
+    /// A configured hint or user limit is reached.
     Limit {
-        /// As in the configuration: `limit_hint project=a`.
+        /// The limit as in the configuration, such as `limit_hint project=a`.
         name: String,
-        /// Requests that run under it.
+        /// The number of requests running under the limit.
         running: u32,
-        /// When there is room again, where only time is needed.
+        /// For a rate limit, when the next request may start.
         until: Option<Wall>,
     },
-    /// No mover that could take it has a buffer for it.
+    /// The request does not fit into the receive buffer of an eligible mover.
     TooLarge {
-        /// Bytes that it needs.
+        /// The buffer space that the request needs, in bytes.
         bytes: u64,
-        /// The largest buffer of those movers.
+        /// The size of the largest buffer, in bytes.
         largest: u64,
     },
-    /// An operator drains the mover.
+    /// An operator has drained the mover.
     Draining {
-        /// Which.
+        /// The mover's id.
         mover: String,
     },
-    /// The mover failed too often.
+    /// The mover is in quarantine because it failed too often.
     Quarantined {
-        /// Which.
+        /// The mover's id.
         mover: String,
-        /// When it is tried again.
+        /// When the mover gets a trial request.
         until: Wall,
     },
-    /// The mover failed too often and has one request on trial.
+    /// The mover is running its trial request after a quarantine.
     OnTrial {
-        /// Which.
+        /// The mover's id.
         mover: String,
     },
     /// Movers cannot write to the archive.
     ArchivePaused(PausedArchive),
-    /// The mover has no room for more of this kind.
+    /// The mover has reached its own limit for this kind of request.
     MoverFull {
-        /// Which.
+        /// The mover's id.
         mover: String,
-        /// What it runs of this kind.
+        /// The number of running requests of this kind.
         running: u32,
-        /// The most that it wants.
+        /// The mover's limit for this kind.
         most: u32,
     },
-    /// A limit for this mover is reached, of the configuration or of an operator.
+    /// The mover has reached a limit set by the configuration or by an operator.
     MoverLimit {
-        /// Which.
+        /// The mover's id.
         mover: String,
-        /// What it runs of all kinds.
+        /// The number of running requests of all kinds.
         running: u32,
-        /// When it has room again, where only time is needed.
+        /// For a rate limit, when the next request may start.
         until: Option<Wall>,
     },
-    /// The mover is connected but has not asked for work since it was last given some.
+    /// The mover is connected but is not currently requesting work.
     MoverNotAsking {
-        /// Which.
+        /// The mover's id.
         mover: String,
     },
-    /// Its batch waits for a slot: this one is held by another.
+    /// The request's batch needs a slot, and another batch holds this one.
     SlotHeld {
         /// The mover.
         mover: String,
-        /// The tag that has the slot.
+        /// The tag that holds the slot.
         tag: Box<[u8]>,
-        /// When that tag may lose it.
+        /// The earliest time at which that tag may lose the slot.
         until: Option<Wall>,
     },
-    /// Its batch waits for a slot, and these movers have none at all.
+    /// The request's batch needs a slot, and the eligible movers have no slots.
     NoSlot,
-    /// Its batch has all that it may run on the mover.
+    /// The request's batch has reached its concurrency limit on the mover.
     BatchFull {
         /// The mover.
         mover: String,
-        /// What it runs of the batch.
+        /// The number of the batch's requests that are running on the mover.
         running: u32,
-        /// The most of one batch.
+        /// The limit for one batch.
         most: u32,
     },
-    /// It is being found out on which tape it is.
+    /// The locator has not reported the request's tape yet.
     Locating,
-    /// Its tape is not mounted yet, so that more requests for it come together.
+    /// The request's tape is not mounted yet, because more requests are being collected for it.
     TapeGathers {
-        /// Which tape.
+        /// The tape's name.
         tape: String,
-        /// Until then at most.
+        /// The latest time at which collecting ends.
         until: Option<Wall>,
     },
-    /// Its tape is with a mover.
+    /// A mover holds the request's tape.
     TapeMounted {
-        /// Which tape.
+        /// The tape's name.
         tape: String,
         /// The mover.
         mover: String,
-        /// The mover gives it back, since others wait.
+        /// The mover is about to release the tape, because other tapes are waiting.
         leaving: bool,
     },
-    /// The mover has all the tapes that it may have at a time (`tapes_per_mover`).
+    /// The mover already holds its maximum number of tapes (`tapes_per_mover`).
     TapesBusy {
-        /// Which mover.
+        /// The mover's id.
         mover: String,
     },
-    /// Others are before it, and their turn has not come.
+    /// Other requests are ahead in the queue.
     Behind {
-        /// How many are before it in its own queue.
+        /// The number of requests ahead in the same queue.
         ahead: u64,
     },
-    /// The coordinator is busy and comes to it in its next step.
+    /// The request is not blocked and will be dispatched in the coordinator's next step.
     NextStep,
 }
 
 impl Reason {
-    /// A short name for programs.
+    /// Returns the stable identifier that the API uses.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Running { .. } => "running",
@@ -237,7 +238,7 @@ impl Reason {
         }
     }
 
-    /// The mover that it is about.
+    /// Returns the mover that the reason refers to.
     pub fn mover(&self) -> Option<&str> {
         match self {
             Self::Running { mover, .. }
@@ -259,7 +260,7 @@ impl Reason {
         }
     }
 
-    /// When it ends by itself, where that is known.
+    /// Returns when the reason expires, if that is known.
     pub fn until(&self) -> Option<Wall> {
         match self {
             Self::MoverAway { until, .. } | Self::Settling { until } | Self::Quarantined { until, .. } => {
@@ -273,7 +274,7 @@ impl Reason {
         }
     }
 
-    /// In words, with times as so long ago or from now.
+    /// Describes the reason, with times relative to `now`.
     pub fn text(&self, now: Wall) -> String {
         Text { reason: self, now }.to_string()
     }
@@ -284,8 +285,8 @@ struct Text<'a> {
     now: Wall,
 }
 
-/// A time as people say it: `42 s`, `5 min`, `3 h`, `2 d`.
-fn spoken(time: Duration) -> String {
+/// Formats a duration in a single unit, such as `42 s`, `5 min`, `3 h` or `2 d`.
+fn format_duration(time: Duration) -> String {
     match time.as_secs() {
         seconds @ 0..=119 => format!("{seconds} s"),
         seconds @ 120..=7199 => format!("{} min", seconds / 60),
@@ -296,11 +297,11 @@ fn spoken(time: Duration) -> String {
 
 impl Text<'_> {
     fn ago(&self, then: Wall) -> String {
-        spoken(Duration::from_nanos(self.now.0.saturating_sub(then.0).max(0) as u64))
+        format_duration(Duration::from_nanos(self.now.0.saturating_sub(then.0).max(0) as u64))
     }
 
     fn left(&self, then: Wall) -> String {
-        spoken(Duration::from_nanos(then.0.saturating_sub(self.now.0).max(0) as u64))
+        format_duration(Duration::from_nanos(then.0.saturating_sub(self.now.0).max(0) as u64))
     }
 
     fn paused(&self, paused: &PausedArchive, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -309,10 +310,13 @@ impl Text<'_> {
         let error = error.split(" (os error").next().unwrap_or_default();
         let movers = movers.join(", ");
         let time = self.ago(*since);
-        write!(f, "archive {archive_id} has taken nothing from {movers} for {time}: {error}")?;
+        write!(
+            f,
+            "archive {archive_id} has been paused for {time} because {movers} cannot write to it: {error}"
+        )?;
         match until {
-            Some(until) => write!(f, "; one request is tried again in {}", self.left(*until)),
-            None => f.write_str("; the next request is tried"),
+            Some(until) => write!(f, "; retrying with one request in {}", self.left(*until)),
+            None => f.write_str("; retrying with the next request"),
         }
     }
 }
@@ -321,111 +325,142 @@ impl fmt::Display for Text<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.reason {
             Reason::Running { mover, since } => {
-                write!(f, "mover {mover} has been running it for {}", self.ago(*since))
+                write!(f, "mover {mover} has been running the request for {}", self.ago(*since))
             }
             Reason::MoverAway { mover, since, until } => write!(
                 f,
-                "mover {mover} has been offline for {}; it keeps its requests for another {}",
+                "mover {mover} has been disconnected for {}; it keeps its requests for another {}",
                 self.ago(*since),
                 self.left(*until)
             ),
             Reason::Locked { quitting: false } => {
-                f.write_str("the coordinator is locked: nothing is handed out")
+                f.write_str("the coordinator is locked and dispatches no requests")
             }
-            Reason::Locked { quitting: true } => {
-                f.write_str("the coordinator is locked and stops once nothing runs")
-            }
+            Reason::Locked { quitting: true } => f.write_str(
+                "the coordinator is locked and will exit when the running requests have completed",
+            ),
             Reason::Refused { mover, peer } => write!(
                 f,
-                "a copytool at {peer} is refused, since another one has its id, {mover}: give each copytool of a host its own \
-                 COORDINATOOL_CLIENT_ID"
+                "the copytool at {peer} was refused because another copytool already uses the id \
+                     {mover}; give each copytool on a host its own COORDINATOOL_CLIENT_ID"
             ),
             Reason::NoMover { archive_id: 0 } => f.write_str("no mover is connected"),
             Reason::NoMover { archive_id } => write!(f, "no connected mover serves archive {archive_id}"),
             Reason::HostAbsent { mover, since } => {
-                write!(f, "it goes to mover {mover} only (archive_on_hosts), which is not connected")?;
-                since.map_or(Ok(()), |since| write!(f, " since {} ago", self.ago(since)))
+                write!(
+                    f,
+                    "only mover {mover} may run the request (archive_on_hosts), and it is not connected"
+                )?;
+                since.map_or(Ok(()), |since| write!(f, " (absent for {})", self.ago(since)))
             }
             Reason::HostsAbsent { movers } => write!(
                 f,
-                "it goes to {} only (archive_on_hosts), and none of them is connected",
+                "only movers {} may run the request (archive_on_hosts), and none of them is connected",
                 movers.join(", ")
             ),
             Reason::NotServed { mover, archive_id } => {
                 write!(f, "mover {mover} does not serve archive {archive_id}")
             }
             Reason::FileBusy { key, action, mover } => {
-                write!(f, "its file is busy: {action} {:#x} runs on mover {mover}", key.cookie)
+                write!(f, "the file is busy: {action} request {:#x} is running on mover {mover}", key.cookie)
             }
             Reason::FileTurn { key } => {
-                write!(f, "request {:#x} of the same file is before it", key.cookie)
+                write!(f, "request {:#x} for the same file must run first", key.cookie)
             }
             Reason::Settling { until } => write!(
                 f,
-                "it is from before the restart; movers may claim it for another {}",
+                "the request was recovered after a daemon restart and is held for another {}, in \
+                     case a mover is already running it",
                 self.left(*until)
             ),
             Reason::Doubtful => f.write_str(
-                "the MDT does not seem to know it any more (a restart, a purge or a timeout): it is asked, and asked for it \
-                 again if so",
+                "the MDT may have lost the request (after a restart, purge or timeout); the \
+                     coordinator is checking and will resubmit it if necessary",
             ),
             Reason::Asking => f.write_str(
-                "its MDT is asked whether it may still be done: a copy is not removed while its file is released, and a file \
-                 that is archived is not archived again",
+                "checking with the MDT that the request is still valid, so that the copy of a \
+                     released file is not removed and an archived file is not archived again",
             ),
             Reason::Bound => f.write_str(
-                "its mover is gone and Lustre takes this restore from no other: its MDT is to end it and to make a new one",
+                "the restore's mover is gone and Lustre accepts this restore from no other mover; \
+                     it is being failed at the MDT and resubmitted",
             ),
             Reason::Limit { name, running, until } => {
-                write!(f, "`{name}` is reached with {running} running")?;
-                until.map_or(Ok(()), |until| write!(f, "; there is room in {}", self.left(until)))
+                write!(f, "the limit `{name}` is reached ({running} running)")?;
+                until
+                    .map_or(Ok(()), |until| write!(f, "; the next request can start in {}", self.left(until)))
             }
             Reason::TooLarge { bytes, largest } => {
-                write!(f, "it needs {bytes} bytes and the largest buffer of a mover is {largest} (hal_size)")
+                write!(
+                    f,
+                    "the request needs {bytes} bytes, but the largest mover receive buffer has \
+                     {largest} bytes; raise hal_size on a mover"
+                )
             }
-            Reason::Draining { mover } => write!(f, "mover {mover} is drained and gets nothing new"),
+            Reason::Draining { mover } => write!(f, "mover {mover} is drained and gets no new requests"),
             Reason::Quarantined { mover, until } => {
-                write!(f, "mover {mover} failed too often and gets nothing for another {}", self.left(*until))
+                write!(
+                    f,
+                    "mover {mover} failed too often and is in quarantine for another {}",
+                    self.left(*until)
+                )
             }
             Reason::OnTrial { mover } => {
-                write!(f, "mover {mover} failed too often and has one request on trial")
+                write!(
+                    f,
+                    "mover {mover} was in quarantine and gets no more requests until its trial request \
+                     succeeds"
+                )
             }
             Reason::ArchivePaused(paused) => self.paused(paused, f),
             Reason::MoverFull { mover, running, most } => {
-                write!(f, "mover {mover} runs {running} of at most {most} of this kind")
+                write!(
+                    f,
+                    "mover {mover} is at its own limit for this action ({running} running, maximum \
+                     {most})"
+                )
             }
             Reason::MoverLimit { mover, running, until } => {
-                write!(f, "the limit of mover {mover} (limit_mover, or an order) is reached with {running} running")?;
-                until.map_or(Ok(()), |until| write!(f, "; there is room in {}", self.left(until)))
+                write!(
+                    f,
+                    "mover {mover} is at the limit set by limit_mover or `ctool mover limit` \
+                     ({running} running)"
+                )?;
+                until
+                    .map_or(Ok(()), |until| write!(f, "; the next request can start in {}", self.left(until)))
             }
             Reason::MoverNotAsking { mover } => {
-                write!(f, "mover {mover} has not asked for more since it was last given work")
+                write!(f, "mover {mover} is connected but has not requested more work yet")
             }
             Reason::SlotHeld { mover, tag, until } => {
                 let tag = String::from_utf8_lossy(tag);
-                write!(f, "a slot of mover {mover} is held by tag `{tag}`")?;
+                write!(f, "a batch slot on mover {mover} is held by tag `{tag}`")?;
                 until.map_or(Ok(()), |until| write!(f, " for at least another {}", self.left(until)))
             }
-            Reason::NoSlot => f.write_str("its batch waits for a slot"),
+            Reason::NoSlot => f.write_str("the request's batch is waiting for a slot on a mover"),
             Reason::BatchFull { mover, running, most } => {
-                write!(f, "mover {mover} runs {running} of at most {most} of its batch")
+                write!(f, "mover {mover} is at its limit for this batch ({running} running, maximum {most})")
             }
-            Reason::Locating => f.write_str("it is being found out on which tape it is"),
+            Reason::Locating => f.write_str("waiting for the locator to report which tape holds the file"),
             Reason::TapeGathers { tape, until } => {
-                write!(f, "tape {tape} waits for more requests before it is mounted")?;
-                until.map_or(Ok(()), |until| write!(f, ", for another {} at most", self.left(until)))
+                write!(f, "collecting more requests for tape {tape} before it is mounted")?;
+                until.map_or(Ok(()), |until| write!(f, ", for at most another {}", self.left(until)))
             }
             Reason::TapeMounted { tape, mover, leaving: false } => {
-                write!(f, "tape {tape} is with mover {mover}")
+                write!(f, "tape {tape} is assigned to mover {mover}")
             }
             Reason::TapeMounted { tape, mover, leaving: true } => {
-                write!(f, "tape {tape} is with mover {mover}, which finishes what it has begun")
+                write!(
+                    f,
+                    "tape {tape} is assigned to mover {mover}, which is finishing its running requests \
+                     before it releases the tape"
+                )
             }
             Reason::TapesBusy { mover } => {
-                write!(f, "mover {mover} has all the tapes that it may have (tapes_per_mover)")
+                write!(f, "mover {mover} already holds its maximum number of tapes (tapes_per_mover)")
             }
-            Reason::Behind { ahead } => write!(f, "others go first: {ahead} are before it in its queue"),
-            Reason::NextStep => f.write_str("its turn has come: it goes out with the next step"),
+            Reason::Behind { ahead } => write!(f, "earlier requests go first ({ahead} ahead in the queue)"),
+            Reason::NextStep => f.write_str("the request is about to be dispatched"),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Reporting files: what users read about their requests. The lines and the life of a file are those of C 0.4.
+//! Reporting files, in which users follow the progress of their requests. Their format and lifetime match the
+//! C coordinatool 0.4.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -14,15 +15,16 @@ use crate::effect::{Effect, Effects};
 use crate::ids::{ClassId, Handle, Id, MoverId, ReportId};
 use crate::table::{Bookmark, NO_REPORT, Place, REPORTED, report_name};
 
-/// What has happened to a request.
+/// An event that is written to a reporting file.
 #[derive(Debug, Clone, Copy)]
 pub enum Line {
     New,
-    /// It was placed in a queue: told if that is the queue of one mover.
+    /// The request was queued. This is reported only if the queue belongs to a single mover.
     Assign,
-    /// It goes to this mover: after `assign` for what any mover of a mapping could have taken.
+    /// The request was dispatched to this mover. If several movers of a mapping were eligible, an `assign`
+    /// line precedes it.
     Sent(MoverId),
-    /// It has ended under this data FID, with this status.
+    /// The request completed with this data FID and status.
     Done(Fid, i32),
     Cancel,
 }
@@ -31,23 +33,23 @@ pub enum Line {
 #[derive(Debug, Default)]
 struct File {
     name: String,
-    /// Requests that report to it.
+    /// The number of requests that report to this file.
     refs: u64,
-    /// Intervals until it is removed, once no request reports to it.
+    /// The number of intervals until the file is removed, once no request reports to it.
     left: u8,
     serial: u32,
 }
 
-/// Requests whose progress is being reported.
+/// A scan that writes `progress` lines for queued restores.
 #[derive(Debug, Default)]
 struct Walk {
-    /// Queues still to come: class and the name to give.
+    /// The classes that remain to be scanned, each with the queue name to report.
     classes: VecDeque<(ClassId, String)>,
     name: String,
     at: Option<Bookmark>,
     position: u64,
     totals: BTreeMap<String, u64>,
-    /// Requests that came later are left out.
+    /// Requests that were queued after this sequence number are skipped.
     up_to: u64,
     found: bool,
 }
@@ -58,7 +60,7 @@ pub struct Reports {
     files: Interned<ReportId, String, File>,
     /// Files that no request reports to.
     ended: BTreeSet<ReportId>,
-    /// Files that some do.
+    /// The number of files that at least one request reports to.
     in_use: u64,
     serial: u32,
     walk: Option<Walk>,
@@ -130,7 +132,7 @@ impl Views {
         }
     }
 
-    /// A request has ended.
+    /// Releases a completed request's reference to its reporting file.
     pub(super) fn report_ended(&mut self, cx: &Context, handle: Handle) {
         let request = cx.table.at(handle);
         if !request.has(REPORTED) {
@@ -197,7 +199,8 @@ impl Views {
         }
     }
 
-    /// An interval is over: reports on the restores that wait and removes files without requests.
+    /// Handles the end of a reporting interval: removes unused files and starts to report the progress of
+    /// queued restores.
     pub fn due(&mut self, cx: &Context, dispatch: &Dispatch, timer: ViewTimer, effects: &mut Effects) {
         let ViewTimer::Report = timer;
         for id in self.reports.ended.clone() {
@@ -227,7 +230,7 @@ impl Views {
         self.reports.walk = Some(walk);
     }
 
-    /// Goes on reporting progress.
+    /// Continues to write `progress` lines, within the budget `left`.
     pub fn report_slice(
         &mut self,
         cx: &mut Context,

@@ -1,7 +1,7 @@
-//! A request's life in the log: admitted, sent, ended. Each line has all that is needed to follow one request by its FID or
-//! cookie; what users pass with their requests is theirs and is not there.
+//! Logs the admission, dispatch and completion of each request. Every line has the FID and the cookie, so
+//! that one request can be followed. The request's data is private to its user and is not logged.
 
-use super::history::NextEnd;
+use super::history::PendingOutcome;
 use crate::context::Context;
 use crate::ids::Handle;
 
@@ -16,7 +16,7 @@ pub(super) fn log_admitted(cx: &Context, handle: Handle) {
     );
 }
 
-/// It has just been given to its mover.
+/// Logs the dispatch of a request.
 pub(super) fn log_sent(cx: &Context, handle: Handle, mover: &str) {
     let request = cx.table.at(handle);
     tracing::info!(
@@ -30,8 +30,8 @@ pub(super) fn log_sent(cx: &Context, handle: Handle, mover: &str) {
     );
 }
 
-/// It is about to be forgotten.
-pub(super) fn log_ended(cx: &Context, handle: Handle, end: &NextEnd) {
+/// Logs the completion of a request that is about to be removed.
+pub(super) fn log_ended(cx: &Context, handle: Handle, end: &PendingOutcome) {
     let ran_ms = end.ran.as_ref().map(|(_, ran)| u64::try_from(ran.as_millis()).unwrap_or(u64::MAX));
     let request = cx.table.at(handle);
     let age_ms = cx.now.mono.0.saturating_sub(request.queued.0) / 1_000_000;

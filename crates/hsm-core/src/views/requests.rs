@@ -1,4 +1,5 @@
-//! What operators are shown: plain data, made on demand from the coordinator's state.
+//! Views of individual requests for operators. They are plain data, built on demand from the coordinator's
+//! state.
 
 use coordinatool_base::time::Wall;
 use coordinatool_hsm_protocol::action::{Action, RequestKey};
@@ -10,90 +11,91 @@ use super::reason::Reason;
 use crate::outcome::{Attempt, Outcome};
 use crate::selection::RequestView;
 
-/// What an explanation is asked for.
+/// The requests to explain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Find {
-    /// All requests of a file, by its own FID.
+    /// All requests for the file with this FID.
     File(Fid),
     /// One request.
     Request(RequestKey),
 }
 
-/// Why a request is where it is.
+/// Explains why a request is waiting or where it runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
     /// The request.
     pub request: RequestView,
-    /// Its place in its queue, for what is queued.
+    /// The position in its queue, if the request is queued.
     pub position: Option<Position>,
-    /// The tag of its batch.
+    /// The tag of the request's batch.
     pub tag: Option<Box<[u8]>>,
-    /// What it waits for, what matters most first; never empty. What runs says with whom.
+    /// The reasons for the request's state, the most important first; never empty. For a running request,
+    /// this names its mover.
     pub reasons: Vec<Reason>,
-    /// A cancel for it is on its way: to its mover (`false`), or it was handed over (`true`).
+    /// `Some` if the request is being cancelled. The value is whether the cancel has been sent to the mover.
     pub cancel: Option<bool>,
-    /// The store has it, so that it survives a crash.
+    /// The request is in the store, so it survives a crash.
     pub durable: bool,
-    /// The MDT sent it again while it ran: if the mover fails, it is run again.
+    /// The MDT delivered the request again while it was running, so it is rerun if the mover fails.
     pub redelivered: bool,
-    /// What came of earlier attempts at the same action for this file, the oldest first.
+    /// Earlier failed attempts at the same action for this file, oldest first.
     pub attempts: Vec<Attempt>,
 }
 
-/// A place in a queue.
+/// A position in a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Position {
-    /// Requests of the same queue that are before it.
+    /// The number of requests ahead in the same queue.
     pub ahead: u64,
-    /// Requests in that queue.
+    /// The length of the queue.
     pub of: u64,
     /// Whether `ahead` was counted; it is estimated in the middle of long queues.
     pub exact: bool,
 }
 
-/// A request that has ended.
+/// A completed request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ended {
-    /// Its identity.
+    /// The request's cookie and FID.
     pub key: RequestKey,
-    /// What was to be done.
+    /// The HSM action.
     pub action: Action,
     /// Archive id.
     pub archive_id: u32,
-    /// What the user passed with it; its beginning if it was long.
+    /// The data that the user passed with the request, truncated if it is long.
     pub data: SmallVec<[u8; 16]>,
-    /// The mover that had it last.
+    /// The last mover that ran the request.
     pub mover: Option<std::sync::Arc<str>>,
-    /// When it was admitted.
+    /// When the request was admitted.
     pub queued: Wall,
-    /// When it was sent to that mover.
+    /// When the request was dispatched to that mover.
     pub sent: Option<Wall>,
-    /// When it ended.
+    /// When the request completed.
     pub ended: Wall,
-    /// How it ended.
+    /// How the request completed.
     pub outcome: Outcome,
     /// 0 or a positive errno.
     pub status: i32,
-    /// How many attempts at the same action failed before for this file, as far as is known.
+    /// The number of recorded failures of the same action for this file.
     pub failed_before: u32,
-    /// The file's user, if that was looked up.
+    /// The user id of the file, if it was looked up.
     pub user: Option<u32>,
-    /// Bytes that were to be moved, if they are known.
+    /// The number of bytes to transfer, if it is known.
     pub size: Option<u64>,
 }
 
-/// Which ended requests to show.
+/// A filter for the history of completed requests.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct HistoryQuery {
-    /// Of this file.
+    /// Matches requests for this file.
     pub fid: Option<Fid>,
-    /// Last with this mover.
+    /// Matches requests that last ran on this mover.
     pub mover: Option<String>,
-    /// With this status; 0 for success.
+    /// Matches requests that a mover completed with this status; 0 for success.
     pub status: Option<i32>,
-    /// Only those that did not succeed.
+    /// Matches only requests that did not succeed.
     pub failed: bool,
-    /// The most to show; 0 for all.
+    /// The maximum number of results; 0 for no limit.
     pub most: usize,
 }

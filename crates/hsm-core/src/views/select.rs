@@ -1,14 +1,14 @@
-//! Which requests an order is about.
+//! Matches requests against a filter and builds their views.
 
 use coordinatool_base::time::Wall;
 
 use super::Inspector;
 use crate::ids::{Handle, MoverId};
 use crate::selection::{RequestView, Select};
-use crate::table::{Place, State, fits_data};
+use crate::table::{Place, State, has_hint};
 
 impl Inspector<'_> {
-    /// The mover that runs the request, or that alone may have it.
+    /// Returns the mover that runs the request, or the only mover that may run it.
     fn mover_of(&self, handle: Handle) -> Option<&str> {
         match (self.cx.table.at(handle).owner, self.dispatch.key_of(self.cx, handle).place) {
             (MoverId::NONE, Place::Host(host)) => Some(&self.movers.host(host).name),
@@ -17,7 +17,7 @@ impl Inspector<'_> {
         }
     }
 
-    /// Whether an order is about this request.
+    /// Returns whether the request matches `select`.
     pub fn selected(&self, handle: Handle, select: &Select) -> bool {
         let request = self.cx.table.at(handle);
         select.running.is_none_or(|running| running == (request.state == State::Running))
@@ -30,10 +30,10 @@ impl Inspector<'_> {
             && select
                 .hint
                 .as_deref()
-                .is_none_or(|hint| fits_data(&self.cx.table.data.at(request.data).bytes, hint))
+                .is_none_or(|hint| has_hint(&self.cx.table.data.at(request.data).bytes, hint))
     }
 
-    /// What an answer shows of a request.
+    /// Builds the view of a request for operators.
     pub fn request_view(&self, handle: Handle) -> RequestView {
         let request = self.cx.table.at(handle);
         let class = self.queues.classes.at(request.class).key;

@@ -1,7 +1,7 @@
-//! The answer to `status`, written in slices while everything goes on changing.
+//! Writes the reply to the mover protocol's `status` message in chunks, while the state keeps changing.
 //!
-//! A request is shown at most once, and one that stays where it is is shown: an answer leaves out what entered its present
-//! list after the answer began.
+//! A reply omits requests that entered their current list after the reply started. Each request therefore
+//! appears at most once, and always appears if it does not move.
 
 use std::ops::Bound::{Excluded, Unbounded};
 
@@ -16,24 +16,25 @@ use super::status_runs::{StatusRun, Step};
 use crate::ids::{ClassId, Handle, HostSetId, Id, MoverId, TagId};
 use crate::table::Place;
 
-/// The most requests looked at in one slice, shown or not.
-const LOOK: usize = 8192;
+/// The maximum number of requests examined for one chunk, whether or not they are written.
+const MAX_SCANNED_REQUESTS: usize = 8192;
 
-/// One part of an answer.
+/// The state for writing one chunk of a reply.
 struct Part<'a> {
     now: Now,
     run: &'a mut StatusRun,
     out: &'a mut Vec<u8>,
-    /// The length of `out` at which it ends, and how many more requests may be looked at.
+    /// The length of `out` at which the chunk ends.
     end: usize,
-    look: usize,
-    /// What follows from the present step, before all the rest.
+    /// How many more requests may be examined for this chunk.
+    scan_budget: usize,
+    /// Steps that the current step has generated. They run before the remaining steps.
     then: Vec<Step>,
 }
 
 impl Part<'_> {
     fn is_full(&self) -> bool {
-        self.out.len() >= self.end || self.look == 0
+        self.out.len() >= self.end || self.scan_budget == 0
     }
 
     fn request(&mut self, dfid: Fid, cookie: u64, data: &[u8]) {
@@ -42,7 +43,7 @@ impl Part<'_> {
         }
         let mut object = ObjectWriter::new(self.out, true);
         let mut fid = ObjectWriter::new(object.key("hai_fid"), true);
-        // C packs them as signed numbers, the two small ones as `int`.
+        // The C coordinatool writes these as signed numbers, and `f_oid` and `f_ver` as `int`.
         let oid = dfid.oid as i32;
         let ver = dfid.ver as i32;
         fid.int("f_seq", dfid.seq as i64).int("f_oid", oid.into()).int("f_ver", ver.into()).end();
@@ -51,10 +52,10 @@ impl Part<'_> {
 }
 
 impl Inspector<'_> {
-    /// Appends about `limit` bytes of an answer.
+    /// Appends about `limit` bytes of a reply to `out`.
     pub fn write_status(&self, now: Now, run: &mut StatusRun, limit: usize, out: &mut Vec<u8>) {
         let end = out.len().saturating_add(limit.max(1));
-        let mut part = Part { now, run, out, end, look: LOOK, then: Vec::new() };
+        let mut part = Part { now, run, out, end, scan_budget: MAX_SCANNED_REQUESTS, then: Vec::new() };
         while !part.is_full()
             && let Some(step) = part.run.steps.pop_front()
         {
@@ -68,7 +69,7 @@ impl Inspector<'_> {
     fn status_step(&self, part: &mut Part<'_>, step: Step) {
         let table = &self.cx.table;
         let queues = &self.queues;
-        // The record of a client that has left may be another's by now.
+        // Compare the serial number: the id of a client that has disconnected may have been reused.
         let client = |mover, serial| Some(self.movers.at(mover)).filter(|entry| entry.serial == serial);
         let list = |head: Handle| head.is_some().then_some(Step::List(head));
         match step {
@@ -105,7 +106,7 @@ impl Inspector<'_> {
                     if part.is_full() {
                         return part.then.push(Step::List(at));
                     }
-                    part.look -= 1;
+                    part.scan_budget -= 1;
                     self.status_entry(part, table.at(at).kind, at);
                 }
             }
@@ -113,7 +114,7 @@ impl Inspector<'_> {
             Step::Classes(place, kind, from) => {
                 let range = (place, kind as u8, from)..=(place, kind as u8, ClassId::NONE);
                 if let Some(&(_, _, class)) = queues.shown.range(range).next() {
-                    part.look -= 1;
+                    part.scan_budget -= 1;
                     part.then.extend([Step::Class(class), Step::Classes(place, kind, class.advanced(1))]);
                 }
             }
@@ -126,7 +127,7 @@ impl Inspector<'_> {
             }
             Step::Tags(place, from) => {
                 if let Some(&at) = queues.run_queue_at(place).tags.range((from, Unbounded)).next() {
-                    part.look -= 1;
+                    part.scan_budget -= 1;
                     part.then.extend(queues.tags.at(at.1).slots.is_empty().then_some(Step::Tag(at.1)));
                     part.then.push(Step::Tags(place, Excluded(at)));
                 }
@@ -152,7 +153,8 @@ impl Inspector<'_> {
                 let all = self.mdt.checked_from(from);
                 self.status_set(part, kind, all.map(|at| (at, Step::Checks(kind, Excluded(at)))));
             }
-            // Short-lived: shown in one go.
+            // Bound and settling requests are short-lived, so they are written without splitting them across
+            // chunks.
             Step::Bound(kind) => self.mdt.bound_restores().for_each(|at| self.status_entry(part, kind, at)),
             Step::Settling(kind) => {
                 table.list_from(table.settling().head).for_each(|at| self.status_entry(part, kind, at))
@@ -160,10 +162,10 @@ impl Inspector<'_> {
         }
     }
 
-    /// Requests of an ordered set, each with the step that goes on behind it.
+    /// Writes the requests of an ordered set. Each comes with the step that resumes the scan after it.
     fn status_set(&self, part: &mut Part<'_>, kind: Kind, set: impl Iterator<Item = (Handle, Step)>) {
         for (handle, rest) in set {
-            part.look -= 1;
+            part.scan_budget -= 1;
             self.status_entry(part, kind, handle);
             if part.is_full() {
                 return part.then.push(rest);
@@ -193,7 +195,7 @@ impl Inspector<'_> {
             Lock::LockedQuit => 2,
         };
         object.int_or_nothing("locked", locked);
-        // Not known to C, and only until the store was read.
+        // The C coordinatool has no such field. It is present only while the store is being read.
         if let Some(requests) = self.read_so_far {
             object.int("recovering", requests as i64);
         }
@@ -221,7 +223,7 @@ impl Inspector<'_> {
         then.push(Step::Text("}"));
     }
 
-    /// Everything that waits at a place without a slot.
+    /// Adds the steps that write all requests which wait at a place and hold no batch slot.
     fn status_place(&self, place: Place, kind: Kind, then: &mut Vec<Step>) {
         then.push(Step::Classes(place, kind, ClassId::FIRST));
         then.push(Step::OversizedAt(place, kind, Unbounded));
@@ -297,7 +299,7 @@ impl Inspector<'_> {
         if part.run.verbose {
             let key = if part.out.ends_with(b"{") { "\"waiting_archive\"" } else { ", \"waiting_archive\"" };
             part.then.push(Step::Array(key));
-            // A tag with several slots is shown in the first.
+            // A tag that holds several slots lists its requests only in the first.
             let is_first = |tag: &TagId| self.queues.tags.at(*tag).slots.keys().next() == Some(&mover);
             part.then.extend(slot.map(|slot| slot.tag).filter(is_first).map(Step::Tag));
             part.then.push(Step::EndArray);
@@ -314,7 +316,7 @@ fn until_nul(data: &[u8]) -> &[u8] {
     &data[..memchr::memchr(0, data).unwrap_or(data.len())]
 }
 
-/// Counts by kind, in the order of C 0.4, which leaves zeros out.
+/// Writes counts by kind like the C coordinatool 0.4: in its order, and omitting zeros.
 fn write_counts(object: &mut ObjectWriter<'_>, what: &str, counts: [u64; 3]) {
     for (kind, name) in [(Kind::Restore, "restore"), (Kind::Archive, "archive"), (Kind::Remove, "remove")] {
         object.int_or_nothing(&format!("{what}_{name}"), counts[kind.at()] as i64);

@@ -1,4 +1,4 @@
-//! Answers to `status` that are being read: where each one stands.
+//! Tracks the progress of `status` replies that are being written.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -13,55 +13,56 @@ use crate::event::ConnId;
 use crate::ids::{ClassId, Handle, MoverId, TagId};
 use crate::table::{Bookmark, FileWait, Place};
 
-/// From this level on every request is shown (C 0.4: `LLAPI_MSG_DEBUG`).
-const EVERY_REQUEST: i64 = 6;
+/// The verbosity from which a reply lists every request (`LLAPI_MSG_DEBUG` in the C coordinatool 0.4).
+const LIST_REQUESTS_VERBOSITY: i64 = 6;
 
-/// What is still to be written.
+/// A part of a reply that remains to be written.
 #[derive(Debug)]
 pub(super) enum Step {
     Text(&'static str),
     Header,
-    /// A client: mover and serial.
+    /// A client, identified by its mover id and serial number.
     Client(MoverId, u64),
-    /// The batch slots and what follows them.
+    /// The end of a client's object, after its batch slots.
     ClientEnd(MoverId, u64),
     Slot(MoverId, u64, usize),
     Active(MoverId, u64),
     Cancels(MoverId, u64),
     Array(&'static str),
     EndArray,
-    /// The requests of a list, from this one on. Only ever the next step, where a bookmark can follow it.
+    /// The requests of a list, starting at this one. This step is only ever at the front, where a bookmark
+    /// keeps it valid.
     List(Handle),
     Class(ClassId),
-    /// The classes of a place, from this one on.
+    /// The classes of a place, starting at this one.
     Classes(Place, Kind, ClassId),
     OversizedAt(Place, Kind, Bound<(u64, u64, Handle)>),
     OversizedOf(TagId, Bound<(u64, u64, Handle)>),
-    /// What is queued for a tag.
+    /// The queued requests of a tag.
     Tag(TagId),
-    /// Tags of a place without a slot, after this one.
+    /// The tags of a place that hold no slot, starting at this bound.
     Tags(Place, Bound<(u64, TagId)>),
-    /// What waits for its file, after this one.
+    /// The requests that wait for their files, starting at this bound.
     WaitsForFile(Kind, Bound<FileWait>),
     Settling(Kind),
     Checks(Kind, Bound<Handle>),
     Bound(Kind),
 }
 
-/// An answer in the making.
+/// A `status` reply in progress.
 #[derive(Debug)]
 pub(crate) struct StatusRun {
     pub(super) verbose: bool,
-    /// What came into its list later is not shown.
+    /// Requests that entered their list after this sequence number are omitted.
     pub(super) up_to: u64,
     pub(super) steps: VecDeque<Step>,
-    /// Whether the next entry of the present array is its first.
+    /// Whether the next entry is the first of the current JSON array.
     pub(super) first: bool,
-    /// The request at which the list on top goes on, if the answer rests inside a list.
+    /// The position at which to resume, if the reply is suspended inside a list.
     bookmark: Option<Bookmark>,
 }
 
-/// All answers in the making.
+/// All `status` replies in progress.
 #[derive(Debug, Default)]
 pub struct StatusRuns {
     runs: BTreeMap<u64, StatusRun>,
@@ -73,7 +74,7 @@ impl Views {
         self.status.next += 1;
         let number = self.status.next;
         let run = StatusRun {
-            verbose: verbose >= EVERY_REQUEST,
+            verbose: verbose >= LIST_REQUESTS_VERBOSITY,
             up_to: cx.table.sequence(),
             steps: VecDeque::from([Step::Header]),
             first: true,
@@ -83,17 +84,18 @@ impl Views {
         effects.visible.push(Effect::Status { conn, cursor: StatusCursor(number) });
     }
 
-    /// Takes an answer out to go on with it.
+    /// Removes a suspended reply from the table and returns it, so that it can be continued.
     pub fn resume_status(&mut self, cx: &mut Context, cursor: StatusCursor) -> Option<StatusRun> {
         let mut run = self.status.runs.remove(&cursor.0)?;
         if let Some(bookmark) = run.bookmark.take() {
-            // While the answer rested the request may have left; the bookmark knows.
+            // The request may have left the list while the reply was suspended. The bookmark has moved on in
+            // that case.
             run.steps[0] = Step::List(cx.table.resume(bookmark));
         }
         Some(run)
     }
 
-    /// Keeps an answer for its next part. Returns whether it is complete instead.
+    /// Keeps an unfinished reply for its next chunk. Returns `true` if the reply is complete instead.
     pub fn suspend_status(&mut self, cx: &mut Context, cursor: StatusCursor, mut run: StatusRun) -> bool {
         match run.steps.front() {
             None => return true,

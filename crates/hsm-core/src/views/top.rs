@@ -1,4 +1,4 @@
-//! What is going on, gathered in steps: no step looks at more than a few thousand queues, however many there are.
+//! Collects the load statistics for `top` in steps, each of which scans at most a few thousand queues.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,78 +10,79 @@ use coordinatool_hsm_protocol::action::Kind;
 
 use super::Inspector;
 use super::mover_views::{Load, MoverView, OwnerLoad, TagLoad, Top};
-use crate::collections::{PACE, Window};
+use crate::collections::{RATE_WINDOW, Window};
 use crate::dispatch::movers::{MoverTimer, Policy, Quarantine};
 use crate::dispatch::{Owner, TagKey};
 use crate::ids::{ClassId, Handle, HostId, Id, MoverId, TagId};
 use crate::table::Place;
 
-/// Queues or batches looked at in one step.
-pub const LOOK: u32 = 4096;
-/// Movers looked at in one step: each is copied.
-pub const LOOK_MOVERS: usize = 256;
+/// The maximum number of classes, batches or owners scanned in one step.
+pub const MAX_SCANNED_PER_STEP: u32 = 4096;
+/// The maximum number of movers scanned in one step. It is lower because each mover is copied.
+pub const MAX_MOVERS_PER_STEP: usize = 256;
 
 fn rate(pace: Window, now: Now) -> f64 {
-    let (failed, done) = pace.counts(PACE, now.mono);
-    (f64::from(failed) + f64::from(done)) / PACE.as_secs_f64()
+    let (failed, done) = pace.counts(RATE_WINDOW, now.mono);
+    (f64::from(failed) + f64::from(done)) / RATE_WINDOW.as_secs_f64()
 }
 
-/// What comes next.
+/// The next stage of a scan.
 #[derive(Debug)]
 enum Stage {
-    /// The batches with the most work are found.
+    /// Find the busiest batches, starting at this tag.
     Tags(TagId),
-    /// All queues, for the oldest of each and what each owner has.
+    /// Scan the classes for their oldest requests and the load of each owner, starting at this class.
     Classes(ClassId),
-    /// Those with the most are found among all owners.
+    /// Find the busiest owners.
     Owners,
-    /// Movers that are connected (`true`), then those that are away, after this order.
+    /// Scan the connected (`true`) and then the disconnected movers, starting at this bound.
     Movers(bool, Bound<u64>),
-    /// Those that are drained or in quarantine and of which nothing else is known, after this name.
+    /// Scan the policies of unknown movers that are drained, limited or in quarantine, starting after this
+    /// name.
     Awaited(Option<Box<str>>),
     Done,
 }
 
-/// A walk over queues, batches and movers, carried on by [`crate::Coordinator::top_step`]. What is found belongs to the moment
-/// of its step: a request that moves meanwhile may be seen twice or not at all.
+/// A scan of queues, batches and movers that [`crate::Coordinator::top_step`] advances. It is not a
+/// consistent snapshot: a request that moves between steps may be counted twice or not at all.
 #[derive(Debug, Default)]
 pub struct TopWalk {
     most: usize,
     stage: Option<Stage>,
-    /// (work, which) of the batches with the most.
+    /// The busiest batches, as (number of requests, tag).
     picked: BTreeSet<(u64, Reverse<TagId>)>,
     with_work: usize,
     tags: BTreeMap<TagId, (TagKey, TagLoad)>,
     oldest: BTreeMap<(Kind, u32), Option<Duration>>,
     own: BTreeMap<HostId, Option<Duration>>,
     owners: BTreeMap<Owner, Load>,
-    /// Those with the most work, by how much.
+    /// The busiest owners, ordered by their number of requests.
     first_owners: BTreeMap<(u64, Reverse<Owner>), Load>,
     owners_with_work: usize,
     /// All movers and peers, connected ones first.
     pub movers: Vec<MoverView>,
     loads: Vec<(String, Load)>,
-    /// What was found, complete after the last step.
+    /// The result, which is complete after the last step.
     pub top: Top,
 }
 
 impl TopWalk {
-    /// One that shows at most so many batches, and as many owners.
+    /// Starts a scan that reports at most `most` batches and `most` owners.
     pub fn new(most: usize) -> Self {
         Self { most, stage: Some(Stage::Tags(TagId::FIRST)), ..Self::default() }
     }
 
     fn pick_owners(&mut self) -> Stage {
-        for _ in 0..LOOK {
-            let Some((owner, having)) = self.owners.pop_first() else {
+        for _ in 0..MAX_SCANNED_PER_STEP {
+            let Some((owner, owner_load)) = self.owners.pop_first() else {
                 return Stage::Movers(true, Bound::Unbounded);
             };
-            let work = having.waiting + having.running;
+            let work = owner_load.waiting + owner_load.running;
             if work == 0 {
                 continue;
             }
             self.owners_with_work += 1;
-            self.first_owners.insert((work, Reverse(owner)), having);
+            self.first_owners.insert((work, Reverse(owner)), owner_load);
             if self.first_owners.len() > self.most {
                 self.first_owners.pop_first();
             }
@@ -116,7 +117,7 @@ impl Inspector<'_> {
 
     fn walk_tags(&self, walk: &mut TopWalk, from: TagId) -> Stage {
         let end = self.queues.tags.end();
-        let stop = end.min(from.advanced(LOOK));
+        let stop = end.min(from.advanced(MAX_SCANNED_PER_STEP));
         for id in from.until(stop) {
             let entry = self.queues.tags.at(id);
             let work = entry.queued + entry.running;
@@ -133,7 +134,7 @@ impl Inspector<'_> {
             return Stage::Tags(stop);
         }
         for &(_, Reverse(id)) in &walk.picked {
-            // One that went in an earlier step of ours has nothing any more.
+            // The tag may have been removed since an earlier step picked it.
             if !self.queues.tags.in_use(id) {
                 continue;
             }
@@ -153,7 +154,7 @@ impl Inspector<'_> {
 
     fn walk_classes(&self, walk: &mut TopWalk, from: ClassId, now: Now) -> Stage {
         let end = self.queues.classes.end();
-        let stop = end.min(from.advanced(LOOK));
+        let stop = end.min(from.advanced(MAX_SCANNED_PER_STEP));
         for id in from.until(stop).filter(|&id| self.queues.classes.in_use(id)) {
             let class = self.queues.classes.at(id);
             let key = class.key;
@@ -164,7 +165,7 @@ impl Inspector<'_> {
                 let oldest = walk.own.entry(host).or_default();
                 *oldest = age.max(*oldest);
             }
-            // The id of a batch that is gone may be another's by now.
+            // Compare the key: the id of a removed batch may have been reused.
             if let Some((of, load)) = walk.tags.get_mut(&key.tag)
                 && *of == self.queues.tags.at(key.tag).key
             {
@@ -175,10 +176,10 @@ impl Inspector<'_> {
                 if !walk.owners.contains_key(owner) {
                     walk.owners.insert(owner.clone(), Load::default());
                 }
-                if let Some(having) = walk.owners.get_mut(owner) {
-                    having.waiting += u64::from(class.refs - class.running);
-                    having.running += u64::from(class.running);
-                    having.oldest = age.max(having.oldest);
+                if let Some(owner_load) = walk.owners.get_mut(owner) {
+                    owner_load.waiting += u64::from(class.refs - class.running);
+                    owner_load.running += u64::from(class.running);
+                    owner_load.oldest = age.max(owner_load.oldest);
                 }
             }
         }
@@ -188,7 +189,7 @@ impl Inspector<'_> {
     fn walk_movers(&self, walk: &mut TopWalk, connected: bool, after: Bound<u64>, now: Now) -> Stage {
         let movers = if connected { self.roster.connected } else { self.roster.absent };
         let mut last = None;
-        for (&order, &mover) in movers.range((after, Bound::Unbounded)).take(LOOK_MOVERS) {
+        for (&order, &mover) in movers.range((after, Bound::Unbounded)).take(MAX_MOVERS_PER_STEP) {
             last = Some(order);
             let view = self.mover_view(mover, now);
             if view.is_mover {
@@ -214,11 +215,11 @@ impl Inspector<'_> {
 
     fn walk_awaited(&self, walk: &mut TopWalk, after: Option<Box<str>>, now: Now) -> Stage {
         let mut last = None;
-        for (name, policy) in self.roster.policies.after(after.as_deref()).take(LOOK_MOVERS) {
+        for (name, policy) in self.roster.policies.after(after.as_deref()).take(MAX_MOVERS_PER_STEP) {
             last = Some(name.into());
-            if policy.matters() && self.movers.mover_named(name).is_none() {
-                let nobody = MoverView { id: name.to_owned(), is_mover: true, ..MoverView::default() };
-                walk.movers.push(self.with_policy(nobody, Some(policy), now));
+            if policy.is_restrictive() && self.movers.mover_named(name).is_none() {
+                let view = MoverView { id: name.to_owned(), is_mover: true, ..MoverView::default() };
+                walk.movers.push(self.with_policy(view, Some(policy), now));
             }
         }
         if last.is_some() { Stage::Awaited(last) } else { Stage::Done }
@@ -240,13 +241,13 @@ impl Inspector<'_> {
         let tags: Vec<TagLoad> = picked.map(|(_, load)| load).collect();
         let owners = std::mem::take(&mut walk.first_owners);
         let more_owners = walk.owners_with_work - owners.len();
-        let owners = owners.into_iter().rev().map(|((_, Reverse(owner)), having)| {
+        let owners = owners.into_iter().rev().map(|((_, Reverse(owner)), owner_load)| {
             let tally = self.views.history.owners.get(&owner);
             let load = Load {
                 done: tally.map_or(0, |tally| tally.done),
                 failed: tally.map_or(0, |tally| tally.failed),
                 rate: tally.map_or(0.0, |tally| rate(tally.pace, now)),
-                ..having
+                ..owner_load
             };
             OwnerLoad { kind: owner.kind(), name: owner.name(), load }
         });
@@ -287,7 +288,7 @@ impl Inspector<'_> {
         self.with_policy(view, policy, now)
     }
 
-    /// A view with what is known by the mover's name alone.
+    /// Adds the mover's policy and statistics, which are kept by name, to its view.
     fn with_policy(&self, view: MoverView, policy: Option<&Policy>, now: Now) -> MoverView {
         let Some(policy) = policy else {
             return view;

@@ -1,4 +1,4 @@
-//! Configurations, each with something that the others do not have.
+//! Test configurations, each with a different combination of features.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Any interleaving of events keeps the coordinator's invariants, and everything drains once movers behave.
+//! Property tests: any interleaving of events preserves the coordinator's invariants, and all requests
+//! complete once the movers behave.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -43,7 +44,7 @@ proptest! {
         prop_assert_eq!(run(), run());
     }
 
-    /// What the store holds is enough to go on from: nothing is lost, whoever had it.
+    /// The store's contents are sufficient to recover every request, whether it was queued or running.
     #[test]
     fn a_crash_loses_nothing_that_is_stored(
         number in 0..CONFIGS,
@@ -67,7 +68,7 @@ proptest! {
         prop_assert_eq!(counters.admitted, stored.len() as u64);
         prop_assert_eq!(counters.running.iter().sum::<u64>(), assigned);
         for (mover, old) in movers.iter_mut().enumerate() {
-            // An anonymous mover has stopped.
+            // An anonymous mover stops its requests when it is disconnected.
             if name(mover as u8).is_some() {
                 next.movers[mover].running = std::mem::take(&mut old.running);
             }

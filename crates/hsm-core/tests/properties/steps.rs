@@ -1,11 +1,11 @@
-//! What can happen.
+//! The events that the property tests generate.
 
 use proptest::prelude::*;
 
 use super::configs::CONFIGS;
 use super::world::MOVERS;
 
-/// One thing that happens. Numbers are taken modulo what there is.
+/// One generated event. Indexes are taken modulo the number of available items.
 #[derive(Debug, Clone)]
 pub enum Step {
     Lustre(Vec<Item>),
@@ -46,7 +46,7 @@ pub enum Step {
     EndAtLustre {
         errno: u8,
     },
-    /// The MDT answers one of the calls that it was asked.
+    /// The MDT replies to one of the open queries.
     Answer {
         which: u8,
         errno: u8,
@@ -63,7 +63,7 @@ pub enum Step {
     },
 }
 
-/// What a mover says of its work when it comes back.
+/// The requests that a mover claims when it connects.
 #[derive(Debug, Clone, Copy)]
 pub enum Claim {
     Nothing,

@@ -1,4 +1,4 @@
-//! The world around the coordinator, with a ledger of its own.
+//! Simulates the movers, the store and the MDT around the coordinator, and tracks their state independently.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,15 +17,15 @@ use lustreapi_sys::Fid;
 use super::configs::config;
 use super::steps::{Claim, DATA, Item, Step};
 
-/// Movers that there are.
+/// The number of simulated movers.
 pub const MOVERS: u8 = 5;
 
 pub fn name(mover: u8) -> Option<String> {
-    // The last one has no name.
+    // The last mover is anonymous.
     (mover + 1 < MOVERS).then(|| format!("m{mover}"))
 }
 
-/// A mover as it sees itself.
+/// The state of a simulated mover.
 #[derive(Debug, Default)]
 pub struct Mover {
     conn: Option<ConnId>,
@@ -33,32 +33,33 @@ pub struct Mover {
     waiting: bool,
     recv: Option<Recv>,
     pub running: BTreeMap<RequestKey, ActionItem>,
-    /// What of it came over this connection: what it claimed may have been refused, which a C mover is not told.
+    /// The running requests that were dispatched on this connection. Claimed requests are excluded, because a
+    /// C mover is not notified if a claim is refused.
     given: BTreeSet<RequestKey>,
-    /// Told to cancel these.
+    /// The requests for which the mover has received a cancel.
     told: BTreeSet<RequestKey>,
 }
 
-/// The world around the coordinator, with a ledger of its own.
+/// The coordinator and its simulated environment.
 pub struct World {
     pub core: Coordinator,
     pub now: Now,
     next_conn: u64,
     pub movers: Vec<Mover>,
-    /// What the store holds.
+    /// The contents of the store.
     pub stored: BTreeMap<RequestKey, (ActionItem, Option<String>)>,
-    /// Ends that the MDT was asked for.
+    /// Completions that the MDT has not answered yet.
     endings: Vec<RequestKey>,
-    /// Calls that the MDT has not answered.
+    /// Queries that the MDT has not answered yet.
     asked: Vec<LustreCall>,
-    /// Files whose owner was asked for.
+    /// Owner lookups that have not been answered yet.
     lookups: Vec<RequestKey>,
-    /// Requests that are to be located.
+    /// Locator queries that have not been answered yet.
     sought: Vec<RequestKey>,
     cursor: Option<StatusCursor>,
     text: Vec<u8>,
     locked: bool,
-    /// A mover of few archives serves all at last: what is mapped to it must not wait for ever.
+    /// In the final phase every mover serves all archives, so that requests mapped to it cannot wait forever.
     draining: bool,
     pub trace: Vec<String>,
 }
@@ -97,16 +98,19 @@ impl World {
             match op {
                 StoreOp::Put(item) => {
                     assert!(item.timestamp > 0);
-                    assert!(self.stored.insert(item.key(), (item, None)).is_none(), "put once");
+                    assert!(
+                        self.stored.insert(item.key(), (item, None)).is_none(),
+                        "a request must be stored only once"
+                    );
                 }
                 StoreOp::Assign { key, mover } => {
-                    self.stored.get_mut(&key).expect("assigned what is stored").1 = Some(mover);
+                    self.stored.get_mut(&key).expect("only a stored request can be assigned").1 = Some(mover);
                 }
                 StoreOp::Unassign { key } => {
-                    self.stored.get_mut(&key).expect("unassigned what is stored").1 = None
+                    self.stored.get_mut(&key).expect("only a stored request can be unassigned").1 = None
                 }
                 StoreOp::Remove { key } => {
-                    self.stored.remove(&key).expect("removed what is stored");
+                    self.stored.remove(&key).expect("only a stored request can be removed");
                 }
                 StoreOp::Note { .. } => {}
             }
@@ -125,7 +129,7 @@ impl World {
             Effect::Work { conn, list } => {
                 let locked = self.locked;
                 let Some(mover) = self.mover_at(conn) else { return };
-                assert!(std::mem::take(&mut mover.waiting), "one answer for one recv");
+                assert!(std::mem::take(&mut mover.waiting), "a recv must get at most one reply");
                 let recv = mover.recv.unwrap();
                 assert!(!list.items.is_empty());
                 let mut bytes = 0;
@@ -136,30 +140,39 @@ impl World {
                     if item.action == Action::Cancel {
                         mover.told.insert(item.key());
                     } else {
-                        assert!(!locked, "nothing but cancels while locked");
+                        assert!(!locked, "only cancels may be sent while dispatch is locked");
                         mover.told.remove(&item.key());
                         mover.given.insert(item.key());
-                        assert!(mover.running.insert(item.key(), item).is_none(), "given twice");
+                        assert!(
+                            mover.running.insert(item.key(), item).is_none(),
+                            "a request was dispatched twice to one mover"
+                        );
                     }
                 }
-                assert!(bytes <= recv.max_bytes, "{bytes} for a buffer of {}", recv.max_bytes);
+                assert!(
+                    bytes <= recv.max_bytes,
+                    "{bytes} bytes were sent for a buffer of {}",
+                    recv.max_bytes
+                );
                 for (action, max) in
                     [(Action::Archive, recv.max_archive), (Action::Restore, recv.max_restore)]
                 {
                     let counts =
                         |item: &&ActionItem| item.action == action && mover.given.contains(&item.key());
                     let running = mover.running.values().filter(counts).count() as u32;
-                    // It may have more from before it lowered its limit.
+                    // The mover may be above a limit that it has lowered, so check only the actions in this
+                    // list.
                     assert!(
                         !given.contains(&action) || max.is_none_or(|max| running <= max),
-                        "over the limit"
+                        "the mover's limit was exceeded"
                     );
                 }
             }
             Effect::Reply { conn, reply } => {
                 if let (Reply::Ehlo(ehlo), Some(mover)) = (&reply, self.mover_at(conn)) {
                     mover.greeted = true;
-                    // Another request of the file runs: it stops this one, and may be given it again later.
+                    // The mover abandons refused requests, for example because another request for the file
+                    // is running. It may get them again later.
                     mover.running.retain(|key, _| !ehlo.refused.contains(key));
                 }
             }
@@ -185,7 +198,7 @@ impl World {
             dfid: if item.dfid { fid(item.oid + 100) } else { fid(item.oid) },
             extent_offset: 0,
             extent_length: u64::MAX,
-            // A key never changes its action.
+            // Derive the cookie from the action, so that one key always has the same action.
             cookie: 1000 * u64::from(item.action)
                 + u64::from(item.cookie)
                 + if item.cookie.is_multiple_of(3) { 1 << 33 } else { 0 },
@@ -269,14 +282,16 @@ impl World {
         }
         let at = usize::from(which) % entry.running.len();
         let (key, item) = entry.running.iter().nth(at).map(|(key, item)| (*key, item.clone())).unwrap();
-        // ENOSYS says that the mover goes on, if it was told to cancel; it never ends twice here.
+        // ENOSYS in reply to a cancel means that the mover continues the request. It then completes it
+        // exactly once.
         let goes_on = status == 38 && entry.told.contains(&key);
         if !goes_on {
             entry.running.remove(&key);
         }
         let cookie = if truncated { item.cookie as u32 as i32 as i64 as u64 } else { item.cookie };
         let done = Done { cookie, dfid: item.dfid, status };
-        // A mover of ours whose copytool succeeded; some of each kind, so that it matters for removes only.
+        // Simulate a success that the MDT rejected. This is generated for every kind, although it matters
+        // only for removes.
         let unheard = status == 2 && which.is_multiple_of(2) && !truncated;
         self.message(mover, if unheard { Message::Unheard(done) } else { Message::Done(done) });
         if goes_on {
@@ -291,7 +306,7 @@ impl World {
         let mut turns = 0;
         while let Some(at) = self.core.next_deadline().filter(|&at| at <= end) {
             turns += 1;
-            assert!(turns < 10_000, "the coordinator wants to be woken for ever");
+            assert!(turns < 10_000, "the coordinator requests ticks endlessly");
             self.now.wall = self.now.wall_at(at.max(self.now.mono));
             self.now.mono = at.max(self.now.mono);
             self.event(Event::Tick);
@@ -309,7 +324,7 @@ impl World {
         }
     }
 
-    /// Every entry is there at most once.
+    /// Checks that the status is valid JSON and lists each request at most once.
     fn check_status(&mut self) {
         let text = String::from_utf8(std::mem::take(&mut self.text)).unwrap();
         let status: serde_json::Value =
@@ -318,7 +333,7 @@ impl World {
         let mut entries = Vec::new();
         collect(&status, &mut entries);
         for entry in entries {
-            assert!(seen.insert(entry.clone()), "shown twice: {entry}");
+            assert!(seen.insert(entry.clone()), "request is shown twice: {entry}");
         }
     }
 
@@ -363,7 +378,8 @@ impl World {
                 let key = RequestKey { cookie: u64::from(*cookie), fid: fid(*oid) };
                 if !self.movers[usize::from(*mover)].running.contains_key(&key) {
                     let done = Done { cookie: key.cookie, dfid: key.fid, status: 0 };
-                    // What it truly runs under a truncated cookie would be ended.
+                    // Skip a `done` that would match one of the mover's real requests through cookie
+                    // truncation.
                     let like = |item: &ActionItem| item.cookie as u32 == key.cookie as u32;
                     if !self.movers[usize::from(*mover)].running.values().any(like) {
                         self.message(*mover, Message::Done(done));
@@ -430,14 +446,14 @@ impl World {
         }
     }
 
-    /// The MDT answers one of the calls that wait for it.
+    /// Replies to one of the open queries to the MDT.
     fn answer(&mut self, which: u8, errno: i32) {
         if self.asked.is_empty() {
             return;
         }
         let call = self.asked.swap_remove(usize::from(which) % self.asked.len());
         let answer = match call {
-            // 9: the file exists and is archived, 11: and has changed since.
+            // State 9 means exists and archived; 11 adds dirty.
             LustreCall::State { key, number } if errno == 0 => {
                 let states = if which.is_multiple_of(2) { 9 } else { 11 };
                 LustreAnswer::State { key, number, state: Ok(FileState { states, archive_id: 1 }) }
@@ -463,7 +479,7 @@ impl World {
         String::from_utf8(out).unwrap().contains("\"locked\"")
     }
 
-    /// All movers come, work and finish: nothing may be left.
+    /// Connects all movers and lets them work until no requests remain.
     pub fn drain(&mut self) {
         self.draining = true;
         self.event(Event::StoreFull(false));
@@ -501,10 +517,14 @@ impl World {
             }
         }
         let counters = self.core.counters();
-        assert_eq!((counters.pending, counters.running), ([0; 3], [0; 3]), "everything drains: {counters:?}");
+        assert_eq!(
+            (counters.pending, counters.running),
+            ([0; 3], [0; 3]),
+            "all requests must complete: {counters:?}"
+        );
         assert_eq!(counters.admitted, counters.ended);
         assert_eq!((counters.pending_cancel, counters.waiting_for_file, counters.unpersisted), (0, 0, 0));
-        assert!(self.stored.is_empty(), "the store forgets what has ended: {:?}", self.stored.keys());
+        assert!(self.stored.is_empty(), "completed requests must leave the store: {:?}", self.stored.keys());
     }
 }
 
@@ -515,7 +535,7 @@ pub fn collect(value: &serde_json::Value, entries: &mut Vec<String>) {
             if let (Some(fid), Some(cookie)) = (members.get("hai_fid"), members.get("hai_cookie")) {
                 entries.push(format!("{fid} {cookie}"));
             } else {
-                // A cancel to be sent stands beside its victim.
+                // Skip unsent cancels, which repeat the FID and cookie of their request.
                 members
                     .iter()
                     .filter(|(name, _)| *name != "cancels")

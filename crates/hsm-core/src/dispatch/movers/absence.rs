@@ -1,4 +1,4 @@
-//! Movers that are gone: how long their work stays theirs, and how it goes back to the queue.
+//! Disconnected movers: their grace period, and the requeuing of their requests afterwards.
 
 use coordinatool_base::time::Mono;
 
@@ -11,16 +11,17 @@ use crate::effect::Effects;
 use crate::event::ConnId;
 use crate::ids::{Handle, MoverId};
 
-/// What comes next of movers that are gone, or came back without their requests.
+/// The next cleanup step for a mover that is gone, or that reconnected without claiming its requests.
 pub enum Retired {
-    /// This request is taken from its mover.
+    /// This request must be taken from its mover.
     Request(Handle),
-    /// This mover is away, and has nothing left.
+    /// This mover is disconnected and has no requests left.
     Mover(MoverId),
 }
 
 impl Movers {
-    /// What a mover runs stays its own for a while. `false` if there is no such time.
+    /// Starts the grace period, during which a disconnected mover keeps its requests. Returns `false` if the
+    /// mover gets none.
     pub fn begin_grace(&mut self, cx: &Context, mover: MoverId) -> bool {
         let entry = self.entries.at(mover);
         let mut until = entry.lease_until.unwrap_or(Mono(0));
@@ -34,13 +35,13 @@ impl Movers {
         true
     }
 
-    /// A mover that is away is waited for once more.
+    /// Restarts the grace period of a disconnected mover.
     pub fn renew_grace(&mut self, cx: &Context, mover: MoverId) {
         self.entries.at_mut(mover).disconnected_at = cx.now.wall;
         self.timers.set(MoverTimer::Grace(mover), cx.now.mono + cx.config.client_grace);
     }
 
-    /// The second connection that claimed the name of a mover which is gone now takes its place.
+    /// Replaces a disconnected mover with the connection that was waiting to use its id, if there is one.
     pub fn successor(&mut self, cx: &Context, mover: MoverId, effects: &mut Effects) -> Option<Hello> {
         let host = self.entries.at(mover).host;
         let (conn, ehlo, _) = self.claims.remove(&host)?;
@@ -50,7 +51,8 @@ impl Movers {
         Some(hello)
     }
 
-    /// What came to a mover up to this sequence number is to be taken from it. `false` if it runs nothing.
+    /// Marks the requests that the mover received up to the sequence number `up_to` for requeuing. Returns
+    /// `false` if it runs no requests.
     pub fn retire(&mut self, mover: MoverId, up_to: u64) -> bool {
         let entry = self.entries.at_mut(mover);
         if entry.active.is_empty() {
@@ -78,7 +80,7 @@ impl Movers {
 }
 
 impl Dispatch {
-    /// A connection is gone. Returns whose it was; [`Movers::begin_grace`] follows.
+    /// Handles a closed connection and returns its mover. The caller must then call [`Movers::begin_grace`].
     pub fn disconnect(&mut self, cx: &mut Context, conn: ConnId) -> Option<MoverId> {
         let mover = self.movers.conns.remove(&conn)?;
         if let Some((&host, _)) = self.movers.claims.iter().find(|(_, claim)| claim.0 == conn) {
@@ -99,7 +101,8 @@ impl Dispatch {
         Some(mover)
     }
 
-    /// Forgets a mover that is away and has nothing left, and its name if nothing is queued for that name.
+    /// Removes a disconnected mover that runs no requests. Its name is removed too, unless requests are
+    /// queued for it.
     pub fn forget_mover(&mut self, mover: MoverId, effects: &mut Effects) {
         self.movers.timers.clear(&MoverTimer::Grace(mover));
         self.movers.forget_movable(mover, effects);

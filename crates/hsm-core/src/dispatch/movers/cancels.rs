@@ -1,4 +1,4 @@
-//! Cancels on their way to the movers that run their victims.
+//! Delivers the cancels of running requests to their movers.
 
 use std::collections::VecDeque;
 
@@ -13,10 +13,10 @@ use crate::table::{CANCELLING, ITEM_BYTES};
 /// A cancel for a running request.
 #[derive(Debug)]
 pub struct Cancel {
-    /// As the mover is to see it.
+    /// The cancel as the mover receives it.
     pub item: ActionItem,
     pub sent: bool,
-    /// No user has asked the MDT for it.
+    /// An operator issued the cancel, so the MDT has no record of it.
     pub by_operator: bool,
 }
 
@@ -25,7 +25,7 @@ impl Movers {
         self.cancels.get(&handle)
     }
 
-    /// A mover came back and still runs a request whose cancel it was sent: it is sent again.
+    /// Queues an already sent cancel again, for a mover that reconnected and still runs the request.
     pub(super) fn resend_cancel(&mut self, cx: &mut Context, handle: Handle, mover: MoverId) {
         if let Some(cancel) = self.cancels.get_mut(&handle)
             && cancel.sent
@@ -36,7 +36,7 @@ impl Movers {
         }
     }
 
-    /// Forgets the cancel of a running request, if there is one. Returns it.
+    /// Removes and returns the cancel of a running request, if it has one.
     pub fn drop_cancel(&mut self, cx: &mut Context, handle: Handle) -> Option<Cancel> {
         let cancel = self.cancels.remove(&handle)?;
         let owner = cx.table.at(handle).owner;
@@ -48,7 +48,7 @@ impl Movers {
         Some(cancel)
     }
 
-    /// Cancels for one answer: of one archive id and flags, as many as fit into the buffer.
+    /// Takes the cancels for one reply: as many with the same archive id and flags as fit into `max_bytes`.
     pub(super) fn take_cancels(
         &mut self,
         cx: &mut Context,
@@ -89,7 +89,7 @@ impl Movers {
 }
 
 impl Dispatch {
-    /// A running request has a cancel from now on, which goes to its mover ahead of everything else.
+    /// Queues a cancel for a running request. It is sent to the mover before any other work.
     pub fn cancel(&mut self, cx: &mut Context, handle: Handle, mut item: ActionItem, by_operator: bool) {
         item.timestamp = cx.next_timestamp();
         cx.table.set(handle, CANCELLING, true);

@@ -1,4 +1,5 @@
-//! Which mover looks next for a copy that others did not find, and when a mover that misses copies is put into quarantine.
+//! Chooses the next mover to search for a copy that others did not find, and quarantines movers that miss
+//! existing copies.
 
 use coordinatool_hsm_protocol::action::Target;
 
@@ -22,8 +23,8 @@ pub struct CopyMisses {
 }
 
 impl Movers {
-    /// Whether a mover has requested work of this kind and archive, and is not among `tried`. An anonymous mover has no queue of
-    /// its own, so a request cannot be directed to it.
+    /// Returns whether a mover accepts this kind and archive id, and is not among `tried`. Anonymous movers
+    /// never qualify: they have no queue of their own, so a request cannot be directed to them.
     fn is_untried(&self, mover: MoverId, (_, kind, archive_id): Target, tried: &[String]) -> bool {
         let entry = self.entries.at(mover);
         let Some(recv) = entry.recv else { return false };
@@ -35,10 +36,12 @@ impl Movers {
     }
 
     fn accepts_requests(&self, mover: MoverId) -> bool {
-        !self.is_barred(mover) && self.policy(mover).is_none_or(|policy| policy.most != Some(0))
+        !self.is_drained_or_quarantined(mover)
+            && self.policy(mover).is_none_or(|policy| policy.most != Some(0))
     }
 
-    /// The mover that should look for the copy next: preferably one that has missed no copy lately, and then the least loaded.
+    /// Returns the next mover to search for the copy. Movers without recent misses are preferred, and then
+    /// the least loaded.
     pub(in crate::dispatch) fn next_for_copy(&self, target: Target, tried: &[String]) -> Option<MoverId> {
         let misses_copies = |mover| self.policy(mover).is_some_and(|policy| policy.copy_misses.reported > 0);
         self.connected_movers()
@@ -46,7 +49,7 @@ impl Movers {
             .min_by_key(|&mover| (misses_copies(mover), self.entries.at(mover).load()))
     }
 
-    /// Whether a mover is left that has not looked for the copy.
+    /// Returns whether a mover is left that has not searched for the copy.
     pub fn untried_for_copy(&self, target: Target, tried: &[String]) -> UntriedMover {
         let mut known = self.connected.values().chain(self.disconnected.values());
         if self.next_for_copy(target, tried).is_some() {
@@ -60,9 +63,11 @@ impl Movers {
 }
 
 impl Dispatch {
-    /// Another mover has found a copy that `mover` reported as missing.
+    /// Counts a miss against `mover`, which reported a copy as missing that another mover then found. Too
+    /// many misses start a quarantine.
     ///
-    /// The quarantine covers all actions: a mover whose archive is not mounted would write new copies to its local disk.
+    /// The quarantine covers all actions: a mover whose archive is not mounted would write new copies to its
+    /// local disk.
     pub fn blame_for_missed_copy(&mut self, cx: &mut Context, mover: MoverId) -> Option<MoverChange> {
         let name = self.movers.entries.at(mover).id.clone();
         let policy = self.movers.policies.get_mut(&name);
@@ -79,7 +84,10 @@ impl Dispatch {
             (None, 0) => DEFAULT_MAX_MISSES,
             (None, errors) => errors,
         };
-        tracing::warn!(mover = %name, "mover missed a copy that another mover found: check that the archive is mounted on its host");
+        tracing::warn!(
+            mover = %name,
+            "mover missed a copy that another mover found: check that the archive is mounted on its host"
+        );
         let too_many = misses.disproved >= max_misses;
         (too_many && self.can_spare(mover)).then(|| self.movers.begin_quarantine(cx, &name))
     }

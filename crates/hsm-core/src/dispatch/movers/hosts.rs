@@ -1,19 +1,20 @@
-//! Names under which movers are, were or may be connected.
+//! The table of mover names. A name can exist while no mover is connected under it.
 
 use super::Movers;
 use crate::context::Context;
 use crate::ids::{HostId, Id, MoverId};
 
-/// Names above which a locator can add none.
-const MOST_LOCATED: usize = 65_536;
+/// The size of the name table beyond which the locator cannot add names.
+const MAX_HOST_NAMES: usize = 65_536;
 
-/// One such name.
+/// A mover name.
 #[derive(Debug)]
 pub struct Host {
     pub name: Box<str>,
-    /// Named by a host mapping or the locator: tapes and requests that are in no queue may refer to it, so it is never forgotten.
+    /// Set if a host mapping or the locator uses the name. It is then never removed, because tapes and
+    /// unqueued requests may refer to it.
     pinned: bool,
-    /// Its mover, connected or not; `NONE` for none.
+    /// The mover with this name, connected or not, or `NONE`.
     pub mover: MoverId,
 }
 
@@ -27,20 +28,21 @@ impl Movers {
         self.hosts.find(name).unwrap_or_else(|| self.hosts.insert(name.into(), new()))
     }
 
-    /// The host of this name, which is never forgotten from now on.
+    /// Returns the host with this name, and pins it so that it is never removed.
     fn pin_host(&mut self, name: &str) -> HostId {
         let host = self.intern_host(name);
         self.hosts.at_mut(host).pinned = true;
         host
     }
 
-    /// The host that a locator names. `None` for one name too many: there are not that many movers.
+    /// Pins a host that the locator returned. Returns `None` for a new name if the table is full, which real
+    /// movers would never cause.
     pub(in crate::dispatch) fn pin_located(&mut self, name: &str) -> Option<HostId> {
-        (self.hosts.find(name).is_some() || self.hosts.end().index() < MOST_LOCATED)
+        (self.hosts.find(name).is_some() || self.hosts.end().index() < MAX_HOST_NAMES)
             .then(|| self.pin_host(name))
     }
 
-    /// Forgets a name without a mover, unless something else refers to it.
+    /// Removes a name that has no mover, unless it is pinned or a connection claims it.
     pub(super) fn forget_host(&mut self, host: HostId) {
         let entry = self.hosts.at_mut(host);
         if !entry.pinned && !self.claims.contains_key(&host) {
@@ -49,20 +51,20 @@ impl Movers {
         }
     }
 
-    /// The mover of this name, connected or not.
+    /// Returns the mover with this name, connected or not.
     pub fn mover_named(&self, name: &str) -> Option<MoverId> {
         let host = self.hosts.find(name)?;
         Some(self.host(host).mover).filter(|&mover| mover.is_some())
     }
 
-    /// Learns the names in the configuration.
+    /// Pins all names that the host mappings use.
     pub(in crate::dispatch) fn name_hosts(&mut self, cx: &Context) {
         for name in cx.config.host_mappings.iter().flat_map(|mapping| &mapping.hosts) {
             self.pin_host(name);
         }
     }
 
-    /// The connected movers of these hosts.
+    /// Returns the connected movers of these hosts.
     pub fn connected_of(&self, hosts: &[HostId]) -> impl Iterator<Item = MoverId> {
         hosts
             .iter()

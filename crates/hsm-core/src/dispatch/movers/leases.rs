@@ -1,4 +1,5 @@
-//! Leases, which only movers with our library hold. Those also leave restores unbound, so that others may take them over.
+//! Leases, which only movers with our library support. These movers also leave their restores unbound at the
+//! MDT, so that other movers can take the restores over.
 
 use std::time::Duration;
 
@@ -11,14 +12,15 @@ use crate::context::Context;
 use crate::effect::Effects;
 use crate::ids::{Handle, MoverId};
 
-/// Added to a lease before its work is given to others.
+/// A safety margin between the expiry of a lease at the mover and its expiry in the coordinator.
 const LEASE_MARGIN: Duration = Duration::from_secs(1);
 
-/// Kind of the records that remember movers whose restores may move.
+/// The name prefix of the store records that mark movers whose restores can be moved.
 const RECORD: &str = "movable";
 
 impl Movers {
-    /// Grants or renews a lease. Returns it in milliseconds, 0 for movers that know none.
+    /// Grants or renews a lease. Returns its length in milliseconds, or 0 if the mover does not support
+    /// leases.
     pub(super) fn grant_lease(&mut self, cx: &Context, mover: MoverId) -> u64 {
         if !self.entries.at(mover).features.lease {
             return 0;
@@ -39,14 +41,16 @@ impl Movers {
         effects.reply(conn, Reply::Lease { serial, lease_ms });
     }
 
-    /// Whether what a mover runs is to be kept alive: while its lease holds, or it is connected and knows no leases, or it is
-    /// away for less than its grace, since its work is given to others after that.
+    /// Returns whether a mover's requests should get keepalives. A connected mover qualifies unless its lease
+    /// has expired. A disconnected mover always qualifies, because its requests are requeued when its grace
+    /// period ends.
     pub fn lives(&self, mover: MoverId, now: Mono) -> bool {
         let mover = self.entries.at(mover);
         !mover.is_connected() || mover.lease_until.is_none_or(|until| until > now)
     }
 
-    /// A mover said who it is: whether what it runs may be given to others is remembered over restarts.
+    /// Stores whether the restores of a newly identified mover can be moved, so that this is known after a
+    /// restart.
     pub(super) fn record_movable(&mut self, cx: &Context, mover: MoverId, effects: &mut Effects) {
         let entry = self.entries.at(mover);
         if !cx.config.ask_lustre
@@ -66,7 +70,7 @@ impl Movers {
         }
     }
 
-    /// A mover is forgotten, and with it what was recorded of it.
+    /// Deletes the store record of a mover that is being removed.
     pub(super) fn forget_movable(&mut self, mover: MoverId, effects: &mut Effects) {
         let id = &self.entries.at(mover).id;
         if self.movable.remove(id) {
@@ -74,7 +78,7 @@ impl Movers {
         }
     }
 
-    /// Takes up a record of an earlier run; returns whether it was one of these.
+    /// Loads a `movable` store record. Returns `false` for any other record.
     pub(super) fn recovered_movable(&mut self, name: &str) -> bool {
         let Some(id) = name.strip_prefix(RECORD).and_then(|rest| rest.strip_prefix('/')) else {
             return false;
@@ -83,7 +87,8 @@ impl Movers {
         true
     }
 
-    /// Whether a running request cannot be given to another mover.
+    /// Returns whether a running request may be a restore that is bound to its mover, so that no other mover
+    /// can complete it.
     pub fn may_be_bound(&self, cx: &Context, handle: Handle) -> bool {
         let request = cx.table.at(handle);
         let owner = self.entries.at(request.owner);

@@ -1,4 +1,5 @@
-//! Movers: their sessions, leases and absence, the requests that they run, and how many more they may receive.
+//! Movers: their sessions, leases and grace periods, their running requests, and how many more they may
+//! receive.
 //!
 //! [`Movers`] has no access to the queues. Operations that change both are methods of [`super::Dispatch`].
 
@@ -36,10 +37,10 @@ pub use refused::RefusedMover;
 pub(crate) use registry::Mover;
 pub use registry::MoverChange;
 use rustc_hash::FxHashMap;
-pub(super) use sessions::SMALLEST_BUFFER;
+pub(super) use sessions::MIN_BUFFER_BYTES;
 pub(crate) use sessions::{Answer, Hello, Peer};
 
-use crate::collections::{Deadlines, Interned, PACE, Slab};
+use crate::collections::{Deadlines, Interned, RATE_WINDOW, Slab};
 use crate::context::Context;
 use crate::effect::Effects;
 use crate::event::ConnId;
@@ -50,18 +51,19 @@ use crate::table::State;
 #[derive(Debug, Default)]
 pub(crate) struct Movers {
     entries: Slab<MoverId, Mover>,
-    /// Connections, by the order in which they came.
+    /// Connected peers, by the sequence number of their connection.
     connected: BTreeMap<u64, MoverId>,
-    /// Movers that are away, by the order in which they left.
+    /// Disconnected movers, by the sequence number of their disconnection.
     disconnected: BTreeMap<u64, MoverId>,
     conns: FxHashMap<ConnId, MoverId>,
     hosts: Interned<HostId, Box<str>, Host>,
-    /// Second connections that claim the name of a host, their `ehlo`, and when the probe of the first connection ends.
+    /// Connections that claim the id of a connected mover, each with its `ehlo` and the deadline for probing
+    /// the first connection.
     claims: BTreeMap<HostId, (ConnId, Ehlo, Mono)>,
     refused: Refused,
-    /// Movers with our library, by name: what they run may be given to others.
+    /// The names of the movers that use our library. Their restores can be moved to other movers.
     movable: BTreeSet<Arc<str>>,
-    /// Movers with requests that go back to the queue, slice by slice.
+    /// Movers whose requests are being requeued in slices.
     retiring: BTreeSet<MoverId>,
     cancels: FxHashMap<Handle, Cancel>,
     policies: Policies,
@@ -69,11 +71,11 @@ pub(crate) struct Movers {
     timers: Deadlines<MoverTimer>,
 }
 
-/// What is only shown of the movers, lent for reading.
+/// A read-only view of the movers.
 pub(crate) struct MoversView<'a> {
-    /// By the order in which they came.
+    /// Connected peers, in order of connection.
     pub connected: &'a BTreeMap<u64, MoverId>,
-    /// By the order in which they left.
+    /// Disconnected movers, in order of disconnection.
     pub absent: &'a BTreeMap<u64, MoverId>,
     pub policies: &'a Policies,
     movers: &'a Movers,
@@ -81,11 +83,13 @@ pub(crate) struct MoversView<'a> {
 
 /// The result of a [`MoverTimer`] that concerns other parts.
 pub(crate) enum MoverDue {
-    /// The allowance of the mover of this name, and perhaps more.
+    /// The allowance of the named mover may have changed. The second field reports a change of its
+    /// quarantine.
     Policy(Box<str>, Option<MoverChange>),
-    /// Movers have had their time to come back after a restart: those in quarantine may be needed. Ends the timer.
+    /// Movers have had time to reconnect after a restart, so check whether the quarantined ones are needed.
+    /// This is the timer's last result.
     Quarantines,
-    /// The requests of this disconnected mover go to other movers. Ends the timer.
+    /// The requests of this disconnected mover go to other movers. This is the timer's last result.
     GraceEnded(MoverId),
 }
 
@@ -133,12 +137,12 @@ impl Movers {
         self.connected.values().copied()
     }
 
-    /// All records: connected ones, then the others.
+    /// Returns all peers and movers, connected ones first.
     pub(super) fn everyone(&self) -> Vec<MoverId> {
         self.connected.values().chain(self.disconnected.values()).copied().collect()
     }
 
-    /// A mover has a request from now on.
+    /// Adds a request to the mover's running requests.
     pub(super) fn started(&mut self, cx: &mut Context, handle: Handle, mover: MoverId) {
         let entry = self.entries.at_mut(mover);
         cx.table.link(&mut entry.active, Handle::NONE, handle);
@@ -149,7 +153,7 @@ impl Movers {
         }
     }
 
-    /// It has the request no longer.
+    /// Removes a request from the mover's running requests.
     pub(super) fn stopped(&mut self, cx: &mut Context, handle: Handle, mover: MoverId) {
         let entry = self.entries.at_mut(mover);
         cx.table.unlink(&mut entry.active, handle);
@@ -157,23 +161,25 @@ impl Movers {
         self.abort_try(handle);
     }
 
-    /// It has sent a `done`, whatever comes of that: a cancel is too late.
-    pub fn said_done(&mut self, cx: &mut Context, handle: Handle, good: bool) {
+    /// Records a mover's `done` for a request, with any status. A pending cancel is dropped, because it is
+    /// too late.
+    pub fn record_done(&mut self, cx: &mut Context, handle: Handle, good: bool) {
         self.drop_cancel(cx, handle);
         let entry = self.entries.at_mut(cx.table.at(handle).owner);
-        entry.pace.add(PACE, cx.now.mono, good);
+        entry.pace.add(RATE_WINDOW, cx.now.mono, good);
         if good && cx.table.at(handle).kind == Kind::Archive {
             entry.slow_start.succeeded(cx.now.mono);
         }
     }
 
-    /// It has ended a request that was not cancelled.
+    /// Counts a completed request that was not cancelled.
     pub fn count_done(&mut self, cx: &mut Context, mover: MoverId, kind: Kind) {
         cx.counts.done[kind.at()] += 1;
         self.entries.at_mut(mover).done[kind.at()] += 1;
     }
 
-    /// Does what is due; to be called until it returns `None` or a result that ends the timer.
+    /// Handles an expired timer. Call it repeatedly until it returns `None` or a result that is documented as
+    /// the last.
     pub fn due(&mut self, cx: &mut Context, timer: MoverTimer, effects: &mut Effects) -> Option<MoverDue> {
         match timer {
             MoverTimer::Grace(mover) => return Some(MoverDue::GraceEnded(mover)),
@@ -184,19 +190,20 @@ impl Movers {
         None
     }
 
-    /// Takes up a record of an earlier run that is no policy. Returns whether it was one of this part.
+    /// Loads a store record about a paused archive or a mover's library. Returns `false` for any other
+    /// record.
     pub fn recover(&mut self, cx: &Context, name: &str, value: &str) -> bool {
         self.recovered_pause(cx, name, value) || self.recovered_movable(name)
     }
 
-    /// Writes the records of what has changed in this step.
+    /// Stores the quarantines and archive pauses that changed in this step.
     pub fn persist(&mut self, cx: &Context, effects: &mut Effects) {
         self.record_quarantines(cx, effects);
         self.record_pauses(cx, effects);
     }
 
     /// # Panics
-    /// When an invariant is broken.
+    /// If an invariant is violated.
     pub(super) fn check(&self, cx: &Context) {
         let mut active = BTreeSet::new();
         for mover in self.everyone() {
@@ -208,22 +215,22 @@ impl Movers {
                 active.insert(handle);
                 running[request.kind.at()] += 1;
             });
-            assert_eq!(running, entry.running, "running counts of {}", entry.id);
+            assert_eq!(running, entry.running, "running counts of mover {}", entry.id);
             match entry.conn {
                 Some(conn) => assert_eq!(self.conns.get(&conn), Some(&mover)),
-                None => assert!(entry.waiting.is_none(), "who is away does not wait"),
+                None => assert!(entry.waiting.is_none(), "a disconnected mover must not be waiting in recv"),
             }
             if entry.host.is_some() {
                 assert_eq!(self.hosts.at(entry.host).mover, mover);
             }
             for handle in &entry.cancels {
-                assert!(self.cancels.contains_key(handle), "a cancel to be sent is known");
+                assert!(self.cancels.contains_key(handle), "every unsent cancel must be in the cancel table");
             }
         }
         assert_eq!(self.conns.len(), self.connected.len());
         let unsent: u64 =
             self.everyone().iter().map(|&mover| self.entries.at(mover).cancels.len() as u64).sum();
-        assert_eq!(cx.counts.pending_cancel, unsent, "cancels to be sent");
+        assert_eq!(cx.counts.pending_cancel, unsent, "number of unsent cancels");
         for handle in cx.table.handles() {
             assert_eq!(cx.table.at(handle).state == State::Running, active.contains(&handle));
         }

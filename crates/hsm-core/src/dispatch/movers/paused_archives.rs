@@ -1,13 +1,16 @@
-//! Archives that take nothing: full, read-only, not mounted, or without an account.
+//! Pauses archives that movers cannot write to because they are full, read-only, not mounted or not
+//! accessible.
 //!
-//! A copytool that cannot write there ends every request with an error, and a long queue would have failed in seconds. So a
-//! mover that fails for the archive's sake gets no more ARCHIVEs for it, but one at a time, after pauses that grow. Others that
-//! can write go on: then it is a matter of that mover, whose mount may be missing. When nobody can, the archive is paused as a
-//! whole. What has failed is asked for again; restores and removes are given out as ever.
+//! A copytool that cannot write fails every request, so a long queue would fail within seconds. A mover whose
+//! errors point to the archive therefore gets only single trial ARCHIVEs for it, after growing pauses. Movers
+//! that can write continue, since the fault may be local to one mover, such as a missing mount. If no mover
+//! can write, the whole archive is paused. The failed requests are resubmitted. Restores and removes are not
+//! affected.
 //!
-//! What errors mean: `lhsmtool_posix` ends an ARCHIVE with the errno of the first `open`, `write` or `fsync` that fails
-//! (lhsmtool_posix.c `ct_archive`); phobos says ENOSPC when it finds no medium with room (lrs_sched.c `dev_select_media`), ENODEV
-//! and ENXIO when no drive works, and ENOTCONN when its daemon or its database is away (comm.c, dss.c).
+//! Sources for the error codes: `lhsmtool_posix` fails an ARCHIVE with the errno of the first `open`, `write`
+//! or `fsync` that fails (lhsmtool_posix.c `ct_archive`). phobos returns ENOSPC when no medium has free space
+//! (lrs_sched.c `dev_select_media`), ENODEV or ENXIO when no drive works, and ENOTCONN when its daemon or
+//! database is down (comm.c, dss.c).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,47 +26,48 @@ use crate::context::Context;
 use crate::dispatch::Dispatch;
 use crate::dispatch::capacity::AvailableMovers;
 use crate::effect::Effects;
+use crate::errno::{EACCES, EDQUOT, ENODEV, ENOSPC, ENOTCONN, ENXIO, EPERM, EROFS, ESTALE};
 use crate::ids::{Handle, MoverId};
 use crate::operator::OrderError;
 use crate::outcome::Blame;
 
-/// EROFS, ENOSPC, EDQUOT: whatever the file is.
-const FULL: [i32; 3] = [30, 28, 122];
-/// EPERM, ENOENT, ENXIO, EACCES, ENODEV, ENOTCONN, ESTALE: of one file it may be the file's matter.
-const PERHAPS: [i32; 7] = [1, ENOENT, 6, 13, 19, 107, 116];
-/// So many of these in a row are the archive's matter.
-const ENOUGH: usize = 3;
-/// Pauses grow up to this, unless `archive_pause_ms` is longer.
-const LONGEST: Duration = Duration::from_secs(3600);
-/// When several movers have failed, the one that has not tried for longest may go first for this time.
-const TURN: Duration = Duration::from_secs(10);
-/// After a restart movers have so much time to come before somebody is let try.
-const COMING_BACK: Duration = Duration::from_secs(60);
+/// Errors that always point to the archive.
+const ARCHIVE_ERRNOS: [i32; 3] = [EROFS, ENOSPC, EDQUOT];
+/// Errors that may be caused either by the archive or by a single file.
+const AMBIGUOUS_ERRNOS: [i32; 7] = [EPERM, ENOENT, ENXIO, EACCES, ENODEV, ENOTCONN, ESTALE];
+/// This many ambiguous errors without a success in between are attributed to the archive.
+const AMBIGUOUS_ERROR_THRESHOLD: usize = 3;
+/// The upper bound for a pause, unless `archive_pause_ms` is longer.
+const MAX_PAUSE: Duration = Duration::from_secs(3600);
+/// If several movers have failed, the one whose last trial is oldest gets this head start for the next trial.
+const TRIAL_HEAD_START: Duration = Duration::from_secs(10);
+/// After a restart, movers get this long to reconnect before a trial is allowed.
+const RECONNECT_PERIOD: Duration = Duration::from_secs(60);
 const RECORD: &str = "paused/";
 
 /// An archive to which movers cannot write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PausedArchive {
-    /// Which.
+    /// The archive id.
     pub archive_id: u32,
-    /// The last error: a positive errno.
+    /// The last error, as a positive errno.
     pub errno: i32,
-    /// Since when.
+    /// When the pause started.
     pub since: Wall,
-    /// When a request is tried again; `None` when the next one that comes is.
+    /// When the next trial request is allowed. `None` means that the next available request is tried.
     pub until: Option<Wall>,
-    /// Movers that cannot write to it.
+    /// The movers that cannot write to the archive.
     pub movers: Vec<String>,
-    /// Nobody can: nothing is archived there.
+    /// Whether no mover can write, so that archiving has stopped completely.
     pub whole: bool,
 }
 
-/// A mover that cannot write.
+/// A mover that failed to write to the archive.
 #[derive(Debug, Default)]
 struct Failed {
-    /// When it was let try last (sequence number).
+    /// The sequence number of its last trial.
     tried: u64,
-    /// It may try one request.
+    /// Whether it may take one trial request now.
     may: bool,
 }
 
@@ -71,21 +75,22 @@ struct Failed {
 struct Pause {
     errno: i32,
     since: Wall,
-    /// Requests that were given out later than this were given to try the archive.
+    /// The sequence number of the latest failure that started or extended the pause. Requests dispatched
+    /// after it are trials.
     began: u64,
-    /// Tries that failed.
+    /// The number of failed trials.
     times: u32,
-    /// When somebody is let try; `None` while everybody may.
+    /// When the next trial is allowed; `None` while every failed mover may start one.
     due: Option<Mono>,
-    /// The request that is being tried.
+    /// The trial request that is running, or `NONE`.
     trial: Handle,
     movers: BTreeMap<Box<str>, Failed>,
-    /// Whether anybody else can write.
-    others: bool,
+    /// Whether a connected mover that has not failed serves the archive.
+    has_healthy_mover: bool,
 }
 
 impl Pause {
-    fn keeps(&self, mover: &str) -> bool {
+    fn blocks(&self, mover: &str) -> bool {
         self.movers.get(mover).is_some_and(|failed| !failed.may)
     }
 
@@ -93,33 +98,33 @@ impl Pause {
         self.movers.values().all(|failed| !failed.may)
     }
 
-    /// Nobody who has failed gets anything for a while.
+    /// Blocks all failed movers for the next pause, which doubles with each failed trial.
     fn close(&mut self, now: Mono, first: Duration) {
-        let time = first.saturating_mul(1 << self.times.min(20)).min(LONGEST.max(first));
+        let time = first.saturating_mul(1 << self.times.min(20)).min(MAX_PAUSE.max(first));
         self.due = Some(now + time);
         self.movers.values_mut().for_each(|failed| failed.may = false);
     }
 
-    /// Whoever asks first may try one request.
+    /// Allows a trial for whichever failed mover requests work first.
     fn open(&mut self) {
         self.due = None;
         self.movers.values_mut().for_each(|failed| failed.may = true);
     }
 
-    /// The time has come: the mover that has not tried for longest may try, the others a little later.
+    /// Allows a trial for the mover whose last trial is oldest, and for the other movers shortly afterwards.
     fn open_in_turn(&mut self, now: Mono) {
         let only = self.movers.len() == 1;
         match self.movers.values_mut().min_by_key(|failed| failed.tried).filter(|_| !only) {
             Some(first) if !first.may => {
                 first.may = true;
-                self.due = Some(now + TURN);
+                self.due = Some(now + TRIAL_HEAD_START);
             }
             _ => self.open(),
         }
     }
 }
 
-/// A pause in the store.
+/// The stored form of a pause.
 #[derive(Serialize, Deserialize)]
 struct Record {
     version: u32,
@@ -130,31 +135,31 @@ struct Record {
     movers: Vec<String>,
 }
 
-/// All archives to which somebody cannot write.
+/// All archives that at least one mover cannot write to.
 #[derive(Debug, Default)]
 pub struct Pauses {
     of: BTreeMap<u32, Pause>,
-    /// What failed in a row on a mover and may be an archive's matter.
+    /// For each mover and archive id, the requests that failed with ambiguous errors since the last success.
     suspects: BTreeMap<(Box<str>, u32), Vec<Target>>,
-    /// Those to be recorded in the store.
+    /// The archive ids whose store records must be updated.
     changed: BTreeSet<u32>,
-    /// Who may write, or who is there, has changed.
+    /// Set when the pauses or the connected movers have changed, so that the pauses need a review.
     pub review: bool,
 }
 
-/// What the end of a request has shown of its archive.
+/// The change in an archive's state after a request has completed.
 pub enum ArchiveHealth {
-    /// Nothing new.
+    /// The set of failed movers is unchanged.
     Unchanged(Blame),
-    /// The mover cannot write there: these requests failed for that as well.
+    /// The mover was paused. The listed requests are now known to have failed because of the archive.
     Failed(Vec<Target>),
-    /// It takes requests again, also from these movers.
+    /// The pause has ended, and the listed movers may write to the archive again.
     Back(Vec<MoverId>),
 }
 
 impl Movers {
-    /// A mover has ended a request that nobody cancelled. What does that say of the archive?
-    pub fn judge_archive(&mut self, cx: &mut Context, handle: Handle, errno: i32) -> ArchiveHealth {
+    /// Updates the pause state of an archive with the result of a request that was not cancelled.
+    pub fn update_archive_health(&mut self, cx: &mut Context, handle: Handle, errno: i32) -> ArchiveHealth {
         let quiet = self.pauses.of.is_empty() && self.pauses.suspects.is_empty();
         let request = cx.table.at(handle);
         if request.kind != Kind::Archive || cx.config.archive_pause.is_zero() || (quiet && errno == 0) {
@@ -167,12 +172,13 @@ impl Movers {
         let pause = self.pauses.of.get(&archive_id).filter(|pause| pause.movers.contains_key(&name));
         let listed = pause.is_some();
         let later = pause.is_some_and(|pause| given > pause.began);
-        // Another mover may have failed since this one was let try.
+        // Also compare the handle: another mover may have failed, and advanced `began`, after this trial
+        // started.
         let tried = later || pause.is_some_and(|pause| pause.trial == handle);
         if errno == 0 {
             self.pauses.suspects.remove(&(name, archive_id));
             if later {
-                tracing::info!(archive_id, "the archive takes requests again");
+                tracing::info!(archive_id, "archive is writable again; resuming ARCHIVE requests");
                 return ArchiveHealth::Back(self.end_pause(archive_id));
             }
             return ArchiveHealth::Unchanged(Blame::No);
@@ -188,14 +194,14 @@ impl Movers {
             pause.close(cx.now.mono, cx.config.archive_pause);
             self.pause_changed(archive_id);
         }
-        match (FULL.contains(&errno), PERHAPS.contains(&errno)) {
+        match (ARCHIVE_ERRNOS.contains(&errno), AMBIGUOUS_ERRNOS.contains(&errno)) {
             (false, false) => return ArchiveHealth::Unchanged(Blame::No),
             _ if listed => return ArchiveHealth::Unchanged(Blame::Yes),
             (true, _) => {}
             (false, true) => {
                 let suspects = self.pauses.suspects.entry((name.clone(), archive_id)).or_default();
                 suspects.push(target);
-                if suspects.len() < ENOUGH {
+                if suspects.len() < AMBIGUOUS_ERROR_THRESHOLD {
                     return ArchiveHealth::Unchanged(Blame::Perhaps);
                 }
             }
@@ -208,7 +214,8 @@ impl Movers {
     fn begin_pause(&mut self, cx: &mut Context, archive_id: u32, mover: Box<str>, errno: i32) {
         tracing::error!(
             archive_id, mover = %mover, errno,
-            "the mover cannot write to this archive: it gets one request at a time, after a while"
+            "mover cannot write to the archive; pausing its ARCHIVE requests and retrying \
+                 periodically with a single request"
         );
         let began = cx.table.sequence();
         let now = cx.now;
@@ -222,7 +229,7 @@ impl Movers {
         self.pause_changed(archive_id);
     }
 
-    /// Returns the connected movers that it was about.
+    /// Ends a pause. Returns the connected movers that it affected.
     fn end_pause(&mut self, archive_id: u32) -> Vec<MoverId> {
         let Some(pause) = self.pauses.of.remove(&archive_id) else { return Vec::new() };
         self.pause_changed(archive_id);
@@ -237,19 +244,20 @@ impl Movers {
         self.timers.arm(MoverTimer::Archives, self.pauses.of.values().filter_map(|pause| pause.due).min());
     }
 
-    /// Looks at who can write, if that may have changed. Returns the connected movers that have failed.
+    /// Recomputes whether healthy movers serve each paused archive, if a review is pending. Returns the
+    /// connected movers that have failed.
     pub(in crate::dispatch) fn review_pauses(&mut self, available: &AvailableMovers) -> Option<Vec<MoverId>> {
         if !std::mem::take(&mut self.pauses.review) || self.pauses.of.is_empty() {
             return None;
         }
         let mut pauses = std::mem::take(&mut self.pauses.of);
         for (&archive_id, pause) in &mut pauses {
-            pause.others = self.connected_movers().any(|mover| {
+            pause.has_healthy_mover = self.connected_movers().any(|mover| {
                 let entry = self.entries.at(mover);
                 entry.is_mover
                     && !pause.movers.contains_key(&*entry.id)
                     && available.is_served_by(entry, archive_id)
-                    && !self.is_barred(mover)
+                    && !self.is_drained_or_quarantined(mover)
             });
         }
         self.pauses.of = pauses;
@@ -257,36 +265,37 @@ impl Movers {
         Some(self.connected_movers().filter(|&mover| failed(&self.entries.at(mover).id)).collect())
     }
 
-    /// Who may write, or who is there, has changed.
+    /// Schedules a review of the pauses after a mover's availability has changed.
     pub(in crate::dispatch) fn review_pauses_later(&mut self) {
         self.pauses.review = true;
     }
 
-    /// Whether a mover gets no requests of this kind for an archive, since it could not write there.
-    pub fn is_kept_from(&self, mover: MoverId, kind: Kind, archive_id: u32) -> bool {
+    /// Returns whether a pause blocks requests of this kind and archive id for the mover.
+    pub fn is_paused_for(&self, mover: MoverId, kind: Kind, archive_id: u32) -> bool {
         kind == Kind::Archive
-            && self.pauses.of.get(&archive_id).is_some_and(|pause| pause.keeps(&self.entries.at(mover).id))
+            && self.pauses.of.get(&archive_id).is_some_and(|pause| pause.blocks(&self.entries.at(mover).id))
     }
 
-    /// Archives that a mover gets nothing for, since it could not write there.
-    pub(in crate::dispatch) fn kept_from(&self, mover: MoverId) -> Vec<u32> {
+    /// Returns the archive ids that are currently paused for the mover.
+    pub(in crate::dispatch) fn paused_archives_for(&self, mover: MoverId) -> Vec<u32> {
         let name = &*self.entries.at(mover).id;
-        self.pauses.of.iter().filter(|(_, pause)| pause.keeps(name)).map(|(&id, _)| id).collect()
+        self.pauses.of.iter().filter(|(_, pause)| pause.blocks(name)).map(|(&id, _)| id).collect()
     }
 
-    /// Whether no mover may be given an ARCHIVE for this archive now.
+    /// Returns whether a pause blocks requests of this kind and archive id for all movers.
     pub(in crate::dispatch) fn is_closed(&self, kind: Kind, archive_id: u32) -> bool {
-        let closed = |pause: &Pause| !pause.others && pause.is_closed();
+        let closed = |pause: &Pause| !pause.has_healthy_mover && pause.is_closed();
         kind == Kind::Archive && self.pauses.of.get(&archive_id).is_some_and(closed)
     }
 
-    /// Whether batches for this archive should not wait for a mover: it cannot write there, and others can.
-    pub(in crate::dispatch) fn leaves_batches(&self, mover: MoverId, archive_id: u32) -> bool {
-        self.is_kept_from(mover, Kind::Archive, archive_id)
-            && self.pauses.of.get(&archive_id).is_some_and(|pause| pause.others)
+    /// Returns whether batches for this archive should move to other movers, because this mover is paused and
+    /// others can write.
+    pub(in crate::dispatch) fn should_yield_batches(&self, mover: MoverId, archive_id: u32) -> bool {
+        self.is_paused_for(mover, Kind::Archive, archive_id)
+            && self.pauses.of.get(&archive_id).is_some_and(|pause| pause.has_healthy_mover)
     }
 
-    /// A mover was given a request: if it could not write there before, this one decides.
+    /// Makes a dispatched ARCHIVE the trial request if its mover has failed to write to the archive before.
     pub fn try_archive(&mut self, cx: &Context, handle: Handle, mover: MoverId) {
         if self.pauses.of.is_empty() || cx.table.at(handle).kind != Kind::Archive {
             return;
@@ -299,12 +308,12 @@ impl Movers {
         let Some(failed) = pause.movers.get_mut(&*self.entries.at(mover).id) else { return };
         failed.tried = given;
         pause.trial = handle;
-        // A copy may take long: others are tried meanwhile.
+        // Start the next pause now. The trial may take long, and other trials should not have to wait for it.
         pause.close(now, first);
         self.pause_changed(archive_id);
     }
 
-    /// A request has left its mover. If it was to show whether the archive takes anything, another one is.
+    /// Allows another trial if `handle` was a trial request that left its mover without a result.
     pub(super) fn abort_try(&mut self, handle: Handle) {
         let tried = self.pauses.of.iter_mut().find(|(_, pause)| pause.trial == handle);
         if let Some((&archive_id, pause)) = tried {
@@ -314,8 +323,8 @@ impl Movers {
         }
     }
 
-    /// A mover has come: what kept it from writing may have been mended.
-    pub(super) fn may_write_again(&mut self, mover: MoverId) {
+    /// Allows an immediate trial for a mover that has reconnected, because its problem may have been fixed.
+    pub(super) fn allow_trial_after_reconnect(&mut self, mover: MoverId) {
         let name = &*self.entries.at(mover).id;
         for pause in self.pauses.of.values_mut() {
             if let Some(failed) = pause.movers.get_mut(name) {
@@ -325,12 +334,13 @@ impl Movers {
         self.pauses.review = true;
     }
 
-    /// A mover is forgotten.
+    /// Discards the ambiguous errors of a mover that is being removed.
     pub(super) fn forget_suspect(&mut self, name: &str) {
         self.pauses.suspects.retain(|(mover, _), _| **mover != *name);
     }
 
-    /// Pauses whose time has come.
+    /// Allows trials for the pauses that have expired. A pause ends if all its failed movers have
+    /// disconnected.
     pub(super) fn pauses_due(&mut self, cx: &Context) {
         let now = cx.now.mono;
         let here: BTreeSet<&str> =
@@ -345,7 +355,10 @@ impl Movers {
         }
         for (archive_id, is_over) in due {
             if is_over {
-                tracing::info!(archive_id, "the movers that could not write to this archive are gone");
+                tracing::info!(
+                    archive_id,
+                    "resuming the archive: all movers that could not write to it have disconnected"
+                );
                 self.end_pause(archive_id);
             } else {
                 self.pause_changed(archive_id);
@@ -353,7 +366,7 @@ impl Movers {
         }
     }
 
-    /// Records what has become of pauses in this step.
+    /// Stores the pauses that changed in this step.
     pub(super) fn record_pauses(&mut self, cx: &Context, effects: &mut Effects) {
         // This runs for every event, and iterating over even an empty set costs a measurable time.
         if self.pauses.changed.is_empty() {
@@ -368,14 +381,14 @@ impl Movers {
                 times: pause.times,
                 movers: pause.movers.keys().map(ToString::to_string).collect(),
             };
-            // Plain members of plain types: this cannot fail.
+            // Serializing this plain struct cannot fail.
             let value = self.pauses.of.get(&archive_id);
             let value = value.map(|pause| serde_json::to_string(&record(pause)).unwrap_or_default());
             effects.record(format!("{RECORD}{archive_id}"), value);
         }
     }
 
-    /// A record of an earlier run. Returns whether it was about a paused archive.
+    /// Loads a store record about a paused archive. Returns `false` for any other record.
     pub(super) fn recovered_pause(&mut self, cx: &Context, name: &str, value: &str) -> bool {
         let Some(archive_id) = name.strip_prefix(RECORD).and_then(|id| id.parse().ok()) else {
             return false;
@@ -383,7 +396,11 @@ impl Movers {
         let record = match serde_json::from_str::<Record>(value) {
             Ok(record) if record.version == 1 => record,
             _ => {
-                tracing::error!(name, value, "cannot read a record on a paused archive");
+                tracing::error!(
+                    name,
+                    value,
+                    "cannot parse the store record of a paused archive; ignoring it"
+                );
                 return true;
             }
         };
@@ -391,10 +408,10 @@ impl Movers {
             self.pauses.changed.insert(archive_id);
             return true;
         }
-        tracing::warn!(archive_id, errno = record.errno, "this archive is paused since before the restart");
+        tracing::warn!(archive_id, errno = record.errno, "archive is still paused from before the restart");
         let left = u64::try_from(record.until.saturating_sub(cx.now.wall.0)).unwrap_or(0);
-        let longest = LONGEST.max(cx.config.archive_pause).max(COMING_BACK);
-        let left = Duration::from_nanos(left).clamp(COMING_BACK, longest);
+        let longest = MAX_PAUSE.max(cx.config.archive_pause).max(RECONNECT_PERIOD);
+        let left = Duration::from_nanos(left).clamp(RECONNECT_PERIOD, longest);
         let pause = Pause {
             errno: record.errno,
             since: Wall(record.since),
@@ -403,7 +420,7 @@ impl Movers {
             due: Some(cx.now.mono + left),
             trial: Handle::NONE,
             movers: record.movers.into_iter().map(|mover| (mover.into(), Failed::default())).collect(),
-            others: false,
+            has_healthy_mover: false,
         };
         self.pauses.of.insert(archive_id, pause);
         self.pause_changed(archive_id);
@@ -419,14 +436,14 @@ impl MoversView<'_> {
             since: pause.since,
             until: pause.due.filter(|_| pause.is_closed()).map(|at| cx.now.wall_at(at)),
             movers: pause.movers.keys().map(ToString::to_string).collect(),
-            whole: !pause.others,
+            whole: !pause.has_healthy_mover,
         };
         self.movers.pauses.of.iter().map(view).collect()
     }
 }
 
 impl Dispatch {
-    /// An operator has an archive tried at once.
+    /// Ends the pause of an archive at an operator's request.
     pub fn resume(&mut self, cx: &mut Context, archive_id: u32) -> Result<(), OrderError> {
         if !self.movers.pauses.of.contains_key(&archive_id) {
             return Err(OrderError::NotPaused(archive_id));

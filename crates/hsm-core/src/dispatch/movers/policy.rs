@@ -1,8 +1,9 @@
-//! What movers may be given, beyond what they ask for: an operator drains or limits them, too many errors put them in
-//! quarantine, the configuration limits them.
+//! Restrictions on movers beyond their own limits: drains and limits set by operators, quarantines, and
+//! configured limits.
 //!
-//! All of it comes down to one number for each mover, its allowance: how many more requests it may be given now. Room for
-//! work of each kind is never more than that, so no other rule needs to know why.
+//! All restrictions are combined into one number per mover, its allowance: how many more requests it may be
+//! given now. The allowance caps the mover's capacity for every kind of request, so the scheduler does not
+//! need to know the cause.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -19,68 +20,74 @@ use super::copy_search::CopyMisses;
 use super::quarantine::Quarantine;
 use super::{MoverDue, Movers};
 use crate::bucket::Bucket;
-use crate::collections::{Deadlines, Window, capped};
+use crate::collections::{Deadlines, Window, key_or_overflow};
 use crate::context::Context;
 use crate::ids::{Handle, MoverId};
 
-/// What is known of a mover by its name, also while it is away.
+/// The restrictions and statistics of a mover. They are kept by name, so they survive a disconnection.
 #[derive(Debug, Default)]
 pub struct Policy {
     pub drained: bool,
-    /// The most requests that it may run, by an operator's order.
+    /// The maximum number of concurrent requests, as set by an operator.
     pub most: Option<u32>,
     pub quarantine: Option<Quarantine>,
-    /// Quarantines in a row.
+    /// The number of consecutive quarantines.
     pub times: u32,
     pub window: Window,
     pub failed: u64,
     pub(super) copy_misses: CopyMisses,
-    /// What it told, by errno.
+    /// The number of errors that the mover reported, by errno.
     pub errors: BTreeMap<i32, u64>,
-    /// Bytes of what it ended well, by kind and archive id, as far as they are known.
+    /// The bytes of successful requests with a known size, by kind and archive id.
     pub moved: BTreeMap<(Kind, u32), u64>,
-    /// Of `limit_mover`: the rate, and bytes in flight.
+    /// The rate limiter for `limit_mover`. `bytes` is the total size of the running requests.
     pub bucket: Bucket,
     pub bytes: u64,
 }
 
-/// Errors, and archives, that are counted each on its own for one mover.
-const MOST_KINDS: usize = 64;
+/// The maximum number of distinct errnos, and of (kind, archive id) pairs, that are counted separately for
+/// one mover.
+const MAX_COUNTED_KEYS: usize = 64;
 
 impl Policy {
-    /// Counts the error that the mover told, or the bytes that it moved.
+    /// Counts a completed request: its error if it failed, or its bytes if it succeeded.
     pub(super) fn count(&mut self, (_, kind, archive_id): Target, errno: i32, size: Option<u64>) {
         if errno != 0 {
-            *self.errors.entry(capped(&self.errors, MOST_KINDS, errno, i32::MAX)).or_insert(0) += 1;
-            // Whoever's fault it is: a mover whose archive is not mounted fails with ENOENT.
+            *self
+                .errors
+                .entry(key_or_overflow(&self.errors, MAX_COUNTED_KEYS, errno, i32::MAX))
+                .or_insert(0) += 1;
+            // Count every error regardless of its cause. Even ENOENT can mean that the mover's archive is not
+            // mounted.
             self.failed += u64::from(errno != ECANCELED);
         } else if let Some(bytes) = size.filter(|_| kind != Kind::Remove) {
-            let key = capped(&self.moved, MOST_KINDS, (kind, archive_id), (kind, u32::MAX));
+            let key = key_or_overflow(&self.moved, MAX_COUNTED_KEYS, (kind, archive_id), (kind, u32::MAX));
             let count = self.moved.entry(key).or_insert(0);
             *count = count.saturating_add(bytes);
         }
     }
 
-    /// Whether it has to be kept, and shown, although the mover is not known.
-    pub fn matters(&self) -> bool {
+    /// Returns whether the policy restricts the mover, so that it must be kept and shown even while the mover
+    /// is unknown.
+    pub fn is_restrictive(&self) -> bool {
         self.drained || self.most.is_some() || self.quarantine.is_some()
     }
 }
 
-/// All of them, by the movers' names.
+/// The policies of all movers, by name.
 #[derive(Debug, Default)]
 pub struct Policies {
-    /// Looked at several times for each request.
+    /// A hash map, because it is accessed several times per request.
     by_name: HashMap<Box<str>, Policy, FxBuildHasher>,
-    /// Their names in order.
+    /// The keys of `by_name` in sorted order.
     names: BTreeSet<Box<str>>,
-    /// When a mover's allowance changes by time alone: it may do so several times.
+    /// The times at which the allowance of a mover must be recomputed. A mover can have several.
     wakes: Deadlines<(Box<str>, Mono)>,
-    /// Those in quarantine.
+    /// The movers in quarantine.
     pub quarantined: BTreeSet<Box<str>>,
-    /// Those whose quarantine is to be recorded in the store.
+    /// The movers whose quarantine records must be updated in the store.
     pub changed: BTreeSet<Box<str>>,
-    /// When quarantines of before a restart are looked at again.
+    /// When to review the quarantines that were recovered after a restart.
     pub(super) review_at: Option<Mono>,
 }
 
@@ -89,14 +96,14 @@ impl Policies {
         self.by_name.get(name)
     }
 
-    /// Those whose names come after this one.
+    /// Iterates over the policies in name order, starting after `name`.
     pub fn after(&self, name: Option<&str>) -> impl Iterator<Item = (&str, &Policy)> {
         let from = name.map_or(Bound::Unbounded, Bound::Excluded);
         let names = self.names.range::<str, _>((from, Bound::Unbounded));
         names.filter_map(|name| Some((&**name, self.by_name.get(name)?)))
     }
 
-    /// For how many names operators have decided something.
+    /// Returns how many movers an operator has drained or limited.
     pub(super) fn named(&self) -> usize {
         self.after(None).filter(|(_, policy)| policy.drained || policy.most.is_some()).count()
     }
@@ -122,13 +129,14 @@ impl Movers {
         self.policies.get(&self.entries.at(mover).id)
     }
 
-    /// Whether a mover is kept from work for a long time, so that batches should not wait for it either.
-    pub(in crate::dispatch) fn is_barred(&self, mover: MoverId) -> bool {
+    /// Returns whether a mover is drained or in quarantine. Both can last long, so batches should not wait
+    /// for the mover.
+    pub(in crate::dispatch) fn is_drained_or_quarantined(&self, mover: MoverId) -> bool {
         self.policy(mover)
             .is_some_and(|policy| policy.drained || matches!(policy.quarantine, Some(Quarantine::Until(_))))
     }
 
-    /// How many more requests a mover may be given; `None` for any number.
+    /// Returns how many more requests a mover may be given, or `None` for no limit.
     fn allowance(&self, cx: &Context, mover: MoverId) -> Option<u32> {
         let entry = self.entries.at(mover);
         let limit = cx.config.limits.of_mover(&entry.id);
@@ -165,30 +173,32 @@ impl Movers {
         allowance
     }
 
-    /// When the rate of a mover lets it have one more, if that is what it waits for.
-    pub fn mover_opens(&self, cx: &Context, mover: MoverId) -> Option<Mono> {
+    /// Returns when the mover's rate limit allows the next request, or `None` if no rate limit is blocking
+    /// it.
+    pub fn rate_limit_opens_at(&self, cx: &Context, mover: MoverId) -> Option<Mono> {
         let rate = cx.config.limits.of_mover(&self.entries.at(mover).id)?.rate?;
         let bucket = self.policy(mover).map_or_else(Bucket::default, |policy| policy.bucket);
-        (bucket.room(rate, cx.now.mono) == 0).then(|| bucket.open_at(rate))
+        (bucket.room(rate, cx.now.mono) == 0).then(|| bucket.next_allowed_at(rate))
     }
 
-    /// Works out anew what a mover may be given.
+    /// Recomputes the allowance of a mover.
     pub(in crate::dispatch) fn refresh_allowance(&mut self, cx: &Context, mover: MoverId) {
         let allowance = self.allowance(cx, mover);
         self.entries.at_mut(mover).allowance = allowance;
         if allowance == Some(0)
-            && let Some(at) = self.mover_opens(cx, mover)
+            && let Some(at) = self.rate_limit_opens_at(cx, mover)
         {
             self.wake_mover_at(at, &self.entries.at(mover).id.clone());
         }
     }
 
-    /// Whether no limit, order or quarantine is about this mover, so that what it runs does not matter.
-    fn is_free(&self, cx: &Context, mover: MoverId) -> bool {
+    /// Returns whether no limit, drain or quarantine applies, so that the mover's requests need no
+    /// accounting.
+    fn is_unrestricted(&self, cx: &Context, mover: MoverId) -> bool {
         self.entries.at(mover).allowance.is_none() && !cx.config.limits.any()
     }
 
-    /// A request is being sent to a mover.
+    /// Charges a dispatched request to the mover's limits.
     pub(in crate::dispatch) fn charge_mover(
         &mut self,
         cx: &Context,
@@ -196,7 +206,7 @@ impl Movers {
         mover: MoverId,
         bytes: u64,
     ) {
-        if self.is_free(cx, mover) {
+        if self.is_unrestricted(cx, mover) {
             return;
         }
         let name = self.entries.at(mover).id.clone();
@@ -213,7 +223,7 @@ impl Movers {
         self.refresh_allowance(cx, mover);
     }
 
-    /// A request has stopped on a mover.
+    /// Releases the charges of a request that has stopped running on the mover.
     pub(in crate::dispatch) fn discharge_mover(
         &mut self,
         cx: &Context,
@@ -221,7 +231,7 @@ impl Movers {
         mover: MoverId,
         bytes: u64,
     ) {
-        if bytes == 0 && self.is_free(cx, mover) {
+        if bytes == 0 && self.is_unrestricted(cx, mover) {
             return;
         }
         let name = self.entries.at(mover).id.clone();
@@ -229,18 +239,18 @@ impl Movers {
             let policy = self.policies.get_mut(&name);
             policy.bytes = policy.bytes.saturating_sub(bytes);
         }
-        // If nothing was decided by it, another is to decide.
+        // If this was a trial request that gave no verdict, the next request becomes the trial.
         self.move_trial(&name, handle, Handle::NONE);
         self.refresh_allowance(cx, mover);
     }
 
-    /// A mover is looked at again then.
+    /// Schedules the mover's allowance to be recomputed at `at`.
     pub(super) fn wake_mover_at(&mut self, at: Mono, name: &str) {
         self.policies.wakes.set((name.into(), at), at);
         self.timers.arm(MoverTimer::Policy, self.policies.wakes.next());
     }
 
-    /// The next mover whose time has come, and what that has changed besides its allowance.
+    /// Handles the next expired policy deadline. Returns the affected mover and any change of its quarantine.
     pub(super) fn policy_due(&mut self, cx: &Context) -> Option<MoverDue> {
         let due = self.policies.wakes.pop(cx.now.mono);
         self.timers.arm(MoverTimer::Policy, self.policies.wakes.next());
@@ -252,9 +262,9 @@ impl Movers {
         Some(MoverDue::Policy(name, change))
     }
 
-    /// A mover is forgotten: what is known of it as well, unless that was somebody's decision or still matters.
+    /// Removes the policy of a removed mover, unless the mover is drained, limited or in quarantine.
     pub(super) fn forget_policy(&mut self, name: &str) {
-        if self.policies.get(name).is_some_and(|policy| !policy.matters()) {
+        if self.policies.get(name).is_some_and(|policy| !policy.is_restrictive()) {
             self.policies.remove(name);
         }
     }

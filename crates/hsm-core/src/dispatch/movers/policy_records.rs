@@ -1,6 +1,7 @@
-//! What of movers' policies survives a restart: quarantines, and what operators order.
+//! Stores and recovers the mover policies that survive a restart: quarantines, drains and operators' limits.
 //!
-//! A quarantine is kept by wall clock, with how many there were in a row. Its record is written in the step that changes it.
+//! A quarantine is stored with its wall-clock end time and the number of consecutive quarantines. Its record
+//! is written in the step that changes it.
 
 use std::time::Duration;
 
@@ -13,18 +14,18 @@ use crate::effect::Effects;
 use crate::ids::Handle;
 use crate::operator::OrderError;
 
-/// Kinds of records: `KIND/MOVER`.
+/// Prefixes of the store records, which are named `PREFIX/MOVER`.
 const DRAIN: &str = "drain";
 const QUARANTINE: &str = "quarantine";
 const LIMIT: &str = "limit";
 
-/// Names for which operators may have decided something at the same time.
-const MOST_NAMED: usize = 4096;
+/// The maximum number of movers that can be drained or limited at the same time.
+const MAX_OPERATOR_POLICIES: usize = 4096;
 
-/// After a restart, movers have so much time to come before one in quarantine is let go because nobody else is there.
-const COMING_BACK: Duration = Duration::from_secs(60);
+/// After a restart, movers get this long to reconnect before a quarantine is lifted for lack of other movers.
+const RECONNECT_PERIOD: Duration = Duration::from_secs(60);
 
-/// A quarantine as it is recorded: `until=NANOSECONDS times=N`, or `trial times=N`.
+/// Formats a quarantine as `until=NANOSECONDS times=N` or `trial times=N`.
 fn to_record(quarantine: Quarantine, times: u32, wall: impl Fn(Mono) -> Wall) -> String {
     match quarantine {
         Quarantine::Until(at) => format!("until={} times={times}", wall(at).0),
@@ -32,7 +33,8 @@ fn to_record(quarantine: Quarantine, times: u32, wall: impl Fn(Mono) -> Wall) ->
     }
 }
 
-/// When it ends (`None` for one that is over but for the trial), and how many there were in a row.
+/// Parses a quarantine record into its end time (`None` for the trial phase) and the number of consecutive
+/// quarantines.
 fn from_record(value: &str) -> Option<(Option<Wall>, u32)> {
     let (state, times) = value.split_once(" times=")?;
     let until = match state.strip_prefix("until=") {
@@ -44,7 +46,7 @@ fn from_record(value: &str) -> Option<(Option<Wall>, u32)> {
 }
 
 impl Movers {
-    /// Records what has become of quarantines in this step.
+    /// Stores the quarantines that changed in this step.
     pub(super) fn record_quarantines(&mut self, cx: &Context, effects: &mut Effects) {
         // This runs for every event, and iterating over even an empty set costs a measurable time.
         if self.policies.changed.is_empty() {
@@ -60,16 +62,19 @@ impl Movers {
 
     fn recovered_quarantine(&mut self, cx: &Context, record: &str, name: &str, value: &str) {
         let Some((until, times)) = from_record(value) else {
-            tracing::error!(record, value, "cannot read a record on a quarantine");
+            tracing::error!(record, value, "cannot parse the store record of a quarantine; ignoring it");
             return;
         };
         if cx.config.quarantine.errors == 0 {
-            tracing::info!(mover = name, "there are no quarantines any more: this one is over");
+            tracing::info!(
+                mover = name,
+                "ending the mover's stored quarantine because quarantine_errors is now 0"
+            );
             self.policies.changed.insert(name.into());
             return;
         }
         let left = until.map_or(0, |until| u64::try_from(until.0.saturating_sub(cx.now.wall.0)).unwrap_or(0));
-        // A clock that was wrong must not keep a mover out for longer than any quarantine lasts.
+        // Cap the remaining time at the longest quarantine, in case the clock was wrong.
         let left = Duration::from_nanos(left).min(self.longest_quarantine(cx));
         let until = cx.now.mono + left;
         let now = cx.now.mono;
@@ -80,17 +85,17 @@ impl Movers {
         tracing::warn!(
             mover = name,
             seconds = left.as_secs(),
-            "this mover is in quarantine since before the restart"
+            "mover is still in quarantine from before the restart"
         );
         self.policies.quarantined.insert(name.into());
         if !left.is_zero() {
             self.wake_mover_at(until, name);
         }
-        self.policies.review_at = Some(now + COMING_BACK);
-        self.wake_mover_at(now + COMING_BACK, name);
+        self.policies.review_at = Some(now + RECONNECT_PERIOD);
+        self.wake_mover_at(now + RECONNECT_PERIOD, name);
     }
 
-    /// Takes up a record of an earlier run. Returns the mover, if it was about the policy for one.
+    /// Loads a store record about a mover's policy. Returns the mover's name, or `None` for any other record.
     pub fn recover_policy<'a>(&mut self, cx: &Context, record: &'a str, value: &str) -> Option<&'a str> {
         let (kind, name) = record.split_once('/').filter(|(_, name)| !name.is_empty())?;
         match kind {
@@ -98,7 +103,8 @@ impl Movers {
             DRAIN => {
                 tracing::warn!(
                     mover = name,
-                    "this mover is drained: it gets nothing until an operator lets it"
+                    "mover is still drained from before the restart; it gets no requests until you \
+                         run `ctool mover undrain`"
                 );
                 self.policies.get_mut(name).drained = true;
             }
@@ -107,18 +113,24 @@ impl Movers {
                     tracing::warn!(
                         mover = name,
                         most,
-                        "an operator limited what this mover runs at the same time"
+                        "an operator's limit on this mover's concurrent requests is still in \
+                             effect from before the restart"
                     );
                     self.policies.get_mut(name).most = Some(most);
                 }
-                None => tracing::error!(record, value, "cannot read a record on a limit"),
+                None => tracing::error!(
+                    record,
+                    value,
+                    "cannot parse the store record of a mover limit; ignoring it"
+                ),
             },
             _ => return None,
         }
         Some(name)
     }
 
-    /// An operator has a mover drained, limited, or released from quarantine. Returns whether that is a change, or why not.
+    /// Applies an operator's command to drain, limit or unquarantine a mover. Returns whether the policy
+    /// changed.
     pub fn order(
         &mut self,
         cx: &Context,
@@ -143,7 +155,7 @@ impl Movers {
                 return Ok(true);
             }
             MoverChange::Released => return Err(OrderError::NotQuarantined(name.to_owned())),
-            _ => unreachable!("no operator orders {change:?}"),
+            _ => unreachable!("{change:?} is not an operator command"),
         };
         if name.is_empty() {
             return Err(if_anonymous);
@@ -151,8 +163,8 @@ impl Movers {
         if after == before {
             return Ok(false);
         }
-        if value.is_some() && self.policies.named() >= MOST_NAMED {
-            return Err(OrderError::TooManyPolicies(MOST_NAMED));
+        if value.is_some() && self.policies.named() >= MAX_OPERATOR_POLICIES {
+            return Err(OrderError::TooManyPolicies(MAX_OPERATOR_POLICIES));
         }
         let policy = self.policies.get_mut(name);
         (policy.drained, policy.most) = after;

@@ -1,9 +1,9 @@
-//! Movers that fail too often get nothing for a while, then one request on trial.
+//! Quarantine: a mover that fails too often gets no requests for a while, and then one trial request.
 //!
-//! A mover goes into quarantine when it has had `quarantine_errors` errors within `quarantine_window_ms` and more errors
-//! than successes, and only while others can do everything that it does. Errors that say more about the file than about the
-//! mover do not count, nor do those of an archive to which it cannot write ([`super::paused_archives`]). A missing copy
-//! counts once another mover has found it ([`super::copy_search`]).
+//! A mover is quarantined if it has had `quarantine_errors` errors and more errors than successes within
+//! `quarantine_window_ms`, provided that other movers can do all its work. Errors that point to the file do
+//! not count, nor do errors of an archive that it cannot write to ([`super::paused_archives`]). A missing
+//! copy counts once another mover has found it ([`super::copy_search`]).
 
 use std::time::Duration;
 
@@ -20,37 +20,42 @@ use crate::dispatch::Dispatch;
 use crate::ids::{Handle, MoverId};
 use crate::outcome::Blame;
 
-/// A quarantine becomes twice as long each time that the trial fails, up to so many times as long.
-const LONGEST: u32 = 16;
+/// Each failed trial doubles the length of the quarantine, up to this multiple of `quarantine_ms`.
+const MAX_BACKOFF_FACTOR: u32 = 16;
 
-/// Why a mover gets nothing, or next to nothing.
+/// The phase of a quarantine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Quarantine {
-    /// It gets nothing until then.
+    /// The mover gets no requests until this time.
     Until(Mono),
-    /// It gets one request, and this one decides (`NONE` while it has not got it).
+    /// The mover gets one trial request, whose result ends or renews the quarantine. The handle is `NONE`
+    /// until it is dispatched.
     Trial(Handle),
 }
 
 impl Movers {
     pub(super) fn begin_quarantine(&mut self, cx: &mut Context, name: &str) -> MoverChange {
         let policy = self.policies.get_mut(name);
-        let factor = 1u32.checked_shl(policy.times).unwrap_or(LONGEST).min(LONGEST);
+        let factor = 1u32.checked_shl(policy.times).unwrap_or(MAX_BACKOFF_FACTOR).min(MAX_BACKOFF_FACTOR);
         policy.times = policy.times.saturating_add(1);
         let time = cx.config.quarantine.time.saturating_mul(factor);
         let until = cx.now.mono + time;
         policy.quarantine = Some(Quarantine::Until(until));
         cx.counts.quarantines += 1;
-        tracing::error!(mover = name, seconds = time.as_secs(), "the mover fails too often: it gets nothing");
+        tracing::error!(
+            mover = name,
+            seconds = time.as_secs(),
+            "mover failed too often; it is in quarantine and gets no requests"
+        );
         self.policies.quarantined.insert(name.into());
         self.policies.changed.insert(name.into());
         self.wake_mover_at(until, name);
         MoverChange::Quarantined(cx.now.wall_at(until))
     }
 
-    /// The longest time for which a mover may be in quarantine.
+    /// Returns the maximum length of a quarantine.
     pub(super) fn longest_quarantine(&self, cx: &Context) -> Duration {
-        cx.config.quarantine.time.saturating_mul(LONGEST)
+        cx.config.quarantine.time.saturating_mul(MAX_BACKOFF_FACTOR)
     }
 
     pub(super) fn end_quarantine(&mut self, name: &str) {
@@ -63,12 +68,12 @@ impl Movers {
         self.policies.changed.insert(name.into());
     }
 
-    /// The time of a quarantine is over: the next request is a trial.
+    /// Starts the trial phase if the mover's quarantine has expired.
     pub(super) fn quarantine_over(&mut self, cx: &Context, name: &str) -> Option<MoverChange> {
         let now = cx.now.mono;
         let over = |policy: &Policy| matches!(policy.quarantine, Some(Quarantine::Until(at)) if at <= now);
         self.policies.get(name).filter(|policy| over(policy))?;
-        tracing::info!(mover = name, "the mover is tried again");
+        tracing::info!(mover = name, "quarantine expired; the mover gets one trial request");
         self.policies.changed.insert(name.into());
         let policy = self.policies.get_mut(name);
         policy.quarantine = Some(Quarantine::Trial(Handle::NONE));
@@ -76,14 +81,15 @@ impl Movers {
         Some(MoverChange::Trial)
     }
 
-    /// The request that decides a trial is `new` if it was `old`. `NONE`: the mover is still to be given one.
+    /// Replaces the mover's trial request if it is `old`. `NONE` means that no trial request has been
+    /// dispatched.
     pub(super) fn move_trial(&mut self, name: &str, old: Handle, new: Handle) {
         if self.policies.get(name).is_some_and(|policy| policy.quarantine == Some(Quarantine::Trial(old))) {
             self.policies.get_mut(name).quarantine = Some(Quarantine::Trial(new));
         }
     }
 
-    /// Connected movers that are in quarantine.
+    /// Returns the connected movers that are in quarantine.
     pub fn quarantined(&self) -> Vec<MoverId> {
         let known = self.policies.quarantined.iter().filter_map(|name| self.mover_named(name));
         known.filter(|&mover| self.entries.at(mover).is_connected()).collect()
@@ -91,8 +97,9 @@ impl Movers {
 }
 
 impl Dispatch {
-    /// A mover has finished a request that nobody cancelled.
-    pub fn judge_mover(
+    /// Updates a mover's statistics with the result of a request that was not cancelled. Returns the
+    /// resulting change of its quarantine, if any.
+    pub fn update_mover_health(
         &mut self,
         cx: &mut Context,
         handle: Handle,
@@ -125,7 +132,7 @@ impl Dispatch {
         let name = self.movers.entries.at(mover).id.clone();
         if policy.quarantine == Some(Quarantine::Trial(handle)) {
             if errno == 0 {
-                tracing::info!(mover = %name, "the mover has worked again: its quarantine is over");
+                tracing::info!(mover = %name, "trial request succeeded; ending the mover's quarantine");
                 self.movers.end_quarantine(&name);
                 return Some(MoverChange::Released);
             }
@@ -139,7 +146,7 @@ impl Dispatch {
         (fails && self.can_spare(mover)).then(|| self.movers.begin_quarantine(cx, &name))
     }
 
-    /// Whether other movers can do all the work of this one, and no request is queued for it alone.
+    /// Returns whether other movers can do all the work of this one, and no request is queued for it alone.
     pub(super) fn can_spare(&self, mover: MoverId) -> bool {
         let entry = self.movers.entries.at(mover);
         if entry.host.is_none() || self.own_queue(mover) > 0 {
@@ -162,12 +169,15 @@ impl Dispatch {
         }
     }
 
-    /// Ends the quarantine of a mover whose work nobody else can do. Returns whether it did.
+    /// Ends the quarantine of a mover whose work no other mover can do. Returns whether it did.
     pub fn release_if_needed(&mut self, mover: MoverId) -> bool {
         let needed = !self.can_spare(mover);
         if needed {
             let name = self.movers.entries.at(mover).id.clone();
-            tracing::warn!(mover = %name, "no other mover is left that could do its work: its quarantine is over");
+            tracing::warn!(
+                mover = %name,
+                "ending the mover's quarantine early because no other mover can do its work"
+            );
             self.movers.end_quarantine(&name);
         }
         needed

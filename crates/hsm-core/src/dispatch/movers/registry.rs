@@ -1,4 +1,4 @@
-//! Connections and movers: who is there, who was, and what they may still hold.
+//! The record of each peer and mover, and its creation and removal.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,42 +16,42 @@ use crate::event::ConnId;
 use crate::ids::{Handle, HostId, MoverId};
 use crate::table::List;
 
-/// A peer, or a mover that is not connected.
+/// A connected peer, or a disconnected mover.
 #[derive(Debug, Default)]
 pub struct Mover {
-    /// What it calls itself, or `host:port`.
+    /// The id from the mover's `ehlo`, or `host:port` if it sent none.
     pub id: Arc<str>,
-    /// Unique for each record.
+    /// Distinguishes this record from others that reuse the same `MoverId`.
     pub serial: u64,
-    /// Order among the connected or among the disconnected ones.
+    /// The record's key in the map of connected or of disconnected movers.
     pub order: u64,
     pub(super) conn: Option<ConnId>,
-    /// Its name, `NONE` for anonymous peers.
+    /// The mover's interned name, or `NONE` for an anonymous peer.
     pub host: HostId,
-    pub(super) said_ehlo: bool,
-    /// It identified itself or asked for work.
+    pub(super) sent_ehlo: bool,
+    /// Whether the peer has sent an id or a `recv`. Other peers are only clients.
     pub is_mover: bool,
-    /// What it asked for last.
+    /// The limits from the mover's latest `recv`.
     pub recv: Option<Recv>,
-    /// Since when it waits for work (sequence number).
+    /// The sequence number of the `recv` in which the mover is waiting, if any.
     pub waiting: Option<u64>,
-    /// How many more requests of all kinds it may be given; `None` for any number.
+    /// How many more requests the mover may be given across all kinds; `None` for no limit.
     pub allowance: Option<u32>,
     pub(super) slow_start: SlowStart,
-    /// What it serves, sorted; empty for all.
+    /// The sorted archive ids that the mover serves; empty for all.
     pub archive_ids: Vec<u32>,
     pub features: Features,
-    /// When its lease ends, for movers that have one.
+    /// When the mover's lease expires, if it has one.
     pub lease_until: Option<Mono>,
-    /// What it runs, in the order in which it came there.
+    /// The mover's running requests, in the order in which they were dispatched or claimed.
     pub active: List,
-    /// What came to it up to this sequence number goes back to the queue.
+    /// Running requests with a sequence number up to this one are to be requeued.
     pub(super) retire_up_to: u64,
     pub running: [u32; 3],
     pub done: [u64; 3],
-    /// What it ended in the last minute.
+    /// The mover's completions in the last minute.
     pub pace: Window,
-    /// Requests with a cancel to be sent.
+    /// Requests whose cancels have not been sent yet.
     pub cancels: VecDeque<Handle>,
     pub disconnected_at: Wall,
 }
@@ -61,12 +61,12 @@ impl Mover {
         self.conn.is_some()
     }
 
-    /// Whether it is connected, and no mere client.
+    /// Returns whether this is a connected mover, as opposed to a disconnected one or a client.
     pub fn is_present(&self) -> bool {
         self.is_connected() && self.is_mover
     }
 
-    /// Whether it has named this archive, or none.
+    /// Returns whether the mover serves this archive. A mover that listed no archive ids serves all.
     pub fn serves(&self, archive_id: u32) -> bool {
         self.archive_ids.is_empty() || self.archive_ids.contains(&archive_id)
     }
@@ -75,7 +75,7 @@ impl Mover {
         self.running.iter().map(|&running| u64::from(running)).sum()
     }
 
-    /// Room for requests of each kind.
+    /// Returns how many more requests of this kind the mover can take.
     pub fn room(&self, kind: usize) -> u32 {
         let Some(recv) = self.recv else {
             return 0;
@@ -86,24 +86,24 @@ impl Mover {
     }
 }
 
-/// What happened to a mover.
+/// A change in the state of a mover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MoverChange {
-    /// It came, for the first time or again.
+    /// The mover connected or reconnected.
     Connected,
-    /// Its connection is gone; what it runs is still its own.
+    /// The mover disconnected. It keeps its requests during the grace period.
     Away,
-    /// It is forgotten: it did not come back in time, or had nothing left.
+    /// The mover was removed because it did not reconnect in time.
     Gone,
-    /// An operator lets it have nothing new (`true`), or lets it work again.
+    /// An operator drained (`true`) or undrained (`false`) the mover.
     Drained(bool),
-    /// An operator limits what it runs at the same time, or ends that.
+    /// An operator set or removed (`None`) a limit on the mover's concurrent requests.
     Limited(Option<u32>),
-    /// It failed too often and gets nothing until then.
+    /// The mover failed too often and is in quarantine until this time.
     Quarantined(Wall),
-    /// After a quarantine it gets one request, which decides.
+    /// The quarantine expired, and the mover gets one trial request.
     Trial,
-    /// Its quarantine is over.
+    /// The quarantine has ended.
     Released,
 }
 
@@ -117,7 +117,7 @@ impl Movers {
         }
     }
 
-    /// A record for a host that is not there but has work.
+    /// Adds a disconnected mover for a host that has requests, and starts its grace period.
     pub(in crate::dispatch) fn add_absent(&mut self, cx: &mut Context, host: HostId) -> MoverId {
         let order = cx.table.next_sequence();
         let mover = Mover {
@@ -125,7 +125,7 @@ impl Movers {
             serial: order,
             order,
             host,
-            said_ehlo: true,
+            sent_ehlo: true,
             is_mover: true,
             disconnected_at: cx.now.wall,
             ..Mover::default()
@@ -134,7 +134,10 @@ impl Movers {
         self.disconnected.insert(order, mover);
         self.hosts.at_mut(host).mover = mover;
         self.timers.set(MoverTimer::Grace(mover), cx.now.mono + cx.config.client_grace);
-        tracing::info!(mover = %self.entries.at(mover).id, "waiting for this mover");
+        tracing::info!(
+            mover = %self.entries.at(mover).id,
+            "waiting for a disconnected mover that has requests assigned or queued"
+        );
         mover
     }
 
@@ -145,7 +148,7 @@ impl Movers {
 }
 
 impl Dispatch {
-    /// A peer has come.
+    /// Registers a new connection.
     pub fn connect(&mut self, cx: &mut Context, conn: ConnId, peer: String) {
         let order = cx.table.next_sequence();
         let mover = Mover {

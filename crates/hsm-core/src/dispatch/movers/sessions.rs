@@ -1,4 +1,4 @@
-//! What peers say of themselves: `ehlo`, leases, `recv`.
+//! Handles the `ehlo` and `recv` messages of peers.
 
 use std::time::Duration;
 
@@ -10,15 +10,18 @@ use super::Movers;
 use crate::context::Context;
 use crate::dispatch::Dispatch;
 use crate::effect::{Effect, Effects};
+use crate::errno::{EEXIST, EINVAL};
 use crate::event::ConnId;
 use crate::ids::{Handle, HostId, MoverId};
 use crate::table::{REJOINED, State};
 
-/// How long a second connection with a live id waits for the first one to prove dead.
-const PROBE: Duration = Duration::from_secs(3);
+/// How long a connection that claims the id of a connected mover waits for that mover's connection to turn
+/// out dead.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The smallest buffer with which a mover may ask for work (C 0.4: one item and 100 bytes).
-pub const SMALLEST_BUFFER: u64 = 172;
+/// The smallest receive buffer that `recv` accepts, in bytes. As in the C coordinatool 0.4, this is one item
+/// plus 100 bytes.
+pub const MIN_BUFFER_BYTES: u64 = 172;
 
 /// A connection, and the record of the mover or client behind it.
 #[derive(Debug, Clone, Copy)]
@@ -27,40 +30,41 @@ pub struct Peer {
     pub mover: MoverId,
 }
 
-/// An `ehlo` that is accepted, and not answered yet.
+/// An `ehlo` that has been accepted but not answered yet.
 pub struct Hello {
     pub peer: Peer,
-    /// What the mover says that it still runs.
+    /// The requests that the mover claims to be running.
     pub running: Vec<ActionItem>,
     /// The claimed requests that the mover must abandon.
     pub refused: Vec<RequestKey>,
 }
 
-/// What an answer to `recv` begins with.
+/// The initial state of a reply to `recv`.
 pub struct Answer {
     pub conn: ConnId,
     pub max_bytes: u64,
-    /// Since when the mover has waited.
+    /// The sequence number at which the mover started to wait.
     pub since: u64,
-    /// These count as sent.
+    /// The cancels to send. They are already marked as sent.
     pub cancels: Vec<ActionItem>,
 }
 
 impl Movers {
     pub fn ehlo_bad_archive_id(&self, Peer { conn, mover }: Peer, effects: &mut Effects) {
-        let error = if self.entries.at(mover).said_ehlo {
+        let error = if self.entries.at(mover).sent_ehlo {
             "Client cannot send EHLO twice"
         } else {
             "Bad archive id in list"
         };
-        effects.refuse(conn, "ehlo", 22, error);
+        effects.refuse(conn, "ehlo", EINVAL, error);
     }
 
-    /// `None` when it is refused, or waits for another connection with its id to prove dead.
+    /// Handles an `ehlo`. Returns `None` if it was refused, or if it must wait for the probe of another
+    /// connection with the same id.
     pub fn ehlo(&mut self, cx: &Context, peer: Peer, ehlo: Ehlo, effects: &mut Effects) -> Option<Hello> {
         let Peer { conn, mover } = peer;
-        if self.entries.at(mover).said_ehlo {
-            effects.refuse(conn, "ehlo", 22, "Client cannot send EHLO twice");
+        if self.entries.at(mover).sent_ehlo {
+            effects.refuse(conn, "ehlo", EINVAL, "Client cannot send EHLO twice");
             return None;
         }
         let Some(id) = ehlo.id.clone() else {
@@ -77,24 +81,28 @@ impl Movers {
         if self.claims.contains_key(&host) {
             // This is no proof of a second copytool: while the daemon is stopped, one mover leaves several abandoned connections
             // in the listen queue. The running probe decides.
-            effects.refuse(conn, "ehlo", 17, "id already used by another client");
+            effects.refuse(conn, "ehlo", EEXIST, "id already used by another client");
             return None;
         }
-        tracing::info!(mover = %id, "a second connection claims the id of a live mover");
-        self.entries.at_mut(mover).said_ehlo = true;
-        self.claims.insert(host, (conn, ehlo, cx.now.mono + PROBE));
-        self.timers.set(MoverTimer::Probe(host), cx.now.mono + PROBE);
+        tracing::info!(
+            mover = %id,
+            "a new connection claims the id of a connected mover; probing the existing connection"
+        );
+        self.entries.at_mut(mover).sent_ehlo = true;
+        self.claims.insert(host, (conn, ehlo, cx.now.mono + PROBE_TIMEOUT));
+        self.timers.set(MoverTimer::Probe(host), cx.now.mono + PROBE_TIMEOUT);
         effects.visible.push(Effect::Probe { conn: live });
         None
     }
 
-    /// The first peer still lives.
+    /// Refuses the second connection for an id, because the first one survived the probe.
     pub(super) fn probe_ended(&mut self, cx: &Context, host: HostId, effects: &mut Effects) {
-        // The daemon was stopped, and has not read yet whether the first connection was closed meanwhile.
+        // The timer is very late, so the daemon was suspended and may not have seen yet that the first
+        // connection closed. Wait again.
         if let Some((_, _, deadline)) = self.claims.get_mut(&host)
-            && cx.now.mono.since(*deadline) > PROBE
+            && cx.now.mono.since(*deadline) > PROBE_TIMEOUT
         {
-            *deadline = cx.now.mono + PROBE;
+            *deadline = cx.now.mono + PROBE_TIMEOUT;
             return self.timers.set(MoverTimer::Probe(host), *deadline);
         }
         let Some((conn, ehlo, _)) = self.claims.remove(&host) else {
@@ -102,12 +110,12 @@ impl Movers {
         };
         self.remember_refused(cx, conn, &ehlo);
         if let Some(&mover) = self.conns.get(&conn) {
-            self.entries.at_mut(mover).said_ehlo = false;
-            effects.refuse(conn, "ehlo", 17, "id already used by another client");
+            self.entries.at_mut(mover).sent_ehlo = false;
+            effects.refuse(conn, "ehlo", EEXIST, "id already used by another client");
         }
     }
 
-    /// Takes over what a peer says of itself.
+    /// Copies the archive ids and features from an `ehlo` into the peer's record.
     fn introduce(&mut self, peer: Peer, ehlo: Ehlo) -> Hello {
         let mut ids = ehlo.archive_ids;
         ids.sort_unstable();
@@ -115,11 +123,11 @@ impl Movers {
         let entry = self.entries.at_mut(peer.mover);
         entry.archive_ids = ids;
         entry.features = ehlo.features;
-        entry.said_ehlo = true;
+        entry.sent_ehlo = true;
         Hello { peer, running: ehlo.hai_list.unwrap_or_default(), refused: Vec::new() }
     }
 
-    /// A connection becomes the mover of this name, with all that was left of it.
+    /// Makes a connection the mover for `host`. It inherits the state of a disconnected mover with that name.
     pub(super) fn adopt(&mut self, peer: Peer, host: HostId, ehlo: Ehlo) -> Hello {
         let Peer { conn, mover: fresh } = peer;
         let old = self.host(host).mover;
@@ -127,7 +135,7 @@ impl Movers {
             self.hosts.at_mut(host).mover = fresh;
             fresh
         } else {
-            // The record stays, since its requests refer to it; it moves into the connection's place.
+            // Keep the old record, because its requests refer to it, and discard the new connection's record.
             let order = self.entries.at(fresh).order;
             let left = self.entries.at(old).order;
             self.disconnected.remove(&left);
@@ -139,7 +147,7 @@ impl Movers {
             entry.order = order;
             entry.conn = Some(conn);
             entry.recv = None;
-            tracing::info!(mover = %entry.id, "mover is back");
+            tracing::info!(mover = %entry.id, "mover reconnected");
             old
         };
         let name = (*self.host(host).name).into();
@@ -150,7 +158,8 @@ impl Movers {
         self.introduce(Peer { conn, mover }, ehlo)
     }
 
-    /// A mover is back and still runs a request: that moves to the end of its list, out of what goes back to the queue.
+    /// Confirms that a reconnected mover still runs a request. The request gets a new sequence number and
+    /// moves to the end of the mover's list, so that it is not requeued.
     pub fn relink_active(&mut self, cx: &mut Context, handle: Handle, mover: MoverId) {
         let active = &mut self.entries.at_mut(mover).active;
         cx.table.unlink(active, handle);
@@ -160,15 +169,16 @@ impl Movers {
         self.resend_cancel(cx, handle, mover);
     }
 
-    /// Whether this peer has said who it is, and does not wait for another with its id to prove dead.
+    /// Returns whether the peer has sent an `ehlo` and is not waiting for the probe of another connection
+    /// with its id.
     pub fn is_introduced(&self, mover: MoverId) -> bool {
         let entry = self.entries.at(mover);
-        entry.said_ehlo
+        entry.sent_ehlo
             && (entry.host.is_some() || !self.claims.values().any(|(conn, ..)| Some(*conn) == entry.conn))
     }
 
-    /// Answers an `ehlo` with what the mover may not go on with. What came to it up to sequence number `before`, and was not
-    /// claimed since, goes back to the queue.
+    /// Replies to an `ehlo` with the requests that the mover must abandon. Its unclaimed requests up to the
+    /// sequence number `before` are requeued.
     pub fn welcome(&mut self, cx: &Context, hello: Hello, before: u64, effects: &mut Effects) {
         let Hello { peer: Peer { conn, mover }, refused, .. } = hello;
         self.retire(mover, before);
@@ -176,11 +186,11 @@ impl Movers {
         let refused = if self.entries.at(mover).features.lease { refused } else { Vec::new() };
         effects.reply(conn, Reply::Ehlo(EhloReply { lease_ms, refused }));
         if self.entries.at(mover).host.is_some() {
-            self.may_write_again(mover);
+            self.allow_trial_after_reconnect(mover);
         }
     }
 
-    /// Answers an `ehlo` that is taken up only later.
+    /// Replies to an `ehlo` while the store is still being read. The message itself is processed later.
     pub fn answer_early(
         &mut self,
         cx: &Context,
@@ -193,7 +203,7 @@ impl Movers {
         effects.reply(conn, Reply::Ehlo(EhloReply { lease_ms, refused: Vec::new() }));
     }
 
-    /// A mover that waits is about to be answered.
+    /// Clears a mover's waiting state and starts its reply. Returns `None` if it is not waiting in `recv`.
     pub fn stop_waiting(&mut self, cx: &mut Context, mover: MoverId) -> Option<Answer> {
         let entry = self.entries.at_mut(mover);
         let conn = entry.conn?;
@@ -202,14 +212,15 @@ impl Movers {
         Some(Answer { conn, max_bytes, since, cancels: self.take_cancels(cx, mover, max_bytes) })
     }
 
-    /// There was nothing for it: it keeps its place.
+    /// Restores the waiting state of a mover for which there was no work, so that it keeps its position.
     pub fn keep_waiting(&mut self, mover: MoverId, since: u64) {
         self.entries.at_mut(mover).waiting = Some(since);
     }
 }
 
 impl Dispatch {
-    /// The mover waits for work. Returns whether this was its first accepted `recv` on this connection.
+    /// Handles a `recv`, after which the mover waits for work. Returns whether this was the first accepted
+    /// `recv` on its connection.
     pub fn recv(
         &mut self,
         cx: &mut Context,
@@ -219,11 +230,11 @@ impl Dispatch {
     ) -> bool {
         if !self.movers.is_introduced(mover) || self.movers.entries.at(mover).waiting.is_some() {
             let error = "Client must send EHLO first and not already be in RECV";
-            effects.refuse(conn, "recv", 22, error);
+            effects.refuse(conn, "recv", EINVAL, error);
             return false;
         }
-        if recv.max_bytes < SMALLEST_BUFFER {
-            effects.refuse(conn, "recv", 22, "Buffer too small");
+        if recv.max_bytes < MIN_BUFFER_BYTES {
+            effects.refuse(conn, "recv", EINVAL, "Buffer too small");
             return false;
         }
         let since = cx.table.next_sequence();

@@ -1,8 +1,9 @@
 //! Slow start for the ARCHIVEs of a mover without `max_archive`.
 //!
-//! Such a mover would receive the whole queue before its first error arrives, and every request would fail before the archive is
-//! paused. So a mover that has archived nothing lately starts with a small window. Its first success removes the limit. The
-//! window also doubles each second, because some copytools collect many requests before they complete any.
+//! Such a mover would receive the whole queue before its first error arrives, and every request would fail
+//! before the archive is paused. A mover without a recent successful ARCHIVE therefore starts with a small
+//! window. Its first success removes the limit. The window also doubles each second, because some copytools
+//! collect many requests before they complete any.
 
 use std::time::Duration;
 
@@ -17,13 +18,13 @@ use crate::ids::MoverId;
 const INITIAL_WINDOW: u32 = 16;
 /// How long the window stays full before it doubles.
 const GROWTH_INTERVAL: Duration = Duration::from_secs(1);
-/// For how long a successful ARCHIVE shows that the mover can write.
+/// How long a successful ARCHIVE counts as evidence that the mover can write.
 const SUCCESS_LIFETIME: Duration = Duration::from_secs(10);
 
 /// The slow start of one mover.
 #[derive(Debug, Default)]
 pub(super) struct SlowStart {
-    /// How many ARCHIVEs it may run; `None` for any number.
+    /// How many ARCHIVEs the mover may run; `None` for no limit.
     pub(super) window: Option<u32>,
     grows_at: Option<Mono>,
     last_success: Option<Mono>,
@@ -36,7 +37,7 @@ impl SlowStart {
 }
 
 impl Movers {
-    /// A mover has been given an ARCHIVE.
+    /// Updates the slow start of a mover that has been given an ARCHIVE.
     pub(super) fn archive_started(&mut self, cx: &Context, mover: MoverId) {
         let now = cx.now.mono;
         let entry = self.entries.at_mut(mover);
