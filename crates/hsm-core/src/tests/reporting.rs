@@ -71,6 +71,31 @@ fn files_are_removed_when_nothing_reports_to_them() {
     assert_eq!(never.core.next_deadline(), None);
 }
 
+/// Moves the clock without a tick, so that the next event starts the scan of an expired interval.
+fn skip_one_second(s: &mut Session) {
+    let end = s.now.mono + Duration::from_secs(1);
+    s.now.wall = s.now.wall_at(end);
+    s.now.mono = end;
+}
+
+#[test]
+fn a_file_is_removed_if_its_last_request_completes_during_a_scan() {
+    let mut s = Session::with_mover(reporting(1000));
+    s.runs(archive(1, "cr=j"));
+    skip_one_second(&mut s);
+    s.done(1, 1, 1, 0);
+    assert_eq!(reports(&s.pass(2)), ["j removed"]);
+}
+
+#[test]
+fn progress_is_reported_for_a_restore_that_arrives_during_a_scan() {
+    let mut s = Session::new(reporting(1000));
+    s.lustre(vec![archive(2, "cr=k")]);
+    skip_one_second(&mut s);
+    s.lustre(vec![restore(1, "cr=j")]);
+    assert_eq!(reports(&s.pass(1)), [format!("j: progress {F1} global_queue 1/1")]);
+}
+
 /// Ports test 62 of run_tests.sh: the progress of waiting restores is reported at every interval.
 #[test]
 fn progress_of_waiting_restores() {

@@ -51,7 +51,8 @@ struct Walk {
     totals: BTreeMap<String, u64>,
     /// Requests that were queued after this sequence number are skipped.
     up_to: u64,
-    found: bool,
+    /// Whether another interval must follow this scan.
+    rearm: bool,
 }
 
 /// All reporting files.
@@ -123,11 +124,11 @@ impl Views {
         self.arm_report(cx);
     }
 
+    /// Starts the next interval, or arranges for it to start when the running scan ends.
     fn arm_report(&mut self, cx: &Context) {
-        if !cx.config.reporting_interval.is_zero()
-            && !self.timers.is_set(&ViewTimer::Report)
-            && self.reports.walk.is_none()
-        {
+        if let Some(walk) = &mut self.reports.walk {
+            walk.rearm = true;
+        } else if !cx.config.reporting_interval.is_zero() && !self.timers.is_set(&ViewTimer::Report) {
             self.timers.set(ViewTimer::Report, cx.now.mono + cx.config.reporting_interval);
         }
     }
@@ -212,7 +213,7 @@ impl Views {
             }
         }
         let mut walk =
-            Walk { up_to: cx.table.sequence(), found: !self.reports.ended.is_empty(), ..Walk::default() };
+            Walk { up_to: cx.table.sequence(), rearm: !self.reports.ended.is_empty(), ..Walk::default() };
         if self.reports.in_use > 0 {
             for &(place, kind, class) in dispatch.view().shown {
                 if kind != Kind::Restore as u8 {
@@ -245,7 +246,7 @@ impl Views {
         while *left > 0 {
             if at.is_none() {
                 let Some((class, name)) = walk.classes.pop_front() else {
-                    if walk.found {
+                    if walk.rearm {
                         self.arm_report(cx);
                     }
                     return;
@@ -269,7 +270,7 @@ impl Views {
             }
             walk.position += 1;
             if request.has(REPORTED) {
-                walk.found = true;
+                walk.rearm = true;
                 let total = walk.totals.get(&walk.name).copied().unwrap_or(0);
                 let line =
                     format!("progress {} {} {}/{total}", cx.table.dfid(handle), walk.name, walk.position);
