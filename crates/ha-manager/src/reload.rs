@@ -1,7 +1,6 @@
 //! Loads the configuration at startup and on reload.
 
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
@@ -10,6 +9,7 @@ use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config;
 use coordinatool_ha_model::config::Loaded;
 use coordinatool_ha_model::ids::CommandId;
+use coordinatool_system::files::read_whole;
 use serde::{Deserialize, Serialize};
 
 use super::handle::{Manager, Order};
@@ -35,13 +35,10 @@ pub struct Reloaded {
 /// Returns one line for each problem in the files.
 pub fn load(file: &Path) -> Result<Loaded, Vec<String>> {
     let shown = file.display().to_string();
-    let read = File::open(file).and_then(|file| {
-        let mode = file.metadata()?.permissions().mode();
-        let mut bytes = Vec::new();
-        file.take(MAX_CONFIG_BYTES).read_to_end(&mut bytes)?;
+    let read = read_whole(file, MAX_CONFIG_BYTES).and_then(|bytes| {
         let text =
             String::from_utf8(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-        Ok((text, mode))
+        Ok((text, file.metadata()?.permissions().mode()))
     });
     let (text, mode) = read.map_err(|error| vec![format!("cannot read {shown}: {error}")])?;
     let loaded = config_files::load(&text, file);
@@ -84,4 +81,17 @@ pub async fn reload(
     });
     let warnings = loaded.warnings.iter().map(ToString::to_string).chain(source_note).collect();
     Ok(Reloaded { difference, warnings, command: accepted.command, consequences: accepted.consequences })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_oversized_configuration_is_rejected_instead_of_truncated() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(MAX_CONFIG_BYTES + 1).unwrap();
+        let problems = load(file.path()).map(|_| ()).unwrap_err();
+        assert!(problems[0].contains("longer than 16777216 bytes"), "{problems:?}");
+    }
 }
