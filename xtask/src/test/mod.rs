@@ -133,13 +133,14 @@ fn report(outcomes: &mut [Outcome]) -> Result {
     println!();
     let mut failed = 0;
     let mut passed = 0;
+    let mut flaky = 0;
     for outcome in outcomes {
         let name = &outcome.test.full_name;
         match outcome.verdict {
             Verdict::Passed => passed += 1,
             Verdict::Ignored => {}
             Verdict::Flaky => {
-                passed += 1;
+                flaky += 1;
                 println!("FLAKY   {name}: failed at first and passed alone");
             }
             Verdict::Failed | Verdict::SafetyViolation => {
@@ -148,7 +149,8 @@ fn report(outcomes: &mut [Outcome]) -> Result {
             }
         }
     }
-    println!("test result: {}. {passed} passed; {failed} failed", if failed == 0 { "ok" } else { "FAILED" });
+    let result = if failed == 0 { "ok" } else { "FAILED" };
+    println!("test result: {result}. {passed} passed; {failed} failed; {flaky} passed only on retry");
     if failed > 0 {
         return Err(format!("{failed} tests failed; their output is above and in target/test-logs").into());
     }

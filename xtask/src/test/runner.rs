@@ -12,8 +12,9 @@ use crate::{Result, workspace};
 const SEED_VARIABLE: &str = "COORDINATOOL_TEST_SEED";
 /// If no test finishes for this long, the running tests are printed, so that a hang can be identified.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
-/// Printed by the HA harness when a resource was active on two hosts. Load is no excuse for that.
-const SAFETY_VIOLATION_MARKER: &str = "started twice: ";
+/// Printed when a resource was active on two hosts, and when the kill tests find a lost or repeated request.
+/// Load on the machine is no excuse for either.
+const SAFETY_VIOLATION_MARKERS: [&str; 2] = ["started twice: ", "safety violation: "];
 
 #[derive(Clone, Copy, PartialEq)]
 pub enum Verdict {
@@ -100,7 +101,7 @@ impl Runner {
             Verdict::Passed
         } else if status.success() && output.contains(" 1 ignored;") {
             Verdict::Ignored
-        } else if output.contains(SAFETY_VIOLATION_MARKER) {
+        } else if SAFETY_VIOLATION_MARKERS.iter().any(|marker| output.contains(marker)) {
             Verdict::SafetyViolation
         } else {
             Verdict::Failed
