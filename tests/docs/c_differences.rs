@@ -6,8 +6,8 @@ use std::path::Path;
 #[test]
 fn every_difference_names_tests_that_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let text =
-        fs::read_to_string(root.join("docs/reference/c-differences.md")).expect("the table of differences is there");
+    let text = fs::read_to_string(root.join("docs/reference/c-differences.md"))
+        .expect("the table of differences is there");
     let mut rows = 0;
     for (number, line) in text.lines().enumerate() {
         if !line.starts_with('|') || line.starts_with("|--") || line.starts_with("| C ") {

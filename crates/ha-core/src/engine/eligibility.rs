@@ -98,7 +98,7 @@ impl Engine {
         let failure = if is_there {
             self.eligibility.failure(group, host).cloned()
         } else {
-            Some(format!("the agent refused to run the test: {why:?}"))
+            Some(format!("the agent refused to run the test: {why}"))
         };
         self.test_ended(now, order, || failure)
     }

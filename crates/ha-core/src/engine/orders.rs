@@ -322,7 +322,7 @@ impl Engine {
             Refusal::NotSealed | Refusal::StaleHeartbeat(_) | Refusal::OtherRun => None,
         };
         if matches!(sent.action, Action::Start | Action::Stop) {
-            let text = format!("the agent refused the operation: {reason:?}");
+            let text = format!("the agent refused the operation: {reason}");
             self.record_event(now, "refused", name.as_str(), Some(host), Some(text));
         }
         if let Some((why, recovery)) = refused {

@@ -35,7 +35,7 @@ impl Engine {
     }
 
     pub(super) fn query_refused(&mut self, now: Now, order: OrderId, why: &Refusal) {
-        self.end_query(now, order, Err(format!("the agent refused the query: {why:?}")));
+        self.end_query(now, order, Err(format!("the agent refused the query: {why}")));
     }
 
     pub(super) fn give_up_queries(&mut self, host: &HostId) {

@@ -22,6 +22,8 @@
 
 pub mod frame;
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 
 use super::ids::{AgentRun, BootId, Epoch, HostId, ManagerId, ManagerRun, OrderId, ResourceId};
@@ -305,6 +307,21 @@ pub enum Refusal {
     Unacceptable(String),
     /// The intent could not be stored.
     NotStored(String),
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Sealed(epoch) => write!(f, "another manager has registered the higher epoch {epoch}"),
+            Self::NotSealed => f.write_str("the manager has not registered its epoch on this connection"),
+            Self::StaleHeartbeat(age_ms) => {
+                write!(f, "the manager acted on a heartbeat that is already {age_ms} ms old")
+            }
+            Self::OtherRun => f.write_str("the host or the agent has restarted"),
+            Self::Busy(other) => write!(f, "operation {other} on the same resource is still running"),
+            Self::Unacceptable(why) | Self::NotStored(why) => f.write_str(why),
+        }
+    }
 }
 
 /// The reason why an agent rejects a manager.

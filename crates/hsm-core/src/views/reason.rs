@@ -349,7 +349,8 @@ impl fmt::Display for Text<'_> {
             Reason::HostAbsent { mover, since } => {
                 write!(
                     f,
-                    "only mover {mover} may run the request (archive_on_hosts), and it is not connected"
+                    "only mover {mover} may run the request (because of archive_on_hosts, the locator or \
+                     the search for a missing copy), and it is not connected"
                 )?;
                 since.map_or(Ok(()), |since| write!(f, " (absent for {})", self.ago(since)))
             }

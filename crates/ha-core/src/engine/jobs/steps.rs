@@ -117,7 +117,7 @@ impl Engine {
                 self.end_step(now, order, Outcome::NotRun(why.clone()), String::new());
             }
             passing => {
-                self.end_step(now, order, Outcome::Lost, format!("the agent refused the step: {passing:?}"))
+                self.end_step(now, order, Outcome::Lost, format!("the agent refused the step: {passing}"))
             }
         }
         self.step_emptied(now, order);
