@@ -1,4 +1,5 @@
-//! Compresses what is embedded, and gives it a fingerprint: browsers keep it for ever, and never use an old one.
+//! Compresses the embedded assets and computes a fingerprint for their URL. Browsers can then cache them
+//! indefinitely without ever using an outdated version.
 
 use std::hash::{DefaultHasher, Hasher};
 use std::io::{self, Write};

@@ -1,7 +1,9 @@
-//! The observer on a server with 32 OSTs and 100 MB of `job_stats`, beside lustrefs-exporter if `LUSTREFS_EXPORTER` names it.
+//! Measures the observer on a server with 32 OSTs and 100 MB of `job_stats`. If `LUSTREFS_EXPORTER` is the
+//! path of lustrefs-exporter, also measures that program for comparison.
 //!
-//! The files are a real OST's. The exporter's `lctl` is `cat` here, which costs less than the real one.
-#![allow(clippy::unwrap_used, reason = "a benchmark ends with what is wrong")]
+//! The input files come from a real OST. The exporter's `lctl` is replaced by `cat`, which uses less CPU than
+//! the real `lctl`.
+#![allow(clippy::unwrap_used, reason = "a benchmark may panic on any error")]
 
 #[path = "../tests/printed/mod.rs"]
 mod printed;
@@ -28,24 +30,27 @@ fn main() {
         Server::start(command, "--listen=127.0.0.1:", root)
     };
     let ours = observer();
-    // Six readings of what is read every ten seconds, one of the rest.
+    // Wait for six readings of the sources with a 10 s period, and one reading of the other sources.
     std::thread::sleep(Duration::from_secs(57));
-    let (figures, cpu) = ours.scrape("observer, all that it does in a minute");
+    let (our_series, cpu) = ours.scrape("observer, one minute of operation");
     if let Some(program) = std::env::var_os("LUSTREFS_EXPORTER") {
         let (theirs, their_cpu) =
             Server::start(Command::new(program), "--port=", root).scrape("lustrefs-exporter, one scrape");
         let [only_ours, only_theirs] =
-            [figures.difference(&theirs), theirs.difference(&figures)].map(|series| {
+            [our_series.difference(&theirs), theirs.difference(&our_series)].map(|series| {
                 series
                     .map(|line| line.split(['{', ' ']).next().unwrap())
                     .collect::<std::collections::BTreeSet<_>>()
             });
         println!(
-            "ratio of CPU {:.2}; {} series are equal",
+            "CPU time ratio (observer / exporter): {:.2}; {} series are identical",
             cpu / their_cpu,
-            figures.intersection(&theirs).count()
+            our_series.intersection(&theirs).count()
         );
-        println!("others only here: {only_ours:?}\nothers only there: {only_theirs:?}");
+        println!(
+            "metrics with series only in the observer: {only_ours:?}\nmetrics with series only in the \
+             exporter: {only_theirs:?}"
+        );
     }
 
     let file = root.join("sys/fs/lustre/obdfilter/testfs0-OST0000/stats");
@@ -58,7 +63,10 @@ fn main() {
         stuck.get();
         begun.elapsed()
     };
-    println!("slowest of 100 answers while a file hangs: {:.1?}", (0..100).map(answer).max().unwrap());
+    println!(
+        "slowest of 100 responses while a file read is blocked: {:.1?}",
+        (0..100).map(answer).max().unwrap()
+    );
 }
 
 struct Server(Process, u16);
@@ -76,8 +84,8 @@ impl Server {
         io::read_to_string(stream).unwrap()
     }
 
-    /// Its series, and the seconds of CPU that it and its children have taken.
-    fn scrape(self, what: &str) -> (HashSet<String>, f64) {
+    /// Returns the server's series, and the CPU seconds that the server and its child processes have used.
+    fn scrape(self, label: &str) -> (HashSet<String>, f64) {
         let text = self.get();
         assert!(text.contains("lustre_job_write_bytes_total{"), "{text:.500}");
         let series: HashSet<_> = text
@@ -87,16 +95,17 @@ impl Server {
             .collect();
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.0.id())).unwrap();
         let cpu = stat.split(' ').skip(13).take(4).map(|ticks| ticks.parse::<f64>().unwrap() / 100.0).sum();
-        println!("{what}: {cpu:.2} s of CPU, {} series", series.len());
+        println!("{label}: {cpu:.2} s of CPU, {} series", series.len());
         (series, cpu)
     }
 }
 
-/// As files, and as `lctl get_param` prints them.
+/// Writes the server's parameters twice: as files for the observer, and as `lctl get_param` output for the
+/// exporter.
 fn write_server(root: &Path) {
     let [mut parameters, mut jobs, mut not_asked_for] = [const { String::new() }; 3];
     let mut all = printed::parameters();
-    // The exporter skips what stands between the statistics of exports and the next `obdfilter`.
+    // The exporter skips the lines between the export statistics and the next `obdfilter` parameter.
     all.sort_by_key(|(name, _)| name.starts_with("obdfilter"));
     for (name, mut text) in all.into_iter().filter(|(name, _)| name.contains(".testfs0-OST0000.")) {
         let listing = if name.ends_with(".job_stats") {

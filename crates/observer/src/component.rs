@@ -1,4 +1,5 @@
-//! A part of the storage, from an enclosure to a pool, as Linux or a plugin tells of it (`docs/storage.md`).
+//! Storage components, from enclosures to pools, as reported by Linux or by a plugin
+//! (`docs/web/storage-plugins.md`).
 
 use std::collections::BTreeMap;
 
@@ -9,78 +10,77 @@ use serde_json::{Number, Value};
 use crate::metrics::{Family, Metrics};
 
 static STATE: Family =
-    Family::gauge("coordinatool_storage_state", "How a storage component is: 0 ok, 1 degraded, 2 failed");
+    Family::gauge("coordinatool_storage_state", "State of a storage component: 0 ok, 1 degraded, 2 failed");
 static STATISTIC: Family =
-    Family::gauge("coordinatool_storage_statistic", "What a storage component counts or measures");
+    Family::gauge("coordinatool_storage_statistic", "Counter or measurement reported by a storage component");
 
-/// A part of the storage.
+/// One element of the storage stack, such as a disk, a RAID array or a pool.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Component {
-    /// Unique among those of its source.
+    /// Unique among the components of the same source.
     pub id: String,
-    /// What it is: `disk`, `raid`, `enclosure`.
+    /// The type of component, such as `disk`, `raid` or `enclosure`.
     pub kind: String,
-    /// What people call it, if not by its id.
+    /// Display name, if it differs from the id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// What it is on every server that sees it, as [`plain_wwid`] writes that.
+    /// Identifies the device on every server that sees it. The format is that of [`plain_wwid`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wwid: Option<String>,
-    /// Ids of the components that it consists of, or needs.
+    /// Ids of the components that this one consists of or needs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub depends_on: Vec<String>,
-    /// Model, size, slot and the like.
+    /// Descriptive properties, such as model, size and slot.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub attributes: BTreeMap<String, Value>,
-    /// How it is, if it can tell.
+    /// `None` if the component does not report its health.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<Health>,
-    /// What is wrong with it.
+    /// Describes why the component is degraded or has failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
-    /// What it counts or measures.
+    /// Counters and measurements, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub statistics: BTreeMap<String, Number>,
-    /// What its plugin can do to it.
+    /// Names of the actions that the plugin can perform on this component.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub actions: Vec<String>,
 }
 
-/// How a component is.
+/// Health of a storage component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Health {
-    /// Nothing is wrong.
     Ok,
-    /// It works, but has lost redundancy or is about to fail.
+    /// The component works, but has lost redundancy or is about to fail.
     Degraded,
-    /// It does not work.
+    /// The component does not work.
     Failed,
 }
 
 impl Component {
-    /// One of which nothing more is known.
+    /// Creates a component that has only an id and a kind.
     pub fn new(id: impl Into<String>, kind: &str) -> Self {
         Self { id: id.into(), kind: kind.to_owned(), ..Self::default() }
     }
 
-    /// Adds an attribute, if there is one.
+    /// Adds an attribute unless `value` is `None`.
     pub fn describe(&mut self, name: &str, value: Option<impl Into<Value>>) {
         self.attributes.extend(value.map(|value| (name.to_owned(), value.into())));
     }
 
-    /// Adds a statistic, if there is one.
+    /// Adds a statistic unless `value` is `None`.
     pub fn count(&mut self, name: &str, value: Option<u64>) {
         self.statistics.extend(value.map(|value| (name.to_owned(), value.into())));
     }
 
-    /// Sets its state; `problem` is kept unless that is [`Health::Ok`].
+    /// Sets the state. `problem` is discarded if the state is [`Health::Ok`].
     pub fn set_state(&mut self, state: Health, problem: impl Into<String>) {
         self.state = Some(state);
         self.problem = (state != Health::Ok).then(|| problem.into());
     }
 
-    /// Adds its state and statistics to the metrics of a source.
+    /// Adds the component's state and statistics to `metrics`, labeled with `source`.
     pub fn measure(&self, source: &str, metrics: &mut Metrics) {
         let labels = [("source", source), ("kind", &self.kind), ("id", &self.id)];
         if let Some(state) = self.state {

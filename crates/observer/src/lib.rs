@@ -1,11 +1,13 @@
-//! What a Lustre server says of itself: its targets, clients, jobs, network, storage and cluster, as metrics for Prometheus
-//! and as JSON.
+//! Exports the state of a Lustre server (targets, clients, jobs, network, storage and Pacemaker cluster) as
+//! Prometheus metrics and as JSON.
 //!
-//! A file of Lustre's may never answer. So the process that listens ([`server`]) opens none: for each [`sources::Source`] it
-//! starts a child ([`reader`]) that reads and ends, and gives what it read last, with its age. A child that hangs costs the
-//! figures of its source, and no second one is started beside it. Each of the [`plugins`] is one more source.
+//! A read of a Lustre parameter file can block forever, so the HTTP process ([`server`]) never opens one. For
+//! each [`sources::Source`] it starts a child process ([`reader`]) that reads the source once and exits. The
+//! server returns the latest reading together with its age. If a child hangs, only the metrics of its source
+//! are lost, and no second child is started for that source. Each of the storage [`plugins`] is an additional
+//! source.
 //!
-//! The metrics have the names and labels of lustrefs-exporter.
+//! The metric names and labels are the same as in lustrefs-exporter.
 
 pub mod component;
 pub mod formats;

@@ -1,4 +1,4 @@
-//! `coordinatool-observer`: see the library.
+//! Entry point of `coordinatool-observer`. The library documentation describes the design.
 
 use std::io::IsTerminal;
 use std::process::ExitCode;
@@ -35,11 +35,11 @@ fn runtime() -> Result<Runtime, String> {
 
 fn try_plugin(name: &str, options: &Options) -> Result<(), String> {
     let path = if name.contains('/') { name.into() } else { options.plugins.join(name) };
-    let reading = runtime()?.block_on(plugins::ask(&path, Duration::from_secs(options.deadline)));
-    reading.map_err(|why| format!("{name}: {why}"))?.print()
+    let reading = runtime()?.block_on(plugins::query(&path, Duration::from_secs(options.deadline)));
+    reading.map_err(|why| format!("plugin {name} failed: {why}"))?.print()
 }
 
-/// Listens until told to stop.
+/// Serves HTTP requests until SIGTERM.
 fn run(options: &Options) -> Result<(), String> {
     let logs = tracing_subscriber::fmt().with_writer(std::io::stderr).with_target(false).without_time();
     logs.with_ansi(std::io::stderr().is_terminal()).init();
@@ -50,24 +50,25 @@ fn run(options: &Options) -> Result<(), String> {
         let readings = Readings::default();
         let mut first = None;
         for address in &options.listen {
-            let failed = |error| format!("cannot listen on {address}: {error} (--listen)");
+            let failed = |error| format!("cannot listen on {address}: {error}; check --listen");
             let listener = TcpListener::bind(address).await.map_err(failed)?;
             let address = listener.local_addr().map_err(failed)?;
             match tls {
                 Some(_) => tracing::info!("listening on https://{address}/metrics"),
                 None => tracing::info!(
-                    "listening on http://{address}/metrics, for all who reach it (--listen, --certificate)"
+                    "listening on http://{address}/metrics without authentication; restrict access \
+                         with --listen or --certificate"
                 ),
             }
             first.get_or_insert(address);
             tokio::spawn(server::serve(listener, tls.clone(), readings.clone()));
         }
-        readings.keep(options);
+        readings.start_polling(options);
         if let (Some(path), Some(address)) = (&options.address_file, first) {
             std::fs::write(path, address.to_string())
-                .map_err(|error| format!("{}: {error}", path.display()))?;
+                .map_err(|error| format!("cannot write {}: {error}", path.display()))?;
         }
-        // Without a service manager nobody wants to know.
+        // Ignore errors: the process may run without systemd.
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
         stop.recv().await;
         Ok(())

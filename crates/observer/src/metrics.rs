@@ -5,33 +5,32 @@ use std::fmt::Display;
 
 use coordinatool_base::prometheus::{Kind, Page};
 
-/// A metric: one name, of which there may be many series.
+/// A metric family: the name, type and help text that all series of one metric share.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Family {
-    /// Its name.
     pub name: &'static str,
-    /// What it does.
+    /// Counter or gauge.
     pub kind: Kind,
-    /// What it means.
+    /// Text of the `# HELP` line.
     pub help: &'static str,
 }
 
 impl Family {
-    /// One that only grows.
+    /// Defines a metric whose value only increases.
     pub const fn counter(name: &'static str, help: &'static str) -> Self {
         Self { name, kind: Kind::Counter, help }
     }
 
-    /// One that goes up and down.
+    /// Defines a metric whose value can increase and decrease.
     pub const fn gauge(name: &'static str, help: &'static str) -> Self {
         Self { name, kind: Kind::Gauge, help }
     }
 }
 
-/// Figures as they are collected.
+/// Accumulates the series of one reading.
 #[derive(Debug, Default)]
 pub struct Metrics {
-    /// By name, each with the lines of its series: those of one metric must stand together.
+    /// The text of each family, by metric name. Prometheus requires the series of a metric to be contiguous.
     families: BTreeMap<&'static str, Page>,
 }
 
@@ -41,7 +40,7 @@ impl Metrics {
         self.add_number(family, labels, value);
     }
 
-    /// The same with a number of any kind.
+    /// Like [`Self::add`], but accepts any numeric type.
     pub fn add_number(&mut self, family: &'static Family, labels: &[(&str, &str)], value: impl Display) {
         let page = self.families.entry(family.name).or_insert_with(|| {
             let mut page = Page::default();
@@ -51,15 +50,16 @@ impl Metrics {
         page.value(labels, value);
     }
 
-    /// All of them, by name.
+    /// Returns all metrics in Prometheus text format, sorted by name.
     pub fn text(self) -> String {
         self.families.into_values().map(Page::finish).collect()
     }
 }
 
-/// Several [`Metrics::text`] as one: a metric that is in more than one of them is described once, before all its series.
+/// Merges several results of [`Metrics::text`]. A metric that occurs in more than one of them gets a single
+/// header, followed by all its series.
 pub fn merge<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
-    // By name: the two lines that describe it, and its series.
+    // Maps a family's two header lines (HELP and TYPE) to the header followed by its series.
     let mut families: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for mut rest in texts {
         while !rest.is_empty() {
@@ -78,15 +78,15 @@ mod tests {
     use super::*;
 
     static JOBS: Family = Family::counter("jobs_total", "Jobs");
-    static ALIVE: Family = Family::gauge("alive", "Whether it lives");
+    static ALIVE: Family = Family::gauge("alive", "Whether the process is alive");
 
     #[test]
-    fn series_of_one_metric_stand_together() {
+    fn series_of_one_metric_are_contiguous() {
         let mut metrics = Metrics::default();
         metrics.add(&JOBS, &[("job", "a\"b\\c\nd"), ("host", "é")], 1);
         metrics.add(&ALIVE, &[], 0);
         metrics.add(&JOBS, &[("job", "")], u64::MAX);
-        let expected = "# HELP alive Whether it lives\n# TYPE alive gauge\nalive 0\n\
+        let expected = "# HELP alive Whether the process is alive\n# TYPE alive gauge\nalive 0\n\
             # HELP jobs_total Jobs\n# TYPE jobs_total counter\n\
             jobs_total{job=\"a\\\"b\\\\c\\nd\",host=\"é\"} 1\njobs_total{job=\"\"} 18446744073709551615\n";
         assert_eq!(metrics.text(), expected);

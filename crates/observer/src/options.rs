@@ -1,4 +1,4 @@
-//! The command line.
+//! Command-line options.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -11,50 +11,53 @@ use crate::sources::Source;
 #[derive(Debug, Clone, Parser)]
 #[command(
     name = "coordinatool-observer",
-    about = "Tells what this Lustre server does and how it is: metrics for Prometheus, and JSON",
+    about = "Export the state and statistics of this Lustre server as Prometheus metrics and as JSON",
     version = coordinatool_base::VERSION
 )]
 pub struct Options {
-    /// What to do instead of listening
+    /// Without a command, the observer serves HTTP requests
     #[command(subcommand)]
     pub command: Option<Command>,
-    /// Listen here (repeatable). Without --certificate, whoever reaches the address may read names of jobs and clients
+    /// Address to listen on (repeatable). Without --certificate, any client that can reach the address can
+    /// read job names and client NIDs
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "0.0.0.0:32221")]
     pub listen: Vec<SocketAddr>,
-    /// Answer only over TLS, to the roles web, read_only and admin: this host's NAME.crt (role agent), with NAME.key and ca.crt beside it
+    /// Require TLS and a client certificate with the role web, viewer or admin. FILE is this host's NAME.crt
+    /// (role agent); NAME.key and ca.crt must be in the same directory
     #[arg(long, value_name = "FILE")]
     pub certificate: Option<PathBuf>,
-    /// Seconds after which a process that reads is killed
+    /// Kill a reader process or storage plugin that runs for longer than this
     #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..), global = true)]
     pub deadline: u64,
-    /// Directory of storage plugins
+    /// Directory that contains the storage plugins
     #[arg(long, value_name = "DIR", default_value = coordinatool_system::plugin::FOLDER, global = true)]
     pub plugins: PathBuf,
-    /// Directory of the locks that keep a second process from reading what hangs
+    /// Directory for lock files, which prevent a second reader process from starting while the first one
+    /// hangs
     #[arg(long, value_name = "DIR", global = true)]
     pub run_dir: Option<PathBuf>,
-    /// Read the files of another machine, below this directory
+    /// Read /proc and /sys under this directory instead of under /
     #[arg(long, value_name = "DIR", default_value = "/", global = true, hide = true)]
     pub root: PathBuf,
-    /// Read every source this often
+    /// Override the interval between readings for all sources
     #[arg(long, value_name = "SECONDS", hide = true)]
     pub period: Option<u64>,
-    /// Write the first address listened on into this file, once it is
+    /// Write the first listening address to this file after binding it
     #[arg(long, value_name = "FILE", hide = true)]
     pub address_file: Option<PathBuf>,
 }
 
-/// What to do instead of listening.
+/// One-shot commands that run instead of the HTTP server.
 #[derive(Debug, Clone, Subcommand)]
 pub enum Command {
-    /// Read once, and print JSON in one line, then metrics
+    /// Read one source once, then print one line of JSON followed by the metrics
     Read {
-        /// What
+        /// Source to read
         source: Source,
     },
-    /// Ask a storage plugin once, and print what is made of its answer, as `read` does
+    /// Run a storage plugin once and print its validated output in the same format as `read`
     Plugin {
-        /// Its name in the directory of plugins, or a path with a slash
+        /// File name in the plugin directory, or a path that contains a slash
         name: String,
     },
 }

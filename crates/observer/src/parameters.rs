@@ -1,4 +1,4 @@
-//! Lustre's parameters, read from their files as `lctl get_param` does.
+//! Reads Lustre parameters directly from their files, as `lctl get_param` does.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -6,15 +6,16 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-/// Where parameters are; which one is where differs between versions (`cfs_get_param_paths`, libcfs/libcfs/util/param.c).
+/// Directories that contain parameters. The location of a parameter depends on the Lustre version
+/// (`cfs_get_param_paths`, libcfs/libcfs/util/param.c).
 const ROOTS: [&str; 4] =
     ["proc/fs/lustre", "sys/fs/lustre", "sys/kernel/debug/lustre", "sys/kernel/debug/lnet"];
-/// No file that is read whole is longer, in bytes: what is more would be no figure.
-const MAX_FILE: u64 = 16 << 20;
-/// Problems that are kept.
+/// Limit for a parameter that is read into memory at once. Anything longer is truncated.
+const MAX_FILE_BYTES: u64 = 16 << 20;
+/// Maximum number of read errors that one reading reports.
 const MAX_PROBLEMS: usize = 8;
 
-/// The parameters of this machine.
+/// Access to the Lustre parameters of one machine. Collects the read errors.
 #[derive(Debug)]
 pub struct Parameters {
     roots: [PathBuf; ROOTS.len()],
@@ -22,63 +23,65 @@ pub struct Parameters {
 }
 
 impl Parameters {
-    /// Those below a directory, `/` for this machine's.
+    /// Looks for parameters under `root`, which is `/` for the local machine.
     pub fn below(root: &Path) -> Self {
         Self { roots: ROOTS.map(|path| root.join(path)), problems: RefCell::default() }
     }
 
-    /// The names in a directory, `obdfilter` or `mdt/testfs0-MDT0000/exports`, in order. None if it is not there.
+    /// Returns the sorted entries of a parameter directory, such as `obdfilter` or
+    /// `mdt/testfs0-MDT0000/exports`. The result is empty if the directory does not exist.
     pub fn names(&self, directory: &str) -> BTreeSet<String> {
         let mut names = BTreeSet::new();
         for root in &self.roots {
             let path = root.join(directory);
             match fs::read_dir(&path) {
-                // A name that is no text is no target's.
+                // Skip names that are not valid UTF-8: they cannot be target names.
                 Ok(entries) => {
                     names.extend(entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()));
                 }
-                Err(error) => self.complain(&path, &error),
+                Err(error) => self.note_read_error(&path, &error),
             }
         }
         names
     }
 
-    /// Opens a parameter, to be read bit by bit. `None` if it is not there.
+    /// Opens a parameter for streaming. Returns `None` if it does not exist or cannot be opened.
     pub fn open(&self, parameter: &str) -> Option<File> {
         for root in &self.roots {
             let path = root.join(parameter);
             match File::open(&path) {
                 Ok(file) => return Some(file),
-                Err(error) => self.complain(&path, &error),
+                Err(error) => self.note_read_error(&path, &error),
             }
         }
         None
     }
 
-    /// A parameter whole. `None` if it is not there.
+    /// Reads a whole parameter. Returns `None` if it does not exist or cannot be read.
     pub fn text(&self, parameter: &str) -> Option<String> {
         let mut bytes = Vec::new();
-        match self.open(parameter)?.take(MAX_FILE).read_to_end(&mut bytes) {
+        match self.open(parameter)?.take(MAX_FILE_BYTES).read_to_end(&mut bytes) {
             Ok(_) => Some(String::from_utf8_lossy(&bytes).into_owned()),
             Err(error) => {
-                self.complain(Path::new(parameter), &error);
+                self.note_read_error(Path::new(parameter), &error);
                 None
             }
         }
     }
 
-    /// A parameter that is one number. A negative one, which `lnet_memused` can be for a moment, is none.
+    /// Reads a numeric parameter. Returns 0 for a value that is not an unsigned integer; `lnet_memused` can
+    /// briefly be negative.
     pub fn number(&self, parameter: &str) -> Option<u64> {
         let text = self.text(parameter)?;
         Some(text.trim().parse().unwrap_or(0))
     }
 
-    /// What could not be read though it is there, the first few.
+    /// Returns the first few errors recorded so far. A missing file is not an error.
     pub fn problems(&self) -> Vec<String> {
         self.problems.borrow().iter().cloned().collect()
     }
 
-    /// Something else that could not be read.
+    /// Records an error, such as the failure of an external program.
     pub fn note_problem(&self, problem: String) {
         let mut problems = self.problems.borrow_mut();
         if problems.len() < MAX_PROBLEMS {
@@ -86,17 +89,18 @@ impl Parameters {
         }
     }
 
-    fn complain(&self, path: &Path, error: &io::Error) {
-        // A target may go at any time: what it had is then not there, or has no device behind it.
+    fn note_read_error(&self, path: &Path, error: &io::Error) {
+        // A target can be unmounted at any time. Its files then disappear or have no device, which is not an
+        // error.
         let gone = [errno::NOENT, errno::NOTDIR, errno::NODEV, errno::NXIO];
         if error.raw_os_error().is_some_and(|errno| gone.contains(&errno)) {
             return;
         }
-        self.note_problem(format!("{}: {error}", path.display()));
+        self.note_problem(format!("cannot read {}: {error}", path.display()));
     }
 }
 
-/// Error numbers of a file that is gone.
+/// The errno values that mean that a parameter no longer exists.
 mod errno {
     use rustix::io::Errno;
 

@@ -1,4 +1,4 @@
-//! Processes that read, one for each source at a time, and what they read last.
+//! Runs the reader processes, at most one per source at a time, and stores their latest results.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -23,47 +23,48 @@ use crate::options::Options;
 use crate::plugins;
 use crate::sources::Source;
 
-/// No reading is longer, in bytes.
-const MAX_READING: u64 = 256 << 20;
-/// Figures are not given any longer once they are older than so many periods: a gap is better than a lie.
-const PERIODS: u32 = 3;
+/// Limit for the output of one reader process.
+const MAX_READING_BYTES: u64 = 256 << 20;
+/// Metrics are no longer exported once they are older than this many periods. A gap in a graph is better than
+/// a stale value.
+const STALE_AFTER_PERIODS: u32 = 3;
 
-/// What was read of a source.
+/// The result of one successful reading of a source.
 #[derive(Debug, Clone)]
-pub struct Found {
-    /// JSON, as the process wrote it.
+pub struct CompletedReading {
+    /// The JSON line that the reader process printed, unparsed.
     pub facts: Arc<RawValue>,
-    /// Metrics.
+    /// Metrics in Prometheus text format.
     pub metrics: Arc<str>,
-    /// When the process began to read.
+    /// When the reading started.
     pub since: Instant,
-    /// The same, counted from the boot of this machine.
+    /// When the reading started, measured from the boot of this machine.
     pub uptime: Duration,
-    /// How long it took.
+    /// Duration of the reading.
     pub took: Duration,
 }
 
-/// How a source is.
+/// The state of one source.
 #[derive(Debug, Clone, Default)]
 pub struct State {
-    /// What was read last.
-    pub found: Option<Found>,
-    /// Since when a process reads.
+    /// The latest successful reading.
+    pub found: Option<CompletedReading>,
+    /// When the running reader process started. `None` between readings.
     pub reading: Option<Instant>,
-    /// Why the last process found nothing.
+    /// The error of the last reading, if it failed completely.
     pub problem: Option<String>,
     /// The parts of the source that the last successful process could not read.
     partial_failures: Vec<String>,
 }
 
-/// The field that the facts of any source can have.
+/// The `problems` field, which the JSON of any source can contain.
 #[derive(Default, Deserialize)]
 struct Problems {
     problems: Vec<String>,
 }
 
 impl State {
-    /// Whether the last reading failed, wholly or in part.
+    /// Returns whether the last reading failed completely or in part.
     pub(crate) fn is_failing(&self) -> bool {
         self.problem.is_some() || !self.partial_failures.is_empty()
     }
@@ -77,28 +78,28 @@ impl State {
         self.partial_failures = problems;
     }
 
-    /// What was read, unless it is too old to be told as what is.
-    pub fn fresh(&self, source: Source, now: Instant) -> Option<&Found> {
+    /// Returns the latest reading unless it is stale.
+    pub fn fresh(&self, source: Source, now: Instant) -> Option<&CompletedReading> {
         self.fresh_for(source.period(), now)
     }
 
-    /// The same of a source with this period.
-    pub fn fresh_for(&self, period: Duration, now: Instant) -> Option<&Found> {
-        self.found.as_ref().filter(|found| now.duration_since(found.since) <= period * PERIODS)
+    /// Like [`Self::fresh`], for a source that is read once per `period`.
+    pub fn fresh_for(&self, period: Duration, now: Instant) -> Option<&CompletedReading> {
+        self.found.as_ref().filter(|found| now.duration_since(found.since) <= period * STALE_AFTER_PERIODS)
     }
 }
 
-/// Who tells something.
+/// The producer of a reading: a built-in source or a plugin.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
-    /// A source of our own.
+    /// A built-in source.
     Source(Source),
-    /// The plugin of this name.
+    /// A storage plugin, by file name.
     Plugin(String),
 }
 
 impl Origin {
-    /// Its name among the sources.
+    /// Returns the source name that is used in the JSON and in metric labels.
     pub fn name(&self) -> String {
         match self {
             Self::Source(source) => source.name().to_owned(),
@@ -106,7 +107,7 @@ impl Origin {
         }
     }
 
-    /// How long after one reading the next one begins.
+    /// Returns the delay between the end of one reading and the start of the next.
     pub fn period(&self) -> Duration {
         match self {
             Self::Source(source) => source.period(),
@@ -115,19 +116,19 @@ impl Origin {
     }
 }
 
-/// All sources, shared by who reads and who answers.
+/// The state of all sources, shared between the polling tasks and the HTTP server.
 #[derive(Debug, Clone, Default)]
 pub struct Readings(Arc<Mutex<BTreeMap<Origin, State>>>);
 
 impl Readings {
-    /// How our own sources are now.
+    /// Returns the current state of the built-in sources.
     pub fn all(&self) -> BTreeMap<Source, State> {
         let own =
             |(origin, state)| if let Origin::Source(source) = origin { Some((source, state)) } else { None };
         self.with_plugins().into_iter().filter_map(own).collect()
     }
 
-    /// How they and the plugins are now.
+    /// Returns the current state of the built-in sources and the plugins.
     pub fn with_plugins(&self) -> BTreeMap<Origin, State> {
         self.0.lock().clone()
     }
@@ -136,19 +137,19 @@ impl Readings {
         change(self.0.lock().entry(origin.clone()).or_default());
     }
 
-    /// Reads all sources and asks all plugins for as long as this process runs.
-    pub fn keep(&self, options: &Options) {
+    /// Starts the tasks that poll all sources and plugins until the process exits.
+    pub fn start_polling(&self, options: &Options) {
         for source in Source::value_variants() {
-            self.begin(Origin::Source(*source), options);
+            self.start_polling_source(Origin::Source(*source), options);
         }
         tokio::spawn(find_plugins(self.clone(), options.clone()));
     }
 
-    /// Unless it is being read.
-    fn begin(&self, origin: Origin, options: &Options) {
+    /// Starts a polling task for `origin` unless one is already running.
+    fn start_polling_source(&self, origin: Origin, options: &Options) {
         if let Entry::Vacant(entry) = self.0.lock().entry(origin.clone()) {
             entry.insert(State::default());
-            tokio::spawn(keep(self.clone(), origin, options.clone()));
+            tokio::spawn(poll_source(self.clone(), origin, options.clone()));
         }
     }
 }
@@ -156,33 +157,42 @@ impl Readings {
 async fn find_plugins(readings: Readings, options: Options) {
     loop {
         let names = plugins::names(&options.plugins).unwrap_or_else(|error| {
-            tracing::warn!("{}: {error} (--plugins)", options.plugins.display());
+            tracing::warn!(
+                "cannot list the plugin directory {}: {error}; check --plugins",
+                options.plugins.display()
+            );
             Default::default()
         });
-        names.into_iter().for_each(|name| readings.begin(Origin::Plugin(name), &options));
+        names.into_iter().for_each(|name| readings.start_polling_source(Origin::Plugin(name), &options));
         tokio::time::sleep(options.period.map_or(plugins::PERIOD, Duration::from_secs)).await;
     }
 }
 
-/// Ends when it is a plugin that was taken away.
-async fn keep(readings: Readings, origin: Origin, options: Options) {
+/// Polls one source periodically. Returns only if the source is a plugin whose file was removed.
+async fn poll_source(readings: Readings, origin: Origin, options: Options) {
     loop {
         let since = Instant::now();
         let uptime = clock_gettime(ClockId::Monotonic).try_into().unwrap_or_default();
         readings.change(&origin, |state| state.reading = Some(since));
-        // A process that hangs in the kernel does not die before it is answered. Until then there is no other one.
+        // A process that is blocked in the kernel cannot be killed until its system call returns. Wait for it
+        // to exit, so that readers never pile up.
         let result = match &origin {
             Origin::Source(source) => read(*source, &options, since).await,
             Origin::Plugin(name) if options.plugins.join(name).symlink_metadata().is_err() => break,
-            Origin::Plugin(name) => ask(name, &options).await,
+            Origin::Plugin(name) => query(name, &options).await,
         };
         readings.change(&origin, |state| {
             state.reading = None;
             state.problem = result.as_ref().err().cloned();
             if let Ok((facts, metrics)) = result {
                 state.note_partial_failures(&origin, &facts);
-                state.found =
-                    Some(Found { facts: facts.into(), metrics, since, uptime, took: since.elapsed() });
+                state.found = Some(CompletedReading {
+                    facts: facts.into(),
+                    metrics,
+                    since,
+                    uptime,
+                    took: since.elapsed(),
+                });
             }
         });
         tokio::time::sleep(options.period.map_or(origin.period(), Duration::from_secs)).await;
@@ -190,42 +200,48 @@ async fn keep(readings: Readings, origin: Origin, options: Options) {
     readings.0.lock().remove(&origin);
 }
 
-/// Facts and metrics.
-type Told = (Box<RawValue>, Arc<str>);
+/// The JSON line and the Prometheus text of one reading.
+type ReaderOutput = (Box<RawValue>, Arc<str>);
 
-async fn ask(plugin: &str, options: &Options) -> Result<Told, String> {
-    let reading = plugins::ask(&options.plugins.join(plugin), Duration::from_secs(options.deadline)).await;
+async fn query(plugin: &str, options: &Options) -> Result<ReaderOutput, String> {
+    let reading = plugins::query(&options.plugins.join(plugin), Duration::from_secs(options.deadline)).await;
     let reading = reading.inspect_err(|why| tracing::warn!(plugin, "{}", why.escape_debug()))?;
     let facts = serde_json::value::to_raw_value(&reading.facts).map_err(|error| error.to_string())?;
     Ok((facts, reading.metrics.text().into()))
 }
 
-async fn read(source: Source, options: &Options, since: Instant) -> Result<Told, String> {
-    let mut child = start(source, options).map_err(|error| format!("cannot start a process: {error}"))?;
+async fn read(source: Source, options: &Options, since: Instant) -> Result<ReaderOutput, String> {
+    let mut child =
+        start(source, options).map_err(|error| format!("cannot start a reader process: {error}"))?;
     let deadline = Duration::from_secs(options.deadline);
     let mut output = Vec::new();
-    let mut said = String::new();
+    let mut error_output = String::new();
     if let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) {
-        let mut stdout = stdout.take(MAX_READING);
+        let mut stdout = stdout.take(MAX_READING_BYTES);
         let mut stderr = stderr.take(4096);
-        let both = async { tokio::join!(stdout.read_to_end(&mut output), stderr.read_to_string(&mut said)) };
+        let both =
+            async { tokio::join!(stdout.read_to_end(&mut output), stderr.read_to_string(&mut error_output)) };
         if tokio::time::timeout(deadline, both).await.is_err() {
-            tracing::warn!(source = source.name(), "no answer for {} s", options.deadline);
-            // Its end is waited for below.
+            tracing::warn!(
+                source = source.name(),
+                "reader process timed out after {} s; killing it",
+                options.deadline
+            );
+            // The process is reaped below.
             let _ = child.start_kill();
         }
     }
     let status = child.wait().await.map_err(|error| error.to_string())?;
     if !status.success() {
         let took = since.elapsed();
-        return Err(match said.trim() {
-            "" if took >= deadline => format!("no answer within {} s", options.deadline),
+        return Err(match error_output.trim() {
+            "" if took >= deadline => format!("timed out after {} s", options.deadline),
             "" => status.to_string(),
-            said => said.to_owned(),
+            error_output => error_output.to_owned(),
         });
     }
     let output = String::from_utf8(output).map_err(|error| error.to_string())?;
-    let (facts, metrics) = output.split_once('\n').ok_or("the process that read said nothing")?;
+    let (facts, metrics) = output.split_once('\n').ok_or("the reader process exited without output")?;
     let facts = RawValue::from_string(facts.to_owned()).map_err(|error| error.to_string())?;
     Ok((facts, metrics.into()))
 }
@@ -240,24 +256,25 @@ fn start(source: Source, options: &Options) -> io::Result<Child> {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()
 }
 
-/// What the process does that reads: prints JSON in one line, then metrics.
+/// Runs in the reader process: reads `source` and prints one line of JSON followed by the metrics.
 ///
 /// # Errors
-/// Another one still reads the same, or nobody listens.
+/// Fails if another process is still reading the same source, or if standard output is closed.
 pub fn print(source: Source, root: &Path, run_dir: Option<&Path>) -> Result<(), String> {
-    // Not for long after whoever asked.
+    // Do not outlive the parent process.
     let _ = set_parent_process_death_signal(Some(Signal::KILL));
     let _lock = run_dir.map(|directory| lock(source, directory)).transpose()?;
     source.read(root).print()
 }
 
-/// Held until this process ends, however long that takes: so an observer that was started anew starts no second one.
+/// Takes the lock of a source. The lock is held until this process exits, so a restarted observer cannot
+/// start a second reader while the first one hangs.
 fn lock(source: Source, directory: &Path) -> Result<File, String> {
     let path = directory.join(format!("{}.lock", source.name()));
-    let failed = |error: io::Error| format!("{}: {error}", path.display());
+    let failed = |error: io::Error| format!("cannot create the lock file {}: {error}", path.display());
     fs::create_dir_all(directory).map_err(failed)?;
     let file = File::create(&path).map_err(failed)?;
     flock(&file, FlockOperation::NonBlockingLockExclusive)
-        .map_err(|_| "a process of an earlier observer still waits for an answer".to_owned())?;
+        .map_err(|_| "a reader process of a previous observer is still blocked on this source".to_owned())?;
     Ok(file)
 }

@@ -1,4 +1,4 @@
-//! HTTP: what was read last, at once.
+//! The HTTP server. It responds from the latest stored readings and never waits for a source.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -24,23 +24,25 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::metrics::{Family, Metrics, merge};
 use crate::reader::Readings;
 
-/// Clients at once. Others wait.
+/// Maximum number of concurrent connections. Further clients wait.
 const MAX_CLIENTS: usize = 64;
-/// Time for the head of a request, and between requests.
-const HEAD: Duration = Duration::from_secs(30);
+/// Timeout for the TLS handshake, for the request headers and for an idle connection.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
-static AGE: Family =
-    Family::gauge("coordinatool_observer_age_seconds", "How old the figures of a source are, in seconds");
+static AGE: Family = Family::gauge(
+    "coordinatool_observer_age_seconds",
+    "Age of the last successful reading of a source, in seconds",
+);
 static READING: Family = Family::gauge(
     "coordinatool_observer_reading_seconds",
-    "For how long a process has been waiting for a source, in seconds",
+    "Time for which the current reading of a source has been running, in seconds; 0 between readings",
 );
 static FAILING: Family = Family::gauge(
     "coordinatool_observer_failing",
-    "1 if the last reading of a source failed wholly or in part, else 0",
+    "1 if the last reading of a source failed completely or in part, otherwise 0",
 );
 
-/// Answers for as long as the process runs.
+/// Accepts and serves connections until the process exits.
 pub async fn serve(listener: TcpListener, tls: Option<Endpoint>, readings: Readings) {
     let mut incoming = accept::Incoming::new(listener, "cannot accept a client").max_connections(MAX_CLIENTS);
     loop {
@@ -48,44 +50,53 @@ pub async fn serve(listener: TcpListener, tls: Option<Endpoint>, readings: Readi
         let tls = tls.clone();
         let readings = readings.clone();
         tokio::spawn(async move {
-            if let Err(error) = admit(stream, tls, &readings).await {
-                tracing::debug!("a client: {error}");
+            if let Err(error) = serve_client(stream, tls, &readings).await {
+                tracing::debug!("client connection failed: {error}");
             }
             drop(slot);
         });
     }
 }
 
-async fn admit(stream: TcpStream, tls: Option<Endpoint>, readings: &Readings) -> io::Result<()> {
+async fn serve_client(stream: TcpStream, tls: Option<Endpoint>, readings: &Readings) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let Some(tls) = tls else { return converse(stream, readings).await };
-    let (stream, peer) = tokio::time::timeout(HEAD, tls.accept_any_role(stream)).await??;
+    let Some(tls) = tls else { return serve_http(stream, readings).await };
+    let (stream, peer) = tokio::time::timeout(HEADER_TIMEOUT, tls.accept_any_role(stream)).await??;
     if !matches!(peer.role, Some(Role::Web | Role::ReadOnly | Role::Admin)) {
-        tracing::warn!("the certificate of {peer} has none of the roles web, read_only and admin");
+        tracing::warn!(
+            "rejected the connection: the certificate of {peer} has none of the roles web, viewer and \
+             admin"
+        );
         return Ok(());
     }
-    converse(stream, readings).await
+    serve_http(stream, readings).await
 }
 
-async fn converse(stream: impl AsyncRead + AsyncWrite + Unpin, readings: &Readings) -> io::Result<()> {
-    let answer = service_fn(|request: Request<Incoming>| {
-        let response = answer(&request, readings);
+async fn serve_http(stream: impl AsyncRead + AsyncWrite + Unpin, readings: &Readings) -> io::Result<()> {
+    let respond = service_fn(|request: Request<Incoming>| {
+        let response = respond(&request, readings);
         async { Ok::<_, Infallible>(response) }
     });
     let mut server = http1::Builder::new();
-    server.timer(TokioTimer::new()).header_read_timeout(HEAD);
-    server.serve_connection(TokioIo::new(stream), answer).await.map_err(io::Error::other)
+    server.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
+    server.serve_connection(TokioIo::new(stream), respond).await.map_err(io::Error::other)
 }
 
-fn answer<B>(request: &Request<B>, readings: &Readings) -> Response<Full<Bytes>> {
+fn respond<B>(request: &Request<B>, readings: &Readings) -> Response<Full<Bytes>> {
     if request.method() != Method::GET && request.method() != Method::HEAD {
-        return plain(StatusCode::METHOD_NOT_ALLOWED, "There is nothing to change here: GET only.\n".into());
+        return plain(
+            StatusCode::METHOD_NOT_ALLOWED,
+            "Method not allowed. The observer is read-only; use GET or HEAD.\n".into(),
+        );
     }
     match request.uri().path() {
         "/metrics" => response(StatusCode::OK, prometheus::CONTENT_TYPE, metrics(readings)),
         "/api/v1/observer" => response(StatusCode::OK, "application/json", facts(readings)),
         "/" => plain(StatusCode::OK, "/metrics\n/api/v1/observer\n".into()),
-        _ => plain(StatusCode::NOT_FOUND, "There are /metrics and /api/v1/observer.\n".into()),
+        _ => plain(
+            StatusCode::NOT_FOUND,
+            "Not found. The available paths are /metrics and /api/v1/observer.\n".into(),
+        ),
     }
 }
 
@@ -100,7 +111,8 @@ fn response(code: StatusCode, kind: &'static str, text: String) -> Response<Full
     response
 }
 
-/// What is fresh of all sources, and how old it is.
+/// Returns the body of `/metrics`: the metrics of all readings that are not stale, plus the age and status of
+/// each source.
 fn metrics(readings: &Readings) -> String {
     let now = Instant::now();
     let mut ours = Metrics::default();
@@ -118,12 +130,13 @@ fn metrics(readings: &Readings) -> String {
     merge(fresh.map(|found| &*found.metrics)) + &ours.text()
 }
 
-/// `{"version": ..., "sources": {"targets": {"age_seconds": ..., "facts": ...}}}`; all facts, however old.
+/// Returns the body of `/api/v1/observer`, including stale readings: `{"version": ..., "sources": {"targets":
+/// {"age_seconds": ..., "facts": ...}}}`.
 fn facts(readings: &Readings) -> String {
     let now = Instant::now();
     let sources = readings.with_plugins().into_iter().map(|(source, state)| {
         let found = state.found;
-        let told = Told {
+        let report = SourceReport {
             age_seconds: found.as_ref().map(|found| now.duration_since(found.since).as_secs_f64()),
             uptime_ms: found.as_ref().map(|found| found.uptime.as_millis()),
             took_seconds: found.as_ref().map(|found| found.took.as_secs_f64()),
@@ -131,31 +144,32 @@ fn facts(readings: &Readings) -> String {
             problem: state.problem,
             facts: found.map(|found| found.facts),
         };
-        (source.name(), told)
+        (source.name(), report)
     });
-    let sources: BTreeMap<String, Told> = sources.collect();
-    let all = All { version: env!("CARGO_PKG_VERSION"), sources };
+    let sources: BTreeMap<String, SourceReport> = sources.collect();
+    let all = ObserverReport { version: env!("CARGO_PKG_VERSION"), sources };
     serde_json::to_string(&all).unwrap_or_default()
 }
 
 #[derive(Serialize)]
-struct All {
+struct ObserverReport {
     version: &'static str,
-    sources: BTreeMap<String, Told>,
+    sources: BTreeMap<String, SourceReport>,
 }
 
-/// A source as JSON tells of it.
+/// The JSON representation of one source.
 #[derive(Serialize)]
-struct Told {
-    /// How old the facts are.
+struct SourceReport {
+    /// Age of `facts`.
     age_seconds: Option<f64>,
-    /// When they were read, by a clock that nobody sets: rates follow from two of these.
+    /// When `facts` was read, on the monotonic clock. Clients compute rates from the difference of two
+    /// values.
     uptime_ms: Option<u128>,
-    /// How long it took to read them.
+    /// Duration of the reading that produced `facts`.
     took_seconds: Option<f64>,
-    /// For how long a process has been reading anew.
+    /// How long the current reader process has been running, if there is one.
     reading_seconds: Option<f64>,
-    /// Why the last process found nothing.
+    /// The error of the last reading, if it failed completely.
     problem: Option<String>,
     facts: Option<Arc<RawValue>>,
 }

@@ -1,11 +1,12 @@
-// What must move: live changes, the value under the pointer, and a time range chosen by dragging. All else works without this.
+// Adds live updates, chart tooltips and drag-to-zoom to the web UI. Everything else works without JavaScript.
 'use strict';
 
-// Live changes
+// Live updates
 
 const sleep = milliseconds => new Promise(resolve => setTimeout(resolve, milliseconds));
 
-// Makes a node like another one, touching only what differs: focus, selection, scrolling and what is being typed stay.
+// Updates the node `old` to match `fresh`, changing only the differences. This preserves focus, selection,
+// scroll position and text that is being typed.
 function morph(old, fresh) {
 	if (old.isEqualNode(fresh)) return;
 	if (old.nodeName !== fresh.nodeName || old.nodeType !== Node.ELEMENT_NODE) return old.replaceWith(fresh);
@@ -16,70 +17,71 @@ function morph(old, fresh) {
 	children.slice(wanted.length).forEach(child => child.remove());
 }
 
-function show(live, text) {
+function applyUpdate(live, text) {
 	const fresh = new DOMParser().parseFromString(text, 'text/html').getElementById('live');
 	if (fresh.dataset.assets !== live.dataset.assets) return location.reload();
 	const focused = document.activeElement, href = focused?.getAttribute('href');
 	morph(live, fresh);
-	// Rows change places. The focus goes with its link, or Enter would open an order for something else.
+	// Rows can change position. Move the focus with its link, or Enter would open the action for a different
+	// object.
 	if (href && (!focused.isConnected || focused.getAttribute('href') !== href)) {
 		live.querySelector(`a[href="${CSS.escape(href)}"]`)?.focus({ preventScroll: true });
 	}
 }
 
-async function follow(live) {
+async function pollForUpdates(live) {
 	const offline = document.getElementById('offline');
-	// Over HTTP/1 all tabs share six connections, so none may be kept waiting.
-	const mayWait = /^h[23]/.test(performance.getEntriesByType('navigation')[0]?.nextHopProtocol);
-	for (let heard = new Date(); ;) {
+	// Over HTTP/1 all tabs share six connections, so use long polling only with HTTP/2 or later.
+	const canLongPoll = /^h[23]/.test(performance.getEntriesByType('navigation')[0]?.nextHopProtocol);
+	for (let lastUpdate = new Date(); ;) {
 		try {
-			const headers = { 'Coordinatool-Shown': live.dataset.revision, 'Coordinatool-Wait': mayWait ? 20 : 0 };
-			const answer = await fetch(location.href, { headers, cache: 'no-store', signal: AbortSignal.timeout(30000) });
-			if (answer.status === 401) return location.reload();
-			if (!answer.ok) throw new Error(`the server says ${answer.status}`);
-			if (answer.status === 200) show(live, await answer.text());
-			heard = new Date();
+			const headers = { 'Coordinatool-Shown': live.dataset.revision, 'Coordinatool-Wait': canLongPoll ? 20 : 0 };
+			const response = await fetch(location.href, { headers, cache: 'no-store', signal: AbortSignal.timeout(30000) });
+			if (response.status === 401) return location.reload();
+			if (!response.ok) throw new Error(`HTTP status ${response.status}`);
+			if (response.status === 200) applyUpdate(live, await response.text());
+			lastUpdate = new Date();
 			offline.textContent = '';
-			if (!mayWait) await sleep(700);
+			if (!canLongPoll) await sleep(700);
 		} catch (error) {
 			await sleep(1000);
-			offline.textContent = `Not live (${error.message}). This is how it was at ${heard.toLocaleTimeString()}.`;
+			offline.textContent = `Live updates interrupted (${error.message}). Showing data from ${lastUpdate.toLocaleTimeString()}.`;
 		}
 	}
 }
 
-// The value under the pointer
+// Chart tooltips
 
 const [bubble, marker] = ['bubble', 'marker'].map(id => {
 	return document.body.appendChild(Object.assign(document.createElement('div'), { id, hidden: true }));
 });
 const pixel = document.createElement('canvas').getContext('2d', { willReadFrequently: true });
-const pictureOf = event => event.target.closest?.('[data-times], [data-map]');
+const chartOf = event => event.target.closest?.('[data-times], [data-map]');
 
-// What is at the pointer's place in a picture.
-function cellAt(picture, event) {
-	const box = picture.getBoundingClientRect();
+// Returns the chart cell under the pointer.
+function cellAt(chart, event) {
+	const box = chart.getBoundingClientRect();
 	const index = (part, count) => Math.max(0, Math.min(count - 1, Math.floor(part * count)));
-	const map = JSON.parse(picture.dataset.map ?? 'null');
-	const [from, step, points, offset] = picture.dataset.times?.split(' ').map(Number) ?? [];
+	const map = JSON.parse(chart.dataset.map ?? 'null');
+	const [from, step, points, offset] = chart.dataset.times?.split(' ').map(Number) ?? [];
 	const column = index((event.clientX - box.left) / box.width, points ?? map.columns.length);
 	const row = map && index((event.clientY - box.top) / box.height, map.rows.length);
 	return { box, map, row, column, step, offset, time: from + step * column };
 }
 
-// The image is all that is sent of a heat-map's values: a colour leads back to its level.
-function levelAt(picture, { map, row, column }) {
+// A heat map's values are sent only as an image, so look the value up by the color of the pixel.
+function levelAt(chart, { map, row, column }) {
 	pixel.clearRect(0, 0, 1, 1);
-	pixel.drawImage(picture.querySelector('image'), -column, -row);
-	const colour = pixel.getImageData(0, 0, 1, 1).data.slice(0, 3).join();
-	return map.levels.find(([known]) => known.join() === colour)?.[1] ?? '–';
+	pixel.drawImage(chart.querySelector('image'), -column, -row);
+	const color = pixel.getImageData(0, 0, 1, 1).data.slice(0, 3).join();
+	return map.levels.find(([known]) => known.join() === color)?.[1] ?? '–';
 }
 
-function describe(picture, cell) {
+function describe(chart, cell) {
 	const { map, row, column, time, offset } = cell;
 	const head = time ? new Date((time + offset) * 1000).toISOString().slice(0, 19).replace('T', ' ') : map.columns[column];
-	if (map) return [head, `${map.rows[row]}  ${levelAt(picture, cell)}`];
-	const series = [...picture.parentNode.querySelectorAll('[data-values]')];
+	if (map) return [head, `${map.rows[row]}  ${levelAt(chart, cell)}`];
+	const series = [...chart.parentNode.querySelectorAll('[data-values]')];
 	return [head, ...series.map(one => `${one.firstChild.textContent}  ${one.dataset.values.split('|')[column]}`.trim())];
 }
 
@@ -89,52 +91,52 @@ function place(element, sides) {
 
 let drag = null;
 
-function point(event) {
-	const picture = drag?.picture ?? pictureOf(event);
-	bubble.hidden = marker.hidden = !picture;
-	if (!picture) return;
-	const cell = cellAt(picture, event), { box } = cell;
+function updateTooltip(event) {
+	const chart = drag?.chart ?? chartOf(event);
+	bubble.hidden = marker.hidden = !chart;
+	if (!chart) return;
+	const cell = cellAt(chart, event), { box } = cell;
 	const x = Math.max(box.left, Math.min(box.right, event.clientX)), start = drag?.x ?? x;
-	const visible = picture.closest('.rows')?.getBoundingClientRect() ?? box, top = Math.max(box.top, visible.top);
+	const visible = chart.closest('.rows')?.getBoundingClientRect() ?? box, top = Math.max(box.top, visible.top);
 	place(marker, { left: Math.min(x, start), width: Math.abs(x - start), top, height: Math.min(box.bottom, visible.bottom) - top });
-	bubble.textContent = describe(picture, cell).join('\n');
+	bubble.textContent = describe(chart, cell).join('\n');
 	place(bubble, {
 		left: x + bubble.offsetWidth + 32 < innerWidth ? x + 14 : Math.max(0, x - bubble.offsetWidth - 14),
 		top: Math.min(event.clientY + 14, innerHeight - bubble.offsetHeight - 4),
 	});
 }
 
-// Dragging chooses a time range; a click into a heat-map leads to the page of its row.
+// Dragging selects a time range. Clicking a heat map opens the page of that row.
 
-function go(address, parameters) {
+function navigate(address, parameters) {
 	const url = new URL(address, location.href);
 	for (const [name, value] of Object.entries(parameters)) url.searchParams.set(name, value);
 	location.assign(url);
 }
 
-function letGo() {
+function cancelDrag() {
 	drag = null;
 	bubble.hidden = marker.hidden = true;
 }
 
-addEventListener('pointermove', point);
+addEventListener('pointermove', updateTooltip);
 addEventListener('pointerdown', event => {
-	const picture = event.button === 0 && pictureOf(event);
-	drag = picture ? { picture, x: event.clientX, cell: cellAt(picture, event) } : null;
-	point(event);
+	const chart = event.button === 0 && chartOf(event);
+	drag = chart ? { chart, x: event.clientX, cell: cellAt(chart, event) } : null;
+	updateTooltip(event);
 });
 addEventListener('pointerup', event => {
 	if (!drag) return;
-	const { picture, x, cell: { map, row, time, step } } = drag, end = cellAt(picture, event).time;
+	const { chart, x, cell: { map, row, time, step } } = drag, end = cellAt(chart, event).time;
 	drag = null;
 	if (Math.abs(event.clientX - x) < 6) {
-		if (map) go(map.page, { [map.parameter]: map.rows[row] });
+		if (map) navigate(map.page, { [map.parameter]: map.rows[row] });
 	} else if (time) {
-		go('', { from: Math.min(time, end), to: Math.max(time, end) + step });
+		navigate('', { from: Math.min(time, end), to: Math.max(time, end) + step });
 	}
 });
-addEventListener('pointercancel', letGo);
-addEventListener('scroll', () => drag || letGo());
-addEventListener('keydown', event => event.key === 'Escape' && letGo());
+addEventListener('pointercancel', cancelDrag);
+addEventListener('scroll', () => drag || cancelDrag());
+addEventListener('keydown', event => event.key === 'Escape' && cancelDrag());
 
-document.querySelectorAll('#live[data-revision]').forEach(follow);
+document.querySelectorAll('#live[data-revision]').forEach(pollForUpdates);

@@ -1,7 +1,8 @@
-//! How fast the page is with many targets and many people. `docs/web.md` has the method.
+//! Measures the web UI with many targets and many users. `docs/reference/performance.md` describes the
+//! method.
 //!
 //! `cargo build --release --workspace && cargo bench --profile release --workspace --bench web`
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a benchmark ends with what is wrong")]
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a benchmark may panic on any error")]
 
 #[path = "../tests/support/mod.rs"]
 mod support;
@@ -15,7 +16,7 @@ use hyper::body::Bytes;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use support::browser::{Browser, Input};
-use support::page::Page;
+use support::page::WebUi;
 use support::site::{GROUPS, PAGES, Plan, Site};
 
 fn main() {
@@ -27,24 +28,24 @@ fn main() {
     });
 }
 
-fn report(what: &str, mut milliseconds: Vec<u128>) {
+fn report(label: &str, mut milliseconds: Vec<u128>) {
     milliseconds.sort_unstable();
     let count = milliseconds.len();
     println!(
-        "{what}: median {} ms, most {} ms, of {count}",
+        "{label}: median {} ms, maximum {} ms, {count} samples",
         milliseconds[count / 2],
         milliseconds[count - 1]
     );
 }
 
-/// HTTP/2 over TLS, as a browser has it.
+/// A client that uses HTTP/2 over TLS, as a browser does.
 struct Client {
     sender: SendRequest<Empty<Bytes>>,
     token: String,
 }
 
 impl Client {
-    async fn of(page: &Page) -> Self {
+    async fn of(page: &WebUi) -> Self {
         let mut roots = rustls::RootCertStore::empty();
         roots.add_parsable_certificates(
             coordinatool_tls::mover::files::certificates(&page.state().join("tls/ca.crt")).unwrap(),
@@ -78,17 +79,17 @@ impl Client {
     }
 }
 
-/// The nine widgets of a new installation, and three more that read every OST.
-async fn dashboard(page: &Page) {
+/// Measures a dashboard with the nine default widgets plus three that read the history of every OST.
+async fn dashboard(page: &WebUi) {
     for widget in ["latency%26chart=heat%26by=target", "write%26chart=area%26by=server", "requests"] {
         page.post(&format!("/dashboard?do=add&widget=/widget?figure={widget}"), "name=Overview");
     }
-    page.shows("/", ">well<");
+    page.wait_for_text("/", ">healthy<");
     let mut client = Client::of(page).await;
     let mut first = Vec::new();
     let mut again = Vec::new();
     for round in 0..40 {
-        // Another span each time, so that no chart is there already.
+        // Use a different time span in each round, so that the first request misses the chart cache.
         for times in [&mut first, &mut again] {
             let begun = Instant::now();
             let body = client.get(&format!("/?span={}", 86_400 + round), "").await;
@@ -96,13 +97,13 @@ async fn dashboard(page: &Page) {
             assert_eq!(String::from_utf8_lossy(&body).matches("card widget").count(), 12);
         }
     }
-    report("12 widgets over a day for 1,000 OSTs, drawn anew", first);
-    report("the same for the next who looks", again);
+    report("12 widgets over one day for 1,000 OSTs, not cached", first);
+    report("12 widgets over one day for 1,000 OSTs, cached", again);
 }
 
-/// Each follows as `live.js` does.
-async fn open_pages(page: &Page) {
-    page.shows("/", ">well<");
+/// Measures CPU and memory use with 200 clients that poll for updates as `live.js` does.
+async fn open_pages(page: &WebUi) {
+    page.wait_for_text("/", ">healthy<");
     let process = |file| {
         std::fs::read_to_string(format!("/proc/{}/{file}", page.process.as_ref().unwrap().id())).unwrap()
     };
@@ -142,7 +143,7 @@ async fn open_pages(page: &Page) {
     );
 }
 
-/// From an order on the manager's own socket until the last tab has the revision that shows it.
+/// Measures the time from a command on the manager's local socket until all browser tabs show its effect.
 fn tabs(site: &Site<'_>) {
     const NOTE: &str = "window.seen = [], new MutationObserver(() => \
         seen.push([+live.dataset.revision, Date.now(), !!document.querySelector('#groups .warning')])).observe(live, {attributes: true})";
@@ -164,7 +165,7 @@ fn tabs(site: &Site<'_>) {
             .lock()
             .command(&format!("groups/{}/{}", GROUPS[0], if unmanaged { "unmanage" } else { "manage" }))
             .unwrap();
-        // Looking would take the processors from what is measured.
+        // Sleep instead of polling, which would take CPU time from the processes being measured.
         std::thread::sleep(Duration::from_secs(2));
         let first = |tab: &harness::Value, condition: String| {
             browser.call("/window", tab.clone());
@@ -178,5 +179,5 @@ fn tabs(site: &Site<'_>) {
             .max()
             .unwrap()
     };
-    report("from an order to the last of 8 tabs, 2,000 OSTs", (0..20).map(round).collect());
+    report("time from a command until all 8 tabs show it, 2,000 OSTs", (0..20).map(round).collect());
 }

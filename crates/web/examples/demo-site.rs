@@ -1,5 +1,12 @@
-//! A site to look at. Run by `tests/demo_web.sh`.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a demo ends with what is wrong")]
+//! Runs a simulated site for trying out the web UI and for taking screenshots. Started by
+//! `tests/demo_web.sh`.
+//!
+//! To regenerate the screenshot in the manual, run this in the repository root (requires chromedriver):
+//!
+//! ```sh
+//! tests/demo_web.sh --dashboard docs/web/dashboard.png
+//! ```
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a demo may panic on any error")]
 
 #[path = "../tests/support/mod.rs"]
 mod support;
@@ -16,37 +23,53 @@ use support::site::{HOSTS, PAGES, Plan, Site};
 #[derive(Parser)]
 #[command(bin_name = "tests/demo_web.sh")]
 struct Options {
+    /// Number of OSTs in the simulated site
     #[arg(long, value_name = "N", default_value_t = 24, value_parser = clap::value_parser!(u16).range(2..=4000))]
     osts: u16,
+    /// Save screenshots of every page in this directory and exit
     #[arg(long, value_name = "DIR")]
     shots: Option<PathBuf>,
+    /// Save a screenshot of the dashboard as this PNG file and exit
+    #[arg(long, value_name = "FILE", conflicts_with = "shots")]
+    dashboard: Option<PathBuf>,
 }
 
 fn main() {
-    let Options { osts, shots } = Options::parse();
+    let Options { osts, shots, dashboard } = Options::parse();
     harness::demo::end_with_everything().unwrap();
-    println!("Starting a site with {osts} OSTs ...");
-    Plan { osts: osts.into(), hours: 24, text: "tar.3307" }.run(|site| match shots {
-        Some(directory) => shoot(site, &directory),
-        None => fail_now_and_then(site),
+    println!("Starting a simulated site with {osts} OSTs ...");
+    Plan { osts: osts.into(), hours: 24, text: "tar.3307" }.run(|site| match (shots, dashboard) {
+        (Some(directory), _) => save_all_screenshots(site, &directory),
+        (None, Some(file)) => save_dashboard_screenshot(site, &file),
+        (None, None) => simulate_failures(site),
     });
 }
 
-fn fail_now_and_then(site: &Site<'_>) {
-    println!(
-        "\n  {}/\n  Log in as administrator, operator or reader, with the password {PASSWORD}\n",
-        site.page.url
-    );
-    println!("Your browser will warn of the certificate, which was made just now. Ctrl-C ends it all.");
+fn save_dashboard_screenshot(site: &Site<'_>, file: &Path) {
+    let browser = Browser::start(site.page, Input::Mouse);
+    browser.log_in("operator", "/");
+    browser.wait_for_text("#systems", "scratch healthy");
+    // Rates need two readings from each observer. Until then the dashboard shows a dash.
+    support::wait("the rates of all file systems", || {
+        let text = browser.text("#systems dl");
+        (text.contains("B/s") && !text.contains('–')).then_some(())
+    });
+    browser.screenshot(file, 1440, "light");
+    println!("Saved the screenshot as {}", file.display());
+}
+
+fn simulate_failures(site: &Site<'_>) {
+    println!("\n  {}/\n  Log in as admin, operator or viewer with the password {PASSWORD}\n", site.page.url);
+    println!("Your browser will warn about the newly generated certificate. Press Ctrl-C to stop the demo.");
     let pause = |seconds| std::thread::sleep(Duration::from_secs(seconds));
     for host in HOSTS.iter().rev().cycle() {
-        // Whoever watches may have done it already.
+        // Ignore errors: the user may already have run the same command in the web UI.
         let order = |verb, body| drop(site.cluster.lock().order(&format!("hosts/{host}/{verb}"), &body));
         pause(90);
-        println!("{host} crashes");
+        println!("Simulating a crash of {host}");
         site.crash(host);
         pause(90);
-        println!("{host} is repaired");
+        println!("Powering {host} on and failing back");
         order("power", json!({"action": "on"}));
         pause(15);
         order("reset", json!({}));
@@ -54,24 +77,24 @@ fn fail_now_and_then(site: &Site<'_>) {
     }
 }
 
-fn shoot(site: &Site<'_>, directory: &Path) {
+fn save_all_screenshots(site: &Site<'_>, directory: &Path) {
     std::fs::create_dir_all(directory).unwrap();
     let browser = Browser::start(site.page, Input::Mouse);
-    let shoot = |name: &str, path: &str| {
+    let screenshot = |name: &str, path: &str| {
         browser.open(path);
         for (suffix, width, scheme) in
             [("light", 1440, "light"), ("dark", 1440, "dark"), ("phone", 380, "dark")]
         {
-            browser.shoot(&directory.join(format!("{name}-{suffix}.png")), width, scheme);
+            browser.screenshot(&directory.join(format!("{name}-{suffix}.png")), width, scheme);
         }
     };
-    shoot("login", "/login");
-    browser.log_in("administrator", "/");
-    site.page.shows("/server?name=oss2", "OST0001");
+    screenshot("login", "/login");
+    browser.log_in("admin", "/");
+    site.page.wait_for_text("/server?name=oss2", "OST0001");
     site.crash("oss2");
-    site.page.shows("/fs?name=testfs0", "recovering");
-    PAGES.into_iter().for_each(|(name, path)| shoot(name, path));
-    shoot("order", &format!("/order?at={}&on=host&name=mds2&do=fence", site.manager));
-    shoot("edit", "/dashboard?name=Overview");
-    println!("The pictures are in {}", directory.display());
+    site.page.wait_for_text("/fs?name=testfs0", "recovering");
+    PAGES.into_iter().for_each(|(name, path)| screenshot(name, path));
+    screenshot("order", &format!("/order?at={}&on=host&name=mds2&do=fence", site.manager));
+    screenshot("edit", "/dashboard?name=Overview");
+    println!("Saved the screenshots in {}", directory.display());
 }

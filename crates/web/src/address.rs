@@ -1,9 +1,9 @@
-//! Addresses of pages. All that can be chosen on a page is in its address, so every view can be shared by link.
+//! URLs of web UI pages. Every selection on a page is stored in the URL, so any view can be shared as a link.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// A path with parameters. Names and values are kept as text, and encoded when the address is shown.
+/// A URL path with query parameters. Names and values are stored decoded, and `Display` encodes them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Address {
     path: String,
@@ -11,7 +11,7 @@ pub struct Address {
 }
 
 impl Address {
-    /// Of `PATH` or `PATH?QUERY`.
+    /// Parses `PATH` or `PATH?QUERY`. Parameters with an empty value are dropped.
     pub fn new(text: &str) -> Self {
         let (path, query) = text.split_once('?').unwrap_or((text, ""));
         let parameters = form_urlencoded::parse(query.as_bytes()).filter(|(_, value)| !value.is_empty());
@@ -21,12 +21,12 @@ impl Address {
         }
     }
 
-    /// Of the page of a file system, target or server.
+    /// Returns `path?name=NAME`, the URL of the page for a file system, target or server.
     pub(crate) fn of(path: &str, name: &str) -> Self {
         Self::new(path).with("name", name)
     }
 
-    /// Of the page of a manager's command.
+    /// Returns the URL of the page for command `id` of the manager at the address `at`.
     pub(crate) fn of_command(at: &str, id: impl ToString) -> Self {
         Self::new("/command").with("at", at).with("id", id)
     }
@@ -39,7 +39,7 @@ impl Address {
         &self.parameters
     }
 
-    /// A parameter; empty if it is not there.
+    /// Returns the value of a parameter, or an empty string if it is missing.
     pub(crate) fn get(&self, name: &str) -> &str {
         self.parameters.iter().find(|(known, _)| known == name).map_or("", |(_, value)| value)
     }
@@ -48,7 +48,7 @@ impl Address {
         self.get(name).parse().ok()
     }
 
-    /// The same with another value of a parameter. An empty one takes it away.
+    /// Returns a copy with one parameter set to `value`. An empty value removes the parameter.
     pub(crate) fn with(&self, name: &str, value: impl ToString) -> Self {
         let mut other = self.clone();
         other.parameters.retain(|(known, _)| known != name);
@@ -58,12 +58,12 @@ impl Address {
         other
     }
 
-    /// The same with some parameters of another address.
-    pub(crate) fn taking(&self, names: &[&str], of: &Self) -> Self {
+    /// Returns a copy in which the parameters in `names` are taken from another URL.
+    pub(crate) fn with_parameters_from(&self, names: &[&str], of: &Self) -> Self {
         names.iter().fold(self.clone(), |address, name| address.with(name, of.get(name)))
     }
 
-    /// The same parameters at another path.
+    /// Returns a copy with a different path and the same parameters.
     pub(crate) fn at(&self, path: &str) -> Self {
         Self { path: path.to_owned(), parameters: self.parameters.clone() }
     }
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_stay_values() {
+    fn parameter_values_are_encoded() {
         let address = Address::new("/a?b=1&c=2").with("c", "x&b=3#\n?").with("d", "");
         assert_eq!(address.to_string(), "/a?b=1&c=x%26b%3D3%23%0A%3F");
         assert_eq!(Address::new(&address.to_string()), address);

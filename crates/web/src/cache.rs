@@ -1,4 +1,4 @@
-//! What many browsers ask for is made once.
+//! A cache for rendered content, so that content requested by many browsers is computed only once.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -6,8 +6,9 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
-/// Entries, and their bytes, at which all are dropped. Most are of the past by then.
-const MOST: (usize, usize) = (2000, 32 << 20);
+// The whole cache is cleared when it reaches either limit. Most entries are outdated by then.
+const MAX_ENTRIES: usize = 2000;
+const MAX_BYTES: usize = 32 << 20;
 
 pub struct Cache<K, V>(Mutex<Entries<K, V>>);
 
@@ -21,11 +22,12 @@ impl<K: Hash + Eq, V: Clone> Cache<K, V> {
         Self(Mutex::new(Entries { made: HashMap::new(), bytes: 0 }))
     }
 
-    /// `make` gives the value and its size in bytes. Whoever asks for the same meanwhile waits for it.
+    /// Returns the cached value, or calls `make`, which returns the value and its size in bytes. Concurrent
+    /// callers with the same key wait for the first one's result.
     pub fn get(&self, key: K, make: impl FnOnce() -> (V, usize)) -> V {
         let entry = {
             let mut entries = self.0.lock();
-            if entries.made.len() >= MOST.0 || entries.bytes >= MOST.1 {
+            if entries.made.len() >= MAX_ENTRIES || entries.bytes >= MAX_BYTES {
                 *entries = Entries { made: HashMap::new(), bytes: 0 };
             }
             entries.made.entry(key).or_default().clone()

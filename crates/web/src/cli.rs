@@ -1,4 +1,4 @@
-//! The command line.
+//! The command line of `coordinatool-web`.
 
 use std::io::{self, BufRead, IsTerminal};
 use std::path::PathBuf;
@@ -11,53 +11,55 @@ use crate::auth::{Account, Accounts, Role};
 use crate::config::Config;
 use crate::service;
 
-/// Shows and steers the file systems, HSM and high availability of a Lustre site in a browser
+/// Web UI for monitoring and managing the file systems, HSM and high availability of a Lustre site
 #[derive(Debug, Parser)]
 #[command(name = "coordinatool-web", version = coordinatool_base::VERSION)]
 struct Options {
     #[command(subcommand)]
     command: Option<Command>,
-    /// Whom to ask, and where to listen. One line will do: `observe: oss[1-40],mds[1-2]`
+    /// Configuration file with the servers to monitor and the listening address. A minimal file has one line:
+    /// `observe: oss[1-40],mds[1-2]`
     #[arg(short, long, value_name = "FILE", default_value = "/etc/coordinatool-web/web.conf")]
     config: PathBuf,
-    /// Directory of accounts, dashboards and history
+    /// Directory that stores accounts, dashboards and metric history
     #[arg(long, value_name = "DIR", default_value = "/var/lib/coordinatool-web", global = true)]
     state_dir: PathBuf,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Accounts of people and scripts
+    /// Manage accounts for users and scripts
     #[command(subcommand)]
     User(UserCommand),
 }
 
 #[derive(Debug, Subcommand)]
 enum UserCommand {
-    /// Add or replace an account. Its password is read from standard input
+    /// Add or replace an account. The password is read from standard input
     Add {
-        /// Letters, digits and -_.@
+        /// Account name: letters, digits and the characters -_.@
         name: String,
-        /// What it may do [default: what it may now, or reader]
+        /// Role of the account [default: its current role, or viewer for a new account]
         #[arg(long)]
         role: Option<Role>,
-        /// For a script: no password, but a token, which is printed once
+        /// Create an account for a script: generate a token instead of a password and print it once
         #[arg(long)]
         token: bool,
-        /// For somebody whom the reverse proxy logs in: no password
+        /// Create an account without a password, for a user who is authenticated by the reverse proxy
         #[arg(long, conflicts_with = "token")]
         proxy: bool,
     },
-    /// Take an account away, and log it out
+    /// Remove an account and end its sessions
     Remove {
-        /// Its name
+        /// Account name
         name: String,
     },
-    /// All accounts, with their roles
+    /// List all accounts with their roles
     List,
 }
 
-/// The program. Exit code 0 after SIGTERM, 1 when something fails, 2 for a wrong command line.
+/// Runs the program. The exit code is 0 on success or after SIGTERM, 1 on failure and 2 for an invalid
+/// command line.
 pub fn main() -> ExitCode {
     let options = Options::parse();
     let result = match options.command {
@@ -72,7 +74,7 @@ pub fn main() -> ExitCode {
 fn user(accounts: &Accounts, command: UserCommand) -> io::Result<()> {
     match command {
         UserCommand::Add { name, role, token, proxy } => {
-            let role = role.or(accounts.named(&name)?.map(|known| known.role)).unwrap_or(Role::Reader);
+            let role = role.or(accounts.named(&name)?.map(|known| known.role)).unwrap_or(Role::Viewer);
             let mut account = Account::new(&name, role)?;
             let token = token.then(|| account.new_token()).transpose()?;
             if token.is_none() && !proxy {
@@ -89,7 +91,7 @@ fn user(accounts: &Accounts, command: UserCommand) -> io::Result<()> {
     Ok(())
 }
 
-/// Reads a password, unseen on a terminal.
+/// Reads a password from standard input, with echo disabled if that is a terminal.
 fn password() -> io::Result<String> {
     let input = io::stdin();
     let terminal = input.is_terminal().then(|| tcgetattr(&input)).transpose()?;

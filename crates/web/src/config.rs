@@ -1,4 +1,4 @@
-//! `web.conf`: lines of `key: value`, read as those of `coordinatool.conf` are.
+//! Parses `web.conf`, which has `key: value` lines with the same syntax as `coordinatool.conf`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -13,12 +13,12 @@ use crate::auth::Role;
 use crate::files::at;
 
 pub(crate) const KEYS: &str = "observe, observe_tls, ha, hsm, certificate, listen, https_certificate, https_key, proxy_socket, proxy_role";
-/// The port of observers, and of lustrefs-exporter.
+/// The default port of the observer, which is also that of lustrefs-exporter.
 pub(crate) const OBSERVER_PORT: u16 = 32221;
-/// The most servers that can be named.
+/// Maximum number of servers in all `observe` lines together.
 const MAX_SERVERS: usize = 10_000;
 
-/// Where somebody listens.
+/// The address of an observer, manager or daemon.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct HostPort {
     pub host: String,
@@ -40,13 +40,13 @@ impl fmt::Display for HostPort {
     }
 }
 
-/// What the file says. coordinatool-web(8) explains each key.
+/// The contents of `web.conf`. coordinatool-web(8) describes each key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Config {
-    /// By the name of the server.
+    /// Observer addresses by server name.
     pub(crate) observe: BTreeMap<String, HostPort>,
     pub(crate) observe_tls: bool,
-    /// The managers of each cluster.
+    /// One entry per cluster, with the addresses of all its managers.
     pub(crate) ha: BTreeSet<Vec<HostPort>>,
     pub(crate) hsm: BTreeSet<HostPort>,
     pub(crate) certificate: PathBuf,
@@ -62,10 +62,11 @@ impl Config {
         Self::parse(path, &fs::read(path).map_err(at(path))?).map_err(io::Error::other)
     }
 
-    /// Reads the content of the file at `path`. Other files are looked for beside it.
+    /// Parses `content`, which was read from `path`. Relative file names are resolved against the directory
+    /// of `path`.
     ///
     /// # Errors
-    /// All that is wrong, a line for each, with its place.
+    /// Returns all errors, one per line, each with its file name and line number.
     pub fn parse(path: &Path, content: &[u8]) -> Result<Self, String> {
         let mut config = Self { certificate: path.with_file_name("web.crt"), ..Self::default() };
         let mut problems = Vec::new();
@@ -77,7 +78,7 @@ impl Config {
                 LineKind::Bare { key } => {
                     Err(format!("{key:?} has no value; write `key: value` on one line"))
                 }
-                LineKind::NotText => Err("this is no text in UTF-8".to_owned()),
+                LineKind::NotText => Err("the line is not valid UTF-8".to_owned()),
             };
             problems.extend(result.err().map(|why| format!("{}:{}: {why}", path.display(), line.number)));
         }
@@ -85,11 +86,11 @@ impl Config {
             return Err(problems.join("\n"));
         }
         if config.https_key.is_some() && config.https_certificate.is_none() {
-            return Err(format!("{}: https_key needs https_certificate", path.display()));
+            return Err(format!("{}: https_key is set without https_certificate; set both", path.display()));
         }
         if config.observe.is_empty() && config.ha.is_empty() && config.hsm.is_empty() {
             return Err(format!(
-                "{}: which servers? Add a line like `observe: oss[1-40],mds[1-2]`",
+                "{}: no servers are configured; add a line such as `observe: oss[1-40],mds[1-2]`",
                 path.display()
             ));
         }
@@ -127,21 +128,23 @@ impl Config {
             "https_key" => self.https_key = Some(file()),
             "proxy_socket" => self.proxy_socket = Some(file()),
             "proxy_role" => self.proxy_role = Some(value.parse()?),
-            _ => return Err(format!("there is no key {key:?}, but {KEYS}")),
+            _ => return Err(format!("unknown key {key:?}; the valid keys are {KEYS}")),
         }
         Ok(())
     }
 
-    /// `NODESET[:PORT]` or `NAME=HOST[:PORT]`
+    /// Adds the observers in one word of an `observe` line: `NODESET[:PORT]` or `NAME=HOST[:PORT]`.
     fn add_servers(&mut self, word: &str) -> Result<(), String> {
         if let Some((name, address)) = word.split_once('=').filter(|(name, _)| !name.is_empty()) {
             self.observe.insert(name.to_owned(), HostPort::parse(address, OBSERVER_PORT)?);
             return Ok(());
         }
         let (hosts, port) = word.split_at(word.find(':').unwrap_or(word.len()));
-        for name in hosts.parse::<NodeSet>().map_err(|why| format!("{hosts:?}: {why}"))?.names() {
+        for name in
+            hosts.parse::<NodeSet>().map_err(|why| format!("invalid node set {hosts:?}: {why}"))?.names()
+        {
             if self.observe.len() >= MAX_SERVERS {
-                return Err(format!("more than {MAX_SERVERS} servers"));
+                return Err(format!("too many servers; the limit is {MAX_SERVERS}"));
             }
             let address = HostPort::parse(&format!("{name}{port}"), OBSERVER_PORT)?;
             self.observe.insert(name, address);
@@ -159,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_as_people_write_them() {
+    fn parses_common_forms_of_server_lists() {
         for (text, wanted) in [
             ("observe: oss[1-2],mds1", "mds1:32221 oss1:32221 oss2:32221"),
             ("\u{feff}Observe = \"a, b:9\" # both\r\n", "a:32221 b:9"),
@@ -171,14 +174,12 @@ mod tests {
     }
 
     #[test]
-    fn all_that_is_wrong_is_said_with_its_line() {
-        let said = parse("observe: a:b\n\nobserver: a\nha:\n").unwrap_err();
-        for part in [
-            "web.conf:1: \"a:b\" is not HOST",
-            "web.conf:3: there is no key",
-            "web.conf:4: \"ha\" has no value",
-        ] {
-            assert!(said.contains(part), "{said}");
+    fn every_error_is_reported_with_its_line_number() {
+        let message = parse("observe: a:b\n\nobserver: a\nha:\n").unwrap_err();
+        for part in
+            ["web.conf:1: \"a:b\" is not HOST", "web.conf:3: unknown key", "web.conf:4: \"ha\" has no value"]
+        {
+            assert!(message.contains(part), "{message}");
         }
         assert!(parse("# nothing").unwrap_err().contains("observe:"));
     }

@@ -1,4 +1,5 @@
-//! What has happened, in all parts. Managers and daemons keep theirs; what only the page sees is kept in `events-1.jsonl`.
+//! The combined event list of the site. Managers and daemons store their own events. Events that only the web
+//! UI detects are stored in `events-1.jsonl`.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -13,22 +14,28 @@ use crate::files;
 use crate::site::Site;
 use crate::time::seconds;
 
-/// Events that are kept. The file has up to twice as many.
-const KEPT: usize = 10_000;
+/// Number of events to keep. The file grows to twice this number before it is rewritten.
+const MAX_EVENTS: usize = 10_000;
 
-/// Where an event or an alert comes from.
+/// The subsystem that an event or alert belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Part {
+pub enum Subsystem {
     Lustre,
     Hsm,
     Ha,
     Page,
 }
 
-impl Part {
+impl Subsystem {
     pub const ALL: [Self; 4] = [Self::Lustre, Self::Hsm, Self::Ha, Self::Page];
 
+    /// Returns the name for display.
+    pub fn label(self) -> &'static str {
+        if self == Self::Page { "Web UI" } else { self.name() }
+    }
+
+    /// Returns the name used in URLs, CSV exports and stored alert keys. It must not change.
     pub fn name(self) -> &'static str {
         match self {
             Self::Lustre => "Lustre",
@@ -42,17 +49,17 @@ impl Part {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
     pub at: u64,
-    pub part: Part,
+    pub part: Subsystem,
     pub subject: String,
-    /// A word: `moved`, `evicted`.
+    /// The event type as one word, such as `moved` or `evicted`.
     pub what: String,
     pub text: String,
-    /// The person who did it, or nothing.
+    /// The user who caused the event. Empty for automatic events.
     pub by: String,
 }
 
 impl Event {
-    pub fn new(at: u64, part: Part, subject: &str, what: &str, text: String) -> Self {
+    pub fn new(at: u64, part: Subsystem, subject: &str, what: &str, text: String) -> Self {
         Self { at, part, subject: subject.to_owned(), what: what.to_owned(), text, by: String::new() }
     }
 
@@ -61,20 +68,20 @@ impl Event {
     }
 }
 
-/// The page's own events, oldest first.
+/// The events that the web UI recorded itself, oldest first.
 pub type Events = Arc<VecDeque<Arc<Event>>>;
 
-/// Those of all parts, the last first.
+/// Merges the web UI's events with those of all managers and daemons, newest first.
 pub fn all(own: &Events, site: &Site) -> Vec<Arc<Event>> {
     let of_managers = site.managers.values().flat_map(|manager| &*manager.events).map(|event| {
         let parts: Vec<_> =
             event.host.iter().map(|host| format!("on {host}")).chain(event.comment.clone()).collect();
         let person = if event.by == "manager" { "" } else { &event.by };
-        Event::new(seconds(event.at), Part::Ha, &event.object, &event.event, parts.join(": ")).by(person)
+        Event::new(seconds(event.at), Subsystem::Ha, &event.object, &event.event, parts.join(": ")).by(person)
     });
     let of_daemons = site.daemons.values().flat_map(|daemon| &*daemon.failed).map(|failed| {
         let text = format!("{} on {}: {}", failed.action, failed.mover, errno(failed.errno));
-        Event::new(seconds(failed.failed), Part::Hsm, &failed.fid.to_string(), "failed", text)
+        Event::new(seconds(failed.failed), Subsystem::Hsm, &failed.fid.to_string(), "failed", text)
     });
     let mut all: Vec<_> = of_managers.chain(of_daemons).map(Arc::new).chain(own.iter().cloned()).collect();
     all.sort_by_key(|event| event.at);
@@ -82,40 +89,40 @@ pub fn all(own: &Events, site: &Site) -> Vec<Arc<Event>> {
     all
 }
 
-/// The file.
+/// The web UI's own events, and the file that stores them.
 #[derive(Debug)]
 pub struct EventLog {
     path: PathBuf,
     events: Events,
-    /// Events that may be appended before the file is written anew.
-    room: usize,
+    /// Number of events that can still be appended before the file is rewritten.
+    appends_left: usize,
 }
 
 impl EventLog {
     pub fn open(state: &Path) -> io::Result<Self> {
         let path = state.join("events-1.jsonl");
-        // A crash may have cut the last line short.
+        // Skip invalid lines: a crash may have truncated the last one.
         let events = files::read(&path)?.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
-        Ok(Self { path, events: Arc::new(events), room: 0 })
+        Ok(Self { path, events: Arc::new(events), appends_left: 0 })
     }
 
     pub fn events(&self) -> Events {
         self.events.clone()
     }
 
-    /// Adds some. After an error they are known all the same, and are written with the next ones.
+    /// Adds events. If writing fails, they stay in memory and are written by the next call.
     pub fn add(&mut self, new: Vec<Event>) -> io::Result<()> {
-        let room = std::mem::take(&mut self.room).checked_sub(new.len());
-        let unwritten = room.map_or(KEPT, |_| new.len());
+        let appends_left = std::mem::take(&mut self.appends_left).checked_sub(new.len());
+        let unwritten = appends_left.map_or(MAX_EVENTS, |_| new.len());
         let events = Arc::make_mut(&mut self.events);
         events.extend(new.into_iter().map(Arc::new));
-        events.drain(..events.len().saturating_sub(KEPT));
+        events.drain(..events.len().saturating_sub(MAX_EVENTS));
         let mut lines = Vec::new();
         for event in events.range(events.len().saturating_sub(unwritten)..) {
             serde_json::to_writer(&mut lines, event)?;
             lines.push(b'\n');
         }
-        match room {
+        match appends_left {
             Some(_) => File::options()
                 .append(true)
                 .open(&self.path)
@@ -123,7 +130,7 @@ impl EventLog {
                 .map_err(files::at(&self.path))?,
             None => files::replace(&self.path, &lines)?,
         }
-        self.room = room.unwrap_or(KEPT);
+        self.appends_left = appends_left.unwrap_or(MAX_EVENTS);
         Ok(())
     }
 }
@@ -133,12 +140,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_ones_are_kept_also_after_a_torn_line() {
+    fn the_newest_events_are_kept_even_after_a_truncated_line() {
         let state = tempfile::tempdir().unwrap();
         std::fs::write(state.path().join("events-1.jsonl"), "{\"at\": 1, \"pa").unwrap();
         let mut log = EventLog::open(state.path()).unwrap();
         for (new, kept) in [(0..1, 0..1), (1..3, 0..3), (3..10_005, 5..10_005)] {
-            log.add(new.map(|at| Event::new(at, Part::Page, "a\nb", "c", String::new())).collect()).unwrap();
+            log.add(new.map(|at| Event::new(at, Subsystem::Page, "a\nb", "c", String::new())).collect())
+                .unwrap();
             assert!(EventLog::open(state.path()).unwrap().events().iter().map(|event| event.at).eq(kept));
         }
     }

@@ -1,4 +1,4 @@
-//! Small files of the state directory, each replaced as a whole.
+//! Reads and atomically replaces the small files in the state directory.
 
 use std::fmt::Display;
 use std::fs;
@@ -18,12 +18,12 @@ struct Versioned<T> {
     content: T,
 }
 
-/// Puts the name of a file before an error.
+/// Returns a function that prefixes an error with `path`.
 pub fn at<E: Display>(path: &Path) -> impl Fn(E) -> io::Error {
     move |error| io::Error::other(format!("{}: {error}", path.display()))
 }
 
-/// The text of a file; none if it is not there.
+/// Reads a text file. Returns an empty string if the file does not exist.
 pub fn read(path: &Path) -> io::Result<String> {
     match fs::read(path) {
         Ok(bytes) => Ok(String::from_utf8_lossy(&decode(&bytes)).trim_start_matches('\u{feff}').to_owned()),
@@ -32,14 +32,14 @@ pub fn read(path: &Path) -> io::Result<String> {
     }
 }
 
-/// Replaces a file by one that only the directory's owner reads. A crash leaves the old one or the new one.
+/// Atomically replaces a file. Only the owner of the directory can read the new file.
 pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let directory = path.parent().unwrap_or(Path::new("."));
     let write = || {
         fs::create_dir_all(directory)?;
         let mut file = tempfile::NamedTempFile::new_in(directory)?;
         file.write_all(content)?;
-        // Root adds accounts for the page's user.
+        // root runs `user add`, but the service account of the web UI must be able to read the file.
         if rustix::process::geteuid().is_root() {
             fchown(&file, Some(directory.metadata()?.uid()), None)?;
         }
@@ -50,7 +50,7 @@ pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     write().map_err(at(path))
 }
 
-/// What [`save`] has written, or the default.
+/// Loads a file written by [`save`]. Returns the default value if the file is missing or empty.
 pub fn load<T: DeserializeOwned + Default>(path: &Path) -> io::Result<T> {
     let text = read(path)?;
     if text.is_empty() {
@@ -58,11 +58,13 @@ pub fn load<T: DeserializeOwned + Default>(path: &Path) -> io::Result<T> {
     }
     match serde_json::from_str(&text).map_err(at(path))? {
         Versioned { version: VERSION, content } => Ok(content),
-        Versioned { version, .. } => Err(at(path)(format!("format {version} needs a newer program"))),
+        Versioned { version, .. } => {
+            Err(at(path)(format!("format version {version} is not supported; upgrade coordinatool-web")))
+        }
     }
 }
 
-/// Writes JSON, with the number of its format.
+/// Saves `content` as JSON, together with the format version.
 pub fn save(path: &Path, content: &impl Serialize) -> io::Result<()> {
     replace(path, &serde_json::to_vec_pretty(&Versioned { version: VERSION, content })?)
 }

@@ -1,8 +1,10 @@
-//! The history of figures, in files of fixed size that need no care: one for each target, server and HSM daemon.
+//! Stores the metric history in fixed-size files that need no maintenance: one per target, server and HSM
+//! daemon.
 //!
-//! Format 1: eight bytes that say so, then three rings. A record of a ring is the number of its time slot (`u32`) and a value for
-//! each figure (`f32`), little-endian; where the number is another one, nothing is known of that time. A slot of a coarser ring has
-//! the means of the finer one's. There is no index that a crash could damage.
+//! Format 1 is an eight-byte magic number followed by three ring buffers of decreasing resolution. A record
+//! is the number of its time slot (`u32`) and one value per metric (`f32`), all little-endian. If a record
+//! has a different slot number than expected, there is no data for that time. Each slot of a coarser ring
+//! holds the averages of the next finer ring. There is no index that a crash could corrupt.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -17,32 +19,32 @@ use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 
-use crate::figures::{Combine, Kind, Tally};
 use crate::files::at;
+use crate::metrics::{Accumulator, Aggregation, Kind};
 
-/// Seconds between two values.
-pub(crate) const SLOT: u64 = 10;
+/// Sampling interval of the history.
+pub(crate) const SLOT_SECONDS: u64 = 10;
 const MAGIC: [u8; 8] = *b"CTHIST01";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Ring {
-    /// The length of a slot.
+    /// Duration of one slot.
     seconds: u64,
     slots: u64,
-    /// Records of the rings before it.
+    /// Index of this ring's first record in the file.
     start: u64,
 }
 
-/// Two days, two months and a year.
+/// The three rings cover two days, two months and one year.
 const RINGS: [Ring; 3] = [
-    Ring { seconds: SLOT, slots: 17_280, start: 0 },
+    Ring { seconds: SLOT_SECONDS, slots: 17_280, start: 0 },
     Ring { seconds: 300, slots: 17_856, start: 17_280 },
     Ring { seconds: 3600, slots: 8784, start: 35_136 },
 ];
-/// Rather than more records than this of each file, a coarser ring is read.
-const MOST_READ: u64 = 1100;
+/// If a chart would need more records per file than this, a coarser ring is used.
+const MAX_RECORDS_READ: u64 = 1100;
 
-/// The times of a chart: equal steps, each a whole number of slots.
+/// The time axis of a chart: equal steps, each a whole number of slots long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Grid {
     ring: Ring,
@@ -52,15 +54,16 @@ pub struct Grid {
 }
 
 impl Grid {
-    /// Covers a range with at most about so many points, from the finest ring that still has it at the time `now`.
+    /// Creates a grid that covers `range` with at most about `points` points. Uses the finest ring that still
+    /// holds the range at the time `now`.
     pub fn new(range: &Range<u64>, points: u64, now: u64) -> Self {
         let length = range.end.saturating_sub(range.start).max(1);
         let fits = |ring: &Ring| {
-            range.start + ring.seconds * ring.slots >= now && length / ring.seconds <= MOST_READ
+            range.start + ring.seconds * ring.slots >= now && length / ring.seconds <= MAX_RECORDS_READ
         };
         let ring = RINGS.into_iter().find(fits).unwrap_or(RINGS[2]);
         let step = length.div_ceil(points).next_multiple_of(ring.seconds);
-        // Steps begin at the same times whenever a page is made: a live chart moves, and does not flicker.
+        // Align the steps to fixed times, so that a live chart scrolls instead of flickering.
         let from = range.start / step * step;
         Self { ring, from, step, points: (range.start + length - from).div_ceil(step) as usize }
     }
@@ -74,7 +77,7 @@ impl Grid {
     }
 }
 
-/// The files of a directory. They stay open: a chart reads thousands.
+/// The history files in a state directory. Files are kept open, because one chart can read thousands of them.
 #[derive(Debug)]
 pub struct History {
     directory: PathBuf,
@@ -82,10 +85,10 @@ pub struct History {
 }
 
 impl History {
-    /// That of a state directory.
+    /// Opens the history in the state directory `state`.
     ///
     /// # Errors
-    /// When its directories cannot be made.
+    /// Fails if the history directories cannot be created.
     pub fn open(state: &Path) -> io::Result<Self> {
         let directory = state.join("history");
         for kind in Kind::ALL {
@@ -98,14 +101,14 @@ impl History {
         self.directory.join(kind.name()).join(segment(name) + ".ring")
     }
 
-    /// The targets that have a history.
+    /// Returns the names of the targets that have a history file.
     pub(crate) fn targets(&self) -> impl Iterator<Item = String> {
         let directories = [Kind::Mdt, Kind::Ost].map(|kind| fs::read_dir(self.directory.join(kind.name())));
         let entries = directories.into_iter().flatten().flatten().flatten();
         entries.filter_map(|entry| Some(entry.file_name().to_str()?.strip_suffix(".ring")?.to_owned()))
     }
 
-    /// Sets a history aside.
+    /// Renames a history file to `*.forgotten`, so that it is no longer used.
     pub(crate) fn forget(&self, kind: Kind, name: &str) -> io::Result<()> {
         let path = self.path(kind, name);
         if path.exists() {
@@ -125,19 +128,19 @@ impl History {
         Ok(rings)
     }
 
-    /// Notes the [`Kind::values`] of a time.
+    /// Records the [`Kind::values`] of an object at `time`.
     ///
     /// # Errors
-    /// When there is no room for the file, it has another format, or cannot be written.
-    pub fn note(&self, kind: Kind, name: &str, time: u64, values: &[f32]) -> io::Result<()> {
-        let noted = self.rings(kind, name, true).and_then(|rings| rings.note(time, values));
+    /// Fails if the disk is full, or if the file has an unknown format or cannot be written.
+    pub fn record(&self, kind: Kind, name: &str, time: u64, values: &[f32]) -> io::Result<()> {
+        let noted = self.rings(kind, name, true).and_then(|rings| rings.record(time, values));
         noted.map_err(|error| at(&self.path(kind, name))(error))
     }
 
-    /// For each of some columns its mean at each point. What is not known is NaN.
+    /// Returns, for each of `columns`, the average at each point of `grid`. Missing values are NaN.
     pub fn read(&self, kind: Kind, name: &str, columns: Range<usize>, grid: &Grid) -> Vec<Vec<f32>> {
         let read = self.rings(kind, name, false).and_then(|rings| rings.read(columns.clone(), grid));
-        // What is wrong with a file is an alert once it is written to.
+        // Ignore read errors here. A broken file raises an alert at the next write.
         read.unwrap_or_else(|_| vec![vec![f32::NAN; grid.points]; columns.len()])
     }
 }
@@ -145,20 +148,20 @@ impl History {
 #[derive(Debug)]
 struct Rings {
     file: File,
-    /// Words of four bytes in a record.
+    /// Size of a record in four-byte words.
     words: usize,
 }
 
 impl Rings {
     fn open(path: &Path, kind: Kind, create: bool) -> io::Result<Self> {
         let file = File::options().read(true).write(true).create(create).truncate(false).open(path)?;
-        let rings = Self { file, words: 1 + kind.figures().len() };
+        let rings = Self { file, words: 1 + kind.metrics().len() };
         let mut magic = [0; MAGIC.len()];
         rings.file.read_at(&mut magic, 0)?;
         if magic != MAGIC && magic != [0; MAGIC.len()] {
-            return Err(io::Error::other("not a history of format 1"));
+            return Err(io::Error::other("not a history file of format version 1"));
         }
-        // All of it now, so that a full disk is known at once.
+        // Allocate the whole file now, so that a full disk is detected immediately.
         let size = rings.offset(RINGS[2].start + RINGS[2].slots);
         match fallocate(&rings.file, FallocateFlags::empty(), 0, size) {
             Err(Errno::OPNOTSUPP) => rings.file.set_len(size)?,
@@ -172,7 +175,7 @@ impl Rings {
         MAGIC.len() as u64 + record * self.words as u64 * 4
     }
 
-    fn note(&self, time: u64, values: &[f32]) -> io::Result<()> {
+    fn record(&self, time: u64, values: &[f32]) -> io::Result<()> {
         self.write(RINGS[0], time, values)?;
         for (finer, ring) in RINGS.into_iter().zip(&RINGS[1..]) {
             let slot = Grid { ring: finer, from: time - time % ring.seconds, step: ring.seconds, points: 1 };
@@ -183,7 +186,7 @@ impl Rings {
 
     fn write(&self, ring: Ring, time: u64, values: &[f32]) -> io::Result<()> {
         let slot = time / ring.seconds;
-        // Slots are counted from 1970: the number fits for a thousand years.
+        // Slots are counted from the Unix epoch, so the number fits into a `u32` for a thousand years.
         let mut record = vec![(slot as u32).to_le_bytes()];
         record.extend(values.iter().take(self.words - 1).map(|value| value.to_le_bytes()));
         self.file.write_all_at(record.as_flattened(), self.offset(ring.start + slot % ring.slots))
@@ -203,13 +206,13 @@ impl Rings {
             (rest, place) = (wrapped, 0);
         }
         let mean = |column: usize, point: usize| {
-            let mut tally = Tally::default();
+            let mut accumulator = Accumulator::default();
             for record in point * each..(point + 1) * each {
                 if u64::from(u32::from_le_bytes(words[record * self.words])) == first + record as u64 {
-                    tally.add(f32::from_le_bytes(words[record * self.words + 1 + column]));
+                    accumulator.add(f32::from_le_bytes(words[record * self.words + 1 + column]));
                 }
             }
-            tally.get(Combine::Mean)
+            accumulator.get(Aggregation::Mean)
         };
         Ok(columns.map(|column| (0..grid.points).map(|point| mean(column, point)).collect()).collect())
     }
@@ -220,7 +223,7 @@ mod tests {
     use super::*;
     use crate::time::{DAY, HOUR};
 
-    /// Where the finest ring begins anew.
+    /// A time at which the finest ring wraps around.
     const START: u64 = DAY * 20_000;
 
     fn read(history: &History, range: Range<u64>, points: u64, now: u64) -> String {
@@ -228,10 +231,10 @@ mod tests {
     }
 
     #[test]
-    fn values_become_means_as_they_age_and_the_file_does_not_grow() {
+    fn old_values_are_averaged_and_the_file_does_not_grow() {
         let directory = tempfile::tempdir().unwrap();
         let history = History::open(directory.path()).unwrap();
-        let note = |time, value| history.note(Kind::Server, "../a", time, &[value; 3]).unwrap();
+        let note = |time, value| history.record(Kind::Server, "../a", time, &[value; 3]).unwrap();
         note(START - 10, 7.0);
         let size = || directory.path().join("history/Server/..%2Fa.ring").metadata().unwrap().len();
         let before = size();
@@ -246,20 +249,20 @@ mod tests {
         assert_eq!(
             read(&history, later..later + 20, 99, later),
             "[9.0, NaN]",
-            "what is two days old is not today's"
+            "a two-day-old record must not be returned as current"
         );
         assert_eq!(size(), before);
     }
 
     #[test]
-    fn another_format_is_left_alone() {
+    fn a_file_of_an_unknown_format_is_not_modified() {
         let directory = tempfile::tempdir().unwrap();
         let history = History::open(directory.path()).unwrap();
         let path = history.path(Kind::Server, "a");
         fs::write(&path, "CTHIST02").unwrap();
         assert!(
             history
-                .note(Kind::Server, "a", START, &[0.0; 3])
+                .record(Kind::Server, "a", START, &[0.0; 3])
                 .unwrap_err()
                 .to_string()
                 .contains("a.ring: not a history")

@@ -1,15 +1,16 @@
-//! The page of a Lustre site: file systems, HSM and high availability, live and with their history.
+//! The web UI of a Lustre site: live status and history of file systems, HSM and high availability.
 //!
 //! ```text
 //! observers ─┐            ┌─▶ site ─▶ alerts, events ─┐
 //! managers ──┼─▶ collect ─┤                           ├─▶ pages ─▶ http ─▶ browsers
 //! daemons ───┘            └─▶ history ─▶ widget ──────┘             │
 //!     ▲                                                             │
-//!     └──────────────────────────── orders ◀────────────────────────┘
+//!     └─────────────────────────── actions ◀────────────────────────┘
 //! ```
 //!
-//! What is public here is so for the program, its tests and its benchmark.
+//! Items are public only for this crate's binary, tests and benchmark.
 
+mod actions;
 pub mod address;
 mod alerts;
 mod auth;
@@ -20,11 +21,10 @@ mod collect;
 pub mod config;
 mod dashboards;
 mod events;
-pub mod figures;
 mod files;
 pub mod history;
 mod http;
-mod orders;
+pub mod metrics;
 mod pages;
 mod service;
 pub mod site;

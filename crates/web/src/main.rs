@@ -1,4 +1,4 @@
-//! `coordinatool-web`, which `coordinatool web` runs as well.
+//! Entry point of `coordinatool-web`, which `coordinatool web` also runs.
 
 fn main() -> std::process::ExitCode {
     coordinatool_web::main()

@@ -1,4 +1,4 @@
-//! Starts all parts, and runs until told to stop.
+//! Starts all parts of the web UI and runs until SIGTERM.
 
 use std::fs::File;
 use std::io::{self, IsTerminal};
@@ -22,17 +22,18 @@ pub fn run(config: &Config, directory: &Path) -> io::Result<()> {
         .with_target(false)
         .without_time()
         .init();
-    // Better started anew than showing, for ever, what a task that has died knew last.
+    // If a task panics, exit and let systemd restart the service. Otherwise the web UI would show that task's
+    // last data forever.
     coordinatool_system::logging::exit_on_panic();
     umask(Mode::RWXG | Mode::RWXO);
-    // Each target has an open file.
+    // The history keeps one file open per target.
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
 
     let history = Arc::new(History::open(directory)?);
     let lock = File::open(directory.join("history")).map_err(at(directory))?;
     flock(&lock, FlockOperation::NonBlockingLockExclusive)
-        .map_err(|_| at(directory)("another page uses it"))?;
+        .map_err(|_| at(directory)("the state directory is in use by another coordinatool-web process"))?;
     let state = Arc::new(State::open(directory)?);
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -40,12 +41,12 @@ pub fn run(config: &Config, directory: &Path) -> io::Result<()> {
         let mut stop = signal(SignalKind::terminate())?;
         let apis = collect::start(config, &state, &history)?;
         http::listen(config, directory, App::new(config, directory, state, history, apis)?).await?;
-        // Without a service manager nobody wants to know.
+        // Ignore errors: the process may run without systemd.
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
         stop.recv().await;
         Ok(())
     });
-    // A name that is being looked up is not waited for.
+    // Do not wait for a DNS lookup that is still in progress.
     runtime.shutdown_background();
     result
 }

@@ -1,4 +1,4 @@
-//! Times, which are seconds since 1970 throughout, and the range of them that a page shows.
+//! Time formatting and the time range that a page shows. All times in this crate are Unix times in seconds.
 
 use std::ops::Range;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -11,20 +11,21 @@ use crate::address::Address;
 
 pub(crate) const HOUR: u64 = 3600;
 pub(crate) const DAY: u64 = 24 * HOUR;
-/// The parameters of an address that choose a range.
-pub(crate) const RANGE: &[&str] = &["span", "from", "to"];
+/// The URL parameters that select a time range.
+pub(crate) const RANGE_PARAMETERS: &[&str] = &["span", "from", "to"];
 
-/// The present.
+/// Returns the current Unix time in seconds.
 pub fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
-/// Of a time of the APIs, in nanoseconds.
+/// Converts an API timestamp from nanoseconds to seconds.
 pub(crate) fn seconds(nanoseconds: i64) -> u64 {
     u64::try_from(nanoseconds / 1_000_000_000).unwrap_or(0)
 }
 
-/// `from` and `to`, or else the last `span`, or else the last hour. From a minute to a year, and never beyond `latest`.
+/// Returns the time range that a URL selects: `from` and `to`, or else the last `span`, or else the last
+/// hour. The range is between one minute and one year long and ends no later than `latest`.
 pub fn range(address: &Address, latest: u64) -> Range<u64> {
     let to = address.number("to").unwrap_or(latest).min(latest).max(366 * DAY);
     let span = duration::parse(address.get("span")).map_or(HOUR, |span| span.as_secs());
@@ -36,22 +37,22 @@ fn timestamp(at: u64) -> Timestamp {
     i64::try_from(at).ok().and_then(|at| Timestamp::from_second(at).ok()).unwrap_or_default()
 }
 
-/// In the zone of this host, as the command line and the logs have it. `format` is strftime's.
+/// Formats a time with a strftime `format`. Uses this host's time zone, as the command line and the logs do.
 pub(crate) fn show(at: u64, format: &str) -> String {
     timestamp(at).to_zoned_datetime(TimeZone::system()).strftime(format).to_string()
 }
 
-/// `Dec 24 03:15:09`
-pub(crate) fn moment(at: u64) -> String {
+/// Formats a time like `Dec 24 03:15:09`.
+pub(crate) fn format_time(at: u64) -> String {
     show(at, "%b %d %H:%M:%S")
 }
 
-/// Seconds by which this host's zone is ahead of UTC.
+/// Returns this host's offset from UTC at the time `at`, in seconds.
 pub(crate) fn offset(at: u64) -> i64 {
     TimeZone::system().to_offset(timestamp(at)).seconds().into()
 }
 
-/// `3 min 20 s`
+/// Formats a duration like `3 min 20 s`.
 pub(crate) fn span(seconds: u64) -> String {
     duration::span(Duration::from_secs(seconds))
 }

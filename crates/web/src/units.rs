@@ -1,26 +1,23 @@
-//! Numbers for people.
+//! Formats numbers with their units for display.
 
-/// What a figure counts.
+/// The unit of a metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unit {
-    /// Bytes.
     Bytes,
-    /// Seconds.
     Seconds,
-    /// Bytes in a second.
     BytesPerSecond,
-    /// Operations in a second.
+    /// Operations per second.
     PerSecond,
-    /// From 0 to 1.
+    /// A fraction from 0 to 1, shown as a percentage.
     Share,
-    /// Microseconds.
     Microseconds,
-    /// Of something.
+    /// A plain number.
     Count,
 }
 
 impl Unit {
-    /// The end of an axis that holds a value: it and its half are round.
+    /// Returns an axis maximum of at least `value`, chosen so that both the maximum and half of it are round
+    /// numbers.
     pub fn round_up(self, value: f32) -> f32 {
         let base: f32 = match self {
             Self::Share => return 1.0,
@@ -36,7 +33,7 @@ impl Unit {
         round.find(|round| round * scale >= value).unwrap_or(base) * scale
     }
 
-    /// A value with its unit, in three digits or so.
+    /// Formats a value with about three significant digits and its unit.
     pub fn show(self, value: f32) -> String {
         let value = f64::from(value);
         if !value.is_finite() {
@@ -56,7 +53,7 @@ impl Unit {
     }
 }
 
-/// A number of bytes: `1.5 GiB`.
+/// Formats a byte count like `1.5 GiB`.
 pub fn bytes(value: f64) -> String {
     scaled(value, 1024.0, &[" B", " KiB", " MiB", " GiB", " TiB", " PiB", " EiB"])
 }

@@ -1,34 +1,40 @@
-//! A widget is an address: `/widget?figure=bandwidth&chart=area&by=server&only=scratch`. Here it becomes numbers.
+//! Parses widgets and loads their data. A URL describes a widget completely:
+//! `/widget?figure=bandwidth&chart=area&by=server&only=scratch`.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::address::Address;
-use crate::figures::{Combine, Figure, Kind, Tally};
 use crate::history::{Grid, History};
+use crate::metrics::{Accumulator, Aggregation, Kind, Metric};
 use crate::site::Site;
 
-/// The parameters that make a widget.
+/// The URL parameters that define a widget.
 pub(crate) const PARAMETERS: &[&str] = &["figure", "chart", "by", "only"];
 
-/// What can be chosen as `figure`: one, or some that belong together.
+/// A value of the `figure` URL parameter: one metric, or a set of related metrics.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) struct Figures {
+pub(crate) struct MetricSet {
     pub name: &'static str,
     pub title: &'static str,
     pub kind: Kind,
     columns: Range<usize>,
 }
 
-impl Figures {
+impl MetricSet {
     pub fn all() -> impl Iterator<Item = Self> {
         let sets = [
-            Self { name: "bandwidth", title: "Bandwidth", kind: Kind::Ost, columns: 0..2 },
-            Self { name: "each_operation", title: "Each operation", kind: Kind::Mdt, columns: 6..16 },
+            Self { name: "bandwidth", title: "Throughput", kind: Kind::Ost, columns: 0..2 },
+            Self {
+                name: "each_operation",
+                title: "Metadata operations by type",
+                kind: Kind::Mdt,
+                columns: 6..16,
+            },
             Self { name: "hsm_queue", title: "HSM queue", kind: Kind::Hsm, columns: 0..2 },
         ];
         let single = |kind: Kind| {
-            (0..).zip(kind.figures()).map(move |(at, one)| Self {
+            (0..).zip(kind.metrics()).map(move |(at, one)| Self {
                 name: one.name,
                 title: one.title,
                 kind,
@@ -38,9 +44,9 @@ impl Figures {
         sets.into_iter().chain(Kind::ALL.into_iter().flat_map(single))
     }
 
-    /// At least one; all have the same unit.
-    pub fn each(&self) -> &'static [Figure] {
-        &self.kind.figures()[self.columns.clone()]
+    /// Returns the metrics in the set. There is at least one, and all have the same unit.
+    pub fn each(&self) -> &'static [Metric] {
+        &self.kind.metrics()[self.columns.clone()]
     }
 }
 
@@ -62,29 +68,29 @@ pub(crate) enum Grouping {
     Site,
 }
 
-/// Each with its name in addresses and for people. The first is the default.
+/// The chart types, each with its URL value and its label. The first is the default.
 pub(crate) const CHARTS: &[(&str, &str, Chart)] = &[
     ("line", "Lines", Chart::Line),
     ("area", "Stacked areas", Chart::Area),
-    ("heat", "Heat-map over time", Chart::Heat),
-    ("matrix", "Heat-map of means", Chart::Matrix),
-    ("bars", "Bars of means", Chart::Bars),
-    ("number", "Last value", Chart::Number),
+    ("heat", "Heat map over time", Chart::Heat),
+    ("matrix", "Heat map of averages", Chart::Matrix),
+    ("bars", "Bar chart of averages", Chart::Bars),
+    ("number", "Latest value", Chart::Number),
 ];
 pub(crate) const GROUPINGS: &[(&str, &str, Grouping)] = &[
     ("fs", "File system", Grouping::FileSystem),
     ("server", "Server", Grouping::Server),
     ("target", "Target", Grouping::Target),
-    ("site", "All together", Grouping::Site),
+    ("site", "Entire site", Grouping::Site),
 ];
 
-/// A figure, a kind of chart and a grouping.
+/// A chart definition: the metrics, the chart type and the grouping.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Widget {
-    pub(crate) figures: Figures,
+    pub(crate) metrics: MetricSet,
     pub(crate) chart: Chart,
     by: Grouping,
-    /// A file system, server or target; empty for all.
+    /// Restricts the widget to this file system, server or target. Empty means no restriction.
     pub(crate) only: String,
 }
 
@@ -92,24 +98,24 @@ pub struct Widget {
 #[derive(Debug)]
 pub(crate) struct Group {
     pub name: String,
-    /// For each figure, a value at each point of the grid.
+    /// One series per metric, with one value per grid point.
     pub values: Vec<Vec<f32>>,
 }
 
 impl Group {
-    /// All figures together, at each point.
+    /// Returns the sum of all metrics at each point.
     pub fn total(&self) -> Vec<f32> {
         (0..self.values[0].len())
-            .map(|point| Combine::Sum.of(self.values.iter().map(|values| values[point])))
+            .map(|point| Aggregation::Sum.of(self.values.iter().map(|values| values[point])))
             .collect()
     }
 }
 
 impl Widget {
-    /// That of an address.
+    /// Parses a widget from a URL query.
     ///
     /// # Errors
-    /// Says which parameter names nothing that there is.
+    /// Fails if a parameter has an unknown value. The message names the parameter.
     pub fn of(address: &Address) -> Result<Self, String> {
         fn choose<T>(
             address: &Address,
@@ -118,17 +124,20 @@ impl Widget {
         ) -> Result<T, String> {
             let wanted = address.get(parameter);
             let found = all.find(|(name, _)| wanted.is_empty() || *name == wanted);
-            found.map(|(_, found)| found).ok_or_else(|| format!("{parameter}: there is no {wanted:?}"))
+            found
+                .map(|(_, found)| found)
+                .ok_or_else(|| format!("Unknown value {wanted:?} for the URL parameter {parameter}."))
         }
-        let figures = choose(address, "figure", Figures::all().map(|one| (one.name, one)))?;
+        let metrics = choose(address, "figure", MetricSet::all().map(|one| (one.name, one)))?;
         let chart = choose(address, "chart", CHARTS.iter().map(|one| (one.0, one.2)))?;
-        let by = match (choose(address, "by", GROUPINGS.iter().map(|one| (one.0, one.2)))?, figures.kind) {
-            // These have no parts.
+        let by = match (choose(address, "by", GROUPINGS.iter().map(|one| (one.0, one.2)))?, metrics.kind) {
+            // HSM and server metrics cannot be broken down further, so use the finest grouping that they
+            // have.
             (Grouping::Server | Grouping::Target, Kind::Hsm) => Grouping::FileSystem,
             (Grouping::Target, Kind::Server) => Grouping::Server,
             (by, _) => by,
         };
-        Ok(Self { figures, chart, by, only: address.get("only").to_owned() })
+        Ok(Self { metrics, chart, by, only: address.get("only").to_owned() })
     }
 
     pub(crate) fn title(&self) -> String {
@@ -137,13 +146,13 @@ impl Widget {
             Grouping::Target => " by target",
             Grouping::FileSystem | Grouping::Site => "",
         };
-        format!("{}{by}", self.figures.title)
+        format!("{}{by}", self.metrics.title)
     }
 
-    /// The page of a group, given its name.
+    /// Returns the URL path of the page that shows one group of this widget.
     pub(crate) fn page(&self) -> &'static str {
         match self.by {
-            _ if self.figures.kind == Kind::Hsm => "/hsm",
+            _ if self.metrics.kind == Kind::Hsm => "/hsm",
             Grouping::FileSystem => "/fs",
             Grouping::Server => "/server",
             Grouping::Target => "/target",
@@ -151,10 +160,11 @@ impl Widget {
         }
     }
 
-    /// What has a history, each once for every file system that it belongs to: name, file system, server.
+    /// Returns the objects that have this widget's metrics, as `[name, file system, server]`. A server is
+    /// listed for each file system that it serves.
     fn subjects<'a>(&self, site: &'a Site) -> Vec<[&'a str; 3]> {
         let targets = site.targets.values();
-        match self.figures.kind {
+        match self.metrics.kind {
             Kind::Hsm => site.hsm().map(|(_, status)| [&status.fsname, &status.fsname, ""]).collect(),
             Kind::Server => {
                 let serving = targets.map(|target| [&*target.server, &target.file_system, &target.server]);
@@ -167,7 +177,8 @@ impl Widget {
         }
     }
 
-    /// Its numbers, in the order of names. A target counts for the server that has it now.
+    /// Loads the widget's data, sorted by group name. A target's whole history is attributed to its current
+    /// server.
     pub(crate) fn groups(&self, site: &Site, history: &History, grid: &Grid) -> Vec<Group> {
         let mut members = BTreeMap::<&str, Vec<&str>>::new();
         for subject @ [name, file_system, server] in self.subjects(site) {
@@ -181,24 +192,27 @@ impl Widget {
                 members.entry(group).or_default().push(name);
             }
         }
-        let figures = self.figures.each();
+        let metrics = self.metrics.each();
         let group = |(name, mut members): (&str, Vec<&str>)| {
             members.sort_unstable();
             members.dedup();
-            let mut tallies = vec![vec![Tally::default(); grid.points]; figures.len()];
+            let mut accumulators = vec![vec![Accumulator::default(); grid.points]; metrics.len()];
             for member in members {
-                for (tallies, values) in tallies.iter_mut().zip(history.read(
-                    self.figures.kind,
+                for (accumulators, values) in accumulators.iter_mut().zip(history.read(
+                    self.metrics.kind,
                     member,
-                    self.figures.columns.clone(),
+                    self.metrics.columns.clone(),
                     grid,
                 )) {
-                    tallies.iter_mut().zip(values).for_each(|(tally, value)| tally.add(value));
+                    accumulators
+                        .iter_mut()
+                        .zip(values)
+                        .for_each(|(accumulator, value)| accumulator.add(value));
                 }
             }
-            let values = tallies
-                .iter()
-                .map(|tallies| tallies.iter().map(|tally| tally.get(figures[0].combine)).collect());
+            let values = accumulators.iter().map(|accumulators| {
+                accumulators.iter().map(|accumulator| accumulator.get(metrics[0].aggregation)).collect()
+            });
             Group { name: name.to_owned(), values: values.collect() }
         };
         members.into_iter().map(group).collect()
@@ -210,15 +224,15 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::site::tests::hear;
+    use crate::site::tests::receive_targets;
 
     #[test]
     fn groupings() {
         let directory = tempfile::tempdir().unwrap();
         let history = History::open(directory.path()).unwrap();
         let mut site = Site::default();
-        hear(&mut site, "x", 1, 1, json!([{"name": "a-OST0000"}, {"name": "b-OST0000"}]));
-        hear(&mut site, "y", 1, 1, json!([{"name": "a-OST0001"}]));
+        receive_targets(&mut site, "x", 1, 1, json!([{"name": "a-OST0000"}, {"name": "b-OST0000"}]));
+        receive_targets(&mut site, "y", 1, 1, json!([{"name": "a-OST0001"}]));
         let ost = Kind::Ost;
         let server = Kind::Server;
         for (kind, name, value) in [
@@ -228,7 +242,7 @@ mod tests {
             (server, "x", 1.0),
             (server, "y", 3.0),
         ] {
-            history.note(kind, name, 100, &kind.values(|_| Some(value))).unwrap();
+            history.record(kind, name, 100, &kind.values(|_| Some(value))).unwrap();
         }
         for (query, wanted) in [
             ("figure=read", "a=3 b=6"),

@@ -1,4 +1,4 @@
-//! `brw_stats`: how bulk I/O was cut (`display_brw_stats`).
+//! Parses `brw_stats`, the histograms of bulk I/O (`display_brw_stats` in Lustre).
 //!
 //! ```text
 //!                            read      |     write
@@ -9,17 +9,17 @@
 /// One bucket of a histogram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bucket<'a> {
-    /// What is counted, `disk I/O size`.
+    /// Title of the histogram, such as `disk I/O size`.
     pub title: &'a str,
-    /// The bucket: `1K` is 1024.
+    /// The bucket's label as a number: `1K` is 1024.
     pub size: u64,
-    /// Reads in it.
+    /// Number of reads in this bucket.
     pub reads: u64,
-    /// Writes in it.
+    /// Number of writes in this bucket.
     pub writes: u64,
 }
 
-/// The buckets of all histograms of a file.
+/// Returns the buckets of all histograms in a file.
 pub fn buckets(text: &str) -> impl Iterator<Item = Bucket<'_>> {
     let mut title = "";
     text.lines().filter_map(move |line| {
@@ -33,7 +33,7 @@ pub fn buckets(text: &str) -> impl Iterator<Item = Bucket<'_>> {
                 writes: first(writes)?,
             });
         }
-        // The title, then the columns' names.
+        // A header line has the title, followed by the column names.
         if line.contains('%') {
             title = line.split("  ").next().unwrap_or_default();
         }
@@ -41,7 +41,7 @@ pub fn buckets(text: &str) -> impl Iterator<Item = Bucket<'_>> {
     })
 }
 
-/// `4K` as 4096.
+/// Parses a number with an optional binary suffix: `4K` is 4096.
 fn scaled(text: &str) -> Option<u64> {
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let shift = match &text[digits.len()..] {
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn histograms_of_a_file() {
+    fn parses_all_histograms() {
         let text = "snapshot_time:            1797637636.559121245 secs.nsecs\n\n\
             \x20                          read      |     write\n\
             pages per bulk r/w     rpcs  % cum % |  rpcs        % cum %\n\

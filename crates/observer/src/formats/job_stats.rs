@@ -1,4 +1,5 @@
-//! `job_stats`: what each job did at a target. Files of 100 MB exist: read line by line, only the busiest jobs are kept.
+//! Parses `job_stats`, the per-job operation counters of a target. The file can reach 100 MB, so it is
+//! streamed and only the busiest jobs are kept.
 //!
 //! ```text
 //! job_stats:
@@ -13,33 +14,32 @@ use std::io::{self, BufRead};
 use super::quota::field;
 use super::stats::Values;
 
-/// An operation of a job.
+/// The counters of one operation type for one job.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Operation {
-    /// Its name.
     pub name: String,
-    /// How often, at least once.
+    /// Number of calls; at least 1.
     pub samples: u64,
-    /// What the samples were.
+    /// Minimum, maximum and sum of the samples.
     pub values: Values,
 }
 
-/// A job at a target.
+/// The activity of one job on one target.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Job {
-    /// Bytes that it read and wrote, then operations: the busiest have the most.
+    /// Sort key for finding the busiest jobs: bytes read and written, then the number of other operations.
     pub weight: (u64, u64),
-    /// Its name, without quotes.
+    /// The job id, without quotes.
     pub id: String,
-    /// What it did.
+    /// The operations that the job has performed at least once.
     pub operations: Vec<Operation>,
 }
 
-/// The busiest jobs of a file, the busiest first, and how many there are.
+/// Returns up to `limit` jobs, busiest first, and the total number of jobs in the file.
 ///
 /// # Errors
-/// When the file cannot be read.
-pub fn busiest(mut file: impl BufRead, most: usize) -> io::Result<(Vec<Job>, usize)> {
+/// Fails if the file cannot be read.
+pub fn busiest(mut file: impl BufRead, limit: usize) -> io::Result<(Vec<Job>, usize)> {
     let mut kept = BinaryHeap::new();
     let mut jobs = 0;
     let mut job: Option<Job> = None;
@@ -47,7 +47,8 @@ pub fn busiest(mut file: impl BufRead, most: usize) -> io::Result<(Vec<Job>, usi
     loop {
         line.clear();
         let ended = file.read_until(b'\n', &mut line)? == 0;
-        // Most lines are of what a job has never done: the first field, `samples`, is 0.
+        // Fast path: most lines describe an operation that the job never performed, so the first field,
+        // `samples`, is 0.
         if memchr::memchr(b',', &line).is_some_and(|comma| line[0] == b' ' && line[..comma].ends_with(b" 0"))
         {
             continue;
@@ -57,7 +58,7 @@ pub fn busiest(mut file: impl BufRead, most: usize) -> io::Result<(Vec<Job>, usi
         if ended || next.is_some() {
             if let Some(job) = job.take().filter(|job| job.weight > (0, 0)) {
                 kept.push(Reverse(job));
-                if kept.len() > most {
+                if kept.len() > limit {
                     kept.pop();
                 }
             }
@@ -83,7 +84,7 @@ pub fn busiest(mut file: impl BufRead, most: usize) -> io::Result<(Vec<Job>, usi
     Ok((kept.into_sorted_vec().into_iter().map(|Reverse(job)| job).collect(), jobs))
 }
 
-/// An operation that happened.
+/// Parses an operation line. Returns `None` if it has no samples.
 fn operation(line: &str) -> Option<Operation> {
     let (name, fields) = line.split_once('{')?;
     let samples = field(fields, "samples").filter(|samples| *samples > 0)?;
@@ -114,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn the_busiest_are_kept() {
+    fn only_the_busiest_jobs_are_kept() {
         let text = file(&[("a", 3), ("\"SLURM:1\"", 9), ("b", 1), ("c", 7)]);
         let (jobs, all) = busiest(text.as_bytes(), 2).unwrap();
         assert_eq!(all, 4);
@@ -127,11 +128,11 @@ mod tests {
             (&*written.name, written.samples, written.values),
             ("write_bytes", 2, Values { min: 1, max: 7, sum: 9 })
         );
-        assert_eq!(jobs[0].operations.len(), 2, "what did not happen is left out");
+        assert_eq!(jobs[0].operations.len(), 2, "operations without samples must be omitted");
     }
 
     #[test]
-    fn without_jobs() {
+    fn parses_a_file_without_jobs() {
         assert_eq!(busiest("job_stats:\n".as_bytes(), 2).unwrap(), (vec![], 0));
         assert_eq!(busiest("".as_bytes(), 2).unwrap(), (vec![], 0));
     }

@@ -1,4 +1,4 @@
-//! The formats of Lustre's statistics and of the tools of its storage, a line at a time.
+//! Line-based parsers for Lustre statistics files and for the output of storage tools.
 
 pub mod histogram;
 pub mod job_stats;

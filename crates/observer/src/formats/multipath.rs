@@ -1,7 +1,8 @@
-//! `dmsetup status --target multipath`.
+//! Parses the output of `dmsetup status --target multipath`.
 
-/// The numbers (`8:16`) of the paths that are not used since they have failed. In a map's line each path is its number, then
-/// `A` or `F`, then how often it has failed (`multipath_status`, drivers/md/dm-mpath.c).
+/// Returns the device numbers (such as `8:16`) of the failed paths. A map's line lists each path as its
+/// device number, `A` (active) or `F` (failed), and its failure count (`multipath_status`,
+/// drivers/md/dm-mpath.c).
 pub fn failed_paths(text: &str) -> impl Iterator<Item = &str> {
     let words = text.split_whitespace();
     let is_device = |word: &str| {

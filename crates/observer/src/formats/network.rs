@@ -1,13 +1,12 @@
-//! What `lnetctl` prints: YAML of one kind, read line by line.
+//! Parses the output of `lnetctl`. The YAML has a fixed layout, so it is read line by line.
 
 use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-/// One of this host's interfaces, as `lnetctl net show -v 4` tells it.
+/// An LNet interface of this host, as reported by `lnetctl net show -v 4`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Interface {
-    /// Its NID.
     pub nid: String,
     /// `up` or `down`.
     pub status: String,
@@ -17,11 +16,11 @@ pub struct Interface {
     pub recv_count: u64,
     /// Messages dropped.
     pub drop_count: u64,
-    /// 1000 when all is well.
+    /// LNet health value; 1000 means fully healthy.
     pub health: Option<u64>,
 }
 
-/// The interfaces of `lnetctl net show -v 4`.
+/// Parses the output of `lnetctl net show -v 4`.
 pub fn interfaces(text: &str) -> Vec<Interface> {
     let mut found: Vec<Interface> = Vec::new();
     for line in text.lines() {
@@ -45,7 +44,7 @@ pub fn interfaces(text: &str) -> Vec<Interface> {
     found
 }
 
-/// The numbers of `lnetctl stats show` or `lnetctl global show`, by name.
+/// Returns the numeric fields in the output of `lnetctl stats show` or `lnetctl global show`, by name.
 pub fn numbers(text: &str) -> BTreeMap<&str, u64> {
     text.lines().filter_map(number).collect()
 }
@@ -60,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn interfaces_of_a_host() {
+    fn parses_interfaces() {
         let text = "net:\n-     net type: lo\n      local NI(s):\n      -     nid: 0@lo\n            status: up\n\
             \x20           statistics:\n                  send_count: 78394\n                  recv_count: 5\n\
             \x20           health stats:\n                  health value: 1000\n\
@@ -72,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_of_a_host() {
+    fn parses_numeric_fields() {
         let found = numbers("statistics:\n    send_length: 89241632\n    drop_length: 0\n");
         assert_eq!(found.into_iter().collect::<Vec<_>>(), [("drop_length", 0), ("send_length", 89241632)]);
     }

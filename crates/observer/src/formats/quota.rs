@@ -1,4 +1,4 @@
-//! Quota: what users, groups and projects have (`quota_slave.acct_*`) and may have (`glb-*`).
+//! Parses the quota usage (`quota_slave.acct_*`) and quota limits (`glb-*`) of users, groups and projects.
 //!
 //! ```text
 //! usr_accounting:
@@ -6,7 +6,7 @@
 //!   usage:   { inodes:          410, kbytes:         1824 }
 //! ```
 
-/// The records of a file: an id, and the numbers named.
+/// Returns the id of each record with the values of the fields in `names`. A missing field is 0.
 pub fn records<const N: usize>(text: &str, names: [&str; N]) -> Vec<(u64, [u64; N])> {
     let mut found = Vec::new();
     let mut id = None;
@@ -22,7 +22,7 @@ pub fn records<const N: usize>(text: &str, names: [&str; N]) -> Vec<(u64, [u64; 
     found
 }
 
-/// A number of `{ samples: 52, unit: bytes, ... }`.
+/// Returns the numeric field `name` from text such as `{ samples: 52, unit: bytes, ... }`.
 pub fn field(fields: &str, name: &str) -> Option<u64> {
     fields.split([',', '{', '}']).find_map(|field| {
         let (found, value) = field.split_once(':')?;

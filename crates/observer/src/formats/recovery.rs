@@ -1,4 +1,4 @@
-//! `recovery_status`: how far clients are that return to a target (`lprocfs_recovery_status_seq_show`,
+//! Parses `recovery_status`, the progress of client recovery on a target (`lprocfs_recovery_status_seq_show`,
 //! lustre/obdclass/lprocfs_status_server.c).
 
 use serde::Serialize;
@@ -7,48 +7,49 @@ use crate::metrics::{Family, Metrics};
 
 static STATUS: Family = Family::gauge(
     "recovery_status",
-    "Recovery of a target: 0 complete, 1 inactive, 2 waiting, 3 waiting for clients, 4 recovering, 5 unknown",
+    "Recovery state of a target: 0 complete, 1 inactive, 2 waiting, 3 waiting for clients, 4 \
+         recovering, 5 unknown",
 );
 static DURATION: Family =
-    Family::gauge("recovery_status_duration_seconds", "How long recovery took, in seconds");
+    Family::gauge("recovery_status_duration_seconds", "Duration of the completed recovery, in seconds");
 static REMAINING: Family =
-    Family::gauge("recovery_status_time_remaining_seconds", "How long recovery may still take, in seconds");
+    Family::gauge("recovery_status_time_remaining_seconds", "Time until recovery times out, in seconds");
 static CONNECTED: Family =
-    Family::gauge("recovery_status_connected_clients", "Clients that take part in recovery");
+    Family::gauge("recovery_status_connected_clients", "Clients that have reconnected during recovery");
 static COMPLETED: Family =
-    Family::gauge("recovery_status_completed_clients", "Clients that have finished recovery");
+    Family::gauge("recovery_status_completed_clients", "Clients that have completed recovery");
 static EVICTED: Family =
-    Family::gauge("recovery_status_evicted_clients", "Clients that recovery has sent away");
+    Family::gauge("recovery_status_evicted_clients", "Clients that were evicted during recovery");
 static TOTAL: Family =
-    Family::gauge("recovery_status_total_clients", "Clients that there were before recovery");
+    Family::gauge("recovery_status_total_clients", "Clients that were connected before recovery started");
 
-/// The recovery of a target, as far as its state is told.
+/// The recovery status of a target. Lustre prints different fields in each state, so most are optional.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Recovery {
     /// `INACTIVE`, `WAITING`, `WAITING_FOR_CLIENTS`, `RECOVERING` or `COMPLETE`.
     pub status: String,
-    /// How long it took, in seconds.
+    /// Duration of the completed recovery, in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub duration: Option<u64>,
-    /// How long it may still take, in seconds.
+    /// Seconds until recovery times out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub time_remaining: Option<u64>,
-    /// Clients that are there.
+    /// Clients that have reconnected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connected_clients: Option<u64>,
-    /// Clients that have finished.
+    /// Clients that have completed recovery.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub completed_clients: Option<u64>,
-    /// Clients that were sent away.
+    /// Clients that were evicted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub evicted_clients: Option<u64>,
-    /// Clients that there were before.
+    /// Clients that were connected before recovery started.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub total_clients: Option<u64>,
 }
 
 impl Recovery {
-    /// Reads the file's text.
+    /// Parses the contents of a `recovery_status` file.
     pub fn parse(text: &str) -> Self {
         let mut found = Self::default();
         for line in text.lines() {
@@ -72,27 +73,27 @@ impl Recovery {
         found
     }
 
-    /// Adds its figures for a target.
+    /// Adds the recovery metrics of `target` to `metrics`.
     pub fn measure(&self, component: &str, target: &str, metrics: &mut Metrics) {
         let labels = [("kind", &*component.to_ascii_uppercase()), ("target", target)];
-        let figures = [
+        let values = [
             (&STATUS, Some(self.code())),
             (&DURATION, self.duration),
             (&REMAINING, self.time_remaining),
             (&CONNECTED, self.connected_clients),
             (&COMPLETED, self.completed_clients),
             (&EVICTED, self.evicted_clients),
-            // Where all have finished, lustrefs-exporter says no more than how many.
+            // Like lustrefs-exporter, omit the total once recovery is complete.
             (&TOTAL, self.connected_clients.and(self.total_clients)),
         ];
-        for (family, figure) in figures {
-            if let Some(figure) = figure {
-                metrics.add(family, &labels, figure);
+        for (family, value) in values {
+            if let Some(value) = value {
+                metrics.add(family, &labels, value);
             }
         }
     }
 
-    /// Its status as lustrefs-exporter numbers it.
+    /// Returns the number that lustrefs-exporter uses for the status.
     fn code(&self) -> u64 {
         let known = ["COMPLETE", "INACTIVE", "WAITING", "WAITING_FOR_CLIENTS", "RECOVERING"];
         let at = known.iter().position(|status| *status == self.status).unwrap_or(known.len());

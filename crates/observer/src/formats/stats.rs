@@ -1,4 +1,5 @@
-//! `stats`, `md_stats`: operations with how often and how long (`lprocfs_stats_seq_show`, lustre/obdclass/lprocfs_status.c).
+//! Parses `stats` and `md_stats`, which have the count and the duration or size of each operation
+//! (`lprocfs_stats_seq_show`, lustre/obdclass/lprocfs_status.c).
 //!
 //! ```text
 //! snapshot_time   1797637668.474490425 secs.nsecs
@@ -8,31 +9,27 @@
 //! ioctl           4 samples [reqs]
 //! ```
 
-/// One operation.
+/// The counters of one operation type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Operation<'a> {
-    /// Its name.
     pub name: &'a str,
-    /// How often.
+    /// Number of calls.
     pub samples: u64,
-    /// In what its values are: `usecs`, `bytes`, `reqs`.
+    /// Unit of `values`: `usecs`, `bytes` or `reqs`.
     pub unit: &'a str,
-    /// What the samples were, where that is kept.
+    /// `None` if Lustre only counts the calls of this operation.
     pub values: Option<Values>,
 }
 
-/// The values of samples, in their unit.
+/// Minimum, maximum and sum of an operation's samples, in the operation's unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Values {
-    /// The least.
     pub min: u64,
-    /// The most.
     pub max: u64,
-    /// All together.
     pub sum: u64,
 }
 
-/// The operations of a file.
+/// Returns the operations in a statistics file.
 pub fn operations(text: &str) -> impl Iterator<Item = Operation<'_>> {
     text.lines().filter_map(operation)
 }
@@ -48,14 +45,14 @@ fn operation(line: &str) -> Option<Operation<'_>> {
     Some(Operation { name, samples, unit, values })
 }
 
-/// Since when is counted, in seconds since 1970. Older versions do not say.
+/// Returns the Unix time at which the counters were last reset. Older Lustre versions do not report it.
 pub fn start_time(text: &str) -> Option<u64> {
     let line = text.lines().take(5).find_map(|line| line.trim_start().strip_prefix("start_time"))?;
     let time = line.trim_start_matches(':').split_ascii_whitespace().next()?;
     time.split('.').next()?.parse().ok()
 }
 
-/// Name, samples and their sum, of each operation.
+/// Returns the name, the number of samples and the sum of the samples for each operation.
 pub fn totals(text: &str) -> impl Iterator<Item = (&str, u64, u64)> {
     operations(text).map(|line| (line.name, line.samples, line.values.map_or(0, |values| values.sum)))
 }

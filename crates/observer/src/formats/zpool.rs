@@ -1,14 +1,16 @@
-//! `zpool status -P`: the tree of each pool's devices (`print_status_config`, cmd/zpool/zpool_main.c of OpenZFS).
+//! Parses the device tree of each pool from `zpool status -P` (`print_status_config`, cmd/zpool/zpool_main.c
+//! of OpenZFS).
 
 use std::collections::HashSet;
 
 use crate::component::{Component, Health};
 
-/// The pools and their vdevs. `block_device` gives the id of the block device that a path below `/dev` leads to.
+/// Returns the pools and their vdevs. `block_device` maps a path under `/dev` to the component id of its
+/// block device.
 pub fn components(text: &str, block_device: impl Fn(&str) -> Option<String>) -> Vec<Component> {
     let mut found: Vec<Component> = Vec::new();
     let mut ids = HashSet::new();
-    // The pool, and the vdevs down to the last one: their indentation and their places in `found`.
+    // The path from the pool to the most recent vdev. Each entry is an indentation and an index into `found`.
     let mut above: Vec<(usize, usize)> = Vec::new();
     let mut in_tree = false;
     let mut class = None;
@@ -25,7 +27,7 @@ pub fn components(text: &str, block_device: impl Fn(&str) -> Option<String>) -> 
                     ..Component::new(format!("zfs:{name}"), "pool")
                 });
             }
-            // Only this line tells of a pool that is suspended.
+            // A suspended pool is reported only in this line; the device tree still shows ONLINE.
             (["state:", state], Some((_, pool))) => found[pool].set_state(health(state), *state),
             (["NAME", "STATE", ..], Some(_)) => (above[0].0, in_tree) = (indentation, true),
             ([], _) => in_tree = false,
@@ -35,7 +37,7 @@ pub fn components(text: &str, block_device: impl Fn(&str) -> Option<String>) -> 
             }
             ([path, state, rest @ ..], Some((_, pool))) if in_tree => {
                 let mut vdev = vdev(&found[pool].id, class, path, state, rest);
-                // A spare in use stands where it is used, and among the spares.
+                // A spare that is in use is listed twice: in its vdev and under `spares`.
                 if !ids.insert(vdev.id.clone()) {
                     continue;
                 }
@@ -52,14 +54,15 @@ pub fn components(text: &str, block_device: impl Fn(&str) -> Option<String>) -> 
     found
 }
 
-/// `class`: `logs`, `cache`, `spares` or the like, if it stands below such a line.
+/// Creates the component for a vdev. `class` is the heading that it is listed under, if any, such as `logs`,
+/// `cache` or `spares`.
 fn vdev(pool: &str, class: Option<&str>, path: &str, state: &str, rest: &[&str]) -> Component {
     let mut vdev = Component::new(format!("{pool}/{}", path.trim_start_matches('/')), "vdev");
     vdev.name = path.rsplit('/').next().map(str::to_owned);
     vdev.describe("class", class);
     let remark = &rest[count_errors(&mut vdev, rest)..];
     let health = match health(state) {
-        // A pool needs neither, and calls itself well without them.
+        // A pool works without cache devices and spares, and ZFS reports it as healthy when they fail.
         Health::Failed if matches!(class, Some("cache" | "spares")) => Health::Degraded,
         health => health,
     };
@@ -67,7 +70,8 @@ fn vdev(pool: &str, class: Option<&str>, path: &str, state: &str, rest: &[&str])
     vdev
 }
 
-/// `zpool_state_to_name`, lib/libzfs/libzfs_pool.c, and the two words for spares.
+/// Maps a ZFS state to a health. The names are those of `zpool_state_to_name` (lib/libzfs/libzfs_pool.c),
+/// plus `AVAIL` and `INUSE` for spares.
 fn health(state: &str) -> Health {
     match state {
         "ONLINE" | "AVAIL" | "INUSE" => Health::Ok,
@@ -76,7 +80,8 @@ fn health(state: &str) -> Health {
     }
 }
 
-/// Returns how many of the words were counters: spares have none.
+/// Stores the leading error counters in `words` as statistics, and returns how many there were. Spares have
+/// none.
 fn count_errors(component: &mut Component, words: &[&str]) -> usize {
     let counters = words.iter().map_while(|word| number(word));
     let named: Vec<_> =
@@ -85,7 +90,8 @@ fn count_errors(component: &mut Component, words: &[&str]) -> usize {
     named.len()
 }
 
-/// `12`, or `1.50K` in powers of 1024 (`zfs_nicenum`): before version 0.8 there is no `-p` for exact ones.
+/// Parses `12`, or `1.50K` with powers of 1024 (`zfs_nicenum`). ZFS before 0.8 has no `-p` option for exact
+/// numbers.
 fn number(word: &str) -> Option<u64> {
     let power = (1..).zip("KMGTPE".chars()).find_map(|(power, unit)| Some((word.strip_suffix(unit)?, power)));
     let (digits, power) = power.unwrap_or((word, 0));
@@ -98,7 +104,7 @@ fn number(word: &str) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// Made up, in the forms that `print_status_config` has.
+    /// Synthetic output in the format of `print_status_config`.
     const STATUS: &str = "  pool: ost0
  state: DEGRADED
 status: One or more devices are faulted in response to persistent errors.
@@ -135,7 +141,7 @@ errors: 2 data errors, use '-v' for a list
 ";
 
     #[test]
-    fn pools_with_spares_logs_and_disks_that_are_gone() {
+    fn parses_pools_with_spares_logs_and_missing_disks() {
         let found = components(STATUS, |path| path.ends_with("e0s1").then(|| "sdb".to_owned()));
         let line = |one: &Component| {
             let name = |id: &String| id.rsplit('/').next().unwrap().to_owned();
@@ -160,7 +166,7 @@ errors: 2 data errors, use '-v' for a list
                 "sdz: Ok, - []",
             ]
         );
-        let errors = |place: usize| found[place].statistics["checksum_errors"].as_u64();
+        let errors = |index: usize| found[index].statistics["checksum_errors"].as_u64();
         assert_eq!((errors(0), errors(2)), (Some(5), Some(1536)));
         assert_eq!(components("no pools available\n", |_| None), []);
     }

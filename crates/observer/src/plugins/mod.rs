@@ -1,4 +1,5 @@
-//! Storage plugins: programs in a folder that list components (`docs/storage.md`).
+//! Runs storage plugins: programs in the plugin directory that list storage components
+//! (`docs/web/storage-plugins.md`).
 
 pub mod answer;
 
@@ -15,22 +16,22 @@ use serde_json::json;
 use crate::metrics::Metrics;
 use crate::sources::Reading;
 
-/// How long after one answer a plugin is asked again.
+/// Delay between the end of one plugin run and the start of the next.
 pub const PERIOD: Duration = Duration::from_secs(60);
-/// No answer is longer, in bytes.
-const MAX_ANSWER: usize = 8 << 20;
-/// So many of the last bytes of its standard error are told.
-const SAID: usize = 400;
+/// Limit for a plugin's standard output.
+const MAX_OUTPUT_BYTES: usize = 8 << 20;
+/// Only this many bytes from the end of a plugin's standard error are kept for the error message.
+const MAX_STDERR_BYTES: usize = 400;
 
-/// The name of a plugin among the sources.
+/// Returns the source name for the plugin `name`.
 pub fn source(name: &str) -> String {
     format!("plugin:{name}")
 }
 
-/// The names of the plugins in a folder. None if that is not there.
+/// Returns the names of the plugins in a directory. The result is empty if the directory does not exist.
 ///
 /// # Errors
-/// When it cannot be read.
+/// Fails if the directory cannot be read.
 pub fn names(folder: &Path) -> io::Result<BTreeSet<String>> {
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeSet::new()),
@@ -42,11 +43,12 @@ pub fn names(folder: &Path) -> io::Result<BTreeSet<String>> {
         .collect())
 }
 
-/// Asks a plugin for its components. Returns only when its process is gone, so that no second one is started beside it.
+/// Runs a plugin and returns its components. Does not return before the process has exited, so that two
+/// instances never run at the same time.
 ///
 /// # Errors
-/// Says what is wrong with it or its answer.
-pub async fn ask(path: &Path, deadline: Duration) -> Result<Reading, String> {
+/// Fails if the plugin cannot be started, fails, times out or prints invalid output.
+pub async fn query(path: &Path, deadline: Duration) -> Result<Reading, String> {
     let components = answer::parse(&run(path, deadline).await?)?;
     let source = source(&path.file_name().unwrap_or_default().to_string_lossy());
     let mut metrics = Metrics::default();
@@ -61,21 +63,21 @@ async fn run(path: &Path, deadline: Duration) -> Result<Vec<u8>, String> {
     let mut command = program::command(path);
     command.process_group(0).env_remove("NOTIFY_SOCKET");
     let mut running = Running::start(&mut command, request.as_bytes()).map_err(not_started)?;
-    let mut answer = Output::new(Keep::All(MAX_ANSWER));
-    let mut said = Output::new(Keep::Last(SAID));
+    let mut answer = Output::new(Keep::All(MAX_OUTPUT_BYTES));
+    let mut error_output = Output::new(Keep::Last(MAX_STDERR_BYTES));
     let whole = async {
-        running.communicate(&mut answer, &mut said).await?;
+        running.communicate(&mut answer, &mut error_output).await?;
         running.wait().await
     };
     let failure = match tokio::time::timeout(deadline, whole).await {
         Ok(Ok(status)) if status.success() => return Ok(answer.bytes()),
         Ok(Ok(status)) => status.to_string(),
         Ok(Err(error)) => error.to_string(),
-        Err(_) => format!("no answer within {} s", deadline.as_secs()),
+        Err(_) => format!("timed out after {} s", deadline.as_secs()),
     };
     running.kill_group();
     let _ = running.wait().await;
-    Err(match said.text().lines().rfind(|line| !line.trim().is_empty()) {
+    Err(match error_output.text().lines().rfind(|line| !line.trim().is_empty()) {
         Some(last) => format!("{failure}: {}", last.trim()),
         None => failure,
     })

@@ -1,8 +1,8 @@
-//! Who is connected to the targets of this server.
+//! The `clients` source: the clients that are connected to this server's targets.
 
 use serde_json::{Value, json};
 
-use super::{Activity, BUSIEST};
+use super::{Activity, MAX_BUSIEST_PER_TARGET};
 use crate::formats::stats::{self, Operation};
 use crate::metrics::{Family, Metrics};
 use crate::parameters::Parameters;
@@ -10,15 +10,16 @@ use crate::parameters::Parameters;
 static CONNECTED: Family =
     Family::gauge("lustre_connected_clients", "Clients that have mounted the file system");
 static OPERATIONS: Family =
-    Family::counter("lustre_client_export_stats", "Operations of the busiest clients");
+    Family::counter("lustre_client_export_stats", "Number of operations by each of the busiest clients");
 static TIME: Family = Family::counter(
     "lustre_client_export_milliseconds_total",
-    "Time of operations of the busiest clients, in microseconds (the name is lustrefs-exporter's)",
+    "Total operation time of each of the busiest clients, in microseconds (the metric name follows \
+         lustrefs-exporter)",
 );
 static BYTES: Family =
-    Family::counter("lustre_client_export_bytes_total", "Bytes that the busiest clients have transferred");
+    Family::counter("lustre_client_export_bytes_total", "Bytes transferred by each of the busiest clients");
 
-/// Reads it.
+/// Adds the client metrics and returns the JSON of this source.
 pub fn read(parameters: &Parameters, metrics: &mut Metrics) -> Value {
     let mut targets = Vec::new();
     for (component, kind) in [("mdt", "mdt"), ("ost", "obdfilter")] {
@@ -36,7 +37,7 @@ pub fn read(parameters: &Parameters, metrics: &mut Metrics) -> Value {
                 busy.push((stats::operations(&text).map(weight).sum(), nid, text));
             }
             busy.sort_by(|a, b| b.0.cmp(&a.0).then_with(|| a.1.cmp(&b.1)));
-            busy.truncate(BUSIEST);
+            busy.truncate(MAX_BUSIEST_PER_TARGET);
             for (_, nid, text) in &busy {
                 for operation in stats::operations(text) {
                     add(operation, component, nid, &target, metrics);
@@ -50,13 +51,15 @@ pub fn read(parameters: &Parameters, metrics: &mut Metrics) -> Value {
     json!({ "targets": targets })
 }
 
-/// Mounts behind a NID. Connections of other servers are called `..._UUID`.
+/// Counts the client mounts of one NID. UUIDs that end in `_UUID` belong to other servers and are not
+/// counted.
 fn clients(parameters: &Parameters, export: &str) -> u64 {
     let text = parameters.text(&format!("{export}/uuid")).unwrap_or_default();
     text.lines().filter(|uuid| !uuid.is_empty() && !uuid.ends_with("_UUID")).count() as u64
 }
 
-/// What makes a client busy: bytes at an OST, operations at an MDT.
+/// Returns an operation's contribution to the ranking of clients: bytes for transfers, the call count
+/// otherwise.
 fn weight(operation: Operation<'_>) -> u64 {
     match (operation.unit, operation.values) {
         ("bytes", Some(values)) => values.sum,

@@ -1,4 +1,4 @@
-//! Pacemaker's view of its cluster, as `crm_mon` tells it. Read only.
+//! The `cluster` source: Pacemaker's cluster status, from `crm_mon`. The observer never changes the cluster.
 
 use roxmltree::{Document, Node};
 use serde::Serialize;
@@ -10,18 +10,18 @@ use crate::parameters::Parameters;
 /// Exit codes of `crm_mon` while Pacemaker is stopped: `CRM_EX_DISCONNECT` from version 2.0 on, `ENOTCONN` before.
 const NOT_RUNNING: [i32; 2] = [102, 107];
 
-/// A server of the cluster.
+/// A Pacemaker node.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Host {
     name: String,
     online: bool,
     standby: bool,
     maintenance: bool,
-    /// Not known to be dead: it will be fenced.
+    /// The node is unresponsive but not confirmed to be down, so Pacemaker will fence it.
     unclean: bool,
 }
 
-/// A resource.
+/// A Pacemaker resource.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Resource {
     id: String,
@@ -33,7 +33,8 @@ struct Resource {
     hosts: Vec<String>,
 }
 
-/// Returns no facts if Pacemaker is not installed or not running. It often stays installed after a migration.
+/// Returns the cluster status, or an empty object if Pacemaker is not installed or not running. Pacemaker
+/// often stays installed after a migration.
 pub fn read(parameters: &Parameters) -> Value {
     if !is_installed("crm_mon") {
         return json!({});
@@ -49,7 +50,7 @@ pub fn read(parameters: &Parameters) -> Value {
     })
 }
 
-/// Pacemaker 2.0.3 replaced `--as-xml` with `--output-as=xml`.
+/// Runs `crm_mon`, falling back to `--as-xml`, which Pacemaker 2.0.3 replaced with `--output-as=xml`.
 fn crm_mon() -> Result<String, CommandError> {
     match output_of("crm_mon", &["-1", "--output-as=xml"]) {
         Err(error) if !is_stopped(&error) => output_of("crm_mon", &["--as-xml"])
@@ -63,8 +64,9 @@ fn is_stopped(error: &CommandError) -> bool {
 }
 
 fn parse(text: &str) -> Result<Value, String> {
-    let document = Document::parse(text).map_err(|error| format!("crm_mon: {error}"))?;
-    // Both `crm_mon` (up to Pacemaker 2.0) and `pacemaker-result` hold the same.
+    let document =
+        Document::parse(text).map_err(|error| format!("cannot parse the output of crm_mon: {error}"))?;
+    // The root element is `crm_mon` (up to Pacemaker 2.0) or `pacemaker-result`. Both have the same children.
     let all = |parent: &str, name: &str| {
         let inside = document
             .descendants()
@@ -113,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster() {
+    fn parses_cluster_status() {
         let text = r#"<pacemaker-result api-version="2.25" request="crm_mon -1 --output-as=xml">
             <nodes><node name="oss1" id="1" online="true" standby="false" maintenance="false" unclean="false"/>
             <node name="oss2" id="2" online="false" unclean="true"/></nodes>
@@ -125,8 +127,12 @@ mod tests {
             found["hosts"][1],
             json!({ "name": "oss2", "online": false, "standby": false, "maintenance": false, "unclean": true })
         );
-        assert_eq!(found["hosts"].as_array().unwrap().len(), 2, "the one of a resource is no other");
+        assert_eq!(
+            found["hosts"].as_array().unwrap().len(),
+            2,
+            "a node element inside a resource must not count as a host"
+        );
         assert_eq!(found["resources"][0]["hosts"], json!(["oss1"]));
-        assert!(parse("<a").unwrap_err().starts_with("crm_mon: "));
+        assert!(parse("<a").unwrap_err().starts_with("cannot parse the output of crm_mon: "));
     }
 }

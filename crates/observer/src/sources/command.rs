@@ -50,7 +50,7 @@ pub fn output_of(program: &str, arguments: &[&str]) -> Result<String, CommandErr
     Err(error(Some(output.status), one_line.chars().take(MAX_MESSAGE_CHARS).collect()))
 }
 
-/// Whether a program is in `PATH`. A missing optional program, such as `zpool`, is not an error.
+/// Returns whether a program is in `PATH`. A missing optional program, such as `zpool`, is not an error.
 pub fn is_installed(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).any(|directory| directory.join(program).is_file())

@@ -1,4 +1,4 @@
-//! This server: version, health, memory, and the services that answer clients.
+//! The `host` source: the server's Lustre version, health, memory use and RPC service statistics.
 
 use std::fs;
 use std::path::Path;
@@ -10,57 +10,72 @@ use crate::metrics::{Family, Metrics};
 use crate::parameters::Parameters;
 
 static HEALTHY: Family =
-    Family::gauge("lustre_health_healthy", "Whether Lustre calls this server healthy: 1, or 0");
-static MEMORY: Family = Family::gauge("lustre_mem_used", "Memory that Lustre uses, in bytes");
-static MEMORY_MAX: Family =
-    Family::counter("lustre_mem_used_max", "Most memory that Lustre has used, in bytes");
-static NETWORK_MEMORY: Family = Family::gauge("lustre_lnet_mem_used", "Memory that LNet uses, in bytes");
+    Family::gauge("lustre_health_healthy", "1 if Lustre's health_check reports healthy, otherwise 0");
+static MEMORY: Family = Family::gauge("lustre_mem_used", "Memory used by Lustre, in bytes");
+static MEMORY_MAX: Family = Family::counter("lustre_mem_used_max", "Peak memory used by Lustre, in bytes");
+static NETWORK_MEMORY: Family = Family::gauge("lustre_lnet_mem_used", "Memory used by LNet, in bytes");
 
-/// Statistics of a service: where, and the metric of its operations.
+/// The statistics file of each RPC service, and the metric for its operation counts.
 static SERVICES: [(&str, Family); 11] = [
     ("mds/MDS/mdt/stats", Family::gauge("lustre_mds_mdt_stats", "Requests to the MDS")),
     (
         "mds/MDS/mdt_fld/stats",
-        Family::gauge("lustre_mds_mdt_fld_stats", "Requests to the MDS' FID locations"),
+        Family::gauge(
+            "lustre_mds_mdt_fld_stats",
+            "Requests to the FID location database (FLD) service of the MDS",
+        ),
     ),
     ("mds/MDS/mdt_io/stats", Family::gauge("lustre_mds_mdt_io_stats", "I/O requests to the MDS")),
-    ("mds/MDS/mdt_out/stats", Family::gauge("lustre_mds_mdt_out_stats", "Requests of other MDTs to the MDS")),
+    (
+        "mds/MDS/mdt_out/stats",
+        Family::gauge("lustre_mds_mdt_out_stats", "Requests from other MDTs to the MDS"),
+    ),
     (
         "mds/MDS/mdt_readpage/stats",
-        Family::gauge("lustre_mds_mdt_readpage_stats", "Directories read at the MDS"),
+        Family::gauge("lustre_mds_mdt_readpage_stats", "Directory read (readpage) requests to the MDS"),
     ),
-    ("mds/MDS/mdt_seqm/stats", Family::gauge("lustre_mds_mdt_seqm_stats", "Requests for metadata sequences")),
-    ("mds/MDS/mdt_seqs/stats", Family::gauge("lustre_mds_mdt_seqs_stats", "Requests for super sequences")),
+    (
+        "mds/MDS/mdt_seqm/stats",
+        Family::gauge("lustre_mds_mdt_seqm_stats", "Requests to the MDS for metadata FID sequences"),
+    ),
+    (
+        "mds/MDS/mdt_seqs/stats",
+        Family::gauge("lustre_mds_mdt_seqs_stats", "Requests to the MDS for FID super sequences"),
+    ),
     (
         "mds/MDS/mdt_setattr/stats",
-        Family::gauge("lustre_mds_mdt_setattr_stats", "Changes of attributes at the MDS"),
+        Family::gauge("lustre_mds_mdt_setattr_stats", "Attribute change (setattr) requests to the MDS"),
     ),
     ("ost/OSS/ost/stats", Family::gauge("lustre_oss_ost_stats", "Requests to the OSS")),
     ("ost/OSS/ost_io/stats", Family::gauge("lustre_oss_ost_io_stats", "I/O requests to the OSS")),
-    ("ost/OSS/ost_create/stats", Family::gauge("lustre_oss_ost_create_stats", "Requests to create objects")),
+    (
+        "ost/OSS/ost_create/stats",
+        Family::gauge("lustre_oss_ost_create_stats", "Object creation requests to the OSS"),
+    ),
 ];
 
-/// Services of locks: where, the metric of their operations, and that of the time they are counted from.
+/// The statistics file of each lock (LDLM) service, the metric for its operation counts, and the metric for
+/// the start time of its counters.
 static LOCK_SERVICES: [(&str, Family, Family); 2] = [
     (
         "ldlm/services/ldlm_canceld/stats",
-        Family::counter("lustre_ldlm_canceld_stats", "Requests to cancel locks"),
+        Family::counter("lustre_ldlm_canceld_stats", "Lock cancellation requests"),
         Family::gauge(
             "lustre_ldlm_canceld_stats_start_time",
-            "Since when they are counted, in seconds since 1970",
+            "Unix time at which the lock cancellation counters started",
         ),
     ),
     (
         "ldlm/services/ldlm_cbd/stats",
-        Family::counter("lustre_ldlm_cbd_stats", "Callbacks of locks"),
+        Family::counter("lustre_ldlm_cbd_stats", "Lock callback requests"),
         Family::gauge(
             "lustre_ldlm_cbd_stats_start_time",
-            "Since when they are counted, in seconds since 1970",
+            "Unix time at which the lock callback counters started",
         ),
     ),
 ];
 
-/// Reads it.
+/// Adds the host metrics and returns the JSON of this source.
 pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Value {
     for (family, parameter) in
         [(&MEMORY, "memused"), (&MEMORY_MAX, "memused_max"), (&NETWORK_MEMORY, "lnet_memused")]
@@ -97,7 +112,8 @@ pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Valu
     })
 }
 
-/// Busy ones and all. The fourth and fifth number are idle time; those after the eighth are counted twice (proc_stat(5)).
+/// Returns the busy and total CPU ticks from `/proc/stat`. The fourth and fifth fields are idle time. Fields
+/// after the eighth are already included in earlier ones (proc_stat(5)).
 fn cpu_ticks(stat: &str) -> Option<[u64; 2]> {
     let words = stat.lines().next()?.strip_prefix("cpu ")?.split_ascii_whitespace();
     let ticks: Vec<u64> = words.take(8).map_while(|word| word.parse().ok()).collect();
@@ -105,19 +121,20 @@ fn cpu_ticks(stat: &str) -> Option<[u64; 2]> {
     Some([all - ticks.get(3)? - ticks.get(4)?, all])
 }
 
-/// From 0 to 1, without caches.
+/// Returns the used fraction of memory, from 0 to 1. Caches do not count as used.
 fn memory_used(meminfo: &str) -> Option<f64> {
     let size = |name| meminfo.split_once(name)?.1.split_ascii_whitespace().next()?.parse::<f64>().ok();
     Some(1.0 - size("MemAvailable:")? / size("MemTotal:")?)
 }
 
-/// Older versions say `lustre: 2.12.9` and more lines.
+/// Extracts the version number. Older Lustre versions print `lustre: 2.12.9` followed by more lines.
 fn version(text: &str) -> &str {
     let first = text.lines().next().unwrap_or_default();
     first.strip_prefix("lustre:").unwrap_or(first).trim()
 }
 
-/// `healthy`, `NOT HEALTHY` after a line for each target that is not, or `LBUG`.
+/// Parses `health_check`. The last line is `healthy`, `LBUG` or `NOT HEALTHY`, which follows one line per
+/// unhealthy target.
 fn health(text: &str, metrics: &mut Metrics) -> Value {
     let state = text.lines().last().unwrap_or_default().trim();
     let device =
@@ -135,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn health_of_a_server() {
+    fn parses_health_check() {
         for (text, state, unhealthy, series) in [
             ("healthy\n", "healthy", vec![], "lustre_health_healthy 1\n"),
             ("LBUG\n", "LBUG", vec![], "lustre_health_healthy 0\n"),

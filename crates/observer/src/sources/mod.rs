@@ -1,4 +1,4 @@
-//! What is read, each part by a child of its own.
+//! The data sources. Each source is read by its own child process.
 
 mod clients;
 mod cluster;
@@ -22,44 +22,44 @@ use serde_json::Value;
 use crate::metrics::Metrics;
 use crate::parameters::Parameters;
 
-/// Jobs, and clients, that are kept of each target: a server may have tens of thousands.
-pub const BUSIEST: usize = 100;
+/// Number of jobs, and of clients, that are reported per target. A server can have tens of thousands.
+pub const MAX_BUSIEST_PER_TARGET: usize = 100;
 
-/// A part of what is read. One that hangs holds up no other.
+/// A group of data that is read by one process. A source that hangs does not delay the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, ValueEnum)]
 pub enum Source {
-    /// Version, health, memory and services of this server.
+    /// Lustre version, health, memory use and service statistics of this server.
     Host,
-    /// Targets: operations, space, recovery, locks.
+    /// Operations, space, recovery and locks of each target.
     Targets,
-    /// Who is connected, and the busiest of them.
+    /// Number of connected clients, and statistics of the busiest ones.
     Clients,
-    /// The busiest jobs.
+    /// Statistics of the busiest jobs.
     Jobs,
-    /// What users, groups and projects have.
+    /// Quota usage and limits of users, groups and projects.
     Usage,
-    /// LNet.
+    /// LNet interfaces and statistics.
     Network,
-    /// Block devices, pools and mounts.
+    /// Block devices, ZFS pools and Lustre mounts.
     Storage,
-    /// Pacemaker's view of the cluster, where there is one.
+    /// Pacemaker cluster status, if Pacemaker is running.
     Cluster,
 }
 
-/// What one child found.
+/// The result of reading one source.
 #[derive(Debug, Default)]
 pub struct Reading {
-    /// For programs and pages.
+    /// Data for the JSON API and the web UI.
     pub facts: Value,
-    /// For Prometheus.
+    /// Data for Prometheus.
     pub metrics: Metrics,
 }
 
 impl Reading {
-    /// Prints JSON in one line, then metrics.
+    /// Prints one line of JSON followed by the metrics.
     ///
     /// # Errors
-    /// When nobody listens.
+    /// Fails if standard output cannot be written.
     pub fn print(self) -> Result<(), String> {
         let mut out = std::io::stdout().lock();
         let written = write!(out, "{}\n{}", self.facts, self.metrics.text()).and_then(|()| out.flush());
@@ -67,7 +67,7 @@ impl Reading {
     }
 }
 
-/// What a job or a client has done at a target since Lustre began to count for it.
+/// The totals of one job or client on one target since Lustre started counting for it.
 #[derive(Debug, Default, Serialize)]
 struct Activity<'a> {
     id: &'a str,
@@ -77,14 +77,15 @@ struct Activity<'a> {
 }
 
 impl<'a> Activity<'a> {
-    /// Of lines of statistics: each a name, samples and their sum.
+    /// Sums up statistics lines. Each line is an operation name, a sample count and the sum of the samples.
     fn of(id: &'a str, lines: impl Iterator<Item = (&'a str, u64, u64)>) -> Self {
         let mut activity = Self { id, ..Self::default() };
         for (name, samples, sum) in lines {
             match name {
                 "read_bytes" => activity.read_bytes = sum,
                 "write_bytes" => activity.write_bytes = sum,
-                // The same again by time, and kinds of `rename`.
+                // Avoid double counting: `read` and `write` repeat the `*_bytes` lines with times, and the
+                // `rename` variants are included in `rename`.
                 "read" | "write" => continue,
                 _ if name != "rename" && name.contains("rename") => continue,
                 _ => {}
@@ -96,7 +97,7 @@ impl<'a> Activity<'a> {
 }
 
 impl Source {
-    /// Its name, for people and addresses.
+    /// Returns the name used on the command line, in the JSON and in metric labels.
     pub fn name(self) -> &'static str {
         match self {
             Self::Host => "host",
@@ -110,7 +111,8 @@ impl Source {
         }
     }
 
-    /// How long after one reading the next one begins. What is long to read or changes little is read once a minute.
+    /// Returns the delay between two readings. Sources that are expensive or change slowly are read once a
+    /// minute.
     pub fn period(self) -> Duration {
         Duration::from_secs(match self {
             Self::Host | Self::Targets | Self::Network => 10,
@@ -118,7 +120,7 @@ impl Source {
         })
     }
 
-    /// Reads it, of the machine whose files are below `root`. May never return.
+    /// Reads the source from the files under `root`. This can block forever.
     pub fn read(self, root: &Path) -> Reading {
         let parameters = Parameters::below(root);
         let mut metrics = Metrics::default();
@@ -140,7 +142,8 @@ impl Source {
     }
 }
 
-/// What a target is, by its name: `ost` for `testfs0-OST0000`, as lustrefs-exporter labels it.
+/// Returns the `component` label that lustrefs-exporter uses for a target, such as `ost` for
+/// `testfs0-OST0000`.
 fn component(target: &str) -> Option<&'static str> {
     let last = target.rsplit('-').next()?;
     [("OST", "ost"), ("MDT", "mdt"), ("MGS", "mgt")]

@@ -1,4 +1,4 @@
-//! LNet, as `lnetctl` tells of it.
+//! The `network` source: LNet interfaces and statistics, from `lnetctl`.
 
 use std::path::Path;
 
@@ -9,19 +9,23 @@ use crate::formats::network::{Interface, interfaces, numbers};
 use crate::metrics::{Family, Metrics};
 use crate::parameters::Parameters;
 
-static SENT: Family = Family::counter("lustre_send_count_total", "Messages sent");
-static RECEIVED: Family = Family::counter("lustre_receive_count_total", "Messages received");
-static DROPPED: Family = Family::counter("lustre_drop_count_total", "Messages dropped");
-static HEALTH: Family = Family::gauge("lustre_health_value", "Health of an interface: 1000 when all is well");
-static SENSITIVITY: Family =
-    Family::gauge("lustre_health_sensitivity", "By how much a failure lowers the health of an interface");
+static SENT: Family = Family::counter("lustre_send_count_total", "LNet messages sent");
+static RECEIVED: Family = Family::counter("lustre_receive_count_total", "LNet messages received");
+static DROPPED: Family = Family::counter("lustre_drop_count_total", "LNet messages dropped");
+static HEALTH: Family =
+    Family::gauge("lustre_health_value", "Health value of an LNet interface; 1000 means fully healthy");
+static SENSITIVITY: Family = Family::gauge(
+    "lustre_health_sensitivity",
+    "Amount by which each failure lowers the health value of an LNet interface",
+);
 static BYTES: [(&str, Family); 3] = [
-    ("send_length", Family::counter("lustre_send_bytes_total", "Bytes sent")),
-    ("recv_length", Family::counter("lustre_receive_bytes_total", "Bytes received")),
-    ("drop_length", Family::counter("lustre_drop_bytes_total", "Bytes dropped")),
+    ("send_length", Family::counter("lustre_send_bytes_total", "Bytes sent over LNet")),
+    ("recv_length", Family::counter("lustre_receive_bytes_total", "Bytes received over LNet")),
+    ("drop_length", Family::counter("lustre_drop_bytes_total", "Bytes dropped by LNet")),
 ];
 
-/// Returns no interfaces, and no problem, on a host that has neither `lnetctl` nor the LNet module.
+/// Adds the LNet metrics and returns the interfaces. On a host that has neither `lnetctl` nor the LNet
+/// module, the list is empty and no error is recorded.
 pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Value {
     let lnetctl = |arguments: &[&str]| {
         output_of("lnetctl", arguments).map_err(|error| parameters.note_problem(error.to_string())).ok()

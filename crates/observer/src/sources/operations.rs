@@ -1,35 +1,35 @@
-//! What targets, their disks and the mounts of this host do.
+//! Operation and I/O metrics of targets, their backing devices and this host's client mounts.
 
 use crate::formats::{histogram, stats};
 use crate::metrics::{Family, Metrics};
 use crate::parameters::Parameters;
 
 static START: Family =
-    Family::gauge("lustre_stats_start_time", "Since when operations are counted, in seconds since 1970");
+    Family::gauge("lustre_stats_start_time", "Unix time at which the operation counters of a target started");
 
-static OPERATIONS: Family = Family::counter("lustre_stats_total", "Operations of an MDT");
+static OPERATIONS: Family = Family::counter("lustre_stats_total", "Number of operations on an MDT");
 static TIME_MIN: Family =
-    Family::gauge("lustre_stats_time_min", "Shortest time of an operation in microseconds");
+    Family::gauge("lustre_stats_time_min", "Shortest duration of an MDT operation, in microseconds");
 static TIME_MAX: Family =
-    Family::gauge("lustre_stats_time_max", "Longest time of an operation in microseconds");
+    Family::gauge("lustre_stats_time_max", "Longest duration of an MDT operation, in microseconds");
 static TIME_TOTAL: Family =
-    Family::gauge("lustre_stats_time_total", "Time of all operations in microseconds");
+    Family::gauge("lustre_stats_time_total", "Total duration of MDT operations, in microseconds");
 
-/// Metrics of reads, or of writes.
+/// The four metric families that describe either reads or writes.
 #[derive(Debug)]
 pub struct Transfers {
-    /// How many.
+    /// Number of transfers.
     pub samples: Family,
-    /// The smallest.
+    /// Size of the smallest transfer.
     pub min: Family,
-    /// The largest.
+    /// Size of the largest transfer.
     pub max: Family,
-    /// All together.
+    /// Total bytes transferred.
     pub bytes: Family,
 }
 
 impl Transfers {
-    /// Adds them.
+    /// Adds one series to each of the four families.
     pub fn add(
         &'static self,
         labels: &[(&str, &str)],
@@ -45,58 +45,79 @@ impl Transfers {
 }
 
 static READS: Transfers = Transfers {
-    samples: Family::counter("lustre_read_samples_total", "Reads"),
-    min: Family::gauge("lustre_read_minimum_size_bytes", "Smallest read in bytes"),
-    max: Family::counter("lustre_read_maximum_size_bytes", "Largest read in bytes"),
-    bytes: Family::counter("lustre_read_bytes_total", "Bytes read"),
+    samples: Family::counter("lustre_read_samples_total", "Number of reads from an OST"),
+    min: Family::gauge("lustre_read_minimum_size_bytes", "Smallest read from an OST, in bytes"),
+    max: Family::counter("lustre_read_maximum_size_bytes", "Largest read from an OST, in bytes"),
+    bytes: Family::counter("lustre_read_bytes_total", "Bytes read from an OST"),
 };
 static WRITES: Transfers = Transfers {
-    samples: Family::counter("lustre_write_samples_total", "Writes"),
-    min: Family::gauge("lustre_write_minimum_size_bytes", "Smallest write in bytes"),
-    max: Family::counter("lustre_write_maximum_size_bytes", "Largest write in bytes"),
-    bytes: Family::counter("lustre_write_bytes_total", "Bytes written"),
+    samples: Family::counter("lustre_write_samples_total", "Number of writes to an OST"),
+    min: Family::gauge("lustre_write_minimum_size_bytes", "Smallest write to an OST, in bytes"),
+    max: Family::counter("lustre_write_maximum_size_bytes", "Largest write to an OST, in bytes"),
+    bytes: Family::counter("lustre_write_bytes_total", "Bytes written to an OST"),
 };
-/// Operations of an OST's cache.
+/// The page cache counters of an OST, by their name in the `stats` file.
 static CACHE: [(&str, Family); 5] = [
-    ("get_page", Family::counter("lustre_get_page_total", "Pages asked for")),
-    ("cache_access", Family::counter("lustre_cache_access_total", "Pages looked for in the cache")),
-    ("cache_hit", Family::counter("lustre_cache_hit_total", "Pages found in the cache")),
-    ("cache_miss", Family::counter("lustre_cache_miss_total", "Pages not found in the cache")),
+    ("get_page", Family::counter("lustre_get_page_total", "Page requests on an OST")),
+    ("cache_access", Family::counter("lustre_cache_access_total", "Page lookups in the cache of an OST")),
+    ("cache_hit", Family::counter("lustre_cache_hit_total", "Pages found in the cache of an OST")),
+    ("cache_miss", Family::counter("lustre_cache_miss_total", "Pages not found in the cache of an OST")),
     ("many_credits", Family::counter("lustre_many_credits_total", "Writes that needed many journal credits")),
 ];
 
 static DISK_START: Family =
-    Family::gauge("lustre_brw_stats_start_time", "Since when bulk I/O is counted, in seconds since 1970");
-/// Histograms of bulk I/O by their titles.
+    Family::gauge("lustre_brw_stats_start_time", "Unix time at which the bulk I/O counters started");
+/// The metric for each histogram in `brw_stats`, by histogram title.
 static HISTOGRAMS: [(&str, Family); 8] = [
-    ("pages per bulk r/w", Family::counter("lustre_pages_per_bulk_rw_total", "Bulk requests by pages")),
+    (
+        "pages per bulk r/w",
+        Family::counter("lustre_pages_per_bulk_rw_total", "Bulk I/O requests by number of pages"),
+    ),
     (
         "discontiguous pages",
-        Family::counter("lustre_discontiguous_pages_total", "Bulk requests by gaps in the file"),
+        Family::counter(
+            "lustre_discontiguous_pages_total",
+            "Bulk I/O requests by number of discontiguous pages in the file",
+        ),
     ),
     (
         "discontiguous blocks",
-        Family::counter("lustre_discontiguous_blocks_total", "Bulk requests by gaps on the disk"),
+        Family::counter(
+            "lustre_discontiguous_blocks_total",
+            "Bulk I/O requests by number of discontiguous blocks on disk",
+        ),
     ),
-    ("disk fragmented I/Os", Family::counter("lustre_dio_frags", "Bulk requests by I/Os of the disk")),
-    ("disk I/Os in flight", Family::counter("lustre_disk_io", "I/Os by how many there were at once")),
-    ("I/O time (1/1000s)", Family::counter("lustre_io_time_milliseconds_total", "I/Os by milliseconds")),
-    ("disk I/O size", Family::counter("lustre_disk_io_total", "I/Os by bytes")),
+    (
+        "disk fragmented I/Os",
+        Family::counter(
+            "lustre_dio_frags",
+            "Bulk I/O requests by number of disk I/Os that they were split into",
+        ),
+    ),
+    ("disk I/Os in flight", Family::counter("lustre_disk_io", "Disk I/Os by number of I/Os in flight")),
+    (
+        "I/O time (1/1000s)",
+        Family::counter("lustre_io_time_milliseconds_total", "Disk I/Os by duration in milliseconds"),
+    ),
+    ("disk I/O size", Family::counter("lustre_disk_io_total", "Disk I/Os by size in bytes")),
     (
         "block maps msec",
-        Family::counter("lustre_block_maps_milliseconds_total", "Searches for blocks by milliseconds"),
+        Family::counter(
+            "lustre_block_maps_milliseconds_total",
+            "Block mapping operations by duration in milliseconds",
+        ),
     ),
 ];
 
 static MOUNT_OPERATIONS: Family =
-    Family::counter("lustre_client_stats", "Operations of a mount on this host");
+    Family::counter("lustre_client_stats", "Number of operations on a Lustre client mount of this host");
 static MOUNT_START: Family = Family::gauge(
     "lustre_client_stats_start_time",
-    "Since when operations of a mount are counted, in seconds since 1970",
+    "Unix time at which the operation counters of a client mount started",
 );
 
-/// An OST's `stats`.
-pub fn of_ost(text: &str, target: &str, metrics: &mut Metrics) {
+/// Adds the metrics from an OST's `stats` file.
+pub fn add_ost_metrics(text: &str, target: &str, metrics: &mut Metrics) {
     start(text, "ost", target, metrics);
     for operation in stats::operations(text) {
         let labels = |name| [("component", "ost"), ("operation", name), ("target", target)];
@@ -111,8 +132,8 @@ pub fn of_ost(text: &str, target: &str, metrics: &mut Metrics) {
     }
 }
 
-/// The `stats` of an OST's disk.
-pub fn of_cache(text: &str, target: &str, metrics: &mut Metrics) {
+/// Adds the cache metrics from the `stats` file of an OST's backing device (OSD).
+pub fn add_cache_metrics(text: &str, target: &str, metrics: &mut Metrics) {
     for operation in stats::operations(text) {
         if let Some((name, family)) = CACHE.iter().find(|(name, _)| *name == operation.name) {
             metrics.add(
@@ -124,8 +145,8 @@ pub fn of_cache(text: &str, target: &str, metrics: &mut Metrics) {
     }
 }
 
-/// An MDT's `md_stats`.
-pub fn of_mdt(text: &str, target: &str, metrics: &mut Metrics) {
+/// Adds the metrics from an MDT's `md_stats` file.
+pub fn add_mdt_metrics(text: &str, target: &str, metrics: &mut Metrics) {
     start(text, "mdt", target, metrics);
     for operation in stats::operations(text) {
         let labels = [("component", "mdt"), ("operation", operation.name), ("target", target)];
@@ -144,8 +165,13 @@ fn start(text: &str, component: &str, target: &str, metrics: &mut Metrics) {
     }
 }
 
-/// A target's disk: how its bulk I/O is cut.
-pub fn of_disk(parameters: &Parameters, directory: &str, target: &[(&str, &str); 2], metrics: &mut Metrics) {
+/// Adds the bulk I/O histograms of a target's backing device (OSD).
+pub fn add_bulk_io_metrics(
+    parameters: &Parameters,
+    directory: &str,
+    target: &[(&str, &str); 2],
+    metrics: &mut Metrics,
+) {
     let text = parameters.text(&format!("{directory}/brw_stats")).unwrap_or_default();
     if let Some(time) = stats::start_time(&text) {
         metrics.add(&DISK_START, target, time);
@@ -161,8 +187,8 @@ pub fn of_disk(parameters: &Parameters, directory: &str, target: &[(&str, &str);
     }
 }
 
-/// The mounts of this host.
-pub fn of_mounts(parameters: &Parameters, metrics: &mut Metrics) {
+/// Adds the operation counts of this host's client mounts.
+pub fn add_client_mount_metrics(parameters: &Parameters, metrics: &mut Metrics) {
     for name in parameters.names("llite") {
         let text = parameters.text(&format!("llite/{name}/stats")).unwrap_or_default();
         if let Some(time) = stats::start_time(&text) {

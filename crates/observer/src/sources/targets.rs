@@ -1,4 +1,4 @@
-//! The targets of this server: how full they are, who is connected, how far their recovery is, and what they do.
+//! The `targets` source: space, connections, recovery status and operations of this server's targets.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,61 +14,91 @@ use crate::formats::stats;
 use crate::metrics::{Family, Metrics};
 use crate::parameters::Parameters;
 
-/// Parameters that are one number, each with its metric.
+/// A list of numeric parameters, each with the metric that exports it.
 type Numbers<const N: usize> = [(&'static str, Family); N];
 
 static EXPORTS: Family =
-    Family::gauge("lustre_exports_total", "Connections to a target, those of other servers among them");
+    Family::gauge("lustre_exports_total", "Connections to a target, including those from other servers");
 static GRANTS: Numbers<3> = [
-    ("tot_dirty", Family::gauge("lustre_exports_dirty_total", "Bytes that clients have not written yet")),
+    (
+        "tot_dirty",
+        Family::gauge(
+            "lustre_exports_dirty_total",
+            "Dirty bytes that clients have cached but not yet written to an OST",
+        ),
+    ),
     (
         "tot_granted",
-        Family::gauge("lustre_exports_granted_total", "Bytes that clients may write without asking"),
+        Family::gauge(
+            "lustre_exports_granted_total",
+            "Space that an OST has granted to clients for cached writes, in bytes",
+        ),
     ),
-    ("tot_pending", Family::gauge("lustre_exports_pending_total", "Granted bytes that are being written")),
+    (
+        "tot_pending",
+        Family::gauge(
+            "lustre_exports_pending_total",
+            "Granted space that is currently being written, in bytes",
+        ),
+    ),
 ];
 static EVICTIONS: Numbers<1> =
     [("eviction_count", Family::counter("lustre_evictions_total", "Clients that a target has evicted"))];
 static SPACE: Numbers<5> = [
-    ("kbytesavail", Family::gauge("lustre_available_kilobytes", "KiB that users can still write")),
-    ("kbytesfree", Family::gauge("lustre_free_kilobytes", "Free KiB, reserved ones among them")),
-    ("kbytestotal", Family::gauge("lustre_capacity_kilobytes", "Size in KiB")),
-    ("filesfree", Family::gauge("lustre_inodes_free", "Free inodes")),
-    ("filestotal", Family::gauge("lustre_inodes_maximum", "Inodes")),
+    ("kbytesavail", Family::gauge("lustre_available_kilobytes", "Space available to users, in KiB")),
+    ("kbytesfree", Family::gauge("lustre_free_kilobytes", "Free space including reserved blocks, in KiB")),
+    ("kbytestotal", Family::gauge("lustre_capacity_kilobytes", "Capacity of a target, in KiB")),
+    ("filesfree", Family::gauge("lustre_inodes_free", "Free inodes on a target")),
+    ("filestotal", Family::gauge("lustre_inodes_maximum", "Total inodes on a target")),
 ];
 static LOCKS: Numbers<4> = [
     (
         "contended_locks",
-        Family::gauge("lustre_lock_contended_total", "Locks from which on a resource is contended"),
+        Family::gauge(
+            "lustre_lock_contended_total",
+            "Number of conflicting locks at which a resource counts as contended",
+        ),
     ),
     (
         "contention_seconds",
-        Family::gauge("lustre_lock_contention_seconds_total", "Seconds for which a resource stays contended"),
+        Family::gauge(
+            "lustre_lock_contention_seconds_total",
+            "Time for which a resource stays marked as contended, in seconds",
+        ),
     ),
-    ("lock_count", Family::gauge("lustre_lock_count_total", "Locks")),
+    ("lock_count", Family::gauge("lustre_lock_count_total", "Number of LDLM locks on a target")),
     (
         "lock_timeouts",
-        Family::counter("lustre_lock_timeout_total", "Clients that did not give a lock back in time"),
+        Family::counter(
+            "lustre_lock_timeout_total",
+            "Lock timeouts: a client did not release a lock in time",
+        ),
     ),
 ];
 static PEERS: Numbers<2> = [
-    ("active", Family::gauge("lustre_osp_active", "Whether an MDT uses a target: 1, or 0")),
+    (
+        "active",
+        Family::gauge("lustre_osp_active", "1 if an MDT's connection to a target is active, otherwise 0"),
+    ),
     (
         "max_create_count",
-        Family::gauge("lustre_osp_max_create_count", "Objects that an MDT may create ahead; 0: no new ones"),
+        Family::gauge(
+            "lustre_osp_max_create_count",
+            "Maximum number of objects that an MDT precreates on an OST; 0 disables new objects",
+        ),
     ),
 ];
 
 static CHANGELOG: Family =
-    Family::gauge("lustre_changelog_current_index", "Last record of an MDT's changelog");
-static CHANGELOG_USER: Family =
-    Family::gauge("lustre_changelog_user_index", "Last record that a user of the changelog has cleared");
-static CHANGELOG_IDLE: Family = Family::gauge(
-    "lustre_changelog_user_idle_sec",
-    "Seconds since a user of the changelog has cleared records",
+    Family::gauge("lustre_changelog_current_index", "Index of the latest record in an MDT's changelog");
+static CHANGELOG_USER: Family = Family::gauge(
+    "lustre_changelog_user_index",
+    "Index of the last changelog record that a changelog user has cleared",
 );
+static CHANGELOG_IDLE: Family =
+    Family::gauge("lustre_changelog_user_idle_sec", "Seconds since a changelog user last cleared records");
 
-/// A target as JSON tells of it.
+/// The JSON representation of a target.
 #[derive(Debug, Serialize)]
 struct Target {
     name: String,
@@ -76,7 +106,7 @@ struct Target {
     component: &'static str,
     /// `ldiskfs` or `zfs`.
     backend: String,
-    /// Its block device, or its dataset.
+    /// The block device or ZFS dataset.
     device: Option<String>,
     mounted_on: Option<String>,
     size_kilobytes: Option<u64>,
@@ -87,12 +117,12 @@ struct Target {
     free_inodes: Option<u64>,
     exports: Option<u64>,
     evictions: Option<u64>,
-    /// Samples and their sum (bytes or microseconds), by name.
+    /// The sample count and the sum (bytes or microseconds) of each operation, by name.
     operations: Option<BTreeMap<String, [u64; 2]>>,
     recovery: Option<Recovery>,
 }
 
-/// Reads them.
+/// Adds the target metrics and returns the JSON of this source.
 pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Value {
     let mounts = lustre_mounts(&fs::read_to_string(root.join("proc/self/mounts")).unwrap_or_default());
     let mut targets = Vec::new();
@@ -105,7 +135,8 @@ pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Valu
         }
     }
     for namespace in parameters.names("ldlm/namespaces") {
-        // mdt-testfs0-MDT0000_UUID, filter-testfs0-OST0000_UUID; all others are those of clients.
+        // Target namespaces are named like mdt-testfs0-MDT0000_UUID or filter-testfs0-OST0000_UUID. All
+        // others belong to clients.
         let target = namespace.strip_prefix("mdt-").or_else(|| namespace.strip_prefix("filter-"));
         let Some(target) = target.and_then(|name| name.strip_suffix("_UUID")) else { continue };
         let Some(component) = component(target) else { continue };
@@ -113,19 +144,20 @@ pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Valu
         numbers(parameters, &format!("ldlm/namespaces/{namespace}"), &LOCKS, &labels, metrics);
     }
     for name in parameters.names("osp") {
-        // testfs0-OST0001-osc-MDT0000: an OST as an MDT sees it.
+        // A name such as testfs0-OST0001-osc-MDT0000 is an MDT's connection to an OST.
         let Some(component) = name.rsplit('-').nth(2).and_then(component) else { continue };
         let labels = [("component", component), ("target", &*name)];
         numbers(parameters, &format!("osp/{name}"), &PEERS, &labels, metrics);
     }
-    operations::of_mounts(parameters, metrics);
-    // A file for each file system (`lproc_mgs_add_live`, lustre/mgs/lproc_mgs.c), and for two logs of the MGS itself.
+    operations::add_client_mount_metrics(parameters, metrics);
+    // This directory has one file per file system (`lproc_mgs_add_live`, lustre/mgs/lproc_mgs.c), and two for
+    // the MGS's own logs.
     let mut file_systems = parameters.names("mgs/MGS/live");
     file_systems.retain(|name| !["params", "nodemap"].contains(&name.as_str()));
     json!({ "targets": targets, "mgs_of": file_systems })
 }
 
-/// Adds the numbers of a directory, and returns them in order.
+/// Exports the `wanted` parameters of `directory` as metrics, and returns their values in the same order.
 fn numbers<const N: usize>(
     parameters: &Parameters,
     directory: &str,
@@ -151,9 +183,9 @@ fn target(
     let labels = [("component", component), ("target", &*name)];
     let disk = format!("osd-{backend}/{name}");
     let [available, free, size, free_inodes, inodes] = numbers(parameters, &disk, &SPACE, &labels, metrics);
-    operations::of_disk(parameters, &disk, &labels, metrics);
+    operations::add_bulk_io_metrics(parameters, &disk, &labels, metrics);
 
-    // What clients talk to.
+    // The parameter directory of the service that clients connect to.
     let service = match component {
         "ost" => format!("obdfilter/{name}"),
         "mdt" => format!("mdt/{name}"),
@@ -163,22 +195,23 @@ fn target(
     if let Some(exports) = exports {
         metrics.add(&EXPORTS, &labels, exports);
     }
-    // Older versions do not count them (`eviction_count_show`, lustre/obdclass/lprocfs_status_server.c).
+    // Older Lustre versions do not count evictions (`eviction_count_show`,
+    // lustre/obdclass/lprocfs_status_server.c).
     let [evictions] = numbers(parameters, &service, &EVICTIONS, &labels, metrics);
     let text =
         parameters.text(&format!("{service}/{}", if component == "mdt" { "md_stats" } else { "stats" }));
     match component {
         "ost" => {
             numbers(parameters, &service, &GRANTS, &labels, metrics);
-            operations::of_cache(
+            operations::add_cache_metrics(
                 &parameters.text(&format!("{disk}/stats")).unwrap_or_default(),
                 &name,
                 metrics,
             );
-            operations::of_ost(text.as_deref().unwrap_or_default(), &name, metrics);
+            operations::add_ost_metrics(text.as_deref().unwrap_or_default(), &name, metrics);
         }
         "mdt" => {
-            operations::of_mdt(text.as_deref().unwrap_or_default(), &name, metrics);
+            operations::add_mdt_metrics(text.as_deref().unwrap_or_default(), &name, metrics);
             changelog(parameters, &name, metrics);
         }
         _ => {}
@@ -210,20 +243,22 @@ fn target(
     }
 }
 
-/// Where a device is mounted as a Lustre target.
+/// Returns the mount point of a target's device.
 fn mount_point(mounts: &[Mount], device: &str) -> Option<String> {
     mounts.iter().find(|mount| mount.source == device).map(|mount| mount.path.clone())
 }
 
-/// `changelog_users`: `current_index: 12`, then a line for each user: `cl1   10 (327) mask`.
+/// Adds the metrics from `changelog_users`. The file has a line like `current_index: 12`, then one line per
+/// user, like `cl1   10 (327) mask`.
 fn changelog(parameters: &Parameters, mdt: &str, metrics: &mut Metrics) {
-    // The MDD of testfs0-MDT0000 is called testfs0-MDD0000, and its directory testfs0-MDT0000 or like it.
+    // The MDD device of testfs0-MDT0000 is named testfs0-MDD0000. Its directory can have either name.
     let text = [mdt.to_owned(), mdt.replace("-MDT", "-MDD")]
         .iter()
         .find_map(|name| parameters.text(&format!("mdd/{name}/changelog_users")));
     let text = text.unwrap_or_default();
     for line in text.lines() {
-        // Lustre 2.12 prints a space (`mdd_changelog_users_seq_show`, lustre/mdd/mdd_lproc.c).
+        // Lustre 2.12 prints a space instead of the underscore (`mdd_changelog_users_seq_show`,
+        // lustre/mdd/mdd_lproc.c).
         let current = line.strip_prefix("current_index:").or_else(|| line.strip_prefix("current index:"));
         if let Some(index) = current.and_then(|index| index.trim().parse().ok()) {
             metrics.add(&CHANGELOG, &[("target", mdt)], index);

@@ -1,4 +1,4 @@
-//! What users, groups and projects have, and may have.
+//! The `usage` source: quota usage and limits of users, groups and projects.
 
 use serde_json::{Value, json};
 
@@ -7,17 +7,27 @@ use crate::formats::quota::records;
 use crate::metrics::{Family, Metrics};
 use crate::parameters::Parameters;
 
-static USED_INODES: Family = Family::gauge("lustre_quota_used_inodes", "Inodes of a user, group or project");
-static USED_SPACE: Family = Family::gauge("lustre_quota_used_kbytes", "KiB of a user, group or project");
-static HARD: Family = Family::gauge("lustre_quota_hard", "Hard limit: KiB (manager dt) or inodes (md)");
-static SOFT: Family = Family::gauge("lustre_quota_soft", "Soft limit: KiB (manager dt) or inodes (md)");
-static GRANTED: Family =
-    Family::gauge("lustre_quota_granted", "What targets may use of a limit without asking");
+static USED_INODES: Family =
+    Family::gauge("lustre_quota_used_inodes", "Inodes used by a user, group or project");
+static USED_SPACE: Family =
+    Family::gauge("lustre_quota_used_kbytes", "Space used by a user, group or project, in KiB");
+static HARD: Family = Family::gauge(
+    "lustre_quota_hard",
+    "Hard quota limit, in KiB if the manager label is dt, in inodes if it is md",
+);
+static SOFT: Family = Family::gauge(
+    "lustre_quota_soft",
+    "Soft quota limit, in KiB if the manager label is dt, in inodes if it is md",
+);
+static GRANTED: Family = Family::gauge(
+    "lustre_quota_granted",
+    "Quota that the quota master has granted to targets, in the same unit as the limits",
+);
 
-/// Whose quota: in the name of a limit's file, and as a label.
+/// The quota types: the abbreviation in limit file names, and the label value.
 const KINDS: [(&str, &str); 3] = [("usr", "user"), ("grp", "group"), ("prj", "project")];
 
-/// Reads them.
+/// Adds the quota metrics. This source has no JSON data.
 pub fn read(parameters: &Parameters, metrics: &mut Metrics) -> Value {
     for directory in parameters.names("") {
         if !directory.starts_with("osd-") {
@@ -46,7 +56,8 @@ pub fn read(parameters: &Parameters, metrics: &mut Metrics) -> Value {
     json!({})
 }
 
-/// The limits of a pool: `dt-0x0` for space on all OSTs, `md-0x0` for inodes, `dt-flash` for an OST pool.
+/// Adds the quota limits of one pool. `directory` is `dt-0x0` for space on all OSTs, `md-0x0` for inodes, or
+/// for example `dt-flash` for an OST pool.
 fn limits(parameters: &Parameters, master: &str, directory: &str, metrics: &mut Metrics) {
     let Some((manager, pool)) =
         directory.split_once('-').filter(|(manager, _)| ["dt", "md"].contains(manager))

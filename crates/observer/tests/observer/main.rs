@@ -1,7 +1,7 @@
-//! The observer: its metrics, its storage inventory and the process.
+//! Integration tests of the observer: its metrics, its storage inventory and the running process.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-mod figures;
+mod metrics;
 #[path = "../printed/mod.rs"]
 mod printed;
 mod process;

@@ -1,4 +1,4 @@
-//! The observer as a process, on a server one of whose files never answers, and with plugins that fail.
+//! Runs the observer as a process, with a Lustre file that blocks forever and with failing plugins.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-/// Longer than anything takes on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Long enough for any step on a heavily loaded machine.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Observer {
     process: Child,
@@ -20,7 +20,8 @@ struct Observer {
 }
 
 impl Observer {
-    /// With a health check that answers, and job statistics that do not: nobody ever writes into the pipe.
+    /// Starts an observer whose `health_check` is readable and whose `job_stats` blocks forever, because it
+    /// is a FIFO without a writer.
     fn start(options: &[&str]) -> Self {
         let root = tempfile::tempdir().unwrap();
         let lustre = root.path().join("sys/fs/lustre");
@@ -34,8 +35,9 @@ impl Observer {
     }
 
     fn get(&self, path: &str) -> String {
-        let address =
-            wait("an address", || fs::read_to_string(&self.address).ok().filter(|text| !text.is_empty()));
+        let address = wait("the listening address", || {
+            fs::read_to_string(&self.address).ok().filter(|text| !text.is_empty())
+        });
         let mut stream = TcpStream::connect(address).unwrap();
         write!(stream, "GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").unwrap();
         let mut text = String::new();
@@ -48,7 +50,7 @@ impl Observer {
         all["sources"][name].clone()
     }
 
-    /// Processes that read jobs.
+    /// Counts the running reader processes of the `jobs` source.
     fn readers(&self) -> usize {
         let ours = self.root.path().to_str().unwrap();
         let is_reader = |entry: &fs::DirEntry| {
@@ -80,7 +82,7 @@ fn path_with_mocks(root: &Path) -> String {
     format!("{}:/usr/bin:/bin", root.join("bin").display())
 }
 
-/// Installs or replaces a mock program in one step.
+/// Installs or replaces a mock program atomically.
 fn mock(root: &Path, name: &str, script: &str) {
     fs::create_dir_all(root.join("bin")).unwrap();
     harness::write_program(&root.join("draft"), &format!("#!/bin/sh\n{script}\n"));
@@ -96,62 +98,67 @@ fn read(root: &Path, source: &str) -> (Value, String) {
     (serde_json::from_str(facts).unwrap(), metrics.to_owned())
 }
 
-fn wait<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let end = Instant::now() + PATIENCE;
+fn wait<T>(description: &str, mut probe: impl FnMut() -> Option<T>) -> T {
+    let end = Instant::now() + WAIT_TIMEOUT;
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = probe() {
             return found;
         }
-        assert!(Instant::now() < end, "waited in vain for {what}");
+        assert!(Instant::now() < end, "timed out waiting for {description}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
 
 #[test]
-fn a_file_that_never_answers_costs_its_figures_only() {
+fn a_blocked_file_only_affects_its_own_source() {
     let observer = Observer::start(&[]);
-    let metrics = wait("figures of what answers", || {
+    let metrics = wait("the metrics of the readable sources", || {
         Some(observer.get("/metrics")).filter(|text| text.contains("lustre_health_healthy 1\n"))
     });
     assert!(!metrics.contains("lustre_job_"), "{metrics}");
-    wait("the process that hangs", || (observer.readers() == 1).then_some(()));
+    wait("the blocked reader process", || (observer.readers() == 1).then_some(()));
     let jobs = observer.source("jobs");
     assert!(jobs["reading_seconds"].is_number() && jobs["facts"].is_null(), "{jobs}");
     assert!(observer.get("/metrics").contains("coordinatool_observer_reading_seconds{source=\"jobs\"}"));
 }
 
 #[test]
-fn what_hangs_for_too_long_is_killed_and_said() {
+fn a_hung_reader_is_killed_and_reported() {
     let observer = Observer::start(&["--deadline", "1"]);
-    let problem = wait("the deadline", || observer.source("jobs")["problem"].as_str().map(str::to_owned));
-    assert_eq!(problem, "no answer within 1 s");
+    let problem =
+        wait("the reader timeout", || observer.source("jobs")["problem"].as_str().map(str::to_owned));
+    assert_eq!(problem, "timed out after 1 s");
     assert_eq!(observer.readers(), 0);
 }
 
 #[test]
-fn an_observer_started_anew_starts_no_second_reader() {
+fn a_restarted_observer_starts_no_second_reader() {
     let observer = Observer::start(&[]);
-    wait("the process that hangs", || (observer.readers() == 1).then_some(()));
+    wait("the blocked reader process", || (observer.readers() == 1).then_some(()));
     let lock = observer.root.path().join("run/jobs.lock");
-    wait("its lock", || lock.exists().then_some(()));
+    wait("the reader's lock file", || lock.exists().then_some(()));
     let root = observer.root.path();
     let command = |options: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_coordinatool-observer"));
         command.arg("--root").arg(root).arg("--run-dir").arg(root.join("run")).args(options);
         command.output().unwrap()
     };
-    // As the next observer does.
-    let refused =
-        wait("a refusal", || Some(command(&["read", "jobs"])).filter(|output| !output.status.success()));
-    let said = String::from_utf8(refused.stderr).unwrap();
-    assert!(said.contains("a process of an earlier observer still waits for an answer"), "{said}");
+    // Start a reader in the same way as a restarted observer would.
+    let refused = wait("the second reader to fail", || {
+        Some(command(&["read", "jobs"])).filter(|output| !output.status.success())
+    });
+    let message = String::from_utf8(refused.stderr).unwrap();
+    assert!(
+        message.contains("a reader process of a previous observer is still blocked on this source"),
+        "{message}"
+    );
     let read = command(&["read", "host"]);
     let text = String::from_utf8(read.stdout).unwrap();
     assert!(text.contains(r#""health":{"state":"healthy""#), "{text}");
 }
 
 #[test]
-fn a_plugin_that_hangs_lies_or_crashes_costs_its_own_part() {
+fn a_failing_plugin_only_affects_its_own_source() {
     let observer = Observer::start(&["--deadline", "2", "--period", "1"]);
     let folder = observer.root.path().join("plugins");
     fs::DirBuilder::new().mode(0o755).create(&folder).unwrap();
@@ -161,16 +168,16 @@ fn a_plugin_that_hangs_lies_or_crashes_costs_its_own_part() {
             "hangs",
             "echo waiting >&2; sleep 600 & echo $! > ${0%/*}/.child; wait",
             0o755,
-            "no answer within 2 s: waiting",
+            "timed out after 2 s: waiting",
         ),
-        ("mute", "exec sleep 600 >&- 2>&-", 0o755, "no answer within 2 s"),
-        ("floods", "exec yes", 0o755, "it prints more than 8388608 bytes"),
+        ("mute", "exec sleep 600 >&- 2>&-", 0o755, "timed out after 2 s"),
+        ("floods", "exec yes", 0o755, "the output is longer than 8388608 bytes"),
         ("crashes", "seq 50000 >&2; echo no array >&2; kill -KILL $$", 0o755, "(SIGKILL): no array"),
         (
             "chatters",
             "echo Connecting ...",
             0o755,
-            "its answer cannot be read: expected value at line 1 column 1",
+            "cannot parse the plugin's output: expected value at line 1 column 1",
         ),
         (
             "lies",
@@ -178,31 +185,31 @@ fn a_plugin_that_hangs_lies_or_crashes_costs_its_own_part() {
             0o755,
             "which is not listed",
         ),
-        ("shared", good, 0o775, "can be changed by others: chmod go-w"),
-        ("text", good, 0o644, "is not executable: chmod +x"),
+        ("shared", good, 0o775, "is writable by other users; fix this with chmod go-w"),
+        ("text", good, 0o644, "is not executable; fix this with chmod +x"),
     ];
-    let well = ["one", "two", "two.rpmsave", "two~"].map(|name| (name, good, 0o755, ""));
-    for (name, script, mode, _) in failing.iter().chain(&well) {
+    let working = ["one", "two", "two.rpmsave", "two~"].map(|name| (name, good, 0o755, ""));
+    for (name, script, mode, _) in failing.iter().chain(&working) {
         let draft = folder.join(".draft");
         harness::write_program(&draft, &format!("#!/bin/sh\n{script}\n"));
         fs::set_permissions(&draft, fs::Permissions::from_mode(*mode)).unwrap();
         fs::rename(draft, folder.join(name)).unwrap();
     }
-    let hanging = wait("the child of a plugin", || {
+    let hanging = wait("the child process of the hanging plugin", || {
         fs::read_to_string(folder.join(".child")).ok()?.trim().parse::<u32>().ok()
     });
     for (name, _, _, wanted) in failing {
         let problem = || observer.source(&format!("plugin:{name}"))["problem"].as_str().map(str::to_owned);
         wait(wanted, || problem().filter(|problem| problem.ends_with(wanted)));
     }
-    wait("the end of that child", || {
+    wait("the plugin's child process to be killed", || {
         fs::read(format!("/proc/{hanging}/cmdline")).unwrap_or_default().is_empty().then_some(())
     });
 
     let series = |name| {
         format!("coordinatool_storage_state{{source=\"plugin:{name}\",kind=\"disk\",id=\"d\\\"1\"}} 2\n")
     };
-    let metrics = wait("the others' figures", || {
+    let metrics = wait("the metrics of the working plugins", || {
         let wanted = [series("one"), series("two"), "lustre_health_healthy 1\n".to_owned()];
         Some(observer.get("/metrics")).filter(|text| wanted.iter().all(|line| text.contains(line)))
     });
@@ -210,11 +217,13 @@ fn a_plugin_that_hangs_lies_or_crashes_costs_its_own_part() {
     assert!(!metrics.contains("rpmsave") && !metrics.contains("two~"), "{metrics}");
 
     fs::remove_dir_all(folder).unwrap();
-    wait("the end of all plugins", || (!observer.get("/api/v1/observer").contains("plugin:")).then_some(()));
+    wait("the removed plugins to disappear", || {
+        (!observer.get("/api/v1/observer").contains("plugin:")).then_some(())
+    });
 }
 
 #[test]
-fn a_failing_source_is_a_metric_and_is_logged_once_without_colours() {
+fn a_failing_source_sets_a_metric_and_is_logged_once_without_colors() {
     let observer = Observer::start(&["--period", "1"]);
     let root = observer.root.path();
     let wait_failing = |value: u8| {
@@ -241,7 +250,7 @@ fn the_unit_grants_the_capability_that_lnetctl_needs() {
 }
 
 #[test]
-fn old_and_stopped_pacemakers_and_unused_zfs_are_no_problem() {
+fn old_or_stopped_pacemaker_and_unused_zfs_are_not_errors() {
     let root = tempfile::tempdir().unwrap();
     let xml = r#"echo '<crm_mon version="2.0.2"><nodes><node name="oss1" online="true"/></nodes></crm_mon>'"#;
     for (script, host, problem) in [

@@ -1,4 +1,4 @@
-//! Components of a server, from what a real kernel and a real smartctl printed.
+//! Tests the storage inventory with output captured from a real kernel and a real smartctl.
 
 use std::fs;
 use std::os::unix::fs::{DirBuilderExt, symlink};
@@ -8,7 +8,7 @@ use std::process::Command;
 use coordinatool_observer::component::Component;
 use harness::write_program;
 
-/// A directory whose `bin` comes first in the path.
+/// The root directory of a mock server. Its `bin` directory comes first in `PATH`.
 struct Server(tempfile::TempDir);
 
 impl Server {
@@ -28,8 +28,8 @@ impl Server {
         write_program(&self.0.path().join("bin").join(name), text);
     }
 
-    /// Takes the files of a section of `data/storage.txt`.
-    fn becomes(&self, section: &str) {
+    /// Writes the files listed in one section of `data/storage.txt`.
+    fn load_section(&self, section: &str) {
         let lines =
             include_str!("../data/storage.txt").lines().skip_while(|line| *line != format!("[{section}]"));
         for line in lines.skip(1).take_while(|line| !line.starts_with('[')) {
@@ -41,8 +41,8 @@ impl Server {
         }
     }
 
-    /// Components and metrics.
-    fn ask(&self, arguments: &[&str]) -> (Vec<Component>, String) {
+    /// Runs the observer once and returns the components and metrics that it prints.
+    fn query(&self, arguments: &[&str]) -> (Vec<Component>, String) {
         let bin = self.0.path().join("bin");
         let mut command = Command::new(env!("CARGO_BIN_EXE_coordinatool-observer"));
         command.arg("--root").arg(self.0.path()).arg("--plugins").arg(&bin).args(arguments);
@@ -55,7 +55,7 @@ impl Server {
     }
 
     fn lines(&self, line: impl Fn(&Component) -> Option<String>) -> Vec<String> {
-        self.ask(&["read", "storage"]).0.iter().filter_map(line).collect()
+        self.query(&["read", "storage"]).0.iter().filter_map(line).collect()
     }
 
     fn problems(&self) -> Vec<String> {
@@ -71,7 +71,7 @@ fn relation(one: &Component) -> Option<String> {
 #[test]
 fn paths_and_disks_fail_one_after_the_other() {
     let server = Server::new();
-    server.becomes("well");
+    server.load_section("healthy");
     assert_eq!(
         server.lines(relation),
         [
@@ -86,30 +86,30 @@ fn paths_and_disks_fail_one_after_the_other() {
     assert_eq!(server.lines(same), ["dm-0", "sdd", "sde"]);
     assert_eq!(server.problems(), [""; 0]);
 
-    server.becomes("degraded");
+    server.load_section("degraded");
     assert_eq!(
         server.problems(),
         [
             "dm-0 Degraded: 1 of 2 paths have failed",
-            "md0 Degraded: lacks 1 of 3 disks",
-            "sda1 Failed: faulty in md0",
-            "sdd Failed: multipath has given up this path",
+            "md0 Degraded: 1 of 3 disks missing",
+            "sda1 Failed: marked faulty in md0",
+            "sdd Failed: multipath marked this path as failed",
         ]
     );
 
-    server.becomes("failed");
+    server.load_section("failed");
     assert_eq!(
         server.problems(),
         [
             "dm-0 Failed: 2 of 2 paths have failed",
-            "md0 Failed: lacks 2 of 3 disks",
-            "sda1 Failed: faulty in md0",
+            "md0 Failed: 2 of 3 disks missing",
+            "sda1 Failed: marked faulty in md0",
             "sdb Failed: offline",
-            "sdd Failed: multipath has given up this path",
+            "sdd Failed: multipath marked this path as failed",
             "sde Failed: offline",
         ]
     );
-    let metrics = server.ask(&["read", "storage"]).1;
+    let metrics = server.query(&["read", "storage"]).1;
     assert!(
         metrics.contains("coordinatool_storage_state{source=\"storage\",kind=\"raid\",id=\"md0\"} 2\n"),
         "{metrics}"
@@ -121,9 +121,9 @@ fn paths_and_disks_fail_one_after_the_other() {
 }
 
 #[test]
-fn a_pool_leads_through_its_aliases_to_an_enclosure() {
+fn a_pool_is_linked_to_its_enclosure_through_device_aliases() {
     let server = Server::new();
-    server.becomes("well");
+    server.load_section("healthy");
     let root = server.0.path();
     server.write("sys/class/enclosure/0:0:9:0/id", "0x500304801f2a00ff");
     server.write("sys/class/enclosure/0:0:9:0/Slot 07/slot", "7");
@@ -146,21 +146,22 @@ fn a_pool_leads_through_its_aliases_to_an_enclosure() {
 }
 
 #[test]
-fn the_plugin_of_the_manual_names_the_disks_that_linux_has() {
+fn the_example_plugin_reports_the_same_disks_as_linux() {
     let server = Server::new();
-    server.becomes("well");
-    let page = include_str!("../../../../docs/storage.md");
+    server.load_section("healthy");
+    let page = include_str!("../../../../docs/web/storage-plugins.md");
     server.program("smart", page.split("```python\n").nth(1).unwrap().split("```").next().unwrap());
-    // What smartctl 7.3 printed there, each line with its arguments; but one disk is ill.
+    // Output captured from smartctl 7.3, one line per invocation with its arguments. The mock changes one
+    // disk's health check to failed.
     let printed = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/smartctl.jsonl");
     let smartctl = format!(
         "#!/bin/sh\nfor last; do :; done\ngrep \"argv[^]]*$last\\\"\" {} | sed '/scsi_debug/s/\"passed\":true/\"passed\":false/'\n",
         printed.display()
     );
     server.program("smartctl", &smartctl);
-    let (drives, metrics) = server.ask(&["plugin", "smart"]);
-    let told: Vec<_> = drives.iter().map(|one| format!("{} {:?}", one.id, one.state)).collect();
-    assert_eq!(told, ["ZA1 None", "2000 Some(Degraded)", "N1 Some(Ok)"]);
+    let (drives, metrics) = server.query(&["plugin", "smart"]);
+    let reported: Vec<_> = drives.iter().map(|one| format!("{} {:?}", one.id, one.state)).collect();
+    assert_eq!(reported, ["ZA1 None", "2000 Some(Degraded)", "N1 Some(Ok)"]);
     assert_eq!(server.lines(|one| (one.wwid == drives[0].wwid).then(|| one.id.clone())), ["sda"]);
     assert!(
         metrics.contains("{source=\"plugin:smart\",kind=\"drive\",id=\"2000\",name=\"celsius\"} 38\n"),
@@ -169,13 +170,16 @@ fn the_plugin_of_the_manual_names_the_disks_that_linux_has() {
 
     assert_eq!(drives[0].actions, ["locate"]);
     server.program("ledctl", "#!/bin/sh\necho ledctl \"$@\"\n");
-    let told = |action: &str, arguments: serde_json::Value| {
+    let reported = |action: &str, arguments: serde_json::Value| {
         let request = serde_json::json!({"action": action, "change": "locate", "component": "ZA1", "arguments": arguments});
         let path = format!("{}:/usr/bin:/bin", server.0.path().join("bin").display());
         let mut shell = Command::new("sh");
         shell.args(["-c", "echo \"$0\" | smart", &request.to_string()]).env("PATH", path);
         String::from_utf8(shell.output().unwrap().stdout).unwrap()
     };
-    assert_eq!(told("plan", serde_json::json!({})), r#"{"plan": ["The light of /dev/sda is switched on."]}"#);
-    assert_eq!(told("apply", serde_json::json!({"light": "off"})), "ledctl locate_off=/dev/sda\n");
+    assert_eq!(
+        reported("plan", serde_json::json!({})),
+        r#"{"plan": ["The light of /dev/sda is switched on."]}"#
+    );
+    assert_eq!(reported("apply", serde_json::json!({"light": "off"})), "ledctl locate_off=/dev/sda\n");
 }

@@ -1,10 +1,11 @@
-//! What a real Lustre 2.17.57 printed while it was busy.
+//! Parameters captured from a real Lustre 2.17.57 under load.
 
 use std::path::{Path, PathBuf};
 
 const PRINTED: &str = include_str!("../data/busy.txt");
 
-/// Parameters with their values, as printed: `name=value`, or `name=` and lines.
+/// Returns the name and value of each captured parameter. The capture has `name=value`, or `name=` followed
+/// by several lines.
 pub fn parameters() -> Vec<(String, String)> {
     let is_name = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || "._-@".contains(c));
     let mut found: Vec<(String, String)> = Vec::new();
@@ -26,7 +27,7 @@ pub fn parameters() -> Vec<(String, String)> {
     found
 }
 
-/// Where a parameter's file is.
+/// Returns the path of a parameter's file, relative to the Lustre parameter directory.
 pub fn path(name: &str) -> PathBuf {
     if let Some((namespace, last)) =
         name.strip_prefix("ldlm.namespaces.").and_then(|rest| rest.rsplit_once('.'))

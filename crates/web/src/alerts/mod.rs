@@ -1,4 +1,5 @@
-//! One list of all that needs attention: [`rules`] find it, the [`Ledger`] knows since when and who has seen it.
+//! The combined alert list. [`rules`] detects the alerts, and the [`Ledger`] stores when each was raised and
+//! who has acknowledged it.
 
 pub mod rules;
 mod storage;
@@ -10,34 +11,36 @@ use serde::{Deserialize, Serialize};
 
 use crate::address::Address;
 use crate::auth::Role;
-use crate::events::{Event, Part};
+use crate::events::{Event, Subsystem};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Alert {
-    /// The same for as long as it lasts, while numbers in its text change. One that gets worse is another one.
+    /// Identifies the alert for as long as it lasts, even if numbers in its text change. A change of severity
+    /// produces a different key.
     pub key: String,
     /// The key that this alert had while its manager sent no `kind`. `alerts.json` may still use it.
     #[serde(skip)]
     pub former_key: Option<String>,
     pub severity: Severity,
-    pub part: Part,
+    pub part: Subsystem,
     pub subject: String,
     pub file_systems: BTreeSet<String>,
     pub text: String,
-    /// What to do, in words.
+    /// The recommended next step, as a sentence.
     pub advice: String,
-    /// A command that helps or says more.
+    /// A command line that fixes the problem or shows more details.
     pub command: Option<String>,
-    /// The same as an order, and who may give it.
+    /// The URL of the web UI action that is equivalent to `command`, and the role that it requires.
     #[serde(skip)]
-    pub order: Option<(Address, Role)>,
-    /// The page that says more.
+    pub action: Option<(Address, Role)>,
+    /// The URL of the page with more details.
     pub page: String,
     pub since: u64,
     pub silence: Option<Silence>,
 }
 
-/// Somebody has acknowledged an alert, which holds while it lasts; or muted it, which also holds if it comes back.
+/// An acknowledgement or a mute. An acknowledgement ends when the alert clears. A mute lasts until
+/// `muted_until`, even if the alert clears and is raised again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Silence {
     pub by: String,
@@ -51,12 +54,12 @@ impl Alert {
     }
 }
 
-/// `critical` or `warning`
-pub fn word(severity: Severity) -> &'static str {
+/// Returns `critical` or `warning`.
+pub fn severity_name(severity: Severity) -> &'static str {
     if severity == Severity::Critical { "critical" } else { "warning" }
 }
 
-/// What is remembered of alerts, by their keys: `alerts.json`.
+/// The persistent state of alerts, by alert key. It is stored in `alerts.json`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ledger {
     raised: BTreeMap<String, Event>,
@@ -64,9 +67,10 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// Completes the alerts that there are now, the most urgent first. Returns an event for each that is new or over. None is over
-    /// unless the list `is_complete`.
-    pub fn follow(&mut self, alerts: &mut [Alert], is_complete: bool, now: u64) -> Vec<Event> {
+    /// Fills in the start time and silence of the current `alerts`, and sorts them by urgency. Returns an
+    /// event for each alert that was raised or cleared. Alerts are cleared only if `is_complete`, which means
+    /// that all sources have been polled.
+    pub fn update(&mut self, alerts: &mut [Alert], is_complete: bool, now: u64) -> Vec<Event> {
         alerts.iter().for_each(|alert| self.migrate_key(alert));
         let mut events = Vec::new();
         let present: BTreeSet<_> = alerts.iter().map(|alert| &alert.key).collect();
@@ -81,8 +85,13 @@ impl Ledger {
         for alert in alerts.iter_mut() {
             let raised = self.raised.entry(alert.key.clone()).or_insert_with(|| {
                 let since = if alert.since == 0 { now } else { alert.since };
-                let event =
-                    Event::new(since, alert.part, &alert.subject, word(alert.severity), alert.text.clone());
+                let event = Event::new(
+                    since,
+                    alert.part,
+                    &alert.subject,
+                    severity_name(alert.severity),
+                    alert.text.clone(),
+                );
                 events.push(event.clone());
                 event
             });
@@ -104,7 +113,7 @@ impl Ledger {
         }
     }
 
-    /// `None` takes it back.
+    /// Acknowledges or mutes an alert. `None` reopens it.
     pub fn silence(&mut self, key: &str, silence: Option<Silence>) {
         self.silenced.remove(key);
         self.silenced.extend(silence.map(|silence| (key.to_owned(), silence)));
@@ -115,27 +124,31 @@ impl Ledger {
 mod tests {
     use super::*;
     use crate::site::Site;
-    use crate::site::tests::{hear, ost};
+    use crate::site::tests::{ost, receive_targets};
 
     #[test]
     fn only_a_mute_outlasts_its_alert() {
         let mut site = Site::default();
-        hear(&mut site, "x", 100, 100, ost(0));
+        receive_targets(&mut site, "x", 100, 100, ost(0));
         for muted_until in [None, Some(500)] {
             let mut ledger = Ledger::default();
             let mut alerts = rules::find(&site);
-            assert_eq!(ledger.follow(&mut alerts, true, 100)[0].text, "95 % of its space is used");
+            assert_eq!(ledger.update(&mut alerts, true, 100)[0].text, "space usage is 95 %");
             ledger.silence(
                 &alerts[0].key,
                 Some(Silence { by: "anna".into(), note: String::new(), muted_until }),
             );
-            assert_eq!(ledger.follow(&mut [], false, 110), [], "as after a restart");
-            assert_eq!(ledger.follow(&mut alerts, true, 120), []);
+            assert_eq!(
+                ledger.update(&mut [], false, 110),
+                [],
+                "an incomplete list, as after a restart, must not clear alerts"
+            );
+            assert_eq!(ledger.update(&mut alerts, true, 120), []);
             assert!(alerts[0].since == 100 && alerts[0].silence.is_some());
-            assert_eq!(ledger.follow(&mut [], true, 130)[0].what, "cleared");
-            ledger.follow(&mut alerts, true, 140);
+            assert_eq!(ledger.update(&mut [], true, 130)[0].what, "cleared");
+            ledger.update(&mut alerts, true, 140);
             assert_eq!(alerts[0].silence.is_some(), muted_until.is_some());
-            ledger.follow(&mut alerts, true, 500);
+            ledger.update(&mut alerts, true, 500);
             assert_eq!(alerts[0].silence, None);
         }
     }

@@ -1,4 +1,5 @@
-//! What needs attention, and what to do about it. Managers and daemons judge for themselves; servers and targets are judged here.
+//! The alert rules. Managers and daemons report their own alerts. The rules for servers, targets and
+//! Pacemaker are defined here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,67 +7,70 @@ use coordinatool_base::host_name::is_same_host;
 use coordinatool_ha_model::status::{AlertKind, Phase, Status};
 
 use super::Severity::{self, Critical, Warning};
-use super::{Alert, word};
+use super::{Alert, severity_name};
 use crate::address::Address;
-use crate::events::Part;
-use crate::figures::Kind;
+use crate::events::Subsystem;
+use crate::metrics::Kind;
 use crate::site::daemon::Daemon;
 use crate::site::manager::{mounting_resource, mounts};
 use crate::site::report::Pacemaker;
-use crate::site::storage::PLUGIN;
+use crate::site::storage::PLUGIN_PREFIX;
 use crate::site::target::{State, Target};
-use crate::site::{Contact, Server, Site};
+use crate::site::{ConnectionState, Server, Site};
 use crate::time::seconds;
 use crate::units::Unit;
 
-/// From here on a target is nearly full, and as good as full.
-const FULL: [f64; 2] = [0.9, 0.98];
+/// The fractions of used space or inodes at which a target raises a warning and a critical alert.
+const USAGE_THRESHOLDS: [f64; 2] = [0.9, 0.98];
 
-/// All alerts, causes before their effects.
+/// Returns all current alerts, with causes listed before their effects.
 pub fn find(site: &Site) -> Vec<Alert> {
     let mut found: Vec<_> = mounted_twice(site).collect();
     for (at, manager) in &site.managers {
-        let about = About { part: Part::Ha, subject: at, page: "/ha" };
-        if let Contact::Lost(why) = &manager.contact {
-            let alert = about.alert(Critical, "lost", format!("the manager does not answer: {why}"));
+        let about = AlertSubject { part: Subsystem::Ha, subject: at, page: "/ha" };
+        if let ConnectionState::Lost(why) = &manager.contact {
+            let alert = about.alert(Critical, "lost", format!("the HA manager is not responding: {why}"));
             let hosts = manager.status.iter().flat_map(|status| &status.hosts);
             let alert = alert.of(hosts.flat_map(|host| served_by(site, host.id.as_str())));
             found.push(alert.advise(
-                "If it is down, nothing fails over. On its host:",
+                "Failover does not work while the manager is down. On the manager's host, run:",
                 "systemctl status coordinatool-ha",
             ));
         }
-        manager.status.iter().for_each(|status| of_manager(site, at, status, &mut found));
+        manager.status.iter().for_each(|status| add_manager_alerts(site, at, status, &mut found));
     }
-    site.pacemakers().into_iter().for_each(|cluster| of_pacemaker(site, cluster, &mut found));
+    site.pacemakers().into_iter().for_each(|cluster| add_pacemaker_alerts(site, cluster, &mut found));
     for (name, server) in &site.servers {
-        found.extend(of_server(name, server).into_iter().map(|alert| alert.of(served_by(site, name))));
+        found.extend(server_alerts(name, server).into_iter().map(|alert| alert.of(served_by(site, name))));
     }
     found.extend(super::storage::find(site));
     let is_complete = site.is_complete();
     for target in site.targets.values().filter(|target| is_complete || !target.server.is_empty()) {
-        found.extend(of_target(site, target).into_iter().map(|alert| alert.of([&*target.file_system])));
+        found.extend(target_alerts(site, target).into_iter().map(|alert| alert.of([&*target.file_system])));
     }
-    site.daemons.iter().for_each(|(at, daemon)| of_daemon(at, daemon, &mut found));
-    for (subject, text) in &site.troubles {
-        let alert =
-            About { part: Part::Page, subject, page: "/alerts" }.alert(Warning, "trouble", text.clone());
-        found.push(alert.advise("See to that file on the page's host.", ""));
+    site.daemons.iter().for_each(|(at, daemon)| add_daemon_alerts(at, daemon, &mut found));
+    for (subject, text) in &site.internal_problems {
+        let alert = AlertSubject { part: Subsystem::Page, subject, page: "/alerts" }.alert(
+            Warning,
+            "trouble",
+            text.clone(),
+        );
+        found.push(alert.advise("Check the affected file on the host that runs the web UI.", ""));
     }
     found
 }
 
-pub(super) struct About<'a> {
-    pub part: Part,
+pub(super) struct AlertSubject<'a> {
+    pub part: Subsystem,
     pub subject: &'a str,
     pub page: &'static str,
 }
 
-impl About<'_> {
+impl AlertSubject<'_> {
     pub fn alert(&self, severity: Severity, kind: &str, text: String) -> Alert {
         let Self { part, subject, page } = *self;
         Alert {
-            key: format!("{} {subject} {} {kind}", part.name(), word(severity)),
+            key: format!("{} {subject} {} {kind}", part.name(), severity_name(severity)),
             former_key: None,
             severity,
             part,
@@ -75,8 +79,12 @@ impl About<'_> {
             text,
             advice: String::new(),
             command: None,
-            order: None,
-            page: if part == Part::Ha { page.to_owned() } else { Address::of(page, subject).to_string() },
+            action: None,
+            page: if part == Subsystem::Ha {
+                page.to_owned()
+            } else {
+                Address::of(page, subject).to_string()
+            },
             since: 0,
             silence: None,
         }
@@ -93,7 +101,7 @@ impl Alert {
     }
 }
 
-/// The file systems of the targets that a server had last.
+/// Returns the file systems of the targets that a server last reported.
 fn served_by<'a>(site: &'a Site, server: &str) -> impl Iterator<Item = &'a str> + use<'a> {
     site.server(server)
         .into_iter()
@@ -101,25 +109,29 @@ fn served_by<'a>(site: &'a Site, server: &str) -> impl Iterator<Item = &'a str> 
         .map(|target| &*target.file_system)
 }
 
-/// Not after a move, when both servers tell of a target for a while: only if they have read it at the same time.
+/// Detects double mounts. After a move both servers report the target for a short time, so an alert is raised
+/// only if their readings overlap in time.
 fn mounted_twice(site: &Site) -> impl Iterator<Item = Alert> {
-    let told = site
+    let reported = site
         .servers
         .values()
         .filter(|server| server.is_fresh("targets"))
         .flat_map(|server| server.targets.values());
-    told.filter_map(|one| {
+    reported.filter_map(|one| {
         let other = site
             .targets
             .get(one.name())
             .filter(|other| other.server != one.server && other.state == State::Mounted)?;
         let overlap = one.read_at.min(other.read_at).saturating_sub(one.since.max(other.since));
-        let about = About { part: Part::Lustre, subject: one.name(), page: "/target" };
-        let alert =
-            about.alert(Critical, "twice", format!("is mounted on {} and on {}", one.server, other.server));
-        let advice =
-            "Unless these are one server, or two file systems have one name, power one of them off at once.";
-        (overlap >= crate::history::SLOT).then(|| alert.advise(advice, "").of([&*one.file_system]))
+        let about = AlertSubject { part: Subsystem::Lustre, subject: one.name(), page: "/target" };
+        let alert = about.alert(
+            Critical,
+            "twice",
+            format!("double mount: the target is mounted on both {} and {}", one.server, other.server),
+        );
+        let advice = "Power off one of the two servers immediately, unless both names refer to the same \
+                 server or two file systems have the same name.";
+        (overlap >= crate::history::SLOT_SECONDS).then(|| alert.advise(advice, "").of([&*one.file_system]))
     })
 }
 
@@ -131,77 +143,96 @@ fn first_words(text: &str) -> String {
     words.join(" ")
 }
 
-fn of_manager(site: &Site, at: &str, status: &Status, found: &mut Vec<Alert>) {
+fn add_manager_alerts(site: &Site, at: &str, status: &Status, found: &mut Vec<Alert>) {
     let mut counts: BTreeMap<(&str, AlertKind), usize> = BTreeMap::new();
-    for told in &status.alerts {
-        let about = About { part: Part::Ha, subject: &told.object, page: "/ha" };
-        let keyed =
-            |name: &str| about.alert(told.severity, &format!("{} {name}", status.cluster), told.text.clone());
-        let by_text = keyed(&first_words(&told.text));
-        let alert = if told.kind == AlertKind::Unknown {
+    for reported in &status.alerts {
+        let about = AlertSubject { part: Subsystem::Ha, subject: &reported.object, page: "/ha" };
+        let keyed = |name: &str| {
+            about.alert(reported.severity, &format!("{} {name}", status.cluster), reported.text.clone())
+        };
+        let by_text = keyed(&first_words(&reported.text));
+        let alert = if reported.kind == AlertKind::Unknown {
             by_text
         } else {
             // Alerts of one kind and object are numbered, so that muting one fence device does not hide a second one.
-            let count = counts.entry((told.object.as_str(), told.kind)).or_default();
+            let count = counts.entry((reported.object.as_str(), reported.kind)).or_default();
             *count += 1;
-            Alert { former_key: Some(by_text.key), ..keyed(&format!("{} {count}", told.kind.as_str())) }
+            Alert { former_key: Some(by_text.key), ..keyed(&format!("{} {count}", reported.kind.as_str())) }
         };
-        let order = told.command.as_ref().and_then(|command| crate::orders::of_command(at, status, command));
-        let alert = Alert { command: told.command.clone(), order, since: seconds(told.since), ..alert };
+        let action = reported
+            .command
+            .as_ref()
+            .and_then(|command| crate::actions::from_alert_command(at, status, command));
+        let alert =
+            Alert { command: reported.command.clone(), action, since: seconds(reported.since), ..alert };
         let group = status
             .groups
             .iter()
-            .find(|group| group.resources.iter().any(|resource| resource.id.as_str() == told.object));
+            .find(|group| group.resources.iter().any(|resource| resource.id.as_str() == reported.object));
         found.push(match group {
             Some(group) => alert.of(site
                 .targets
                 .values()
                 .filter(|target| mounts(group, target))
                 .map(|target| &*target.file_system)),
-            None if site.server(&told.object).is_some() => alert.of(served_by(site, &told.object)),
+            None if site.server(&reported.object).is_some() => alert.of(served_by(site, &reported.object)),
             None => alert.of(status.hosts.iter().flat_map(|host| served_by(site, host.id.as_str()))),
         });
     }
 }
 
-fn of_pacemaker(site: &Site, cluster: &Pacemaker, found: &mut Vec<Alert>) {
+fn add_pacemaker_alerts(site: &Site, cluster: &Pacemaker, found: &mut Vec<Alert>) {
     let hosts = cluster.hosts.iter().filter_map(|host| match host {
-        _ if host.unclean => Some((&host.name, Critical, "is lost, and Pacemaker has not fenced it yet")),
-        _ => (!host.online).then_some((&host.name, Warning, "is offline in Pacemaker")),
+        _ if host.unclean => {
+            Some((&host.name, Critical, "node is unresponsive, and Pacemaker has not fenced it yet"))
+        }
+        _ => (!host.online).then_some((&host.name, Warning, "node is offline in Pacemaker")),
     });
     let failed = cluster.resources.iter().filter(|resource| resource.failed);
     for (subject, severity, text) in
-        hosts.chain(failed.map(|resource| (&resource.id, Critical, "has failed in Pacemaker")))
+        hosts.chain(failed.map(|resource| (&resource.id, Critical, "Pacemaker resource has failed")))
     {
-        let alert =
-            About { part: Part::Ha, subject, page: "/ha" }.alert(severity, "pacemaker", text.to_owned());
+        let alert = AlertSubject { part: Subsystem::Ha, subject, page: "/ha" }.alert(
+            severity,
+            "pacemaker",
+            text.to_owned(),
+        );
         let alert = alert.of(cluster.hosts.iter().flat_map(|host| served_by(site, &host.name)));
-        found.push(alert.advise("A host of its cluster says why:", "pcs status --full"));
+        found.push(alert.advise("For details, run on a node of that cluster:", "pcs status --full"));
     }
 }
 
-fn of_server(name: &str, server: &Server) -> Vec<Alert> {
-    let about = About { part: Part::Lustre, subject: name, page: "/server" };
-    if let Contact::Lost(why) = &server.contact {
-        let alert = about.alert(Warning, "lost", format!("does not answer: {why}"));
-        return vec![
-            alert.advise("See whether it runs, and there:", "systemctl status coordinatool-observer"),
-        ];
+fn server_alerts(name: &str, server: &Server) -> Vec<Alert> {
+    let about = AlertSubject { part: Subsystem::Lustre, subject: name, page: "/server" };
+    if let ConnectionState::Lost(why) = &server.contact {
+        let alert = about.alert(Warning, "lost", format!("the observer is not responding: {why}"));
+        return vec![alert.advise(
+            "Check that the server is up, then run on it:",
+            "systemctl status coordinatool-observer",
+        )];
     }
     let mut found = Vec::new();
     if let Some(health) = server.host.health.as_ref().filter(|health| health.state != "healthy") {
-        let alert = about.alert(Critical, "health", format!("Lustre says {}", health.state));
-        found.push(alert.advise("It has met a bug of its own or a failing disk. There:", "journalctl -k"));
+        let alert =
+            about.alert(Critical, "health", format!("Lustre's health check reports {}", health.state));
+        found.push(
+            alert
+                .advise("The cause is a Lustre bug or a failing disk. On that server, run:", "journalctl -k"),
+        );
     }
     for (part, why) in server.sources.iter().filter_map(|(part, source)| Some((part, source.stuck.as_ref()?)))
     {
-        found.push(match part.strip_prefix(PLUGIN) {
-            Some(plugin) => about
-                .alert(Warning, part, format!("its storage plugin {plugin} fails: {why}"))
-                .advise("What it said last is shown. Try it there:", "coordinatool-observer plugin NAME"),
+        found.push(match part.strip_prefix(PLUGIN_PREFIX) {
+            Some(plugin) => {
+                about.alert(Warning, part, format!("storage plugin {plugin} failed: {why}")).advise(
+                    "The web UI shows the plugin's last successful result. To test the plugin, run on \
+                     that server:",
+                    "coordinatool-observer plugin NAME",
+                )
+            }
             None => about
-                .alert(Warning, part, format!("its {part} cannot be read: {why}"))
-                .advise("Look for a disk or target that hangs. There:", "journalctl -k"),
+                .alert(Warning, part, format!("the observer cannot read its `{part}` source: {why}"))
+                .advise("Check for a hung disk or target. On that server, run:", "journalctl -k"),
         });
     }
     for (part, source) in server.sources.iter().filter(|(_, source)| source.stuck.is_none()) {
@@ -209,94 +240,110 @@ fn of_server(name: &str, server: &Server) -> Vec<Alert> {
             let text = format!("{part} metrics are missing: {problem}");
             let alert = about.alert(Warning, &format!("{part} incomplete"), text);
             found.push(alert.advise(
-                "The observer logs the cause. On that server:",
+                "The observer logs the cause. On that server, run:",
                 "journalctl -u coordinatool-observer",
             ));
         }
     }
     for interface in server.network.interfaces.iter().filter(|interface| interface.status == "down") {
-        let alert = about.alert(Critical, &interface.nid, format!("the interface {} is down", interface.nid));
-        found.push(alert.advise("See to its cable and driver. There:", "lnetctl net show -v"));
+        let alert =
+            about.alert(Critical, &interface.nid, format!("LNet interface {} is down", interface.nid));
+        found.push(
+            alert.advise("Check the cable and the driver. On that server, run:", "lnetctl net show -v"),
+        );
     }
     for pool in server.storage.pools.iter().filter(|pool| pool.health != "ONLINE") {
         let severity = if pool.health == "DEGRADED" { Warning } else { Critical };
-        let alert = about.alert(severity, &pool.name, format!("the pool {} is {}", pool.name, pool.health));
-        found.push(alert.advise("Find the disk. There:", "zpool status -x"));
+        let alert = about.alert(severity, &pool.name, format!("ZFS pool {} is {}", pool.name, pool.health));
+        found.push(alert.advise("To find the faulty disk, run on that server:", "zpool status -x"));
     }
     found
 }
 
-/// A manager knows of a failover before the observers do, and of a target whose observer is down.
-fn is_said_to_run(site: &Site, target: &Target) -> bool {
+/// Returns whether a manager reports the target as running and has newer information than the observers. That
+/// is the case just after a failover, and while the target's observer is down.
+fn manager_reports_running(site: &Site, target: &Target) -> bool {
     let Some(group) = site.group_of(target).filter(|group| group.phase == Phase::Running) else {
         return false;
     };
     let Some(host) = &group.location else { return false };
-    // The manager also knows first of a restart on the same server.
+    // After a restart on the same server, the observer's last reading can also be older than the start.
     let started_at = mounting_resource(group, target).and_then(|resource| resource.on.get(host));
     let read_at = site.servers.get(&target.server).map(|server| server.targets_read_at);
     let is_reading_older =
         started_at.zip(read_at).is_some_and(|(seen, read_at)| read_at <= seconds(seen.since) + 1);
-    site.managers.values().all(|manager| manager.contact == Contact::Answers)
+    site.managers.values().all(|manager| manager.contact == ConnectionState::Responding)
         && (target.state == State::Unknown
             || !is_same_host(host.as_str(), &target.server)
             || is_reading_older)
 }
 
-fn of_target(site: &Site, target: &Target) -> Vec<Alert> {
-    let about = About { part: Part::Lustre, subject: target.name(), page: "/target" };
+fn target_alerts(site: &Site, target: &Target) -> Vec<Alert> {
+    let about = AlertSubject { part: Subsystem::Lustre, subject: target.name(), page: "/target" };
     let mut found = Vec::new();
     if target.state != State::Mounted
         && !site.is_stopped_deliberately(target)
-        && !is_said_to_run(site, target)
+        && !manager_reports_running(site, target)
     {
         let text = match target.state {
-            State::Unmounted => format!("is not mounted; it was on {}", target.server),
-            _ if target.server.is_empty() => "is on no server that answers".to_owned(),
-            _ => format!("may be down: {} tells nothing of it", target.server),
+            State::Unmounted => format!("target is not mounted; it was last mounted on {}", target.server),
+            _ if target.server.is_empty() => "target is not mounted on any responding server".to_owned(),
+            _ => format!("target state unknown: no current data from the observer on {}", target.server),
         };
-        // Never "mount it": that is how a target comes to be on two servers.
-        let advice =
-            "See under High availability why it has not failed over. A client tells whether it answers:";
+        // Never advise mounting the target manually, because that can cause a double mount.
+        let advice = "The High availability page shows why the target has not failed over. To test whether \
+                 it responds, run on a Lustre client:";
         found.push(about.alert(Critical, "gone", text).advise(advice, "lfs check servers"));
     }
     if target.recovery().is_some() {
-        let alert = about.alert(Warning, "recovery", "is in recovery".to_owned());
-        found.push(alert.advise("Wait: it ends when all clients are back, or their time is over.", ""));
+        let alert = about.alert(Warning, "recovery", "target is in recovery".to_owned());
+        found.push(alert.advise(
+            "No action is needed. Recovery ends when all clients have reconnected or the recovery \
+             timeout expires.",
+            "",
+        ));
     }
-    for (what, used) in [("space is", target.space_used()), ("inodes are", target.inodes_used())] {
-        let Some(used) = used.filter(|used| *used >= FULL[0]) else { continue };
-        let severity = if used >= FULL[1] { Critical } else { Warning };
+    // `kind` is part of the stored alert key and must not change.
+    for (kind, label, used) in
+        [("space is", "space", target.space_used()), ("inodes are", "inode", target.inodes_used())]
+    {
+        let Some(used) = used.filter(|used| *used >= USAGE_THRESHOLDS[0]) else { continue };
+        let severity = if used >= USAGE_THRESHOLDS[1] { Critical } else { Warning };
         let alert =
-            about.alert(severity, what, format!("{} of its {what} used", Unit::Share.show(used as f32)));
+            about.alert(severity, kind, format!("{label} usage is {}", Unit::Share.show(used as f32)));
         let command = format!(
             "lfs find MOUNT --{} {}_UUID",
             if target.kind == Kind::Ost { "ost" } else { "mdt" },
             target.name()
         );
-        found.push(alert.advise("Have files deleted or migrated:", &command));
+        found.push(alert.advise(
+            "Delete or migrate files. To list the files on this target, run on a Lustre client:",
+            &command,
+        ));
     }
     found
 }
 
-fn of_daemon(at: &str, daemon: &Daemon, found: &mut Vec<Alert>) {
+fn add_daemon_alerts(at: &str, daemon: &Daemon, found: &mut Vec<Alert>) {
     let subject = daemon.status.as_ref().map_or(at, |status| &status.fsname);
-    let about = About { part: Part::Hsm, subject, page: "/hsm" };
-    if let Contact::Lost(why) = &daemon.contact {
+    let about = AlertSubject { part: Subsystem::Hsm, subject, page: "/hsm" };
+    if let ConnectionState::Lost(why) = &daemon.contact {
         let alert =
-            about.alert(Critical, "lost", format!("the HSM daemon does not answer: {why}")).of([subject]);
-        found.push(
-            alert.advise(
-                "If it is down, nothing is restored. On its host:",
-                "systemctl status 'coordinatool@*'",
-            ),
-        );
+            about.alert(Critical, "lost", format!("the HSM daemon is not responding: {why}")).of([subject]);
+        found.push(alert.advise(
+            "Files cannot be restored while the daemon is down. On the daemon's host, run:",
+            "systemctl status 'coordinatool@*'",
+        ));
     }
-    for told in daemon.status.iter().flat_map(|status| &status.alerts) {
-        let severity =
-            if told.severity == coordinatool_hsm_core::ops::Severity::Critical { Critical } else { Warning };
-        let alert = about.alert(severity, &format!("{} {}", told.kind, told.about), told.text.clone());
-        found.push(Alert { command: told.command.clone(), ..alert.of([subject]) });
+    for reported in daemon.status.iter().flat_map(|status| &status.alerts) {
+        let severity = if reported.severity == coordinatool_hsm_core::ops::Severity::Critical {
+            Critical
+        } else {
+            Warning
+        };
+        let alert =
+            about.alert(severity, &format!("{} {}", reported.kind, reported.about), reported.text.clone());
+        found.push(Alert { command: reported.command.clone(), ..alert.of([subject]) });
     }
 }
 
@@ -308,10 +355,10 @@ mod tests {
     use crate::alerts::{Ledger, Silence};
 
     #[test]
-    fn a_target_on_two_servers_is_told_from_one_that_moves() {
+    fn a_double_mount_is_distinguished_from_a_move() {
         let mut site = Site::default();
         for (server, now, alerts) in [("x", 100, 0), ("y", 105, 0), ("y", 115, 0), ("x", 120, 1)] {
-            crate::site::tests::hear(&mut site, server, now, now, json!([{"name": "a-MDT0000"}]));
+            crate::site::tests::receive_targets(&mut site, server, now, now, json!([{"name": "a-MDT0000"}]));
             assert_eq!(find(&site).len(), alerts, "{now}");
         }
     }
@@ -320,7 +367,7 @@ mod tests {
         let status = json!({"cluster": "c", "managed": true, "epoch": 1, "superseded": false, "hosts": [],
             "groups": [], "commands": [], "alerts": alerts});
         let mut found = Vec::new();
-        of_manager(&Site::default(), "m", &serde_json::from_value(status).unwrap(), &mut found);
+        add_manager_alerts(&Site::default(), "m", &serde_json::from_value(status).unwrap(), &mut found);
         found
     }
 
@@ -329,21 +376,21 @@ mod tests {
         let alert = |kind: &str, text: &str| json!({"kind": kind, "severity": "warning", "object": "oss1", "text": text, "since": 0});
         let mut ledger = Ledger::default();
         let mut old = manager_alerts(json!([alert("unknown", "ipmi does not work")]));
-        assert_eq!(ledger.follow(&mut old, true, 100).len(), 1);
+        assert_eq!(ledger.update(&mut old, true, 100).len(), 1);
         ledger.silence(
             &old[0].key,
             Some(Silence { by: "anna".into(), note: String::new(), muted_until: Some(900) }),
         );
         for text in ["ipmi does not work", "the check of ipmi failed"] {
             let mut new = manager_alerts(json!([alert("fence_device_failing", text)]));
-            assert_eq!(ledger.follow(&mut new, true, 200), [], "{text}");
+            assert_eq!(ledger.update(&mut new, true, 200), [], "{text}");
             assert!(new[0].is_muted() && new[0].since == 100, "{text}");
         }
         let mut two = manager_alerts(json!([
             alert("fence_device_failing", "ipmi"),
             alert("fence_device_failing", "pdu")
         ]));
-        ledger.follow(&mut two, true, 300);
+        ledger.update(&mut two, true, 300);
         assert_eq!(two.iter().filter(|alert| alert.is_muted()).count(), 1);
     }
 
@@ -372,47 +419,49 @@ mod tests {
     }
 
     #[test]
-    fn what_a_server_says_concerns_its_file_systems() {
+    fn server_alerts_are_attributed_to_its_file_systems() {
         let unclean =
             json!({"name": "x", "online": false, "standby": false, "maintenance": false, "unclean": true});
         let in_full = json!({"name": "x.example", "online": false, "standby": false, "maintenance": false, "unclean": false});
         for (source, facts, wanted) in [
-            ("cluster", json!({"hosts": [in_full]}), "warning: is offline in Pacemaker"),
+            ("cluster", json!({"hosts": [in_full]}), "warning: node is offline in Pacemaker"),
             ("host", json!({"health": {"state": "healthy"}}), ""),
-            ("host", json!({"health": {"state": "LBUG"}}), "critical: Lustre says LBUG"),
+            ("host", json!({"health": {"state": "LBUG"}}), "critical: Lustre's health check reports LBUG"),
             (
                 "network",
                 json!({"interfaces": [{"nid": "1@tcp", "status": "down"}]}),
-                "critical: the interface 1@tcp is down",
+                "critical: LNet interface 1@tcp is down",
             ),
             (
                 "storage",
                 json!({"pools": [{"name": "p", "health": "DEGRADED"}]}),
-                "warning: the pool p is DEGRADED",
+                "warning: ZFS pool p is DEGRADED",
             ),
             (
                 "cluster",
                 json!({"hosts": [unclean]}),
-                "critical: is lost, and Pacemaker has not fenced it yet",
+                "critical: node is unresponsive, and Pacemaker has not fenced it yet",
             ),
-            ("targets", json!({"targets": []}), "critical: is not mounted; it was on x"),
+            ("targets", json!({"targets": []}), "critical: target is not mounted; it was last mounted on x"),
             (
                 "targets",
                 json!({"targets": [{"name": "a-MDT0000", "inodes": 100, "free_inodes": 1}]}),
-                "critical: 99 % of its inodes are used",
+                "critical: inode usage is 99 %",
             ),
         ] {
             let mut site = Site::default();
-            crate::site::tests::hear(&mut site, "x", 1, 1, json!([{"name": "a-MDT0000"}]));
+            crate::site::tests::receive_targets(&mut site, "x", 1, 1, json!([{"name": "a-MDT0000"}]));
             let mut answer = json!({"sources": {"targets": {"age_seconds": 1}}});
             answer["sources"][source] = json!({"age_seconds": 0, "uptime_ms": 2000, "facts": facts});
             let next = site.servers["x"].next("x", answer.to_string().as_bytes(), 2).unwrap();
             site.update_server("x", next.into(), 2);
             let found = find(&site);
             assert!(found.iter().all(|alert| alert.file_systems.contains("a") && !alert.advice.is_empty()));
-            let said: Vec<_> =
-                found.iter().map(|alert| format!("{}: {}", word(alert.severity), alert.text)).collect();
-            assert_eq!(said.concat(), wanted);
+            let message: Vec<_> = found
+                .iter()
+                .map(|alert| format!("{}: {}", severity_name(alert.severity), alert.text))
+                .collect();
+            assert_eq!(message.concat(), wanted);
         }
     }
 }

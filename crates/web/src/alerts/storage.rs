@@ -1,58 +1,60 @@
-//! Alerts for components of the storage: the cause, and the targets that it concerns.
+//! Alerts for storage components. Each names the root cause and the affected targets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Alert;
 use super::Severity::{Critical, Warning};
-use super::rules::About;
+use super::rules::AlertSubject;
 use crate::address::Address;
-use crate::events::Part;
+use crate::events::Subsystem;
 use crate::site::report::{Component, ComponentState};
-use crate::site::storage::{LINUX, Node};
-use crate::site::{Contact, Site};
+use crate::site::storage::{LINUX_SOURCE, Node};
+use crate::site::{ConnectionState, Site};
 
-/// So many components, and targets, are named in one alert.
-const NAMED: usize = 3;
+/// Maximum number of components, and of targets, that one alert lists by name.
+const MAX_NAMES_LISTED: usize = 3;
 
-/// One for each source, state and severity: a controller that fails takes a hundred paths with it.
+/// Returns one alert per server, source, state and severity. Faults are grouped because one failed controller
+/// can take down a hundred paths.
 pub fn find(site: &Site) -> Vec<Alert> {
     let mut faults: BTreeMap<_, Vec<Node<'_>>> = BTreeMap::new();
     for node in site.storage_faults() {
-        // Pools have an alert of their own.
-        let is_pool = node.source == LINUX && node.component().kind == "pool";
-        if !is_pool && site.servers[node.server].contact == Contact::Answers {
+        // ZFS pools have their own alert rule.
+        let is_pool = node.source == LINUX_SOURCE && node.component().kind == "pool";
+        if !is_pool && site.servers[node.server].contact == ConnectionState::Responding {
             let key = (node.server, node.source, node.component().state, site.fails_a_target(node));
             faults.entry(key).or_default().push(node);
         }
     }
-    let mut told = BTreeSet::new();
+    let mut reported = BTreeSet::new();
     let alerts = faults.into_iter().filter_map(|((server, source, state, is_critical), nodes)| {
-        let targets: BTreeSet<&str> = nodes.iter().flat_map(|node| site.concerned_by(*node)).collect();
+        let targets: BTreeSet<&str> = nodes.iter().flat_map(|node| site.dependent_targets(*node)).collect();
         let ids: Vec<&str> = nodes.iter().map(|node| &*node.component().id).collect();
-        // Both servers of a pair may have the plugin of their array.
-        if !targets.is_empty() && !told.insert((source, state, ids.clone(), targets.clone())) {
+        // Both servers of a pair may run the plugin for the same array. Report the fault only once.
+        if !targets.is_empty() && !reported.insert((source, state, ids.clone(), targets.clone())) {
             return None;
         }
-        let what = if state == Some(ComponentState::Failed) { "failed" } else { "degraded" };
-        let components = some(nodes.iter().map(|node| describe(node.component())));
-        let concerned = some(targets.iter().map(ToString::to_string));
-        let concerned = if targets.is_empty() { "no mounted target" } else { &concerned };
-        // One more that fails is news, also to who has muted this.
-        let kind = format!("{source} {what} {} {}", ids.len(), ids.first()?);
-        let about = About { part: Part::Lustre, subject: server, page: "/storage" };
-        let verb = match (what, nodes.len()) {
+        let condition = if state == Some(ComponentState::Failed) { "failed" } else { "degraded" };
+        let components = abbreviated_list(nodes.iter().map(|node| describe(node.component())));
+        let affected = abbreviated_list(targets.iter().map(ToString::to_string));
+        let affected = if targets.is_empty() { "none mounted" } else { &affected };
+        // The key includes the count, so that an additional failure raises a new alert even if this one is
+        // muted.
+        let kind = format!("{source} {condition} {} {}", ids.len(), ids.first()?);
+        let about = AlertSubject { part: Subsystem::Lustre, subject: server, page: "/storage" };
+        let verb = match (condition, nodes.len()) {
             ("failed", 1) => "has",
             ("failed", _) => "have",
             (_, 1) => "is",
             _ => "are",
         };
-        let text = format!("{components} {verb} {what}; this concerns {concerned}");
+        let text = format!("{components} {verb} {condition}; affected targets: {affected}");
         let alert = about.alert(if is_critical { Critical } else { Warning }, &kind, text);
         let advice = match is_critical {
-            true => "Nothing makes up for it. See to it before the target is failed over or checked.",
-            false => "See to it before another one fails.",
+            true => "No redundancy is left. Repair the storage before you fail over or check the target.",
+            false => "Repair or replace the component before another one fails.",
         };
-        let page = Address::new("/storage").with("components", format!("{server} {what}")).to_string();
+        let page = Address::new("/storage").with("components", format!("{server} {condition}")).to_string();
         let file_systems = targets.iter().filter_map(|name| Some(&*site.targets.get(*name)?.file_system));
         Some(Alert { page, ..alert.advise(advice, "").of(file_systems) })
     });
@@ -64,9 +66,9 @@ fn describe(component: &Component) -> String {
     format!("{} {}{problem}", component.kind, component.title())
 }
 
-fn some(all: impl ExactSizeIterator<Item = String>) -> String {
-    let more = all.len().saturating_sub(NAMED);
-    let named = all.take(NAMED).collect::<Vec<_>>().join(", ");
+fn abbreviated_list(all: impl ExactSizeIterator<Item = String>) -> String {
+    let more = all.len().saturating_sub(MAX_NAMES_LISTED);
+    let named = all.take(MAX_NAMES_LISTED).collect::<Vec<_>>().join(", ");
     if more == 0 { named } else { format!("{named} and {more} more") }
 }
 
@@ -74,10 +76,12 @@ fn some(all: impl ExactSizeIterator<Item = String>) -> String {
 mod tests {
     use serde_json::{Value, json};
 
-    use super::super::word;
+    use super::super::severity_name;
     use super::*;
 
-    /// Components as `id kind wwid > ids`, `-` for no WWID. `states` has `id=state`; others are ok, but for those in brackets.
+    /// Builds components from lines of the form `id kind wwid > dependencies`, with `-` for no WWID. `states`
+    /// is a list of `id=state`. Other components are ok, except that those with the id in brackets have no
+    /// state.
     fn components(lines: &[&str], states: &str) -> Value {
         let one = |line: &&str| {
             let words: Vec<&str> = line.split(' ').collect();
@@ -91,7 +95,8 @@ mod tests {
         json!({ "components": lines.iter().map(one).collect::<Vec<_>>() })
     }
 
-    /// A pair with an array of two volumes on one RAID. Each server sees both, has a target on one, and runs the array's plugin.
+    /// Builds a server pair with an array that has two volumes on one RAID. Each server sees both volumes,
+    /// has a target on one of them, and runs the array's plugin.
     fn site(linux_states: &str, array_states: &str) -> Site {
         let linux = [
             "sda disk 1",
@@ -127,19 +132,23 @@ mod tests {
     }
 
     #[test]
-    fn the_cause_is_told_once_with_whom_it_concerns() {
-        let both = "this concerns a-OST0000, b-OST0001";
+    fn the_root_cause_is_reported_once_with_the_affected_targets() {
+        let both = "affected targets: a-OST0000, b-OST0001";
         for (linux, array, wanted) in [
             ("", "", String::new()),
-            ("sda=failed dm-0=degraded", "", "warning disk sda has failed; this concerns a-OST0000".into()),
+            (
+                "sda=failed dm-0=degraded",
+                "",
+                "warning disk sda has failed; affected targets: a-OST0000".into(),
+            ),
             (
                 "sda=failed sdb=failed dm-0=failed",
                 "",
-                "critical disk sda, disk sdb have failed; this concerns a-OST0000".into(),
+                "critical disk sda, disk sdb have failed; affected targets: a-OST0000".into(),
             ),
-            ("sdz=failed", "", "warning disk sdz has failed; this concerns no mounted target".into()),
-            // The target on it is on the other server, whose own way to it is well.
-            ("sdc=failed", "", "warning disk sdc has failed; this concerns no mounted target".into()),
+            ("sdz=failed", "", "warning disk sdz has failed; affected targets: none mounted".into()),
+            // The target on this disk is mounted on the other server, whose path to the disk is healthy.
+            ("sdc=failed", "", "warning disk sdc has failed; affected targets: none mounted".into()),
             ("", "d1=failed raid=degraded", format!("warning disk d1 has failed; {both}")),
             ("", "d1=failed d2=failed raid=failed", format!("critical disk d1, disk d2 have failed; {both}")),
             ("", "psu=failed", format!("warning supply psu has failed; {both}")),
@@ -147,18 +156,19 @@ mod tests {
                 "",
                 "d1=degraded v2=failed",
                 format!(
-                    "warning disk d1 is degraded; {both}|critical volume v2 has failed; this concerns b-OST0001"
+                    "warning disk d1 is degraded; {both}|critical volume v2 has failed; affected \
+                         targets: b-OST0001"
                 ),
             ),
         ] {
-            let said = |alert: &Alert| format!("{} {}", word(alert.severity), alert.text);
-            assert_eq!(find(&site(linux, array)).iter().map(said).collect::<Vec<_>>().join("|"), wanted);
+            let message = |alert: &Alert| format!("{} {}", severity_name(alert.severity), alert.text);
+            assert_eq!(find(&site(linux, array)).iter().map(message).collect::<Vec<_>>().join("|"), wanted);
         }
         assert_eq!(find(&site("", "psu=failed"))[0].file_systems, ["a", "b"].map(String::from).into());
     }
 
     #[test]
-    fn a_target_stands_on_all_from_its_device_to_the_enclosure() {
+    fn a_target_depends_on_all_components_from_its_device_to_the_enclosure() {
         let site = site("", "");
         let below = site.components_of(&site.targets["b-OST0001"]);
         let of_y = below.iter().filter(|node| node.server == "y").map(|node| &*node.component().id);

@@ -1,6 +1,8 @@
-//! The file `users`: a line of `NAME ROLE SECRET` for each account. It is read for each request, so a change counts at once.
+//! The `users` file, which has one `NAME ROLE SECRET` line per account. It is read on every request, so
+//! changes take effect immediately.
 //!
-//! The secret is a password's argon2id hash in PHC's form, `$sha256$` and a token's digest, or `-`.
+//! The secret is an argon2id password hash in PHC format, `$sha256$` followed by a token's digest, or `-` for
+//! neither.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,12 +15,12 @@ use rustix::fs::{FlockOperation, flock};
 use super::{Role, digest, new_secret};
 use crate::files;
 
-/// The shortest password, in characters.
-const MIN_PASSWORD: usize = 10;
-/// The longest name that managers and daemons take, in bytes.
-const MAX_NAME: usize = 128;
-/// Tried where there is no password, so that a name that is not known takes as long.
-const NO_PASSWORD: &str =
+const MIN_PASSWORD_CHARS: usize = 10;
+/// The longest user name that managers and daemons accept.
+const MAX_NAME_BYTES: usize = 128;
+/// A dummy hash that is verified if the account is unknown or has no password, so that the response time does
+/// not reveal which names exist.
+const DUMMY_PASSWORD_HASH: &str =
     "$argon2id$v=19$m=19456,t=2,p=1$AAAAAAAAAAAAAAAAAAAAAA$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 
 #[derive(Clone, PartialEq, Eq)]
@@ -29,21 +31,24 @@ pub struct Account {
 }
 
 impl Account {
-    /// Without a password or token.
+    /// Creates an account without a password or token.
     pub fn new(name: &str, role: Role) -> io::Result<Self> {
-        if !(1..=MAX_NAME).contains(&name.len())
+        if !(1..=MAX_NAME_BYTES).contains(&name.len())
             || !name.chars().all(|c| c.is_alphanumeric() || "-_.@".contains(c))
         {
             return Err(io::Error::other(format!(
-                "{name:?} is no name: up to {MAX_NAME} letters, digits and -_.@"
+                "invalid account name {name:?}; use 1 to {MAX_NAME_BYTES} letters, digits or the \
+                     characters -_.@"
             )));
         }
         Ok(Self { name: name.to_owned(), role, secret: "-".to_owned() })
     }
 
     pub fn set_password(&mut self, password: &str) -> io::Result<()> {
-        if password.chars().count() < MIN_PASSWORD {
-            return Err(io::Error::other(format!("a password has {MIN_PASSWORD} characters or more")));
+        if password.chars().count() < MIN_PASSWORD_CHARS {
+            return Err(io::Error::other(format!(
+                "the password must have at least {MIN_PASSWORD_CHARS} characters"
+            )));
         }
         self.secret =
             Argon2::default().hash_password(password.as_bytes()).map_err(io::Error::other)?.to_string();
@@ -65,7 +70,7 @@ pub struct Accounts {
 }
 
 impl Accounts {
-    /// Those of a state directory, which may not be there yet.
+    /// Returns the accounts of a state directory. The directory does not have to exist yet.
     pub fn of(state: &Path) -> Self {
         Self { path: state.join("users") }
     }
@@ -75,7 +80,7 @@ impl Accounts {
         for (number, line) in (1..).zip(files::read(&self.path)?.lines()) {
             let wrong = || {
                 io::Error::other(format!(
-                    "{}:{number}: not NAME reader|operator|administrator HASH",
+                    "{}:{number}: invalid line; expected NAME viewer|operator|admin HASH",
                     self.path.display()
                 ))
             };
@@ -101,25 +106,26 @@ impl Accounts {
         Ok(self.all()?.into_iter().find(|account| account.secret == secret))
     }
 
-    /// Takes a while on purpose.
+    /// Returns the account if the password is correct. Password hashing makes this deliberately slow.
     pub fn with_password(&self, name: &str, password: &str) -> io::Result<Option<Account>> {
         let account = self.named(name)?.filter(|account| account.secret.starts_with("$argon2"));
-        let hash = PasswordHash::new(account.as_ref().map_or(NO_PASSWORD, |account| &account.secret))
+        let hash = PasswordHash::new(account.as_ref().map_or(DUMMY_PASSWORD_HASH, |account| &account.secret))
             .map_err(files::at(&self.path))?;
         Ok(Argon2::default().verify_password(password.as_bytes(), &hash).ok().and(account))
     }
 
-    /// Adds or replaces one.
+    /// Adds an account, or replaces the one with the same name.
     pub fn put(&self, account: Account) -> io::Result<()> {
         self.replace(&account.name, Some(&account))
     }
 
     pub fn remove(&self, name: &str) -> io::Result<()> {
-        self.named(name)?.ok_or_else(|| io::Error::other(format!("there is no account {name:?}")))?;
+        self.named(name)?.ok_or_else(|| io::Error::other(format!("account {name:?} does not exist")))?;
         self.replace(name, None)
     }
 
-    /// Other lines stay as they are, comments too.
+    /// Replaces or removes the line of the account `name`. All other lines, including comments, are
+    /// preserved.
     fn replace(&self, name: &str, new: Option<&Account>) -> io::Result<()> {
         let directory = self.path.with_file_name(".");
         let lock = std::fs::create_dir_all(directory.components().as_path())
@@ -129,7 +135,9 @@ impl Accounts {
         let old = files::read(&self.path)?;
         let others = old.lines().filter(|line| line.split_whitespace().next() != Some(name));
         let mut text: String = others.flat_map(|line| [line, "\n"]).collect();
-        text.extend(new.map(|Account { name, role, secret }| format!("{name} {role} {secret}\n")));
+        text.extend(
+            new.map(|Account { name, role, secret }| format!("{name} {} {secret}\n", role.stored_name())),
+        );
         files::replace(&self.path, text.as_bytes())
     }
 }
@@ -141,12 +149,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_kind_of_account_has_its_one_way_in() {
+    fn each_account_type_accepts_only_its_own_credential() {
         let directory = tempfile::tempdir().unwrap();
         let accounts = Accounts::of(&directory.path().join("new"));
         let [mut anna, mut cron, bert] =
-            ["anna", "cron", "bert"].map(|name| Account::new(name, Role::Reader).unwrap());
-        assert!(anna.set_password("short").is_err() && Account::new("a b", Role::Reader).is_err());
+            ["anna", "cron", "bert"].map(|name| Account::new(name, Role::Viewer).unwrap());
+        assert!(anna.set_password("short").is_err() && Account::new("a b", Role::Viewer).is_err());
         anna.set_password("correct horse").unwrap();
         let token = cron.new_token().unwrap();
         [anna, cron, bert].into_iter().for_each(|account| accounts.put(account).unwrap());
@@ -160,5 +168,15 @@ mod tests {
         assert!(accounts.with_token("-").unwrap().is_none());
         assert!(!files::read(&accounts.path).unwrap().contains(&token));
         assert_eq!(accounts.path.metadata().unwrap().mode() & 0o777, 0o600);
+    }
+
+    #[test]
+    fn the_users_file_keeps_the_role_names_of_earlier_releases() {
+        let directory = tempfile::tempdir().unwrap();
+        let accounts = Accounts::of(directory.path());
+        accounts.put(Account::new("anna", Role::Viewer).unwrap()).unwrap();
+        accounts.put(Account::new("bert", Role::Administrator).unwrap()).unwrap();
+        assert_eq!(files::read(&accounts.path).unwrap(), "anna reader -\nbert administrator -\n");
+        assert_eq!(accounts.named("bert").unwrap().unwrap().role, Role::Administrator);
     }
 }

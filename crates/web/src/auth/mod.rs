@@ -1,4 +1,4 @@
-//! Who somebody is, and what they may do.
+//! Authentication and roles.
 
 mod accounts;
 mod sessions;
@@ -12,20 +12,37 @@ use clap::ValueEnum;
 use ring::rand::{SecureRandom, SystemRandom};
 pub use sessions::{LoginLimits, Sessions};
 
-/// Each may do what those before it may.
+/// The role of an account. Each role includes the rights of the roles before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, ValueEnum)]
 pub enum Role {
-    /// Look
-    Reader,
-    /// Also move, stop, drain, retry, acknowledge, and change dashboards
+    /// Read-only access
+    #[value(name = "viewer", alias = "reader")]
+    Viewer,
+    /// Also move, stop, drain, retry, acknowledge alerts and edit dashboards
     Operator,
-    /// Also fence, power, take over
+    /// Also fence, switch power and take over
+    #[value(name = "admin", alias = "administrator")]
     Administrator,
+}
+
+impl Role {
+    /// Returns the name in the `users` file, which earlier releases must still be able to read.
+    fn stored_name(self) -> &'static str {
+        match self {
+            Self::Viewer => "reader",
+            Self::Operator => "operator",
+            Self::Administrator => "administrator",
+        }
+    }
 }
 
 impl fmt::Display for Role {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&format!("{self:?}").to_lowercase())
+        f.write_str(match self {
+            Self::Viewer => "viewer",
+            Self::Operator => "operator",
+            Self::Administrator => "admin",
+        })
     }
 }
 
@@ -34,29 +51,49 @@ impl FromStr for Role {
 
     fn from_str(text: &str) -> Result<Self, String> {
         ValueEnum::from_str(text, true)
-            .map_err(|_| format!("{text:?} is none of reader, operator and administrator"))
+            .map_err(|_| format!("{text:?} is not a role; use viewer, operator or admin"))
     }
 }
 
-/// Who makes a request.
+/// The authenticated user of a request.
 #[derive(Debug, Clone)]
 pub struct User {
     pub name: String,
     pub role: Role,
-    /// What their forms must carry, which no other site can know. Scripts with a token need none.
+    /// The CSRF token that this user's forms must include. `None` for a script that authenticates with a
+    /// bearer token.
     pub form_token: Option<String>,
 }
 
-/// 256 bits that nobody can guess.
+/// Generates a random 256-bit secret.
 fn new_secret() -> io::Result<String> {
     let mut bytes = [0; 32];
     SystemRandom::new()
         .fill(&mut bytes)
-        .map_err(|_| io::Error::other("the kernel gives no random numbers"))?;
+        .map_err(|_| io::Error::other("cannot get random bytes from the kernel"))?;
     Ok(BASE64_URL_SAFE_NO_PAD.encode(bytes))
 }
 
-/// SHA-256. Secrets are kept and compared as this, so that neither a file nor the time of a comparison tells them.
+/// Returns the SHA-256 digest of `text`. Secrets are stored and compared as digests, so that neither a file
+/// nor the timing of a comparison reveals them.
 pub fn digest(text: &str) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(ring::digest::digest(&ring::digest::SHA256, text.as_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Role;
+
+    #[test]
+    fn roles_parse_from_their_current_and_stored_names() {
+        for (name, stored, role) in [
+            ("viewer", "reader", Role::Viewer),
+            ("operator", "operator", Role::Operator),
+            ("admin", "administrator", Role::Administrator),
+        ] {
+            assert_eq!((name.parse(), stored.parse()), (Ok(role), Ok(role)));
+            assert_eq!((role.to_string().as_str(), role.stored_name()), (name, stored));
+        }
+        assert!("root".parse::<Role>().is_err());
+    }
 }

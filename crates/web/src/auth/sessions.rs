@@ -1,4 +1,4 @@
-//! Who is logged in, and who has tried too often.
+//! Login sessions and login rate limiting.
 
 use std::collections::HashMap;
 use std::io;
@@ -10,10 +10,11 @@ use ring::hmac;
 use super::{Account, digest, new_secret};
 use crate::time::{DAY, HOUR};
 
-/// A login ends after so many seconds without a request, and in any case.
-const IDLE: u64 = 12 * HOUR;
-const LIFETIME: u64 = 30 * DAY;
-/// Logins of one account; the one that was idle for longest makes room.
+/// A session expires after this time without a request.
+const IDLE_TIMEOUT_SECONDS: u64 = 12 * HOUR;
+/// A session expires this long after login, even if it is in use.
+const MAX_SESSION_SECONDS: u64 = 30 * DAY;
+/// Maximum number of sessions per account. At the limit, a new login ends the least recently used session.
 const MAX_SESSIONS: usize = 256;
 
 struct Session {
@@ -24,12 +25,12 @@ struct Session {
 
 impl Session {
     fn is_valid(&self, now: u64) -> bool {
-        now < self.used + IDLE && now < self.begun + LIFETIME
+        now < self.used + IDLE_TIMEOUT_SECONDS && now < self.begun + MAX_SESSION_SECONDS
     }
 }
 
 pub struct Sessions {
-    /// By the digest of the cookie.
+    /// The sessions, by the digest of their cookie.
     open: HashMap<String, Session>,
     key: hmac::Key,
 }
@@ -39,8 +40,8 @@ impl Sessions {
         Ok(Self { open: HashMap::new(), key: hmac::Key::new(hmac::HMAC_SHA256, new_secret()?.as_bytes()) })
     }
 
-    /// Logs somebody in. Returns the cookie.
-    pub fn begin(&mut self, account: Account, now: u64) -> io::Result<String> {
+    /// Starts a session and returns its cookie value.
+    pub fn start_session(&mut self, account: Account, now: u64) -> io::Result<String> {
         self.open.retain(|_, session| session.is_valid(now));
         let own = self.open.iter().filter(|(_, session)| session.account.name == account.name);
         if own.clone().count() >= MAX_SESSIONS
@@ -53,7 +54,7 @@ impl Sessions {
         Ok(cookie)
     }
 
-    /// The account as it was at the login.
+    /// Returns the session's account as it was at login, and marks the session as used.
     pub fn account(&mut self, cookie: &str, now: u64) -> Option<Account> {
         let session = self.open.get_mut(&digest(cookie)).filter(|session| session.is_valid(now))?;
         session.used = now;
@@ -64,18 +65,20 @@ impl Sessions {
         self.open.remove(&digest(cookie));
     }
 
-    /// For the forms of who has this cookie, or this name at the proxy.
+    /// Returns the CSRF token for a credential, which is a session cookie or a user name from the proxy.
     pub fn form_token(&self, credential: &str) -> String {
         BASE64_URL_SAFE_NO_PAD.encode(hmac::sign(&self.key, credential.as_bytes()))
     }
 }
 
-/// The attempts of the last minute that have not succeeded: when, from where, and the digest of the name.
+/// The unsuccessful login attempts of the last minute: time, client address and digest of the account name.
 #[derive(Debug, Default)]
 pub struct LoginLimits(Vec<(u64, Option<IpAddr>, String)>);
 
 impl LoginLimits {
-    /// Counts an attempt before its password is looked at, unless there were too many. One address cannot lock a name out.
+    /// Records a login attempt before the password is checked. Returns false if a rate limit is exceeded. The
+    /// limit per account is higher than the limit per address, so a single address cannot lock an account
+    /// out.
     pub fn admit(&mut self, from: Option<IpAddr>, name: &str, now: u64) -> bool {
         self.0.retain(|(at, ..)| now.abs_diff(*at) < 60);
         let name = digest(name);
@@ -100,20 +103,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn logins_end() {
+    fn sessions_expire() {
         let mut sessions = Sessions::new().unwrap();
         let [idle, busy] =
-            [(); 2].map(|()| sessions.begin(Account::new("anna", Role::Reader).unwrap(), 0).unwrap());
+            [(); 2].map(|()| sessions.start_session(Account::new("anna", Role::Viewer).unwrap(), 0).unwrap());
         assert_ne!(sessions.form_token(&idle), sessions.form_token(&busy));
-        assert!(sessions.account(&idle, IDLE).is_none());
+        assert!(sessions.account(&idle, IDLE_TIMEOUT_SECONDS).is_none());
         assert_eq!(
             (0..).map(|hours| hours * HOUR).find(|now| sessions.account(&busy, *now).is_none()),
-            Some(LIFETIME)
+            Some(MAX_SESSION_SECONDS)
         );
     }
 
     #[test]
-    fn guessing_is_slow_and_locks_nobody_out() {
+    fn login_attempts_are_limited_without_locking_an_account_out() {
         let mut limits = LoginLimits::default();
         let from = |host: u8| Some(IpAddr::from([10, 0, 0, host]));
         assert_eq!((0..99).filter(|_| limits.admit(from(1), "anna", 0)).count(), 5);

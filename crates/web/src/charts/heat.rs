@@ -1,4 +1,4 @@
-//! Heat-maps: a palette image with one pixel for each cell, which the browser makes larger.
+//! Renders heat maps as indexed PNG images with one pixel per cell. The browser scales them up.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use maud::{Markup, Render, html};
@@ -7,22 +7,25 @@ use serde_json::json;
 
 use super::{percent, time_axis, times};
 use crate::address::Address;
-use crate::figures::{Combine, Figure};
 use crate::history::Grid;
+use crate::metrics::{Aggregation, Metric};
 use crate::units::Unit;
 use crate::widget::Group;
 
-/// From little to much, each brighter than the one before, so that they differ without seeing colours (viridis, CC0).
+/// The color scale from low to high (viridis, CC0). Brightness increases steadily, so it also works for
+/// color-blind users.
 const SCALE: [[u8; 3]; 5] = [[68, 1, 84], [59, 82, 139], [33, 145, 140], [94, 201, 98], [253, 231, 37]];
 const LEVELS: u8 = 128;
-/// Up to so many rows have their names beside them, each so many pixels high.
-const NAMED: (usize, usize) = (48, 18);
-/// Rows that are shown once more because they stand out.
-const OUTLIERS: usize = 4;
+/// In a heat map with up to this many rows or columns, each one has a label.
+const MAX_LABELS: usize = 48;
+/// Height of a row that has a label.
+const ROW_HEIGHT_PIXELS: usize = 18;
+/// Maximum number of outlier rows that each comparison repeats above the heat map.
+const MAX_OUTLIERS: usize = 4;
 
-/// A colour, and what it means.
+/// An RGB color and the label of the value that it represents.
 pub type Level = ([u8; 3], String);
-/// A name, and for each column the number of a level. The number behind the last level has no colour.
+/// A row's name and one level index per column. The index after the last level is transparent.
 pub type Row<'a> = (&'a str, Vec<u8>);
 
 #[derive(Debug, Clone, Copy)]
@@ -36,14 +39,15 @@ pub struct Map<'a> {
     pub rows: &'a [Row<'a>],
     pub columns: Columns<'a>,
     pub levels: &'a [Level],
-    /// Where a row leads, with its name as this parameter.
+    /// The URL that a row links to, and the URL parameter that receives the row's name.
     pub link: (&'a Address, &'a str),
 }
 
 impl Render for Map<'_> {
     fn render(&self) -> Markup {
-        let is_named = self.rows.len() <= NAMED.0;
-        let height = self.rows.len() * if is_named { NAMED.1 } else { (600 / self.rows.len()).max(1) };
+        let is_named = self.rows.len() <= MAX_LABELS;
+        let height =
+            self.rows.len() * if is_named { ROW_HEIGHT_PIXELS } else { (600 / self.rows.len()).max(1) };
         let (grid, columns) = match self.columns {
             Columns::Times(grid) => (Some(grid), &[][..]),
             Columns::Names(names) => (None, names),
@@ -51,8 +55,9 @@ impl Render for Map<'_> {
         let rows: Vec<_> = self.rows.iter().map(|(name, _)| name).collect();
         let (page, parameter) = self.link;
         let data = json!({"rows": rows, "columns": columns, "levels": self.levels, "page": page.to_string(), "parameter": parameter});
-        // Where there is no room for all names, every so many stand at the top of their rows.
-        let every = (NAMED.1 * if is_named { 1 } else { 3 } * rows.len()).div_ceil(height.max(1)).max(1);
+        // If there is no space for all row labels, label only every n-th row.
+        let every =
+            (ROW_HEIGHT_PIXELS * if is_named { 1 } else { 3 } * rows.len()).div_ceil(height.max(1)).max(1);
         html! {
             div.heat {
                 svg.names height=(height) {
@@ -65,7 +70,7 @@ impl Render for Map<'_> {
                 svg width="100%" height=(height) aria-hidden="true" data-map=(data) data-times=[grid.map(times)] {
                     image width="100%" height="100%" preserveAspectRatio="none" href=[image(self.rows, self.levels)] {}
                 }
-                @if let Some(grid) = grid { (time_axis(grid)) } @else if columns.len() <= NAMED.0 {
+                @if let Some(grid) = grid { (time_axis(grid)) } @else if columns.len() <= MAX_LABELS {
                     svg.axis.upright.few[columns.len() <= 10] width="100%" height="64" {
                         @for (number, name) in columns.iter().enumerate() {
                             text x=(percent((number as f32 + 0.5) / columns.len() as f32)) y="5" { (name) " " }
@@ -77,28 +82,28 @@ impl Render for Map<'_> {
     }
 }
 
-/// As a `data:` address; `None` without cells.
+/// Encodes the cells as a PNG in a `data:` URL. Returns `None` if there are no cells.
 fn image(rows: &[Row<'_>], levels: &[Level]) -> Option<String> {
     let mut bytes = Vec::new();
     let mut encoder = Encoder::new(&mut bytes, rows.first()?.1.len() as u32, rows.len() as u32);
     encoder.set_color(ColorType::Indexed);
     encoder.set_compression(Compression::Fastest);
-    encoder.set_palette(levels.iter().flat_map(|(colour, _)| *colour).chain([0; 3]).collect::<Vec<_>>());
+    encoder.set_palette(levels.iter().flat_map(|(color, _)| *color).chain([0; 3]).collect::<Vec<_>>());
     encoder.set_trns(levels.iter().map(|_| 255).chain([0]).collect::<Vec<_>>());
     let pixels: Vec<u8> = rows.iter().flat_map(|(_, cells)| cells).copied().collect();
     encoder.write_header().ok()?.write_image_data(&pixels).ok()?;
     Some(format!("data:image/png;base64,{}", BASE64_STANDARD.encode(bytes)))
 }
 
-/// Levels go with the root of a value: a hundredth of the most is still seen.
+/// Maps values to levels by their square root, so that 1 % of the maximum is still visible.
 struct Scale {
-    most: f32,
+    max: f32,
     unit: Unit,
 }
 
 impl Scale {
     fn of(rows: &[Vec<f32>], unit: Unit) -> Self {
-        Self { most: rows.iter().flatten().copied().fold(0.0, f32::max), unit }
+        Self { max: rows.iter().flatten().copied().fold(0.0, f32::max), unit }
     }
 
     fn rows<'a>(&self, groups: &'a [Group], values: &[Vec<f32>]) -> Vec<Row<'a>> {
@@ -106,7 +111,7 @@ impl Scale {
             if value.is_nan() {
                 LEVELS
             } else {
-                ((value / self.most).sqrt() * f32::from(LEVELS - 1) + 0.5) as u8
+                ((value / self.max).sqrt() * f32::from(LEVELS - 1) + 0.5) as u8
             }
         };
         groups
@@ -126,7 +131,7 @@ impl Scale {
                 (f32::from(below[channel]) * (1.0 - at.fract()) + f32::from(above[channel]) * at.fract())
                     as u8
             };
-            ([0, 1, 2].map(mix), format!("≈ {}", self.unit.show(self.most * part * part)))
+            ([0, 1, 2].map(mix), format!("≈ {}", self.unit.show(self.max * part * part)))
         };
         (0..LEVELS).map(level).collect()
     }
@@ -135,13 +140,14 @@ impl Scale {
         html! {
             p.note {
                 "0 " img.scale alt="to" src=[image(&[("", (0..LEVELS).collect())], levels)];
-                " " (self.unit.show(self.most))
+                " " (self.unit.show(self.max))
             }
         }
     }
 }
 
-/// A row for each group, a column for each time. Among thousands of rows one is a hair's breadth, so outliers come first.
+/// Renders a heat map with one row per group and one column per time step. With thousands of rows a single
+/// row is hardly visible, so outliers are repeated at the top.
 pub fn over_time(groups: &[Group], unit: Unit, grid: &Grid, page: &Address) -> Markup {
     let values: Vec<_> = groups.iter().map(Group::total).collect();
     let scale = Scale::of(&values, unit);
@@ -150,9 +156,9 @@ pub fn over_time(groups: &[Group], unit: Unit, grid: &Grid, page: &Address) -> M
     let map = Map { rows: &rows, columns: Columns::Times(grid), levels: &levels, link: (page, "name") };
     let mut enlarged = Vec::new();
     let mut notes = Vec::new();
-    // What has just begun is lost in the mean of the whole time.
-    for (first, when) in [(0, ""), (grid.points - grid.points.div_ceil(12), " lately")] {
-        let mean = |values: &Vec<f32>| Combine::Mean.of(values[first..].iter().copied());
+    // Also compare the last twelfth of the range, because a recent change disappears in the overall average.
+    for (first, when) in [(0, ""), (grid.points - grid.points.div_ceil(12), " in the most recent data")] {
+        let mean = |values: &Vec<f32>| Aggregation::Mean.of(values[first..].iter().copied());
         let means: Vec<_> = groups.iter().map(|group| &*group.name).zip(values.iter().map(mean)).collect();
         for (row, median) in outliers(&means) {
             if !enlarged.contains(&rows[row]) {
@@ -164,32 +170,34 @@ pub fn over_time(groups: &[Group], unit: Unit, grid: &Grid, page: &Address) -> M
     html! {
         @for ((name, mean), when, median) in notes {
             p.outlier {
-                a href=(page.with("name", name)) { (name) } " stands out" (when) ": "
-                b { (unit.show(mean)) } ", where " (unit.show(median)) " is usual"
+                a href=(page.with("name", name)) { (name) } " is an outlier" (when) ": "
+                b { (unit.show(mean)) } ", compared with a median of " (unit.show(median))
             }
         }
         (scale.legend(&levels))
-        @if rows.len() > NAMED.0 && !enlarged.is_empty() { (Map { rows: &enlarged, ..map }) }
+        @if rows.len() > MAX_LABELS && !enlarged.is_empty() { (Map { rows: &enlarged, ..map }) }
         div.rows { (map) }
     }
 }
 
-/// A row for each group, a column for each figure.
-pub fn of_means(groups: &[Group], figures: &[Figure], page: &Address) -> Markup {
-    let means =
-        |group: &Group| group.values.iter().map(|values| Combine::Mean.of(values.iter().copied())).collect();
+/// Renders a heat map of averages, with one row per group and one column per metric.
+pub fn of_means(groups: &[Group], metrics: &[Metric], page: &Address) -> Markup {
+    let means = |group: &Group| {
+        group.values.iter().map(|values| Aggregation::Mean.of(values.iter().copied())).collect()
+    };
     let values: Vec<Vec<f32>> = groups.iter().map(means).collect();
-    let scale = Scale::of(&values, figures[0].unit);
+    let scale = Scale::of(&values, metrics[0].unit);
     let rows = scale.rows(groups, &values);
     let levels = scale.levels();
-    let names: Vec<_> = figures.iter().map(|figure| figure.name).collect();
+    let names: Vec<_> = metrics.iter().map(|metric| metric.name).collect();
     html! {
         (scale.legend(&levels))
         div.rows { (Map { rows: &rows, columns: Columns::Names(&names), levels: &levels, link: (page, "name") }) }
     }
 }
 
-/// Rows with twice or half the median of their file system, the farthest first, each with that median.
+/// Returns the rows whose average is at least twice or at most half the median of their file system. Each
+/// result is a row index and that median, and the largest deviation comes first.
 fn outliers(means: &[(&str, f32)]) -> Vec<(usize, f32)> {
     let file_system = |row: &usize| crate::site::target::split_name(means[*row].0);
     let known: Vec<usize> = (0..means.len()).filter(|row| !means[*row].1.is_nan()).collect();
@@ -203,7 +211,7 @@ fn outliers(means: &[(&str, f32)]) -> Vec<(usize, f32)> {
         found.extend(peers.iter().map(|row| (*row, median)).filter(|row| distance(row) >= 1.0));
     }
     found.sort_by(|one, other| distance(other).total_cmp(&distance(one)));
-    found.truncate(OUTLIERS);
+    found.truncate(MAX_OUTLIERS);
     found
 }
 

@@ -1,15 +1,15 @@
-//! Lines and stacked areas over time.
+//! Renders line charts and stacked area charts.
 
 use std::fmt::Write;
 
 use maud::{Markup, html};
 
 use super::{Series, time_axis, times};
-use crate::figures::Combine;
 use crate::history::Grid;
+use crate::metrics::Aggregation;
 use crate::units::Unit;
 
-/// The height of a picture in its own units. A step of time is one wide.
+/// The chart height in SVG user units. Each time step is one unit wide.
 const HEIGHT: f32 = 500.0;
 
 pub fn chart(all: &[Series<'_>], unit: Unit, grid: &Grid, is_stacked: bool) -> Markup {
@@ -17,8 +17,8 @@ pub fn chart(all: &[Series<'_>], unit: Unit, grid: &Grid, is_stacked: bool) -> M
     if is_stacked {
         stack(&mut heights);
     }
-    let most = Combine::Max.of(heights.iter().flatten().copied());
-    let top = unit.round_up(most).max(most);
+    let max = Aggregation::Max.of(heights.iter().flatten().copied());
+    let top = unit.round_up(max).max(max);
     html! {
         div.lines {
             svg width="100%" height="150" aria-hidden="true" data-times=(times(grid)) {
@@ -46,7 +46,7 @@ pub fn chart(all: &[Series<'_>], unit: Unit, grid: &Grid, is_stacked: bool) -> M
     }
 }
 
-/// Puts each series on top of those before it.
+/// Converts the series to cumulative values, so that each is drawn on top of the previous ones.
 fn stack(all: &mut [Vec<f32>]) {
     let mut sums = vec![0.0; all.first().map_or(0, Vec::len)];
     for values in all {
@@ -57,13 +57,14 @@ fn stack(all: &mut [Vec<f32>]) {
     }
 }
 
-/// Through all values, anew behind each gap. A single value is a dot.
+/// Returns the SVG path through `values`. The path is interrupted at each NaN, and an isolated value becomes
+/// a dot.
 fn path(values: &[f32], top: f32, is_area: bool) -> String {
     let mut path = String::new();
     let mut start = 0;
     for run in values.split(|value| value.is_nan()) {
         for (x, value) in (start..).zip(run) {
-            // Writing into a text cannot fail.
+            // Writing to a `String` cannot fail.
             let _ = write!(
                 path,
                 "{}{x} {}",
@@ -86,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_gap_is_a_gap() {
+    fn missing_values_interrupt_the_line() {
         let mut all = [vec![1.0, 1.0, f32::NAN, 0.0], vec![1.0; 4]];
         stack(&mut all);
         assert_eq!(path(&all[0], 2.0, false), "M0 250L1 250M3 500h0");

@@ -1,4 +1,5 @@
-//! Pictures of figures, drawn here: no script is needed to see them. Places are percentages, so that text keeps its size at any width.
+//! Renders charts on the server, so that they are visible without JavaScript. Coordinates are percentages, so
+//! text keeps its size at any width.
 
 pub mod heat;
 mod line;
@@ -6,16 +7,16 @@ mod line;
 use maud::{Markup, html};
 
 use crate::address::Address;
-use crate::figures::Combine;
 use crate::history::Grid;
+use crate::metrics::Aggregation;
 use crate::time::{self, DAY, HOUR};
 use crate::units::Unit;
 use crate::widget::{Chart, Group, Widget};
 
-/// Series of one chart: there are so many colours.
-const MOST_SERIES: usize = 10;
+/// Maximum number of series in one chart, which is the number of colors in the style sheet.
+const MAX_SERIES: usize = 10;
 
-/// A figure of a group.
+/// The values of one metric for one group.
 #[derive(Debug)]
 struct Series<'a> {
     name: String,
@@ -25,34 +26,36 @@ struct Series<'a> {
 }
 
 impl Series<'_> {
-    /// The last one, or the one before it, where the last step has only just begun.
+    /// Returns the last value. Falls back to the previous one if the last step has just started and has no
+    /// data yet.
     fn last(&self) -> f32 {
         self.values.iter().rev().take(2).copied().find(|value| !value.is_nan()).unwrap_or(f32::NAN)
     }
 }
 
-/// Draws a widget. With a group's `name`, `page` leads to it.
+/// Renders a widget. Each group links to `page`, with the group's name as the `name` parameter.
 pub fn draw(widget: &Widget, groups: &[Group], grid: &Grid, page: &Address) -> Markup {
-    let figures = widget.figures.each();
-    let unit = figures[0].unit;
+    let metrics = widget.metrics.each();
+    let unit = metrics[0].unit;
     if groups.iter().flat_map(|group| &group.values).flatten().all(|value| value.is_nan()) {
-        return html! { p.empty { "No figures of this time." } };
+        return html! { p.empty { "No data for this time range." } };
     }
     match widget.chart {
         Chart::Heat => return heat::over_time(groups, unit, grid, page),
-        Chart::Matrix => return heat::of_means(groups, figures, page),
+        Chart::Matrix => return heat::of_means(groups, metrics, page),
         _ => {}
     }
     let mut all = series(widget, groups);
     let count = all.len();
-    if count > MOST_SERIES || widget.chart == Chart::Bars {
+    if count > MAX_SERIES || widget.chart == Chart::Bars {
         all.sort_by(|one, other| other.mean.total_cmp(&one.mean));
     }
-    // A stack must reach the true sum.
+    // In a stacked chart, combine the remaining series into one, so that the stack still shows the true
+    // total.
     let is_stacked = widget.chart == Chart::Area;
-    let rest = all.split_off(if count > MOST_SERIES { MOST_SERIES - usize::from(is_stacked) } else { count });
+    let rest = all.split_off(if count > MAX_SERIES { MAX_SERIES - usize::from(is_stacked) } else { count });
     let others: Vec<f32> = (0..grid.points)
-        .map(|point| Combine::Sum.of(rest.iter().map(|series| series.values[point])))
+        .map(|point| Aggregation::Sum.of(rest.iter().map(|series| series.values[point])))
         .collect();
     if is_stacked && !rest.is_empty() {
         all.push(Series { name: format!("{} others", rest.len()), group: "", values: &others, mean: 0.0 });
@@ -65,27 +68,27 @@ pub fn draw(widget: &Widget, groups: &[Group], grid: &Grid, page: &Address) -> M
             },
             _ => (line::chart(&all, unit, grid, is_stacked)),
         }
-        @if !is_stacked && !rest.is_empty() { p.note { "The " (MOST_SERIES) " highest of " (count) "." } }
+        @if !is_stacked && !rest.is_empty() { p.note { "Showing the top " (MAX_SERIES) " of " (count) "." } }
     }
 }
 
-/// Those of which something is known.
+/// Returns the series that have at least one value.
 fn series<'a>(widget: &Widget, groups: &'a [Group]) -> Vec<Series<'a>> {
-    let figures = widget.figures.each();
+    let metrics = widget.metrics.each();
     let mut all = Vec::new();
     for group in groups {
-        for (figure, values) in figures.iter().zip(&group.values) {
-            let name = match (groups.len(), figures.len()) {
+        for (metric, values) in metrics.iter().zip(&group.values) {
+            let name = match (groups.len(), metrics.len()) {
                 (1, 1) if group.name == "all" => String::new(),
                 (_, 1) => group.name.clone(),
-                (1, _) => figure.title.to_lowercase(),
-                _ => format!("{} {}", group.name, figure.title.to_lowercase()),
+                (1, _) => metric.title.to_lowercase(),
+                _ => format!("{} {}", group.name, metric.title.to_lowercase()),
             };
             all.push(Series {
                 name,
                 group: &group.name,
                 values,
-                mean: Combine::Mean.of(values.iter().copied()),
+                mean: Aggregation::Mean.of(values.iter().copied()),
             });
         }
     }
@@ -94,7 +97,7 @@ fn series<'a>(widget: &Widget, groups: &'a [Group]) -> Vec<Series<'a>> {
 }
 
 fn bars(all: &[Series<'_>], unit: Unit, page: &Address) -> Markup {
-    let top = unit.round_up(Combine::Max.of(all.iter().map(|series| series.mean)));
+    let top = unit.round_up(Aggregation::Max.of(all.iter().map(|series| series.mean)));
     html! {
         table.bars {
             @for series in all {
@@ -112,12 +115,13 @@ pub fn percent(part: f32) -> String {
     format!("{:.2}%", part * 100.0)
 }
 
-/// For `live.js`: the first time, seconds of a step, steps, and the offset of our time zone.
+/// Encodes a grid for `live.js`: start time, step length in seconds, number of steps, and this host's UTC
+/// offset.
 fn times(grid: &Grid) -> String {
     format!("{} {} {} {}", grid.from, grid.step, grid.points, time::offset(grid.to()))
 }
 
-/// Some round times, below a picture of a grid.
+/// Renders the time axis of a chart, with labels at round times.
 fn time_axis(grid: &Grid) -> Markup {
     let length = grid.to() - grid.from;
     let steps = [

@@ -1,4 +1,4 @@
-//! HTTP to an observer, a manager or a daemon.
+//! HTTP client for observers, managers and daemons.
 
 use std::io;
 use std::sync::Arc;
@@ -17,90 +17,100 @@ use serde_json::Value;
 
 use crate::config::HostPort;
 
-/// For an answer that is ready: less than a slot of the history.
-const PATIENCE: Duration = Duration::from_secs(8);
-/// For the answer to an order, which comes when it is durable, and for what a manager has to ask its servers.
-const ORDER_PATIENCE: Duration = Duration::from_secs(60);
-/// No answer is longer, in bytes.
-const MAX_ANSWER: usize = 64 << 20;
+/// Timeout for a request that the server answers from memory. It is shorter than one history slot.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
+/// Timeout for an action, which is acknowledged only when it is durable, and for a query that the manager
+/// forwards to its servers.
+const SLOW_REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// Limit for a response body.
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
-/// Whose certificate is expected.
+/// Whether to use TLS, and which certificate the peer must present.
 #[derive(Debug, Clone)]
 pub enum Security {
     None,
-    /// That of the agent of the server with this name.
+    /// The agent certificate of the server with this name.
     Agent(Endpoint, String),
     Api(Endpoint),
 }
 
-/// Made when it is needed, and kept while it works.
+/// An HTTP connection that is opened on demand and reused until it fails.
 #[derive(Debug)]
 pub struct Connection {
-    /// Never empty. Several are the managers of one cluster.
+    /// The peer's addresses; never empty. There are several if a cluster has several managers.
     to: Vec<HostPort>,
-    /// Which of them is asked, by all connections to them.
-    turn: Arc<AtomicUsize>,
+    /// Selects the address in use. It is shared by all connections to the same cluster.
+    current_index: Arc<AtomicUsize>,
     security: Security,
     open: Option<client::Connection>,
 }
 
 impl Connection {
     pub fn new(to: HostPort, security: Security) -> Self {
-        Self { to: vec![to], turn: Arc::default(), security, open: None }
+        Self { to: vec![to], current_index: Arc::default(), security, open: None }
     }
 
-    /// With other managers, of which the one that leads is found.
-    pub fn or(mut self, others: &[HostPort]) -> Self {
+    /// Adds the addresses of the cluster's other managers. [`Self::try_next`] cycles through them to find the
+    /// leader.
+    pub fn with_standbys(mut self, others: &[HostPort]) -> Self {
         self.to.extend_from_slice(others);
         self
     }
 
     fn to(&self) -> &HostPort {
-        &self.to[self.turn.load(Ordering::Relaxed) % self.to.len()]
+        &self.to[self.current_index.load(Ordering::Relaxed) % self.to.len()]
     }
 
-    /// Another one to the same.
-    pub fn another(&self) -> Self {
-        Self { to: self.to.clone(), turn: self.turn.clone(), security: self.security.clone(), open: None }
+    /// Returns a new, unopened connection to the same peer.
+    pub fn new_to_same_peer(&self) -> Self {
+        Self {
+            to: self.to.clone(),
+            current_index: self.current_index.clone(),
+            security: self.security.clone(),
+            open: None,
+        }
     }
 
-    /// The body of the answer. The error is [`io::ErrorKind::InvalidInput`] if the other side refuses, with its words.
+    /// Sends a GET request and returns the response body. If the peer rejects the request, the error has the
+    /// kind [`io::ErrorKind::InvalidInput`] and contains the peer's message.
     pub async fn fetch(&mut self, path: &str) -> io::Result<Bytes> {
         let was_open = self.open.is_some();
-        match self.send(Request::get(path), Bytes::new(), PATIENCE).await {
-            // It may have been closed for idleness just now.
+        match self.send(Request::get(path), Bytes::new(), REQUEST_TIMEOUT).await {
+            // Retry once: the peer may have just closed the idle connection.
             Err(error) if was_open && error.kind() == io::ErrorKind::Other => {
-                self.send(Request::get(path), Bytes::new(), PATIENCE).await
+                self.send(Request::get(path), Bytes::new(), REQUEST_TIMEOUT).await
             }
             result => result,
         }
     }
 
-    /// As [`Self::fetch`], for what a manager has to ask its servers.
-    pub async fn ask_servers(&mut self, path: &str) -> io::Result<Bytes> {
-        self.send(Request::get(path), Bytes::new(), ORDER_PATIENCE).await
+    /// Like [`Self::fetch`], but with the longer timeout for queries that the manager forwards to its
+    /// servers.
+    pub async fn fetch_slow(&mut self, path: &str) -> io::Result<Bytes> {
+        self.send(Request::get(path), Bytes::new(), SLOW_REQUEST_TIMEOUT).await
     }
 
-    /// Goes on to the next manager; false once it has been round all of them.
+    /// Switches to the next manager. Returns false after a full round through all managers.
     pub fn try_next(&mut self) -> bool {
         self.open = None;
-        !(self.turn.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(self.to.len())
+        !(self.current_index.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(self.to.len())
     }
 
-    /// The `response` of an API.
+    /// Sends a GET request to an API and parses the `response` field of the reply.
     pub async fn get<T: DeserializeOwned>(&mut self, path: &str) -> io::Result<T> {
         response(&self.fetch(path).await?)
     }
 
-    /// Acts for a person, who has typed a name to confirm it (`docs/api.md`). Never repeated.
+    /// Sends a POST request on behalf of `person`. `typed` is the name that the user typed as confirmation
+    /// (`docs/reference/api.md`). The request is never retried.
     pub async fn post(&mut self, path: &str, body: &Value, person: &str, typed: &str) -> io::Result<Value> {
         let request =
             Request::post(path).header("Coordinatool-User", person).header("Coordinatool-Confirm", typed);
         let body = if body.is_null() { String::new() } else { body.to_string() };
-        response(&self.send(request, body.into(), ORDER_PATIENCE).await?)
+        response(&self.send(request, body.into(), SLOW_REQUEST_TIMEOUT).await?)
     }
 
-    async fn send(&mut self, request: Builder, body: Bytes, patience: Duration) -> io::Result<Bytes> {
+    async fn send(&mut self, request: Builder, body: Bytes, time_limit: Duration) -> io::Result<Bytes> {
         let exchange = async {
             let request =
                 request.header("host", self.to().to_string()).body(body).map_err(io::Error::other)?;
@@ -108,13 +118,14 @@ impl Connection {
                 Some(open) => open,
                 None => self.connect().await?,
             };
-            let (status, body) = open.fetch(request, MAX_ANSWER).await?;
+            let (status, body) = open.fetch(request, MAX_RESPONSE_BYTES).await?;
             self.open = Some(open);
             if status.is_success() { Ok(body) } else { Err(refusal(status, &body)) }
         };
-        let late =
-            |_| io::Error::new(io::ErrorKind::TimedOut, format!("silent for {} s", patience.as_secs()));
-        tokio::time::timeout(patience, exchange).await.map_err(late)?
+        let late = |_| {
+            io::Error::new(io::ErrorKind::TimedOut, format!("no response within {} s", time_limit.as_secs()))
+        };
+        tokio::time::timeout(time_limit, exchange).await.map_err(late)?
     }
 
     async fn connect(&self) -> io::Result<client::Connection> {
@@ -130,7 +141,7 @@ impl Connection {
     }
 }
 
-/// What is in the envelope of an API.
+/// Parses the `response` field of an API reply.
 pub(super) fn response<T: DeserializeOwned>(body: &[u8]) -> io::Result<T> {
     #[derive(Deserialize)]
     struct Envelope<T> {
@@ -142,10 +153,13 @@ pub(super) fn response<T: DeserializeOwned>(body: &[u8]) -> io::Result<T> {
 fn refusal(code: StatusCode, body: &[u8]) -> io::Error {
     let words = match ErrorResponse::parse(code, body).filter(|response| !response.errors.is_empty()) {
         Some(ErrorResponse { kind: Some(ErrorKind::UnknownPath), errors }) => {
-            format!("the manager or daemon is older than this page: {}", errors.join("; "))
+            format!(
+                "the manager or daemon is older than the web UI and does not support this request: {}",
+                errors.join("; ")
+            )
         }
         Some(response) => response.errors.join("; "),
-        None => format!("another program has that port ({code})"),
+        None => format!("unexpected HTTP response ({code}); another program may be using that port"),
     };
     io::Error::new(io::ErrorKind::InvalidInput, words)
 }
@@ -153,19 +167,21 @@ fn refusal(code: StatusCode, body: &[u8]) -> io::Error {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_refusal_says_why() {
+    fn an_error_response_becomes_a_message() {
         for (body, wanted) in [
             (r#"{"errors": ["there is no command 9"]}"#, "there is no command 9"),
             (
                 r#"{"errors": ["there is no /api/v1/ha/devices"]}"#,
-                "the manager or daemon is older than this page: there is no /api/v1/ha/devices",
+                "the manager or daemon is older than the web UI and does not support this request: \
+                     there is no /api/v1/ha/devices",
             ),
             (
                 r#"{"errors": ["no such route"], "kind": "unknown_path"}"#,
-                "the manager or daemon is older than this page: no such route",
+                "the manager or daemon is older than the web UI and does not support this request: \
+                     no such route",
             ),
-            ("{}", "another program has that port (404 Not Found)"),
-            ("<html>", "another program has that port (404 Not Found)"),
+            ("{}", "unexpected HTTP response (404 Not Found); another program may be using that port"),
+            ("<html>", "unexpected HTTP response (404 Not Found); another program may be using that port"),
         ] {
             assert_eq!(super::refusal(super::StatusCode::NOT_FOUND, body.as_bytes()).to_string(), wanted);
         }

@@ -1,4 +1,4 @@
-//! Follows an HA manager: its status, its events, and the observers of its hosts.
+//! Polls an HA manager for its status and events, and starts polling the observers on its hosts.
 
 use std::io;
 use std::time::Duration;
@@ -7,20 +7,21 @@ use coordinatool_ha_model::state::Event;
 use coordinatool_ha_model::state::record::EVENTS;
 
 use super::observer::Observers;
-use super::{AGAIN, Connection, next_status};
+use super::{Connection, RETRY_DELAY, next_status};
 use crate::config::{HostPort, OBSERVER_PORT};
-use crate::site::Contact;
+use crate::site::ConnectionState;
 use crate::site::manager::Manager;
 
-/// Between two questions: in a failover the manager has better things to do.
-const PAUSE: Duration = Duration::from_millis(200);
+/// Delay between polls, which limits the load on the manager during a failover.
+const POLL_DELAY: Duration = Duration::from_millis(200);
 
-pub async fn follow(at: String, mut connection: Connection, observers: Observers) {
+pub async fn poll_forever(at: String, mut connection: Connection, observers: Observers) {
     let mut known = Manager::default();
     let mut revision = 0;
     loop {
-        let lost = |error: io::Error| Manager { contact: Contact::Lost(error.to_string()), ..known.clone() };
-        let next = ask(&mut connection, &known, &mut revision).await.unwrap_or_else(lost);
+        let lost =
+            |error: io::Error| Manager { contact: ConnectionState::Lost(error.to_string()), ..known.clone() };
+        let next = poll_once(&mut connection, &known, &mut revision).await.unwrap_or_else(lost);
         if (&next.contact, &next.status, next.events.last())
             != (&known.contact, &known.status, known.events.last())
         {
@@ -32,25 +33,26 @@ pub async fn follow(at: String, mut connection: Connection, observers: Observers
             observers.state.change(|site| site.managers.insert(at.clone(), next.clone()));
         }
         known = next;
-        tokio::time::sleep(if known.contact == Contact::Answers || connection.try_next() {
-            PAUSE
+        tokio::time::sleep(if known.contact == ConnectionState::Responding || connection.try_next() {
+            POLL_DELAY
         } else {
-            AGAIN
+            RETRY_DELAY
         })
         .await;
     }
 }
 
-async fn ask(connection: &mut Connection, known: &Manager, revision: &mut u32) -> io::Result<Manager> {
+async fn poll_once(connection: &mut Connection, known: &Manager, revision: &mut u32) -> io::Result<Manager> {
     let status = next_status(connection, "ha", revision).await?;
-    // After a break it may be another manager, with another history.
+    // After a lost connection, a different manager with a different event history may respond, so reload all
+    // events.
     let mut events =
-        if known.contact == Contact::Answers { known.events.clone() } else { Default::default() };
+        if known.contact == ConnectionState::Responding { known.events.clone() } else { Default::default() };
     let since = events.last().map_or(0, |event| event.at);
     let new: Vec<Event> = connection.get(&format!("/api/v1/ha/events?since={since}")).await?;
     if !new.is_empty() {
         let too_many = (events.len() + new.len()).saturating_sub(EVENTS);
         events = events.iter().chain(&new).skip(too_many).cloned().collect();
     }
-    Ok(Manager { contact: Contact::Answers, status: Some(status), events })
+    Ok(Manager { contact: ConnectionState::Responding, status: Some(status), events })
 }

@@ -1,10 +1,10 @@
-//! Asks observers, managers and daemons, once for all browsers: a task for each.
+//! Polls observers, managers and daemons, with one task for each. All browsers share the results.
 
 mod connection;
 mod daemon;
 mod manager;
 mod observer;
-mod questions;
+mod queries;
 mod recorder;
 mod state;
 
@@ -16,7 +16,7 @@ use std::time::Duration;
 pub use connection::Connection;
 use connection::Security;
 use coordinatool_tls::pki::{Endpoint, Paths, Role, Trust};
-pub use questions::{Occasion, Question, Replies, Reply};
+pub use queries::{Query, RenderReason, Replies, Reply};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 pub use state::{Snapshot, State};
@@ -26,10 +26,11 @@ use crate::history::History;
 use crate::site::report;
 use crate::site::target::Target;
 
-/// After so long, who has not answered is asked again.
-const AGAIN: Duration = Duration::from_secs(2);
+/// Delay before polling a manager or daemon again after a failure.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// The managers and daemons of the configuration, by address. The page talks to no others.
+/// Connections to the configured managers and daemons, by address. The web UI never sends requests to any
+/// other address.
 #[derive(Debug, Default)]
 pub struct Apis(BTreeMap<String, Connection>);
 
@@ -37,20 +38,21 @@ impl Apis {
     pub fn connection(&self, at: &str) -> io::Result<Connection> {
         self.0
             .get(at)
-            .map(Connection::another)
-            .ok_or_else(|| io::Error::other(format!("{at:?} is not in the configuration")))
+            .map(Connection::new_to_same_peer)
+            .ok_or_else(|| io::Error::other(format!("{at:?} is not a manager or daemon listed in web.conf")))
     }
 }
 
-/// Starts all of it.
+/// Starts the polling tasks, the snapshot publisher and the history recorder.
 pub fn start(config: &Config, state: &Arc<State>, history: &Arc<History>) -> io::Result<Apis> {
     let needs_certificate = config.observe_tls || !config.ha.is_empty() || !config.hsm.is_empty();
     let tls = needs_certificate
         .then(|| Endpoint::open(Role::Web, Paths::beside(&config.certificate), Trust::default()));
-    let advice = "`coordinatool-client ca issue web --role web` makes the page's certificate";
-    let tls = tls.transpose().map_err(|error| io::Error::other(format!("{error} ({advice})")))?;
+    let advice = "to create the web UI's certificate, run `ctool cert issue web --role web`";
+    let tls = tls.transpose().map_err(|error| io::Error::other(format!("{error}; {advice}")))?;
 
-    // A target that is down when the page starts must be missed all the same.
+    // Load the known targets from the history, so that a target that is already down at startup raises an
+    // alert.
     let known =
         history.targets().filter_map(|name| Target::new(report::Target { name, ..Default::default() }));
     state.change(|site| {
@@ -65,14 +67,14 @@ pub fn start(config: &Config, state: &Arc<State>, history: &Arc<History>) -> io:
     for (addresses, tls) in all.zip(tls.iter().cycle()) {
         let Some((first, standbys)) = addresses.split_first() else { continue };
         let at = first.to_string();
-        let connection = Connection::new(first.clone(), Security::Api(tls.clone())).or(standbys);
-        apis.0.insert(at.clone(), connection.another());
+        let connection = Connection::new(first.clone(), Security::Api(tls.clone())).with_standbys(standbys);
+        apis.0.insert(at.clone(), connection.new_to_same_peer());
         if config.ha.contains(addresses) {
             state.change(|site| site.managers.insert(at.clone(), Default::default()));
-            tokio::spawn(manager::follow(at, connection, observers.clone()));
+            tokio::spawn(manager::poll_forever(at, connection, observers.clone()));
         } else {
             state.change(|site| site.daemons.insert(at.clone(), Default::default()));
-            tokio::spawn(daemon::follow(at, connection, state.clone()));
+            tokio::spawn(daemon::poll_forever(at, connection, state.clone()));
         }
     }
     state.publish();
@@ -85,7 +87,8 @@ pub fn start(config: &Config, state: &Arc<State>, history: &Arc<History>) -> io:
     Ok(apis)
 }
 
-/// The status of `ha` or `hsm` once it has another revision, or after some seconds: ages change without one.
+/// Long-polls the `ha` or `hsm` status. Returns when the revision changes, or after a few seconds, because
+/// the ages in the status change without a new revision.
 async fn next_status<T: DeserializeOwned>(
     connection: &mut Connection,
     role: &str,

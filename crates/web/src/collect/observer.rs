@@ -1,4 +1,4 @@
-//! Asks the observer of each server, at the beginning of each slot of the history.
+//! Polls the observer on each server at the start of every history slot.
 
 use std::io;
 use std::sync::Arc;
@@ -8,8 +8,8 @@ use coordinatool_tls::pki::Endpoint;
 
 use super::{Connection, Security, State};
 use crate::config::HostPort;
-use crate::history::SLOT;
-use crate::site::{Contact, Server};
+use crate::history::SLOT_SECONDS;
+use crate::site::{ConnectionState, Server};
 use crate::time::now;
 
 #[derive(Debug, Clone)]
@@ -19,32 +19,38 @@ pub struct Observers {
 }
 
 impl Observers {
-    /// Begins to ask a server, unless it is asked already, be it under its full or its short name.
+    /// Starts polling a server, unless it is already being polled under its full or short host name.
     pub fn add(&self, name: &str, address: HostPort) {
         self.state.change(|site| {
             if site.server(name).is_none() {
                 let security =
                     self.tls.clone().map_or(Security::None, |tls| Security::Agent(tls, name.to_owned()));
-                tokio::spawn(follow(name.to_owned(), Connection::new(address, security), self.state.clone()));
+                tokio::spawn(poll_forever(
+                    name.to_owned(),
+                    Connection::new(address, security),
+                    self.state.clone(),
+                ));
                 site.servers.insert(name.to_owned(), Arc::default());
             }
         });
     }
 }
 
-async fn follow(name: String, mut connection: Connection, state: Arc<State>) {
+async fn poll_forever(name: String, mut connection: Connection, state: Arc<State>) {
     let mut server = Arc::<Server>::default();
     loop {
-        let lost =
-            |error: io::Error| Server { contact: Contact::Lost(error.to_string()), ..(*server).clone() };
-        server = ask(&mut connection, name.clone(), server.clone()).await.unwrap_or_else(lost).into();
-        state.tell(state.change_figures(|site| site.update_server(&name, server.clone(), now())));
-        tokio::time::sleep(Duration::from_secs(SLOT - now() % SLOT)).await;
+        let lost = |error: io::Error| Server {
+            contact: ConnectionState::Lost(error.to_string()),
+            ..(*server).clone()
+        };
+        server = poll_once(&mut connection, name.clone(), server.clone()).await.unwrap_or_else(lost).into();
+        state.add_events(state.change_metrics(|site| site.update_server(&name, server.clone(), now())));
+        tokio::time::sleep(Duration::from_secs(SLOT_SECONDS - now() % SLOT_SECONDS)).await;
     }
 }
 
-async fn ask(connection: &mut Connection, name: String, before: Arc<Server>) -> io::Result<Server> {
+async fn poll_once(connection: &mut Connection, name: String, before: Arc<Server>) -> io::Result<Server> {
     let answer = connection.fetch("/api/v1/observer").await?;
     let next = tokio::task::spawn_blocking(move || before.next(&name, &answer, now())).await?;
-    next.map_err(|error| io::Error::other(format!("not the answer of an observer: {error}")))
+    next.map_err(|error| io::Error::other(format!("the response is not valid observer data: {error}")))
 }

@@ -1,4 +1,4 @@
-//! Where answers are gathered, and from where all pages are told of changes.
+//! Collects the results of the polling tasks and publishes them to the pages as snapshots.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,19 +13,20 @@ use crate::events::{Event, EventLog, Events};
 use crate::site::Site;
 use crate::{files, time};
 
-/// Changes within this time become one.
-const GATHER: Duration = Duration::from_millis(250);
+/// Changes within this interval are combined into one snapshot.
+const PUBLISH_INTERVAL: Duration = Duration::from_millis(250);
 
-/// All that a page is made of, at one moment.
+/// An immutable view of all data that pages are rendered from.
 #[derive(Debug, Default)]
 pub struct Snapshot {
     pub site: Site,
-    /// The most urgent first.
+    /// Sorted by urgency, most urgent first.
     pub alerts: Vec<Alert>,
     pub events: Events,
-    /// Another one for each snapshot.
+    /// Increases with every snapshot. Only the HSM page uses it.
     pub hsm_revision: u64,
-    /// The same but for the flow of HSM requests, which never rests and matters to one page only.
+    /// Like `hsm_revision`, but ignores changes that only affect metrics. HSM request counts change
+    /// constantly and would otherwise refresh every page.
     pub revision: u64,
 }
 
@@ -33,11 +34,11 @@ pub struct Snapshot {
 struct Draft {
     site: Site,
     events: Vec<Event>,
-    /// More than the flow of HSM requests has changed.
-    is_news: bool,
+    /// Whether anything other than metrics has changed, so that all pages must be refreshed.
+    needs_refresh: bool,
 }
 
-/// What is kept in files. It has a lock of its own, so that nobody who gathers waits for a disk.
+/// The state that is stored in files. It has its own lock, so that polling tasks never wait for disk I/O.
 #[derive(Debug)]
 struct Records {
     ledger: Ledger,
@@ -58,7 +59,7 @@ impl State {
         let ledger_path = directory.join("alerts.json");
         let records =
             Records { ledger: files::load(&ledger_path)?, ledger_path, log: EventLog::open(directory)? };
-        // None that a browser has from before a restart.
+        // Start above any revision that a browser may still have from before a restart.
         let revision = time::now() * 1000;
         let first = Snapshot { revision, hsm_revision: revision, ..Snapshot::default() };
         Ok(Self {
@@ -77,75 +78,80 @@ impl State {
         self.published.subscribe()
     }
 
-    /// Changes the site. Open pages show it at once.
+    /// Modifies the site and refreshes all open pages immediately.
     pub fn change<T>(&self, change: impl FnOnce(&mut Site) -> T) -> T {
         let mut draft = self.draft.lock();
-        draft.is_news = true;
+        draft.needs_refresh = true;
         self.changed.notify_one();
         change(&mut draft.site)
     }
 
-    /// The same for figures, which open pages show with the next slot of the history, unless an alert comes of them.
-    pub fn change_figures<T>(&self, change: impl FnOnce(&mut Site) -> T) -> T {
+    /// Like [`Self::change`], for changes to metrics. Open pages show them with the next history slot, or
+    /// immediately if they raise an alert.
+    pub fn change_metrics<T>(&self, change: impl FnOnce(&mut Site) -> T) -> T {
         let mut draft = self.draft.lock();
         self.changed.notify_one();
         change(&mut draft.site)
     }
 
-    pub fn tell(&self, events: impl IntoIterator<Item = Event>) {
+    pub fn add_events(&self, events: impl IntoIterator<Item = Event>) {
         self.draft.lock().events.extend(events);
         self.changed.notify_one();
     }
 
-    /// Acknowledges or mutes an alert. Blocks.
+    /// Acknowledges, mutes or reopens an alert. Blocks on disk I/O.
     pub fn silence(&self, key: &str, silence: Option<Silence>) -> io::Result<()> {
         let mut records = self.records.lock();
         records.ledger.silence(key, silence);
         files::save(&records.ledger_path, &records.ledger)
     }
 
-    /// Makes a snapshot of what is known. Blocks.
+    /// Evaluates the alert rules and publishes a new snapshot. Blocks on disk I/O.
     pub fn publish(&self) {
         let mut records = self.records.lock();
-        let Draft { site, mut events, mut is_news } = {
+        let Draft { site, mut events, mut needs_refresh } = {
             let mut draft = self.draft.lock();
             let next = Draft { site: draft.site.clone(), ..Draft::default() };
             std::mem::replace(&mut *draft, next)
         };
         let mut alerts = rules::find(&site);
-        events.extend(records.ledger.follow(&mut alerts, site.is_complete(), time::now()));
+        events.extend(records.ledger.update(&mut alerts, site.is_complete(), time::now()));
         if !events.is_empty() {
-            is_news = true;
+            needs_refresh = true;
             let saved =
                 records.log.add(events).and_then(|()| files::save(&records.ledger_path, &records.ledger));
-            self.trouble("events", saved.err().map(|error| format!("are not kept: {error}")));
+            self.set_internal_problem(
+                "events",
+                saved.err().map(|error| format!("cannot save events and alerts: {error}")),
+            );
         }
         let last = self.snapshot();
-        let revision = last.revision + u64::from(is_news);
+        let revision = last.revision + u64::from(needs_refresh);
         let hsm_revision = last.hsm_revision + 1;
         self.published.send_replace(
             Snapshot { site, alerts, events: records.log.events(), revision, hsm_revision }.into(),
         );
     }
 
-    /// Says what is wrong with a part of the page itself, or that nothing is.
-    pub fn trouble(&self, subject: &'static str, text: Option<String>) {
-        let troubles = &mut self.draft.lock().site.troubles;
-        if let (None, Some(text)) = (troubles.remove(subject), &text) {
+    /// Sets or clears (`None`) an internal problem of the web UI. The problem is logged once and shown as an
+    /// alert.
+    pub fn set_internal_problem(&self, subject: &'static str, text: Option<String>) {
+        let internal_problems = &mut self.draft.lock().site.internal_problems;
+        if let (None, Some(text)) = (internal_problems.remove(subject), &text) {
             tracing::warn!("{subject}: {text}");
         }
-        troubles.extend(text.map(|text| (subject, text)));
+        internal_problems.extend(text.map(|text| (subject, text)));
     }
 
-    /// Publishes changes for as long as the process runs.
+    /// Publishes a snapshot after each change, until the process exits.
     pub async fn keep_publishing(self: Arc<Self>) {
         loop {
             self.changed.notified().await;
             let state = self.clone();
             if let Err(error) = tokio::task::spawn_blocking(move || state.publish()).await {
-                tracing::error!("pages are not told of a change: {error}");
+                tracing::error!("cannot publish the latest state to open pages: {error}");
             }
-            tokio::time::sleep(GATHER).await;
+            tokio::time::sleep(PUBLISH_INTERVAL).await;
         }
     }
 }

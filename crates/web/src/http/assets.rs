@@ -1,12 +1,12 @@
-//! Style, script and icon, as `build.rs` has compressed them.
+//! Serves the embedded style sheet, script and icon, which `build.rs` has compressed.
 
 use axum::extract::Path;
 use axum::http::HeaderMap;
 use axum::http::header::{CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE, VARY};
 use axum::response::IntoResponse;
 
-use super::guard::takes_gzip;
-use super::{Answer, Problem};
+use super::guard::accepts_gzip;
+use super::{ErrorPage, HandlerResult};
 
 macro_rules! asset {
     ($name:literal, $kind:literal) => {
@@ -25,12 +25,12 @@ static ASSETS: [(&str, &str, &[u8], &[u8]); 3] = [
     asset!("style.css", "text/css"),
 ];
 
-pub async fn file(Path(name): Path<String>, headers: HeaderMap) -> Answer {
+pub async fn file(Path(name): Path<String>, headers: HeaderMap) -> HandlerResult {
     let (_, kind, plain, packed) =
-        *ASSETS.iter().find(|asset| asset.0 == name).ok_or_else(Problem::not_found)?;
+        *ASSETS.iter().find(|asset| asset.0 == name).ok_or_else(ErrorPage::not_found)?;
     let head =
         [(CONTENT_TYPE, kind), (CACHE_CONTROL, "max-age=31536000, immutable"), (VARY, "accept-encoding")];
-    Ok(if takes_gzip(&headers) {
+    Ok(if accepts_gzip(&headers) {
         (head, [(CONTENT_ENCODING, "gzip")], packed).into_response()
     } else {
         (head, plain).into_response()

@@ -1,4 +1,5 @@
-//! The certificate that browsers are shown: the site's, or one of an authority that the page makes for itself.
+//! The HTTPS server certificate: either the configured one, or one issued by a CA that the web UI creates for
+//! itself.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -23,7 +24,8 @@ pub enum Certificate {
         certificate: PathBuf,
         key: PathBuf,
     },
-    /// The authority in this directory is not the cluster's: no manager or agent believes it.
+    /// A self-issued certificate. The CA in `directory` is separate from the cluster's CA, so managers and
+    /// agents do not trust it.
     Own {
         directory: PathBuf,
         address: IpAddr,
@@ -31,13 +33,14 @@ pub enum Certificate {
 }
 
 impl Certificate {
-    /// Reads it, after making or renewing our own if that is due. Blocks.
+    /// Loads the certificate. A self-issued certificate is first created or renewed if necessary. Blocks on
+    /// disk I/O.
     pub fn load(&self) -> io::Result<TlsAcceptor> {
         let (certificate, key) = match self {
             Self::Given { certificate, key } => (certificate.clone(), key.clone()),
-            Self::Own { directory, address } => {
-                own(directory, *address).map(|own| (own.certificate, own.key)).map_err(io::Error::other)?
-            }
+            Self::Own { directory, address } => ensure_self_issued(directory, *address)
+                .map(|own| (own.certificate, own.key))
+                .map_err(io::Error::other)?,
         };
         let chain = certificates(&certificate).map_err(io::Error::other)?;
         let secret = PrivateKeyDer::from_pem_slice(read_key(&key).map_err(io::Error::other)?.as_bytes())
@@ -56,7 +59,8 @@ pub fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().to_lowercase()
 }
 
-fn own(directory: &Path, address: IpAddr) -> Result<Paths, pki::Error> {
+/// Returns the paths of the self-issued certificate, after creating or renewing it if necessary.
+fn ensure_self_issued(directory: &Path, address: IpAddr) -> Result<Paths, pki::Error> {
     let mut request = Request::new("localhost", Role::Server);
     let name = host_name();
     request.other_names.extend(rustls::pki_types::DnsName::try_from(&*name).is_ok().then(|| name.clone()));
@@ -76,7 +80,7 @@ fn own(directory: &Path, address: IpAddr) -> Result<Paths, pki::Error> {
     let authority = if paths.authority.exists() {
         Authority::open(directory)
     } else {
-        Authority::create(directory, &format!("page on {name}"))
+        Authority::create(directory, &format!("web UI on {name}"))
     };
     authority?.issue(&request)
 }

@@ -1,7 +1,8 @@
-//! HSM work around a stop of its file system: the coordinator is locked before, and unlocked after the start.
+//! Drains HSM requests when a file system is stopped: locks its coordinator before the stop and unlocks it
+//! after the next start.
 //!
-//! No stop is kept for later: who wants one confirms it again when nothing runs. All that stays is the lock, which the
-//! coordinator keeps and has an alert for.
+//! A stop is never queued. If requests are still running, the user must confirm the stop again later. Only
+//! the lock persists; the coordinator stores it and raises an alert for it.
 
 use std::io;
 use std::sync::Arc;
@@ -13,13 +14,14 @@ use serde_json::json;
 
 use super::App;
 use super::guard::Call;
+use crate::actions::{Action, Scope};
 use crate::collect::Snapshot;
-use crate::events::{Event, Part};
-use crate::orders::{Order, Scope};
-use crate::site::Contact;
+use crate::events::{Event, Subsystem};
+use crate::site::ConnectionState;
 use crate::time::now;
 
-/// Those of the file systems that an order stops or starts, as far as `web.conf` names them.
+/// The HSM coordinators of the file systems that an action stops or starts. Only those listed in `web.conf`
+/// are known.
 pub struct Coordinators {
     app: Arc<App>,
     person: String,
@@ -27,21 +29,22 @@ pub struct Coordinators {
 }
 
 impl Coordinators {
-    pub async fn of(call: &Call, order: &Order) -> io::Result<Self> {
-        let file_systems = if call.snapshot.site.daemons.is_empty() || !(order.stops() || order.starts()) {
+    pub async fn of(call: &Call, action: &Action) -> io::Result<Self> {
+        let file_systems = if call.snapshot.site.daemons.is_empty() || !(action.stops() || action.starts()) {
             Vec::new()
-        } else if order.scope == Scope::Site {
+        } else if action.scope == Scope::Site {
             let all: Vec<FileSystemStatus> =
-                call.app.apis.connection(&order.at)?.get("/api/v1/ha/file-systems").await?;
+                call.app.apis.connection(&action.at)?.get("/api/v1/ha/file-systems").await?;
             all.into_iter().filter(|system| system.configured).map(|system| system.name).collect()
         } else {
-            vec![order.name.clone()]
+            vec![action.name.clone()]
         };
         Ok(Self { app: call.app.clone(), person: call.user.name.clone(), file_systems })
     }
 
-    /// The address of each, and its status now. A daemon that has never answered may be that of any file system.
-    async fn ask(&self) -> Vec<(String, io::Result<Status>)> {
+    /// Returns the address and current status of each affected coordinator. A daemon that has never responded
+    /// is included, because its file system is unknown.
+    async fn statuses(&self) -> Vec<(String, io::Result<Status>)> {
         let mut all = Vec::new();
         for (at, daemon) in &self.app.state.snapshot().site.daemons {
             if self
@@ -50,7 +53,7 @@ impl Coordinators {
                 .any(|name| daemon.status.as_ref().is_none_or(|last| last.fsname == *name))
             {
                 let status = match &daemon.contact {
-                    Contact::Lost(why) => Err(io::Error::other(why.clone())),
+                    ConnectionState::Lost(why) => Err(io::Error::other(why.clone())),
                     _ => self.status(at).await,
                 };
                 all.push((at.clone(), status));
@@ -66,60 +69,74 @@ impl Coordinators {
         self.app.apis.connection(at)?.get("/api/v1/hsm/status").await
     }
 
-    /// The events tell of it, also if it fails: nobody may be looking.
+    /// Locks or unlocks a coordinator. Records an event even on failure, because the user may have closed the
+    /// browser.
     async fn set(&self, at: &str, name: &str, lock: Lock) -> io::Result<()> {
         let body = json!({ "lock": lock });
         let answer = self.app.apis.connection(at)?.post("/api/v1/hsm/lock", &body, &self.person, name).await;
-        let what = if lock == Lock::Locked { "locked for a stop" } else { "unlocked after a start" };
-        let text = answer.as_ref().map_or_else(|error| format!("not {what}: {error}"), |_| what.to_owned());
-        self.app.state.tell([Event::new(now(), Part::Hsm, name, "lock", text).by(&self.person)]);
+        let (verb, when) = if lock == Lock::Locked {
+            ("lock", "before a file system stop")
+        } else {
+            ("unlock", "after a file system start")
+        };
+        let text = match &answer {
+            Ok(_) => format!("coordinator {verb}ed {when}"),
+            Err(error) => format!("cannot {verb} the coordinator {when}: {error}"),
+        };
+        self.app.state.add_events([Event::new(now(), Subsystem::Hsm, name, "lock", text).by(&self.person)]);
         answer.map(drop)
     }
 
-    /// How they are, and what the order does to them. Changes nothing.
-    pub async fn consequences(&self, order: &Order) -> Vec<String> {
+    /// Describes the coordinators' state and how the action would affect them, without changing anything.
+    pub async fn consequences(&self, action: &Action) -> Vec<String> {
         let mut lines = Vec::new();
-        for (at, status) in self.ask().await {
+        for (at, status) in self.statuses().await {
             let Status { fsname, lock, running, .. } = match status {
                 Ok(status) => status,
                 Err(why) => {
-                    lines.push(format!("the HSM daemon at {at} does not answer: {why}"));
+                    lines.push(format!("the HSM daemon at {at} is not responding: {why}"));
                     continue;
                 }
             };
-            if order.stops() {
-                let when = if lock == Lock::Unlocked { "first" } else { "already" };
+            if action.stops() {
+                let state = if lock == Lock::Unlocked { "will be locked first" } else { "is already locked" };
                 lines.push(format!(
-                    "the HSM coordinator of {fsname} is locked {when}; requests that run: {}",
+                    "the HSM coordinator of {fsname} {state}; running requests: {}",
                     running.sum()
                 ));
             }
-            if order.starts() && (order.stops() || lock == Lock::Locked) {
-                lines.push(format!("the HSM coordinator of {fsname} is unlocked when the command is done"));
+            if action.starts() && (action.stops() || lock == Lock::Locked) {
+                lines.push(format!(
+                    "the HSM coordinator of {fsname} will be unlocked when the command succeeds"
+                ));
             }
         }
-        if lines.is_empty() && order.stops() {
-            lines.push(format!("no HSM work is drained: web.conf names no coordinator of {}", order.name));
+        if lines.is_empty() && action.stops() {
+            lines.push(format!(
+                "HSM requests will not be drained: web.conf lists no HSM coordinator for {}",
+                action.name
+            ));
         }
         lines
     }
 
-    /// Locks them. Returns why HSM work is not drained; nothing if it is.
+    /// Locks the coordinators. Returns one message for each that is not drained, so an empty result means
+    /// that the stop can proceed.
     pub async fn lock(&self) -> Vec<String> {
         let mut obstacles = Vec::new();
-        for (at, status) in self.ask().await {
+        for (at, status) in self.statuses().await {
             let locked = async {
                 let Status { fsname, lock, .. } = status?;
                 if lock == Lock::Unlocked {
                     self.set(&at, &fsname, Lock::Locked).await?;
                 }
-                // Requests were handed out until just now.
+                // Query the status again, because requests may have been dispatched just before the lock.
                 self.status(&at).await
             };
             obstacles.extend(match locked.await {
                 Ok(status) if status.running.sum() == 0 => None,
                 Ok(status) => Some(format!(
-                    "the HSM coordinator of {} is locked, and requests still run",
+                    "the HSM coordinator of {} is locked, but requests are still running",
                     status.fsname
                 )),
                 Err(why) => Some(format!("the HSM daemon at {at} cannot be drained: {why}")),
@@ -128,9 +145,10 @@ impl Coordinators {
         obstacles
     }
 
-    /// Unlocks them when a command of the manager `at` is done. If it fails they stay locked.
+    /// Unlocks the coordinators when command `id` of the manager `at` succeeds. If the command fails, they
+    /// stay locked.
     pub async fn unlock_after(self, at: String, id: u64) {
-        // `None` while it goes on, or is not listed yet.
+        // Returns whether the command succeeded, or `None` while it is running or not yet listed.
         let is_done = |snapshot: &Snapshot| {
             let commands = &snapshot.site.managers.get(&at)?.status.as_ref()?.commands;
             match commands.iter().find(|command| command.id.0 == id).map(|command| &command.progress) {
@@ -147,9 +165,9 @@ impl Coordinators {
         {
             return;
         }
-        for (at, status) in self.ask().await {
+        for (at, status) in self.statuses().await {
             if let Ok(Status { fsname, lock: Lock::Locked, .. }) = status {
-                // If it fails there is an event, and the alert stays.
+                // A failure is recorded as an event, and the coordinator's lock alert stays active.
                 let _ = self.set(&at, &fsname, Lock::Unlocked).await;
             }
         }

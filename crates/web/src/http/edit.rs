@@ -1,33 +1,34 @@
-//! Forms that change what the page itself keeps.
+//! Handles the forms that change the web UI's own state: alerts, dashboards and known targets.
 
 use axum::response::{IntoResponse, Redirect};
 
 use super::guard::Call;
-use super::{Answer, Problem};
+use super::{ErrorPage, HandlerResult};
 use crate::address::Address;
 use crate::alerts::Silence;
 use crate::auth::Role;
-use crate::events::{Event, Part};
+use crate::events::{Event, Subsystem};
 use crate::files;
 use crate::site::target::State;
 use crate::time::{DAY, now};
 
-/// Records who did it, and leads to a page that shows it already.
-fn done(call: &Call, event: Event, page: &Address) -> Answer {
-    call.app.state.tell([event.by(&call.user.name)]);
+/// Records the event with the user's name, publishes a snapshot that includes the change, and redirects to
+/// `page`.
+fn done(call: &Call, event: Event, page: &Address) -> HandlerResult {
+    call.app.state.add_events([event.by(&call.user.name)]);
     call.app.state.publish();
     Ok(Redirect::to(&page.to_string()).into_response())
 }
 
-/// `/alert?key=`, with `do`: `acknowledge`, `undo`, or seconds to mute it for.
-pub async fn alert(call: Call) -> Answer {
+/// Handles `POST /alert?key=`. The form field `do` is `acknowledge`, `undo` or the mute duration in seconds.
+pub async fn alert(call: Call) -> HandlerResult {
     call.require(Role::Operator)?;
     call.work(|call, view| {
         let alert = view
             .alerts
             .iter()
             .find(|alert| alert.key == call.address.get("key"))
-            .ok_or_else(Problem::not_found)?;
+            .ok_or_else(ErrorPage::not_found)?;
         let note = call.form.get("note").to_owned();
         let silence =
             |muted_until| Some(Silence { by: call.user.name.clone(), note: note.clone(), muted_until });
@@ -35,7 +36,12 @@ pub async fn alert(call: Call) -> Answer {
             ("acknowledge", _) => ("acknowledged", silence(None)),
             ("undo", _) => ("reopened", None),
             (_, Some(seconds)) if seconds <= 366 * DAY => ("muted", silence(Some(now() + seconds))),
-            _ => return Err(Problem::invalid("do: acknowledge, undo, or seconds up to a year")),
+            _ => {
+                return Err(ErrorPage::invalid(
+                    "The form field `do` must be acknowledge, undo, or a mute duration in seconds of at \
+                 most one year.",
+                ));
+            }
         };
         call.app.state.silence(&alert.key, silence)?;
         let text = if note.is_empty() { alert.text.clone() } else { format!("{note} ({})", alert.text) };
@@ -44,14 +50,14 @@ pub async fn alert(call: Call) -> Answer {
     .await
 }
 
-/// `/dashboard?do=&widget=`, with `name` there or in the form.
-pub async fn dashboard(call: Call) -> Answer {
+/// Handles `POST /dashboard?do=&widget=`. The dashboard's `name` is in the URL or in the form.
+pub async fn dashboard(call: Call) -> HandlerResult {
     call.require(if call.address.get("do") == "default" { Role::Administrator } else { Role::Operator })?;
     call.work(|call, _| {
         let [verb, widget, named] = ["do", "widget", "name"].map(|name| call.address.get(name));
         let name = if named.is_empty() { call.form.get("name").trim() } else { named };
         let mut dashboards = call.app.dashboards.lock();
-        let edited = dashboards.edited(name, verb, widget).map_err(Problem::invalid)?;
+        let edited = dashboards.edited(name, verb, widget).map_err(ErrorPage::invalid)?;
         files::save(&call.app.dashboards_path, &edited)?;
         *dashboards = edited.into();
         drop(dashboards);
@@ -60,24 +66,28 @@ pub async fn dashboard(call: Call) -> Answer {
             "delete" | "default" => Address::new("/"),
             _ => Address::of("/dashboard", name),
         };
-        done(call, Event::new(now(), Part::Page, name, "dashboard", format!("{verb} {widget}")), &page)
+        done(call, Event::new(now(), Subsystem::Page, name, "dashboard", format!("{verb} {widget}")), &page)
     })
     .await
 }
 
-/// `/forget?name=`: a target that is gone for good, or all such of a file system.
-pub async fn forget(call: Call) -> Answer {
+/// Handles `POST /forget?name=`. Forgets a permanently removed target, or all unmounted targets of a file
+/// system.
+pub async fn forget(call: Call) -> HandlerResult {
     call.require(Role::Administrator)?;
     call.work(|call, view| {
         let name = call.address.get("name");
-        let meant =
+        let selected =
             view.site.targets.values().filter(|target| target.name() == name || target.file_system == name);
-        let gone: Vec<_> = meant.filter(|target| target.state != State::Mounted).collect();
-        gone.first().ok_or_else(Problem::not_found)?;
+        let gone: Vec<_> = selected.filter(|target| target.state != State::Mounted).collect();
+        gone.first().ok_or_else(ErrorPage::not_found)?;
         call.app.state.change(|site| gone.iter().for_each(|target| drop(site.targets.remove(target.name()))));
-        // First, so that their history is not begun anew.
-        let answer =
-            done(call, Event::new(now(), Part::Page, name, "forgotten", String::new()), &Address::new("/"));
+        // Publish the removal first, so that the recorder does not create the history files again.
+        let answer = done(
+            call,
+            Event::new(now(), Subsystem::Page, name, "forgotten", String::new()),
+            &Address::new("/"),
+        );
         gone.iter().try_for_each(|target| view.history.forget(target.kind, target.name()))?;
         answer
     })

@@ -1,4 +1,4 @@
-//! CSV for spreadsheets, and JSON for scripts.
+//! CSV exports and the JSON API for scripts.
 
 use std::io;
 
@@ -11,14 +11,14 @@ use serde::Serialize;
 use serde_json::{Map, json};
 
 use super::guard::Call;
-use super::{Answer, Problem};
-use crate::alerts::word;
+use super::{ErrorPage, HandlerResult};
+use crate::alerts::severity_name;
 use crate::pages::layout::printable;
 use crate::pages::{self};
 use crate::site::target::{State, Target};
 use crate::widget::Widget;
 
-/// As the other APIs answer.
+/// Wraps a result in the same JSON envelope that the manager and daemon APIs use.
 pub fn envelope(result: Result<impl Serialize, String>) -> Response {
     match result {
         Ok(response) => Json(json!({"errors": [], "response": response, "success": true})).into_response(),
@@ -30,17 +30,17 @@ pub fn envelope(result: Result<impl Serialize, String>) -> Response {
     }
 }
 
-/// `/api/v1/site`
-pub async fn site(call: Call) -> Answer {
+/// Handles `GET /api/v1/site`, which returns all alerts and targets.
+pub async fn site(call: Call) -> HandlerResult {
     call.work(|_, view| {
         let target = |target: &Target| {
-            let figures = target.kind.figures().iter().zip(&target.values);
+            let metrics = target.kind.metrics().iter().zip(&target.values);
             json!({
                 "name": target.name(),
                 "file_system": target.file_system,
                 "server": (target.state == State::Mounted).then_some(&target.server),
                 "recovering": target.recovery().is_some(),
-                "figures": figures.map(|(figure, value)| (figure.name.to_owned(), json!(value))).collect::<Map<_, _>>(),
+                "figures": metrics.map(|(metric, value)| (metric.name.to_owned(), json!(value))).collect::<Map<_, _>>(),
             })
         };
         let targets: Vec<_> = view.site.targets.values().map(|one| target(one)).collect();
@@ -49,9 +49,9 @@ pub async fn site(call: Call) -> Answer {
     .await
 }
 
-pub async fn events(call: Call) -> Answer {
+pub async fn events(call: Call) -> HandlerResult {
     call.work(|_, view| {
-        let rows = pages::events::chosen(view).into_iter().map(|event| {
+        let rows = pages::events::filtered(view).into_iter().map(|event| {
             [&time(event.at), event.part.name(), &event.subject, &event.what, &event.text, &event.by]
                 .map(cell)
         });
@@ -60,14 +60,14 @@ pub async fn events(call: Call) -> Answer {
     .await
 }
 
-pub async fn alerts(call: Call) -> Answer {
+pub async fn alerts(call: Call) -> HandlerResult {
     call.work(|_, view| {
-        let rows = pages::alerts::chosen(view).map(|alert| {
+        let rows = pages::alerts::filtered(view).map(|alert| {
             let by = alert.silence.as_ref().map_or("", |silence| &silence.by);
             let command = alert.command.as_deref().unwrap_or("");
             [
                 &time(alert.since),
-                word(alert.severity),
+                severity_name(alert.severity),
                 alert.part.name(),
                 &alert.subject,
                 &alert.text,
@@ -81,14 +81,14 @@ pub async fn alerts(call: Call) -> Answer {
     .await
 }
 
-/// A row for each time, a column for each group and figure.
-pub async fn widget(call: Call) -> Answer {
+/// Exports a widget's data with one row per time step and one column per group and metric.
+pub async fn widget(call: Call) -> HandlerResult {
     call.work(|_, view| {
-        let widget = Widget::of(view.address).map_err(Problem::invalid)?;
+        let widget = Widget::of(view.address).map_err(ErrorPage::invalid)?;
         let grid = view.grid(&widget);
         let groups = widget.groups(view.site, view.history, &grid);
         let names = groups.iter().flat_map(|group| {
-            widget.figures.each().iter().map(|figure| cell(&format!("{} {}", group.name, figure.name)))
+            widget.metrics.each().iter().map(|metric| cell(&format!("{} {}", group.name, metric.name)))
         });
         let row = |point| {
             let values = groups.iter().flat_map(|group| &group.values).map(|values: &Vec<f32>| values[point]);
@@ -105,7 +105,8 @@ fn time(at: u64) -> String {
     crate::time::show(at, "%Y-%m-%dT%H:%M:%S%:z")
 }
 
-/// Text that no spreadsheet takes for a formula, also one that splits at `;` (OWASP, CSV Injection).
+/// Escapes a CSV cell so that a spreadsheet does not evaluate it as a formula, even if it splits cells at `;`
+/// (OWASP, CSV Injection).
 fn cell(text: &str) -> String {
     let is_formula = |part: &str| {
         part.trim_start_matches(|c: char| c.is_whitespace() || c == '"').starts_with(['=', '+', '-', '@'])
@@ -114,7 +115,7 @@ fn cell(text: &str) -> String {
     printable(parts.collect::<Vec<_>>().join(";"))
 }
 
-fn csv<Row: IntoIterator<Item = String>>(head: Row, rows: impl Iterator<Item = Row>) -> Answer {
+fn csv<Row: IntoIterator<Item = String>>(head: Row, rows: impl Iterator<Item = Row>) -> HandlerResult {
     let mut text = csv::Writer::from_writer(Vec::new());
     std::iter::once(head).chain(rows).try_for_each(|row| text.write_record(row)).map_err(io::Error::from)?;
     let text = text.into_inner().map_err(|error| error.into_error())?;

@@ -1,4 +1,4 @@
-//! What every request goes through: who makes it, and whether it was forged.
+//! Authentication, CSRF protection and security headers for every request.
 
 use std::io;
 use std::sync::Arc;
@@ -13,22 +13,22 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Redirect, Response};
 
 use super::listen::Peer;
-use super::{Answer, App, Problem};
+use super::{App, ErrorPage, HandlerResult};
 use crate::address::Address;
 use crate::auth::{Account, Role, User, digest};
 use crate::collect::{Reply, Snapshot};
 use crate::pages::View;
 use crate::time::now;
 
-/// With this prefix no other host of the site's domain can set it.
+/// The `__Host-` prefix prevents other hosts in the same domain from setting this cookie.
 pub const COOKIE_NAME: &str = "__Host-coordinatool";
-/// The longest address and form, in bytes.
-const MAX_TEXT: usize = 8192;
-/// Time for a form to come.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Limit for a query string and for a form body.
+const MAX_INPUT_BYTES: usize = 8192;
+/// Timeout for receiving a form body.
+const FORM_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a browser may load and do: nothing but what this program serves.
-const RULES: [(&str, &str); 4] = [
+/// Headers for every response. They allow the browser to load only content that this server provides.
+const SECURITY_HEADERS: [(&str, &str); 4] = [
     (
         "content-security-policy",
         "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self' data:; connect-src 'self'; \
@@ -39,33 +39,38 @@ const RULES: [(&str, &str); 4] = [
     ("cache-control", "no-store"),
 ];
 
-/// Refuses forms that a browser says are another site's, the login too, which has no token yet. Adds [`RULES`] to each answer.
-pub async fn with_rules(request: Request, next: Next) -> Response {
+/// Middleware that rejects forms that the browser marks as coming from another site, and adds [`SECURITY_HEADERS`] to
+/// each response. This also protects the login form, which has no CSRF token.
+pub async fn secure_request(request: Request, next: Next) -> Response {
     let is_foreign = matches!(header(request.headers(), "sec-fetch-site"), "cross-site" | "same-site");
     let mut response = if is_foreign && !request.method().is_safe() {
-        Problem::forbidden("This form comes from another site.").into_response()
-    } else if request.uri().query().is_some_and(|query| query.len() > MAX_TEXT) {
-        Problem::invalid(format!("An address has up to {MAX_TEXT} bytes.")).into_response()
+        ErrorPage::forbidden("The request was rejected because the form was submitted from another site.")
+            .into_response()
+    } else if request.uri().query().is_some_and(|query| query.len() > MAX_INPUT_BYTES) {
+        ErrorPage::invalid(format!(
+            "The URL is too long. Its query string can have at most {MAX_INPUT_BYTES} bytes."
+        ))
+        .into_response()
     } else {
         next.run(request).await
     };
-    for (name, value) in RULES {
+    for (name, value) in SECURITY_HEADERS {
         response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
     }
     response
 }
 
-/// Empty if it is not there.
+/// Returns the value of a header, or an empty string if it is missing or not UTF-8.
 pub fn header<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     headers.get(name).and_then(|value| std::str::from_utf8(value.as_bytes()).ok()).unwrap_or("")
 }
 
-pub fn takes_gzip(headers: &HeaderMap) -> bool {
+pub fn accepts_gzip(headers: &HeaderMap) -> bool {
     header(headers, "accept-encoding").split(',').any(|coding| coding.trim() == "gzip")
 }
 
 pub fn cookie(headers: &HeaderMap) -> &str {
-    // HTTP/2 has a header for each.
+    // HTTP/2 can send each cookie in a separate header.
     let mut cookies =
         headers.get_all(COOKIE).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
     cookies
@@ -79,17 +84,18 @@ pub fn address(uri: &Uri) -> Address {
     Address::new(uri.path_and_query().map_or("/", |both| both.as_str()))
 }
 
-/// The fields of a form, which are written as the parameters of an address are.
-pub async fn form(body: Body) -> Result<Address, Problem> {
-    match tokio::time::timeout(PATIENCE, axum::body::to_bytes(body, MAX_TEXT)).await {
+/// Reads a URL-encoded form body and returns its fields as the parameters of an [`Address`].
+pub async fn form(body: Body) -> Result<Address, ErrorPage> {
+    match tokio::time::timeout(FORM_TIMEOUT, axum::body::to_bytes(body, MAX_INPUT_BYTES)).await {
         Ok(Ok(bytes)) => Ok(Address::new(&format!("?{}", String::from_utf8_lossy(&bytes)))),
-        _ => Err(Problem::invalid(format!(
-            "A form has up to {MAX_TEXT} bytes, which come within {PATIENCE:?}."
+        _ => Err(ErrorPage::invalid(format!(
+            "Cannot read the form. It must be at most {MAX_INPUT_BYTES} bytes long and arrive within \
+                 {FORM_TIMEOUT:?}."
         ))),
     }
 }
 
-/// A request of somebody who has an account. If it changes something, it has their token against forgery.
+/// An authenticated request. If it changes state, its CSRF token has been verified.
 pub struct Call {
     pub app: Arc<App>,
     pub user: User,
@@ -97,23 +103,25 @@ pub struct Call {
     pub headers: HeaderMap,
     pub form: Address,
     pub snapshot: Arc<Snapshot>,
-    /// What a manager was asked for it.
+    /// The manager's replies to the queries that this page needs.
     pub replies: Vec<Reply>,
 }
 
 impl FromRequest<Arc<App>> for Call {
-    type Rejection = Answer;
+    type Rejection = HandlerResult;
 
-    async fn from_request(request: Request, app: &Arc<App>) -> Result<Self, Answer> {
+    async fn from_request(request: Request, app: &Arc<App>) -> Result<Self, HandlerResult> {
         let (head, body) = request.into_parts();
-        let user =
-            identify(app, &head).map_err(|error| Err(error.into()))?.ok_or_else(|| Ok(turn_away(&head)))?;
+        let user = identify(app, &head)
+            .map_err(|error| Err(error.into()))?
+            .ok_or_else(|| Ok(reject_unauthenticated(&head)))?;
         let form = form(body).await.map_err(Err)?;
         if !head.method.is_safe()
             && user.form_token.as_ref().is_some_and(|token| digest(token) != digest(form.get("token")))
         {
-            return Err(Err(Problem::forbidden(
-                "This form is not of your present login. Nothing was done; open it again.",
+            return Err(Err(ErrorPage::forbidden(
+                "This form belongs to a different login session, so no changes were made. Reload \
+                     the page and try again.",
             )));
         }
         Ok(Self {
@@ -129,16 +137,22 @@ impl FromRequest<Arc<App>> for Call {
 }
 
 impl Call {
-    pub fn require(&self, role: Role) -> Result<(), Problem> {
+    pub fn require(&self, role: Role) -> Result<(), ErrorPage> {
         if self.user.role < role {
-            Err(Problem::forbidden(format!("This needs the role {role}; yours is {}.", self.user.role)))
+            Err(ErrorPage::forbidden(format!(
+                "This action requires the role {role}, but your account has the role {}.",
+                self.user.role
+            )))
         } else {
             Ok(())
         }
     }
 
-    /// Goes on where it may block, with all that pages are made of.
-    pub async fn work(self, work: impl FnOnce(&Self, &View<'_>) -> Answer + Send + 'static) -> Answer {
+    /// Runs `work` on the blocking thread pool, with a [`View`] of the data that pages are rendered from.
+    pub async fn work(
+        self,
+        work: impl FnOnce(&Self, &View<'_>) -> HandlerResult + Send + 'static,
+    ) -> HandlerResult {
         super::work(self.app.rendering.clone(), move || {
             let dashboards = self.app.dashboards.lock().clone();
             let view = View {
@@ -173,13 +187,14 @@ fn identify(app: &App, head: &Parts) -> io::Result<Option<User>> {
     Ok(account.map(|Account { name, role, .. }| User { name, role, form_token }))
 }
 
-/// People are led to the login, and from there to what they wanted.
-fn turn_away(head: &Parts) -> Response {
+/// Responds to an unauthenticated request. Browsers are redirected to the login page and return to the
+/// requested page afterwards. Other clients get status 401.
+fn reject_unauthenticated(head: &Parts) -> Response {
     if !header(&head.headers, "accept").contains("text/html") {
         return (
             StatusCode::UNAUTHORIZED,
             [(WWW_AUTHENTICATE, "Bearer")],
-            "Log in at /login, or send a token.\n",
+            "Authentication required. Log in at /login, or send a bearer token.\n",
         )
             .into_response();
     }

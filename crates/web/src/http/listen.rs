@@ -1,4 +1,5 @@
-//! Connections: HTTPS for browsers, and a unix socket for a reverse proxy. No password travels in the open.
+//! Listens for HTTPS from browsers, and on a Unix socket for a reverse proxy. Plain HTTP over TCP is
+//! rejected, so passwords never cross the network unencrypted.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -28,20 +29,20 @@ const PORT: u16 = 8043;
 const MAX_CONNECTIONS: usize = 2048;
 const MAX_CONNECTIONS_PER_ADDRESS: usize = 512;
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// For a handshake, for the head of a request, and between signs of life.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// After so long a connection is closed, also one that has never said anything. Browsers make another one.
-const LIFETIME: Duration = Duration::from_secs(600);
-/// How often the certificate is read again.
-const RENEWAL: Duration = Duration::from_secs(600);
-/// The first byte of TLS (RFC 8446, 5.1).
-const HANDSHAKE: u8 = 22;
+/// Timeout for the TLS handshake and the request headers. It is also the HTTP/2 keepalive interval.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Every connection is closed after this time, including one that never sent a request. Browsers reconnect
+/// automatically.
+const MAX_CONNECTION_AGE: Duration = Duration::from_secs(600);
+const CERTIFICATE_RELOAD_INTERVAL: Duration = Duration::from_secs(600);
+/// The first byte of a TLS handshake record (RFC 8446, 5.1).
+const TLS_HANDSHAKE_BYTE: u8 = 22;
 
-/// Where a request comes from; `None` is the proxy.
+/// The client's IP address, or `None` for a request through the proxy socket.
 #[derive(Debug, Clone, Copy)]
 pub struct Peer(pub Option<IpAddr>);
 
-/// Binds the sockets, and answers for as long as the process runs.
+/// Binds the configured sockets and spawns the tasks that serve them until the process exits.
 pub async fn listen(config: &Config, directory: &Path, app: App) -> io::Result<()> {
     let router = super::router(app);
     if let Some(path) = &config.proxy_socket {
@@ -60,16 +61,17 @@ pub async fn listen(config: &Config, directory: &Path, app: App) -> io::Result<(
         None => {
             let directory = directory.join("tls");
             tracing::info!(
-                "browsers warn of the certificate until they trust {}/ca.crt, or https_certificate names yours",
+                "using a self-issued HTTPS certificate; to avoid browser warnings, import \
+                     {}/ca.crt or set https_certificate in web.conf",
                 directory.display()
             );
             Certificate::Own { directory, address: address.ip() }
         }
     };
     let tls = certificate.load()?;
-    let listener = TcpListener::bind(address)
-        .await
-        .map_err(|error| io::Error::other(format!("listen: {address}: {error}")))?;
+    let listener = TcpListener::bind(address).await.map_err(|error| {
+        io::Error::other(format!("cannot listen on {address}: {error}; check `listen` in web.conf"))
+    })?;
     let address = listener.local_addr()?;
     let shown = if address.ip().is_unspecified() {
         format!("{}:{}", host_name(), address.port())
@@ -86,7 +88,7 @@ fn bind(path: &Path) -> io::Result<UnixListener> {
         fs::remove_file(path)?;
     }
     let listener = UnixListener::bind(path)?;
-    // Whoever can connect can be anybody.
+    // Restrict access: any process that can connect to this socket can impersonate any user.
     fs::set_permissions(path, Permissions::from_mode(0o660))?;
     Ok(listener)
 }
@@ -99,7 +101,7 @@ async fn serve_proxy(listener: UnixListener, router: Router) {
     let mut connections = connections(listener);
     loop {
         let (stream, ..) = connections.accept().await;
-        tokio::spawn(converse(stream, false, Peer(None), router.clone()));
+        tokio::spawn(serve_http(stream, false, Peer(None), router.clone()));
     }
 }
 
@@ -115,41 +117,44 @@ async fn serve_browsers(
     loop {
         let (stream, from, slot) = connections.accept().await;
         let Some(share) = per_address.admit(from.ip()) else { continue };
-        if loaded.elapsed() > RENEWAL {
+        if loaded.elapsed() > CERTIFICATE_RELOAD_INTERVAL {
             loaded = Instant::now();
             tls = certificate
                 .load()
-                .inspect_err(|error| tracing::warn!("the old certificate stays in use: {error}"))
+                .inspect_err(|error| {
+                    tracing::warn!("cannot reload the HTTPS certificate; keeping the previous one: {error}")
+                })
                 .unwrap_or(tls);
         }
         let tls = tls.clone();
         let router = router.clone();
         tokio::spawn(async move {
-            if let Err(error) = greet(stream, tls, Peer(Some(from.ip())), router).await {
-                tracing::debug!("{from}: {error}");
+            if let Err(error) = serve_tls(stream, tls, Peer(Some(from.ip())), router).await {
+                tracing::debug!("connection from {from} failed: {error}");
             }
             drop((slot, share));
         });
     }
 }
 
-async fn greet(mut stream: TcpStream, tls: TlsAcceptor, peer: Peer, router: Router) -> io::Result<()> {
+async fn serve_tls(mut stream: TcpStream, tls: TlsAcceptor, peer: Peer, router: Router) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let mut first = [0; 4096];
-    timeout(PATIENCE, stream.peek(&mut first)).await??;
-    if first[0] != HANDSHAKE {
-        // What is left unread would have the answer replaced by a reset.
+    timeout(CLIENT_TIMEOUT, stream.peek(&mut first)).await??;
+    if first[0] != TLS_HANDSHAKE_BYTE {
+        // Read the request first. Closing a socket with unread data sends a reset, and the client would lose
+        // the response.
         stream.try_read(&mut first)?;
         return stream
-            .write_all(b"HTTP/1.0 400 Bad Request\r\n\r\nThe address of this page begins with https://\n")
+            .write_all(b"HTTP/1.0 400 Bad Request\r\n\r\nThe web UI requires HTTPS. Use a URL that begins with https://\n")
             .await;
     }
-    let stream = timeout(PATIENCE, tls.accept(stream)).await??;
+    let stream = timeout(CLIENT_TIMEOUT, tls.accept(stream)).await??;
     let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-    converse(stream, is_http2, peer, router).await
+    serve_http(stream, is_http2, peer, router).await
 }
 
-async fn converse(
+async fn serve_http(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     is_http2: bool,
     peer: Peer,
@@ -163,25 +168,29 @@ async fn converse(
     });
     if is_http2 {
         let mut server = http2::Builder::new(TokioExecutor::new());
-        let connection =
-            server.timer(TokioTimer::new()).keep_alive_interval(PATIENCE).serve_connection(stream, service);
-        for_a_lifetime(connection, http2::Connection::graceful_shutdown).await
+        let connection = server
+            .timer(TokioTimer::new())
+            .keep_alive_interval(CLIENT_TIMEOUT)
+            .serve_connection(stream, service);
+        serve_until_expired(connection, http2::Connection::graceful_shutdown).await
     } else {
         let mut server = http1::Builder::new();
-        let connection =
-            server.timer(TokioTimer::new()).header_read_timeout(PATIENCE).serve_connection(stream, service);
-        for_a_lifetime(connection, http1::Connection::graceful_shutdown).await
+        let connection = server
+            .timer(TokioTimer::new())
+            .header_read_timeout(CLIENT_TIMEOUT)
+            .serve_connection(stream, service);
+        serve_until_expired(connection, http1::Connection::graceful_shutdown).await
     }
 }
 
-async fn for_a_lifetime<C: Future<Output = hyper::Result<()>>>(
+async fn serve_until_expired<C: Future<Output = hyper::Result<()>>>(
     connection: C,
     close: fn(std::pin::Pin<&mut C>),
 ) -> io::Result<()> {
     let mut connection = std::pin::pin!(connection);
-    if let Ok(ended) = timeout(LIFETIME, &mut connection).await {
+    if let Ok(ended) = timeout(MAX_CONNECTION_AGE, &mut connection).await {
         return ended.map_err(io::Error::other);
     }
     close(connection.as_mut());
-    timeout(3 * PATIENCE, connection).await?.map_err(io::Error::other)
+    timeout(3 * CLIENT_TIMEOUT, connection).await?.map_err(io::Error::other)
 }

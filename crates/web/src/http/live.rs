@@ -1,7 +1,8 @@
-//! Pages, and how they stay live.
+//! Serves pages and their live updates.
 //!
-//! `live.js` asks for the address that it shows, with the revision that it has in [`SHOWN`]. The answer comes when there is
-//! another one, and is the same for all of a role: it is made and compressed once.
+//! `live.js` long-polls the URL of its page and sends its current revision in the [`REVISION_HEADER`] header. The
+//! server responds when the revision changes. The update is identical for all users with the same role, so it
+//! is rendered and compressed only once.
 
 use std::io::Write;
 use std::time::Duration;
@@ -15,39 +16,45 @@ use flate2::write::GzEncoder;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::guard::{Call, header};
-use super::{Answer, App, Problem};
+use super::{App, ErrorPage, HandlerResult};
 use crate::address::Address;
 use crate::auth::{Role, User};
-use crate::collect::{Occasion, Question, Reply};
+use crate::collect::{Query, RenderReason, Reply};
 use crate::pages::{Page, View, layout};
 
-const SHOWN: &str = "coordinatool-shown";
-/// Seconds that the browser is ready to wait, and the most.
-const WAIT: (&str, u64) = ("coordinatool-wait", 20);
-/// A manager that is slow is waited for no longer: after 30 s the browser gives up.
-const MOST: Duration = Duration::from_secs(25);
-/// How often a page with questions looks whether an answer is due.
-const LOOK: Duration = Duration::from_millis(350);
+const REVISION_HEADER: &str = "coordinatool-shown";
+/// The request header with the number of seconds that the browser is willing to wait for a change.
+const WAIT_HEADER: &str = "coordinatool-wait";
+const MAX_WAIT_SECONDS: u64 = 20;
+/// Limit for a whole update request, including queries to a slow manager. The browser gives up after 30 s.
+const UPDATE_TIMEOUT: Duration = Duration::from_secs(25);
+/// How often a page that uses manager queries checks whether a cached reply has expired.
+const REPLY_CHECK_INTERVAL: Duration = Duration::from_millis(350);
 
-/// Makes a page, if there is one at that address.
-pub type Make = fn(&View<'_>) -> Option<Page>;
+/// Renders a page. Returns `None` if the object in the URL does not exist.
+pub type RenderFn = fn(&View<'_>) -> Option<Page>;
 
-/// What a manager must be asked for the page at an address.
-pub type Ask = fn(&Address) -> Vec<Question>;
+/// Returns the manager queries that the page at a URL needs.
+pub type QueriesFn = fn(&Address) -> Vec<Query>;
 
-pub async fn page(mut call: Call, ask: Ask, make: Make) -> Answer {
-    let questions = ask(&call.address);
-    let Ok(shown) = header(&call.headers, SHOWN).parse::<u64>() else {
-        call.replies = replies(&call, &questions, Occasion::Visit).await;
-        // Not compressed: it has the token against forgery beside text of the address, and its length would tell it (BREACH).
-        let whole = call.work(move |call, view| {
-            let page = make(view).ok_or_else(Problem::not_found)?;
-            Ok(Html(layout::whole(view, &call.user, &page, Some(revision(call)))).into_response())
+pub async fn page(mut call: Call, queries_for: QueriesFn, make: RenderFn) -> HandlerResult {
+    let queries = queries_for(&call.address);
+    let Ok(shown) = header(&call.headers, REVISION_HEADER).parse::<u64>() else {
+        call.replies = replies(&call, &queries, RenderReason::Visit).await;
+        // Do not compress a full page. It contains both the CSRF token and text from the URL, so its
+        // compressed length could reveal the token (BREACH).
+        let full_page = call.work(move |call, view| {
+            let page = make(view).ok_or_else(ErrorPage::not_found)?;
+            Ok(Html(layout::full_page(view, &call.user, &page, Some(revision(call)))).into_response())
         });
-        return whole.await;
+        return full_page.await;
     };
-    let wait = Duration::from_secs(header(&call.headers, WAIT.0).parse().unwrap_or(0).min(WAIT.1));
-    if !timeout(MOST, changes(&mut call, &questions, shown, Instant::now() + wait)).await.unwrap_or(false) {
+    let wait =
+        Duration::from_secs(header(&call.headers, WAIT_HEADER).parse().unwrap_or(0).min(MAX_WAIT_SECONDS));
+    if !timeout(UPDATE_TIMEOUT, wait_for_change(&mut call, &queries, shown, Instant::now() + wait))
+        .await
+        .unwrap_or(false)
+    {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
     let revision = revision(&call);
@@ -56,66 +63,72 @@ pub async fn page(mut call: Call, ask: Ask, make: Make) -> Answer {
             let packed = make(view).and_then(|page| gzip(&layout::update(view, &page, revision)));
             (packed.clone(), packed.map_or(0, |packed| packed.len()))
         });
-        Ok(([(CONTENT_ENCODING, "gzip")], Html(update.ok_or_else(Problem::not_found)?)).into_response())
+        Ok(([(CONTENT_ENCODING, "gzip")], Html(update.ok_or_else(ErrorPage::not_found)?)).into_response())
     })
     .await
 }
 
-/// Of all that the page is made of. Each term only grows.
+/// Returns the combined revision of the page's data. Each term only increases, so any change produces a new
+/// sum.
 fn revision(call: &Call) -> u64 {
     let site =
         if call.address.path() == "/hsm" { call.snapshot.hsm_revision } else { call.snapshot.revision };
     site + call.replies.iter().map(|reply| reply.revision).sum::<u64>()
 }
 
-/// Keeps the call up to date until it has another revision than is shown, or until the deadline.
-async fn changes(call: &mut Call, questions: &[Question], shown: u64, deadline: Instant) -> bool {
+/// Refreshes the data in `call` until its revision differs from `shown` or the deadline passes. Returns
+/// whether the revision changed.
+async fn wait_for_change(call: &mut Call, queries: &[Query], shown: u64, deadline: Instant) -> bool {
     let mut snapshots = call.app.state.subscribe();
     loop {
         call.snapshot = snapshots.borrow_and_update().clone();
-        call.replies = replies(call, questions, Occasion::Refresh).await;
+        call.replies = replies(call, queries, RenderReason::Refresh).await;
         let has_changed = revision(call) != shown;
         if has_changed || Instant::now() >= deadline {
             return has_changed;
         }
-        let look = if questions.is_empty() { deadline } else { deadline.min(Instant::now() + LOOK) };
-        // Either way it is time to look. The sender lives as long as the call.
-        let _ = timeout_at(look, snapshots.changed()).await;
+        let next_check =
+            if queries.is_empty() { deadline } else { deadline.min(Instant::now() + REPLY_CHECK_INTERVAL) };
+        // Check again after either a change or the timeout. `changed` cannot fail, because `call` keeps the
+        // sender alive.
+        let _ = timeout_at(next_check, snapshots.changed()).await;
     }
 }
 
-/// Each is asked in a task of its own: side by side, and to the end if the browser goes away.
-async fn replies(call: &Call, questions: &[Question], occasion: Occasion) -> Vec<Reply> {
-    let ask = |question: &Question| {
+/// Fetches the replies to the queries. Each runs in its own task, so they run concurrently and finish even if
+/// the browser disconnects.
+async fn replies(call: &Call, queries: &[Query], reason: RenderReason) -> Vec<Reply> {
+    let queries_for = |query: &Query| {
         let App { apis, replies, state, .. } = &*call.app;
         let (at, _) = call.snapshot.site.manager(&call.address)?;
         let whom = (at.to_owned(), apis.connection(at).ok()?);
-        Some(tokio::spawn(replies.clone().get(whom, state.subscribe(), question.clone(), occasion)))
+        Some(tokio::spawn(replies.clone().get(whom, state.subscribe(), query.clone(), reason)))
     };
     let mut replies = Vec::new();
-    for asked in questions.iter().filter_map(ask).collect::<Vec<_>>() {
+    for asked in queries.iter().filter_map(queries_for).collect::<Vec<_>>() {
         replies.extend(asked.await.ok().flatten());
     }
     replies
 }
 
-/// A page with a form that changes something. It stands still while it is filled in.
+/// Serves a page with a form that changes state. The page has no live updates, so it does not change while
+/// the user fills it in.
 pub async fn form(
     call: Call,
     make: impl FnOnce(&View<'_>, &User) -> Option<Page> + Send + 'static,
-) -> Answer {
+) -> HandlerResult {
     call.require(Role::Operator)?;
-    still(call, make).await
+    static_page(call, make).await
 }
 
-/// A page that is not live.
-pub async fn still(
+/// Serves a page without live updates.
+pub async fn static_page(
     call: Call,
     make: impl FnOnce(&View<'_>, &User) -> Option<Page> + Send + 'static,
-) -> Answer {
+) -> HandlerResult {
     call.work(|call, view| {
-        let page = make(view, &call.user).ok_or_else(Problem::not_found)?;
-        Ok(Html(layout::whole(view, &call.user, &page, None)).into_response())
+        let page = make(view, &call.user).ok_or_else(ErrorPage::not_found)?;
+        Ok(Html(layout::full_page(view, &call.user, &page, None)).into_response())
     })
     .await
 }

@@ -1,4 +1,4 @@
-//! Logging in and out.
+//! The login and logout handlers.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use axum::response::{Html, IntoResponse, Redirect};
 
 use super::guard::{self, COOKIE_NAME, Call};
 use super::listen::Peer;
-use super::{Answer, App, work};
+use super::{App, HandlerResult, work};
 use crate::address::Address;
 use crate::pages::layout::login;
 use crate::time::now;
@@ -25,39 +25,44 @@ pub async fn log_in(
     Extension(Peer(from)): Extension<Peer>,
     uri: Uri,
     body: Body,
-) -> Answer {
+) -> HandlerResult {
     let address = guard::address(&uri);
     let form = guard::form(body).await?;
     let name = form.get("name").trim().to_owned();
     if !app.logins.lock().admit(from, &name, now()) {
         return Ok((
             StatusCode::TOO_MANY_REQUESTS,
-            Html(login(&address, Some("Too many attempts. Try again in a minute."))),
+            Html(login(&address, Some("Too many login attempts. Try again in one minute."))),
         )
             .into_response());
     }
     work(app.hashing.clone(), move || {
         let place = from.map_or("the proxy".to_owned(), |from| from.to_string());
         let Some(account) = app.accounts.with_password(&name, form.get("password"))? else {
-            // Without the name: people type their password there.
+            // Do not log the account name: users sometimes type their password into that field.
             tracing::warn!("failed login from {place}");
-            return Ok((StatusCode::FORBIDDEN, Html(login(&address, Some("Wrong name or password."))))
+            return Ok((
+                StatusCode::FORBIDDEN,
+                Html(login(&address, Some("Incorrect user name or password."))),
+            )
                 .into_response());
         };
-        tracing::info!("{name} has logged in from {place}");
+        tracing::info!("user {name} logged in from {place}");
         app.logins.lock().succeeded(from, &name);
-        // Lax, so that a link in a mail or a chat needs no new login.
+        // Use SameSite=Lax, so that following a link from email or chat does not require a new login.
         let cookie = format!(
             "{COOKIE_NAME}={}; Path=/; Secure; HttpOnly; SameSite=Lax",
-            app.sessions.lock().begin(account, now())?
+            app.sessions.lock().start_session(account, now())?
         );
-        Ok(([(SET_COOKIE, cookie)], Redirect::to(&own_page(address.get("next")))).into_response())
+        Ok(([(SET_COOKIE, cookie)], Redirect::to(&local_redirect_target(address.get("next"))))
+            .into_response())
     })
     .await
 }
 
-/// A link to the login must not lead on to another site.
-fn own_page(next: &str) -> String {
+/// Returns `next` if it is a local page, and `/` otherwise. This prevents an open redirect through the login
+/// page.
+fn local_redirect_target(next: &str) -> String {
     let next = Address::new(next);
     let is_own = next
         .path()
@@ -76,12 +81,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_login_leads_to_no_other_site() {
-        assert_eq!(own_page("/fs?name=a\r\nb"), "/fs?name=a%0D%0Ab");
-        assert_eq!(own_page("/configure/fs?name=a"), "/configure/fs?name=a");
+    fn login_never_redirects_to_another_site() {
+        assert_eq!(local_redirect_target("/fs?name=a\r\nb"), "/fs?name=a%0D%0Ab");
+        assert_eq!(local_redirect_target("/configure/fs?name=a"), "/configure/fs?name=a");
         assert_eq!(
             ["", "//a.example", "/.//a.example", "/\\a.example", "/\t/a.example", "https://a.example"]
-                .map(own_page),
+                .map(local_redirect_target),
             ["/"; 6]
         );
     }

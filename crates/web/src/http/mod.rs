@@ -1,5 +1,6 @@
-//! HTTP: all routes, and what their handlers share.
+//! The HTTP routes, and the state and error type that their handlers share.
 
+mod action;
 mod assets;
 mod certificate;
 mod drain;
@@ -9,7 +10,6 @@ mod guard;
 mod listen;
 mod live;
 mod login;
-mod order;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -46,11 +46,12 @@ pub struct App {
     dashboards: Mutex<Arc<Dashboards>>,
     dashboards_path: PathBuf,
     charts: pages::Charts,
-    /// Compressed content of live pages, by address, role and revision.
+    /// Cache of compressed live updates, by URL, role and revision.
     updates: Cache<(Address, Role, u64), Option<Bytes>>,
-    /// Pages that are made at once.
+    /// Limits how many pages are rendered concurrently.
     rendering: Arc<Semaphore>,
-    /// Passwords that are looked at at once: strangers must not keep pages from being made.
+    /// Limits concurrent password checks. It is separate from `rendering`, so that unauthenticated clients
+    /// cannot block page rendering.
     hashing: Arc<Semaphore>,
 }
 
@@ -64,7 +65,9 @@ impl App {
     ) -> io::Result<Self> {
         let accounts = Accounts::of(directory);
         if accounts.all()?.is_empty() && config.proxy_role.is_none() {
-            tracing::warn!("nobody can log in yet: coordinatool-web user add NAME --role administrator");
+            tracing::warn!(
+                "no accounts exist yet; create one with `coordinatool-web user add NAME --role admin`"
+            );
         }
         let dashboards_path = directory.join("dashboards.json");
         Ok(Self {
@@ -86,15 +89,18 @@ impl App {
     }
 }
 
-/// Every handler but those of the login and the assets takes a [`guard::Call`], which there is only for who has an account.
+/// Builds the router. Every handler except login and assets takes a [`guard::Call`], which can only be
+/// extracted from an authenticated request.
 fn router(app: App) -> Router {
     use pages::configure::{draft, file_systems, parameters, servers, volumes};
-    let asking = |ask: live::Ask, make: live::Make| get(move |call| live::page(call, ask, make));
-    let page = |make| asking(|_| Vec::new(), make);
-    // Each name is another question, for which all devices of all servers are opened.
+    let page_with_queries =
+        |queries: live::QueriesFn, make: live::RenderFn| get(move |call| live::page(call, queries, make));
+    let page = |make| page_with_queries(|_| Vec::new(), make);
+    // Drafts require a higher role, because each new name is a separate query that opens all devices on all
+    // servers.
     let drafting = |call: guard::Call| async {
-        call.require(draft::NEEDS)?;
-        live::page(call, draft::questions, draft::page).await
+        call.require(draft::REQUIRED_ROLE)?;
+        live::page(call, draft::queries, draft::page).await
     };
     Router::new()
         .route("/", page(pages::dashboard::page))
@@ -107,21 +113,21 @@ fn router(app: App) -> Router {
         .route("/widget", page(pages::widget::page))
         .route("/hsm", page(pages::hsm::page))
         .route("/ha", page(pages::ha::page))
-        .route("/configure", asking(file_systems::questions, file_systems::all))
-        .route("/configure/fs", asking(file_systems::questions, file_systems::one))
-        .route("/configure/mgts", asking(file_systems::questions, file_systems::mgts))
-        .route("/configure/volumes", asking(volumes::questions, volumes::page))
-        .route("/configure/servers", asking(servers::questions, servers::page))
+        .route("/configure", page_with_queries(file_systems::queries, file_systems::all))
+        .route("/configure/fs", page_with_queries(file_systems::queries, file_systems::one))
+        .route("/configure/mgts", page_with_queries(file_systems::queries, file_systems::mgts))
+        .route("/configure/volumes", page_with_queries(volumes::queries, volumes::page))
+        .route("/configure/servers", page_with_queries(servers::queries, servers::page))
         .route("/configure/draft", get(drafting))
-        .route("/configure/parameters", asking(parameters::questions, parameters::all))
-        .route("/configure/parameter", asking(parameters::questions, parameters::one))
+        .route("/configure/parameters", page_with_queries(parameters::queries, parameters::all))
+        .route("/configure/parameter", page_with_queries(parameters::queries, parameters::one))
         .route("/commands", page(pages::commands::all))
-        .route("/command", asking(pages::commands::questions, pages::commands::one))
+        .route("/command", page_with_queries(pages::commands::queries, pages::commands::one))
         .route("/alerts", page(pages::alerts::page))
         .route("/events", page(pages::events::page))
         .route("/jobs", page(pages::jobs::page))
-        .route("/requests", get(order::requests))
-        .route("/order", get(order::preview).post(order::give))
+        .route("/requests", get(action::requests))
+        .route("/order", get(action::preview).post(action::submit))
         .route("/alert", get(|call| live::form(call, pages::alerts::form)).post(edit::alert))
         .route("/dashboard", get(|call| live::form(call, pages::dashboard::form)).post(edit::dashboard))
         .route("/forget", get(|call| live::form(call, pages::target::forget)).post(edit::forget))
@@ -132,20 +138,20 @@ fn router(app: App) -> Router {
         .route("/login", get(login::form).post(login::log_in))
         .route("/logout", post(login::log_out))
         .route(concat!(env!("ASSETS"), "/{name}"), get(assets::file))
-        .fallback(|_: guard::Call| async { Problem::not_found() })
-        .layer(from_fn(guard::with_rules))
+        .fallback(|_: guard::Call| async { ErrorPage::not_found() })
+        .layer(from_fn(guard::secure_request))
         .with_state(Arc::new(app))
 }
 
-/// Why a request is not answered, for people.
+/// An error response: the HTTP status and a message for the user.
 #[derive(Debug)]
-pub struct Problem(StatusCode, String);
+pub struct ErrorPage(StatusCode, String);
 
-type Answer = Result<Response, Problem>;
+type HandlerResult = Result<Response, ErrorPage>;
 
-impl Problem {
+impl ErrorPage {
     fn not_found() -> Self {
-        Self(StatusCode::NOT_FOUND, "There is nothing of that name, or not any more.".to_owned())
+        Self(StatusCode::NOT_FOUND, "This page or object does not exist, or it has been removed.".to_owned())
     }
 
     fn invalid(why: impl Into<String>) -> Self {
@@ -157,24 +163,28 @@ impl Problem {
     }
 }
 
-impl From<io::Error> for Problem {
+impl From<io::Error> for ErrorPage {
     fn from(error: io::Error) -> Self {
         tracing::error!("{error}");
-        Self(StatusCode::INTERNAL_SERVER_ERROR, "That has failed. The page's log says why.".to_owned())
+        Self(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "Internal error. See the log of coordinatool-web for details.".to_owned(),
+        )
     }
 }
 
-impl IntoResponse for Problem {
+impl IntoResponse for ErrorPage {
     fn into_response(self) -> Response {
         (self.0, Html(pages::layout::problem(&self.1))).into_response()
     }
 }
 
-/// Does what takes a processor or waits for a disk, once there is a slot. The slot stays taken if the browser goes away.
+/// Runs CPU-heavy or blocking work on the blocking thread pool after acquiring a permit from `slots`. The
+/// permit is held until the work finishes, even if the browser disconnects.
 async fn work<T: Send + 'static>(
     slots: Arc<Semaphore>,
-    work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
-) -> Result<T, Problem> {
+    work: impl FnOnce() -> Result<T, ErrorPage> + Send + 'static,
+) -> Result<T, ErrorPage> {
     let slot = slots.acquire_owned().await;
     tokio::task::spawn_blocking(move || (work(), slot).0).await.map_err(io::Error::from)?
 }

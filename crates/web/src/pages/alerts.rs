@@ -1,4 +1,4 @@
-//! All that needs attention, and the form that acknowledges or mutes it.
+//! The alert list, and the form for acknowledging or muting an alert.
 
 use maud::{Markup, html};
 
@@ -6,24 +6,25 @@ use super::events::part_choice;
 use super::parts::{badge, post};
 use super::{Page, View};
 use crate::address::Address;
-use crate::alerts::{Alert, word};
+use crate::alerts::{Alert, severity_name};
 use crate::auth::{Role, User};
-use crate::time::{DAY, HOUR, moment};
+use crate::time::{DAY, HOUR, format_time};
 
-/// Alerts at the top of another page.
-const FIRST: usize = 4;
+/// Maximum number of alerts shown at the top of other pages.
+const MAX_ALERTS_SHOWN: usize = 4;
 
-/// Those that the address asks for.
-pub fn chosen<'a>(view: &'a View<'_>) -> impl Iterator<Item = &'a Alert> {
+/// Returns the alerts that match the filters in the URL.
+pub fn filtered<'a>(view: &'a View<'_>) -> impl Iterator<Item = &'a Alert> {
     let [part, only] = ["part", "only"].map(|name| view.address.get(name));
     let of_part = view.alerts.iter().filter(move |alert| part.is_empty() || alert.part.name() == part);
     of_part.filter(move |alert| {
-        (only.is_empty() || alert.file_systems.contains(only)) && view.finds("alerts", || text(alert))
+        (only.is_empty() || alert.file_systems.contains(only))
+            && view.matches_search("alerts", || text(alert))
     })
 }
 
 fn text(alert: &&Alert) -> String {
-    format!("{} {} {}", word(alert.severity), alert.subject, alert.text)
+    format!("{} {} {}", severity_name(alert.severity), alert.subject, alert.text)
 }
 
 pub fn page(view: &View<'_>) -> Option<Page> {
@@ -33,11 +34,11 @@ pub fn page(view: &View<'_>) -> Option<Page> {
                 "Export as CSV"
             }
         }
-        (view.table("Open alerts", &["What, and what to do", "Part", "Since", ""]).of(chosen(view), text, |alert| html! {
-            td.text { (whole(alert, view.role)) }
-            td { (alert.part.name()) }
-            td.name { (moment(alert.since)) }
-            td.orders {
+        (view.table("Open alerts", &["Alert and recommended action", "Subsystem", "Since", ""]).of(filtered(view), text, |alert| html! {
+            td.text { (alert_details(alert, view.role)) }
+            td { (alert.part.label()) }
+            td.name { (format_time(alert.since)) }
+            td.actions {
                 @if view.role >= Role::Operator {
                     a.button href=(Address::new("/alert").with("key", &alert.key)) {
                         @if alert.silence.is_some() { "Change…" } @else { "Acknowledge or mute…" }
@@ -53,18 +54,19 @@ pub fn form(view: &View<'_>, user: &User) -> Option<Page> {
     let alert = view.alerts.iter().find(|alert| alert.key == view.address.get("key"))?;
     let fields = html! {
         div.card.stack {
-            div { (whole(alert, view.role)) }
-            label { "Note for the others " input name="note" maxlength="250" autofocus; }
+            div { (alert_details(alert, view.role)) }
+            label { "Note for other users " input name="note" maxlength="250" autofocus; }
             p.row {
                 button.primary name="do" value="acknowledge" { "Acknowledge" }
-                @for (seconds, title) in [(HOUR, "an hour"), (DAY, "a day"), (7 * DAY, "a week")] {
+                @for (seconds, title) in [(HOUR, "1 hour"), (DAY, "1 day"), (7 * DAY, "1 week")] {
                     button name="do" value=(seconds) { "Mute for " (title) }
                 }
                 @if alert.silence.is_some() { button name="do" value="undo" { "Reopen" } }
             }
             p.note {
-                "Acknowledged, it is no longer counted as new. Muted, it also leaves the other pages, even if it goes and comes back. "
-                "Neither stops the manager's mails."
+                "An acknowledged alert no longer counts as new. A muted alert is also hidden on \
+                     the other pages, even if it clears and is raised again. "
+                "Neither stops the HA manager's email notifications."
             }
         }
     };
@@ -80,35 +82,35 @@ pub fn advice(alert: &Alert, role: Role) -> Markup {
         div.note {
             (alert.advice) " "
             @if let Some(command) = &alert.command { code { (command) } " " }
-            @if let Some((order, _)) = alert.order.as_ref().filter(|(_, needs)| role >= *needs) {
-                a.button href=(order) aria-label=[&alert.command] { "Do it…" }
+            @if let Some((action, _)) = alert.action.as_ref().filter(|(_, needs)| role >= *needs) {
+                a.button href=(action) aria-label=[&alert.command] { "Run…" }
             }
         }
         @if let Some(silence) = &alert.silence {
             div.note {
-                @if let Some(until) = silence.muted_until { "Muted until " (moment(until)) } @else { "Acknowledged" }
+                @if let Some(until) = silence.muted_until { "Muted until " (format_time(until)) } @else { "Acknowledged" }
                 " by " (silence.by) @if !silence.note.is_empty() { ": " (silence.note) }
             }
         }
     }
 }
 
-fn whole(alert: &Alert, role: Role) -> Markup {
-    let severity = word(alert.severity);
+fn alert_details(alert: &Alert, role: Role) -> Markup {
+    let severity = severity_name(alert.severity);
     html! {
         (badge(if alert.is_muted() { "plain" } else { severity }, severity)) (headline(alert)) (advice(alert, role))
     }
 }
 
 impl View<'_> {
-    /// The most urgent of some alerts.
-    pub(super) fn alerts_about(&self, is_meant: impl Fn(&Alert) -> bool) -> Markup {
+    /// Renders the most urgent alerts that match the filter and are not muted.
+    pub(super) fn alerts_about(&self, is_selected: impl Fn(&Alert) -> bool) -> Markup {
         let alerts: Vec<_> =
-            self.alerts.iter().filter(|alert| !alert.is_muted() && is_meant(alert)).collect();
+            self.alerts.iter().filter(|alert| !alert.is_muted() && is_selected(alert)).collect();
         html! {
             ul.card.alerts {
-                @for alert in alerts.iter().take(FIRST) { li { (whole(alert, self.role)) } }
-                @if alerts.len() > FIRST { li { a href="/alerts" { (alerts.len() - FIRST) " more" } } }
+                @for alert in alerts.iter().take(MAX_ALERTS_SHOWN) { li { (alert_details(alert, self.role)) } }
+                @if alerts.len() > MAX_ALERTS_SHOWN { li { a href="/alerts" { (alerts.len() - MAX_ALERTS_SHOWN) " more" } } }
             }
         }
     }

@@ -1,4 +1,4 @@
-//! What operators have had managers do, and the jobs and steps of one command.
+//! The list of manager commands, and the page with the jobs and steps of one command.
 
 use coordinatool_ha_model::command::Progress;
 use coordinatool_ha_model::jobs::status::{Control, JobState, JobStatus, JobsStatus, Step};
@@ -6,25 +6,25 @@ use coordinatool_ha_model::ocf::Outcome;
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::parts::{badge, lines, link, or_dash, out_of_date, unanswered};
+use super::parts::{badge, lines, link, or_dash, query_error, stale_warning};
 use super::table::Table;
 use super::{Page, View};
+use crate::actions::Scope;
 use crate::address::Address;
-use crate::collect::Question;
-use crate::orders::Scope;
-use crate::time::{moment, now, seconds, span};
+use crate::collect::Query;
+use crate::time::{format_time, now, seconds, span};
 
-pub const COLUMNS: [&str; 5] = ["Time", "Command", "By", "Reason", "Result"];
+pub const COLUMNS: [&str; 5] = ["Time", "Command", "User", "Reason", "Result"];
 
 pub fn all(view: &View<'_>) -> Option<Page> {
     let content = html! {
-        @for manager in view.site.managers.values() { (out_of_date(&manager.contact)) }
-        (table(view, view.table("The last commands", &COLUMNS)))
+        @for manager in view.site.managers.values() { (stale_warning(&manager.contact)) }
+        (table(view, view.table("Recent commands", &COLUMNS)))
     };
     Some(Page::new("Commands", content))
 }
 
-/// Of all managers: what goes on, then the newest first.
+/// Renders the commands of all managers: running commands first, then the others, newest first.
 pub fn table(view: &View<'_>, table: Table<'_>) -> Markup {
     let clusters = view.site.clusters();
     let mut rows: Vec<_> =
@@ -37,7 +37,7 @@ pub fn table(view: &View<'_>, table: Table<'_>) -> Markup {
         |(_, command)| format!("{} {}", command.what, command.by),
         |(at, command)| {
             html! {
-                td.name { (moment(seconds(command.at))) }
+                td.name { (format_time(seconds(command.at))) }
                 th { a href=(Address::of_command(at, command.id)) { (command.what) } }
                 td { (command.by) }
                 td { (or_dash(command.reason.as_ref())) }
@@ -49,46 +49,47 @@ pub fn table(view: &View<'_>, table: Table<'_>) -> Markup {
 
 pub fn progress(progress: &Progress) -> Markup {
     match progress {
-        Progress::Running { doing } => html! { (badge("warning", "under way")) (doing) },
-        Progress::Done { result } => html! { (badge("well", "done")) @if result != "done" { (result) } },
+        Progress::Running { doing } => html! { (badge("warning", "in progress")) (doing) },
+        Progress::Done { result } => html! { (badge("ok", "done")) @if result != "done" { (result) } },
         Progress::Failed { reason } => html! { (badge("critical", "failed")) (reason) },
     }
 }
 
-/// The jobs of the command `id`, and the output of its `step` if one is named.
-pub fn questions(address: &Address) -> Vec<Question> {
+/// Returns the queries for the jobs of the command `id`, and for the output of `step` if the URL has that
+/// parameter.
+pub fn queries(address: &Address) -> Vec<Query> {
     let Some(command) = address.number("id") else { return Vec::new() };
-    let output = address.number("step").map(|step| Question::Output { command, step });
-    std::iter::once(Question::Jobs(command)).chain(output).collect()
+    let output = address.number("step").map(|step| Query::Output { command, step });
+    std::iter::once(Query::Jobs(command)).chain(output).collect()
 }
 
 pub fn one(view: &View<'_>) -> Option<Page> {
     let (at, manager) = view.site.manager(view.address)?;
     let id = view.address.number("id")?;
-    let status: JobsStatus = match view.answer(&Question::Jobs(id)) {
+    let status: JobsStatus = match view.parsed_reply(&Query::Jobs(id)) {
         Ok(status) => status,
-        Err(why) => return Some(Page::new(format!("Command {id}"), unanswered(view, &why))),
+        Err(why) => return Some(Page::new(format!("Command {id}"), query_error(view, &why))),
     };
     let JobsStatus { command, control, jobs } = &status;
     let runs = matches!(command.progress, Progress::Running { .. });
     let done = jobs.iter().filter(|job| job.state == JobState::Done).count();
     let content = html! {
-        (out_of_date(&manager.contact))
+        (stale_warning(&manager.contact))
         section.card #command {
             header {
                 p role="status" {
-                    @if *control == Control::Cancelled && runs { (badge("warning", "being cancelled")) }
+                    @if *control == Control::Cancelled && runs { (badge("warning", "cancelling")) }
                     (progress(&command.progress))
                 }
-                div { (view.orders(at, Scope::Command, &id.to_string(), steering(&status))) }
+                div { (view.action_buttons(at, Scope::Command, &id.to_string(), available_verbs(&status))) }
             }
         }
         dl.card {
-            div { dt { "Given" } dd { (moment(seconds(command.at))) } }
-            div { dt { "By" } dd { (command.by) } }
+            div { dt { "Submitted" } dd { (format_time(seconds(command.at))) } }
+            div { dt { "User" } dd { (command.by) } }
             div { dt { "Reason" } dd { (or_dash(command.reason.as_ref())) } }
             @if !jobs.is_empty() {
-                div { dt { "Jobs done" } dd { progress value=(done) max=(jobs.len()) aria-hidden="true" {} " " (done) " of " (jobs.len()) } }
+                div { dt { "Jobs completed" } dd { progress value=(done) max=(jobs.len()) aria-hidden="true" {} " " (done) " of " (jobs.len()) } }
             }
         }
         @if !jobs.is_empty() { (tree(view, jobs)) }
@@ -97,8 +98,8 @@ pub fn one(view: &View<'_>) -> Option<Page> {
     Some(Page::new(format!("Command {id}: {}", command.what), content))
 }
 
-/// What can be done to it now.
-fn steering(status: &JobsStatus) -> &'static [&'static str] {
+/// Returns the verbs that apply to the command in its current state.
+fn available_verbs(status: &JobsStatus) -> &'static [&'static str] {
     match (&status.command.progress, status.control) {
         _ if status.jobs.is_empty() => &[],
         (Progress::Running { .. }, Control::Active) => &["pause", "cancel"],
@@ -108,7 +109,8 @@ fn steering(status: &JobsStatus) -> &'static [&'static str] {
     }
 }
 
-/// A row for each job, in the order of their stages, and below it one for each of its steps. What has failed comes first.
+/// Renders one row per job, each followed by the rows of its steps. Failed jobs come first; otherwise jobs
+/// are sorted by stage.
 fn tree(view: &View<'_>, jobs: &[JobStatus]) -> Markup {
     let mut jobs: Vec<_> = jobs.iter().collect();
     jobs.sort_by_key(|job| (job.state != JobState::Failed, job.stage));
@@ -119,7 +121,7 @@ fn tree(view: &View<'_>, jobs: &[JobStatus]) -> Markup {
         let hosts: Vec<_> = job.steps.iter().map(|step| step.host.as_str()).collect();
         format!("{} {} {} {}", job.object, job.what, job.state, hosts.join(" "))
     };
-    let columns = ["Job or step", "State", "Host", "#Exit code", "Began", "#Took", ""];
+    let columns = ["Job or step", "State", "Host", "#Exit code", "Started", "#Duration", ""];
     view.table("Jobs and steps", &columns).of(rows, text, |(job, step)| match step {
         Some(step) => step_row(view, step),
         None => job_row(job),
@@ -130,7 +132,7 @@ fn job_row(job: &JobStatus) -> Markup {
     let tone = match job.state {
         JobState::Pending => "plain",
         JobState::Running => "warning",
-        JobState::Done => "well",
+        JobState::Done => "ok",
         JobState::Failed => "critical",
     };
     html! {
@@ -147,7 +149,7 @@ fn step_row(view: &View<'_>, step: &Step) -> Markup {
         td {
             @match end {
                 None => (badge("warning", "running")),
-                Some(end) if end.outcome.succeeded() => (badge("well", "done")),
+                Some(end) if end.outcome.succeeded() => (badge("ok", "done")),
                 Some(end) => { (badge("critical", "failed")) (end.reason) }
             }
         }
@@ -158,9 +160,9 @@ fn step_row(view: &View<'_>, step: &Step) -> Markup {
                 other => (or_dash(other.map(ToString::to_string))),
             }
         }
-        td.name { (moment(began)) }
+        td.name { (format_time(began)) }
         td.number { (span(end.map_or_else(now, |end| seconds(end.at)).saturating_sub(began))) }
-        td.orders {
+        td.actions {
             a.button href={ (view.address.with("step", step.number)) "#output" } aria-label={ "Output of step " (step.number) } {
                 "Output"
             }
@@ -180,17 +182,18 @@ fn output(view: &View<'_>, status: &JobsStatus, number: u32) -> Markup {
                 h2 { "Output of step " (number) @if let Some(step) = step { " on " (step.host) } }
                 a.button href=(view.address.with("step", "")) { "Close" }
             }
-            @match view.answer(&Question::Output { command: status.command.id.0, step: number }) {
-                Ok(Printed { output }) if output.is_empty() => p.note { "It has printed nothing." },
-                Ok(Printed { output }) => (lines(&overstruck(&output))),
+            @match view.parsed_reply(&Query::Output { command: status.command.id.0, step: number }) {
+                Ok(Printed { output }) if output.is_empty() => p.note { "This step has no output." },
+                Ok(Printed { output }) => (lines(&apply_overstrikes(&output))),
                 Err(why) => p.critical { (why) },
             }
         }
     }
 }
 
-/// What a terminal leaves of the counters of `mke2fs` and `e2fsck`, which go back by backspaces and carriage returns.
-fn overstruck(text: &str) -> String {
+/// Applies backspaces and carriage returns as a terminal would. `mke2fs` and `e2fsck` use them to update
+/// progress counters.
+fn apply_overstrikes(text: &str) -> String {
     let mut left = String::new();
     for c in text.replace("\r\n", "\n").chars() {
         match c {
@@ -206,13 +209,13 @@ fn overstruck(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn counters_leave_their_last_state() {
+    fn progress_counters_collapse_to_their_final_state() {
         for (printed, left) in [
             ("tables: 0/8\x08\x08\x08   \x08\x08\x08done\n", "tables: done\n"),
             ("a\n10 %\r20 %\r\nb", "a\n20 %\nb"),
             ("\x08ä\x08b\n\x08c", "b\nc"),
         ] {
-            assert_eq!(super::overstruck(printed), left);
+            assert_eq!(super::apply_overstrikes(printed), left);
         }
     }
 }

@@ -1,4 +1,5 @@
-//! One line for each file system: is it well, and what to do next if not. Then the widgets of a dashboard.
+//! The start page: one line per file system with its health and the most urgent alert, followed by the
+//! widgets of a dashboard.
 
 use maud::{Markup, html};
 
@@ -7,9 +8,9 @@ use super::file_system::space;
 use super::parts::{badge, choice, link, post};
 use super::{Page, View};
 use crate::address::Address;
-use crate::alerts::word;
+use crate::alerts::severity_name;
 use crate::auth::{Role, User};
-use crate::figures::Kind;
+use crate::metrics::Kind;
 use crate::site::target::{Target, total};
 use crate::units::Unit;
 use crate::widget::Widget;
@@ -21,14 +22,14 @@ pub fn page(view: &View<'_>) -> Option<Page> {
     let widgets = view.dashboards.all.get(name)?.iter().map(|widget| Address::new(widget));
     let is_idle = |widget: &Address| {
         view.site.daemons.is_empty()
-            && Widget::of(widget).is_ok_and(|widget| widget.figures.kind == Kind::Hsm)
+            && Widget::of(widget).is_ok_and(|widget| widget.metrics.kind == Kind::Hsm)
     };
     let systems = view.site.file_systems();
     let content = html! {
         section.card #systems {
             @for (name, targets) in &systems { (line(view, name, targets)) }
             @if systems.is_empty() {
-                p { "No target is known yet. " a href="/servers" { "Servers" } " tells who answers." }
+                p { "No targets have been found yet. The " a href="/servers" { "Servers" } " page shows which servers are responding." }
             }
         }
         (view.alerts_about(|alert| !alert.file_systems.iter().any(|name| systems.contains_key(&**name))))
@@ -53,29 +54,30 @@ fn line(view: &View<'_>, name: &str, targets: &[&Target]) -> Markup {
             h2 { (link("/fs", name)) }
             div {
                 @match alerts.first() {
-                    None if view.site.is_complete() => (badge("well", "well")),
-                    None => (badge("plain", "asking its servers")),
+                    None if view.site.is_complete() => (badge("ok", "healthy")),
+                    None => (badge("plain", "waiting for data")),
                     Some(alert) if alert.is_muted() => a href=(all) {
                         (badge("plain", format!("{} muted", alerts.len())))
                     },
                     Some(alert) => {
-                        (badge(word(alert.severity), word(alert.severity))) (headline(alert))
+                        (badge(severity_name(alert.severity), severity_name(alert.severity))) (headline(alert))
                         @if alerts.len() > 1 { " " a.name href=(all) { "(" (alerts.len() - 1) " more)" } }
                         (advice(alert, view.role))
                     }
                 }
             }
             dl {
-                div { dt { "Space" } dd { (space(targets)) } }
+                div { dt { "Space used" } dd { (space(targets)) } }
                 div { dt { "Read" } dd { (Unit::BytesPerSecond.show(total(targets, "read"))) } }
-                div { dt { "Written" } dd { (Unit::BytesPerSecond.show(total(targets, "write"))) } }
+                div { dt { "Write" } dd { (Unit::BytesPerSecond.show(total(targets, "write"))) } }
                 div { dt { "Metadata" } dd { (Unit::PerSecond.show(total(targets, "operations"))) } }
             }
         }
     }
 }
 
-/// `/dashboard?name=` to edit one, `/dashboard?do=add&widget=` to choose one for a widget.
+/// Renders the dashboard editor (`/dashboard?name=`), or the form that adds a widget to a dashboard
+/// (`/dashboard?do=add&widget=`).
 pub fn form(view: &View<'_>, user: &User) -> Option<Page> {
     if view.address.get("do") == "add" {
         return Some(add(view, user));
@@ -94,17 +96,17 @@ pub fn form(view: &View<'_>, user: &User) -> Option<Page> {
         div.row {
             a.button.primary href=(Address::new("/").with("dashboard", name)) { "Done" } " "
             a.button href="/widget" { "New widget" }
-            (button("default", "", "Make it the site's default", !is_default && view.role == Role::Administrator))
+            (button("default", "", "Set as default dashboard", !is_default && view.role == Role::Administrator))
             @if !is_default {
-                details.end { summary { "Delete…" } (button("delete", "", "Delete it for everybody", true)) }
+                details.end { summary { "Delete…" } (button("delete", "", "Delete for all users", true)) }
             }
         }
         div.grid {
             @for (place, widget) in widgets.iter().enumerate() {
                 div {
                     div.row {
-                        (button("up", widget, "Up", place > 0))
-                        (button("down", widget, "Down", place + 1 < widgets.len()))
+                        (button("up", widget, "Move up", place > 0))
+                        (button("down", widget, "Move down", place + 1 < widgets.len()))
                         (button("remove", widget, "Remove", true))
                     }
                     (view.widget(&Address::new(widget)))
@@ -122,7 +124,7 @@ fn add(view: &View<'_>, user: &User) -> Page {
                 (post(user, &view.address.with("name", name), html! { button { "Add to " (name) } }))
             }
             (post(user, view.address, html! {
-                label { "or to a new one, called " input name="name" required; } " " button { "Create" }
+                label { "or add to a new dashboard named " input name="name" required; } " " button { "Create" }
             }))
         }
         (view.widget(&Address::new(view.address.get("widget"))))

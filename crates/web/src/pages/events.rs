@@ -1,4 +1,4 @@
-//! What has happened, in all parts.
+//! The Events page, which lists the events of all subsystems.
 
 use std::sync::Arc;
 
@@ -6,11 +6,11 @@ use maud::{Markup, html};
 
 use super::parts::{badge, choice};
 use super::{Page, View};
-use crate::events::{self, Event, Part};
-use crate::time::{self, moment};
+use crate::events::{self, Event, Subsystem};
+use crate::time::{self, format_time};
 
-/// Those that the address asks for, the last first.
-pub fn chosen(view: &View<'_>) -> Vec<Arc<Event>> {
+/// Returns the events that match the filters in the URL, newest first.
+pub fn filtered(view: &View<'_>) -> Vec<Arc<Event>> {
     let part = view.address.get("part");
     let since =
         if view.address.get("span").is_empty() { 0 } else { time::range(view.address, time::now()).start };
@@ -18,7 +18,7 @@ pub fn chosen(view: &View<'_>) -> Vec<Arc<Event>> {
     events.retain(|event| {
         event.at >= since
             && (part.is_empty() || event.part.name() == part)
-            && view.finds("events", || text(event))
+            && view.matches_search("events", || text(event))
     });
     events
 }
@@ -28,26 +28,26 @@ fn text(event: &Arc<Event>) -> String {
 }
 
 pub fn part_choice(view: &View<'_>) -> Markup {
-    let parts = Part::ALL.map(|part| (part.name(), part.name()));
-    choice(view.address, "part", view.address.get("part"), [("", "All parts")].into_iter().chain(parts))
+    let parts = Subsystem::ALL.map(|part| (part.name(), part.label()));
+    choice(view.address, "part", view.address.get("part"), [("", "All subsystems")].into_iter().chain(parts))
 }
 
 pub fn page(view: &View<'_>) -> Option<Page> {
     let tone = |what: &str| match what {
         "critical" | "lost" | "failed" | "frozen" | "gave_up" | "fence_failed" => "critical",
         "warning" | "fencing" | "fence" | "evicted" | "quarantined" | "away" => "warning",
-        "cleared" | "running" | "connected" => "well",
+        "cleared" | "running" | "connected" => "ok",
         _ => "plain",
     };
     let content = html! {
         div.row {
             (part_choice(view))
-            (choice(view.address, "span", view.address.get("span"), [("", "Any time"), ("1h", "Hour"), ("1d", "Day"), ("7d", "Week")]))
+            (choice(view.address, "span", view.address.get("span"), [("", "Any time"), ("1h", "Last hour"), ("1d", "Last day"), ("7d", "Last week")]))
             a.button.end href=(view.address.at("/events.csv")) { "Export as CSV" }
         }
-        (view.table("Latest events", &["Time", "Part", "Subject", "Event", "By"]).of(chosen(view), text, |event| html! {
-            td.name { (moment(event.at)) }
-            td { (event.part.name()) }
+        (view.table("Latest events", &["Time", "Subsystem", "Object", "Event", "User"]).of(filtered(view), text, |event| html! {
+            td.name { (format_time(event.at)) }
+            td { (event.part.label()) }
             th { (event.subject) }
             td.text { (badge(tone(&event.what), &event.what)) (event.text) }
             td.name { (event.by) }

@@ -1,11 +1,11 @@
-//! A file system: what it consists of, how full it is and what it does.
+//! The page of one file system: its targets and servers, space usage and load.
 
 use maud::{Markup, html};
 
-use super::parts::{link, list, or_dash, share};
+use super::parts::{link, list, or_dash, usage_bar};
 use super::{Page, View, servers, target};
 use crate::address::Address;
-use crate::figures::{Combine, Kind};
+use crate::metrics::{Aggregation, Kind};
 use crate::site::target::{Target, space_used, total};
 use crate::units::{Unit, bytes};
 
@@ -22,22 +22,22 @@ pub fn page(view: &View<'_>) -> Option<Page> {
     let content = html! {
         (view.alerts_about(|alert| alert.file_systems.contains(name)))
         dl.card {
-            div { dt { "Space" } dd { (space(&targets)) } }
-            div { dt { "Full" } dd { (target::forecast(view, &targets)) } }
+            div { dt { "Space used" } dd { (space(&targets)) } }
+            div { dt { "Projected full" } dd { (target::forecast(view, &targets)) } }
             div {
                 dt { "Imbalance" } dd { (or_dash(imbalance(osts.clone().filter_map(|target| target.space_used())))) }
             }
             div { dt { "Files" } dd { (Unit::Count.show(total(&targets, "files"))) } }
             div {
                 dt { "Clients" }
-                dd { (Unit::Count.show(Combine::Max.of(targets.iter().map(|target| target.figure("clients"))))) }
+                dd { (Unit::Count.show(Aggregation::Max.of(targets.iter().map(|target| target.metric("clients"))))) }
             }
             div { dt { "Targets" } dd { (targets.len() - osts.clone().count()) " MDT, " (osts.count()) " OST" } }
             div { dt { "MGS" } dd { (list(mgs.map(|(name, _)| link("/server", name)))) } }
             div {
-                dt { "More" }
+                dt { "See also" }
                 dd {
-                    (list([("/heat", "heat-maps"), ("/jobs", "jobs")].map(|(path, title)| html! {
+                    (list([("/heat", "heat maps"), ("/jobs", "jobs")].map(|(path, title)| html! {
                         a href=(Address::new(path).with("only", name)) { (title) }
                     })))
                 }
@@ -51,16 +51,16 @@ pub fn page(view: &View<'_>) -> Option<Page> {
     Some(Page::new(name, content))
 }
 
-/// How full the OSTs are together.
+/// Renders the combined space usage of the OSTs.
 pub fn space(targets: &[&Target]) -> Markup {
     let osts = targets.iter().filter(|target| target.kind == Kind::Ost);
     let size = osts.clone().filter_map(|target| target.facts.size_kilobytes).sum::<f64>() * 1024.0;
-    html! { (share(space_used(osts.copied()))) @if size > 0.0 { " of " (bytes(size)) } }
+    html! { (usage_bar(space_used(osts.copied()))) @if size > 0.0 { " of " (bytes(size)) } }
 }
 
-/// The emptiest and the fullest OST.
+/// Describes the range of space usage from the emptiest to the fullest OST.
 fn imbalance(used: impl Iterator<Item = f64> + Clone) -> Option<String> {
     let least = used.clone().reduce(f64::min)? * 100.0;
     let most = used.reduce(f64::max)? * 100.0;
-    Some(format!("OSTs from {least:.0} to {most:.0} %"))
+    Some(format!("OSTs are {least:.0} to {most:.0} % full"))
 }

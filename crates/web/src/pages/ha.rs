@@ -1,26 +1,27 @@
-//! High availability: the clusters of our managers, and those of Pacemaker.
+//! The High availability page, for clusters run by the HA manager and by Pacemaker.
 
 use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::status::{GroupStatus, HostState, HostStatus, Phase, SeenState, Status};
 use maud::{Markup, html};
 
-use super::parts::{badge, link, list, or_dash, out_of_date};
+use super::parts::{badge, link, list, or_dash, stale_warning};
 use super::{Page, View, commands, failovers};
-use crate::events::Part;
-use crate::orders::Scope;
-use crate::time::{moment, now, seconds};
+use crate::actions::Scope;
+use crate::events::Subsystem;
+use crate::time::{format_time, now, seconds};
 
-/// For so many seconds a command stands at the top, where who gave it arrives.
-const RECENT: u64 = 120;
+/// A new command is shown at the top of the page for this long, so that the user sees its result after the
+/// redirect.
+const RECENT_COMMAND_SECONDS: u64 = 120;
 
-/// Each with the address of its manager.
+/// The address and status of each manager.
 type Clusters<'a> = [(&'a str, &'a Status)];
 
 pub fn page(view: &View<'_>) -> Option<Page> {
     let clusters: Vec<_> = view.site.clusters().collect();
     let has_pacemaker = !view.site.pacemakers().is_empty();
     let content = html! {
-        (view.alerts_about(|alert| alert.part == Part::Ha))
+        (view.alerts_about(|alert| alert.part == Subsystem::Ha))
         @for (at, status) in &clusters { (summary(view, at, status)) }
         @if !clusters.is_empty() {
             (groups(view, &clusters))
@@ -30,24 +31,25 @@ pub fn page(view: &View<'_>) -> Option<Page> {
             (resources(view, &clusters))
         }
         @if has_pacemaker { (pacemaker(view)) } @else if view.site.managers.is_empty() {
-            p.card { "No server tells of Pacemaker, and web.conf names no manager: " code { "ha: HOST" } }
+            p.card { "No server reports a Pacemaker cluster, and no HA manager is configured. To add a \
+                 manager, put this line in web.conf: " code { "ha: HOST" } }
         }
     };
     Some(Page::new("High availability", content))
 }
 
-/// A state as the API spells it.
-fn word(state: impl serde::Serialize) -> String {
+/// Returns the API's name for a state, with spaces instead of underscores.
+fn state_name(state: impl serde::Serialize) -> String {
     serde_json::json!(state).as_str().unwrap_or("").replace('_', " ")
 }
 
 fn maintenance(until: Option<i64>) -> Markup {
     html! {
-        @if let Some(until) = until { (badge("warning", format!("maintenance until {}", moment(seconds(until))))) }
+        @if let Some(until) = until { (badge("warning", format!("maintenance until {}", format_time(seconds(until))))) }
     }
 }
 
-fn is_away(group: &GroupStatus) -> bool {
+fn is_away_from_home(group: &GroupStatus) -> bool {
     group.location.as_ref().is_some_and(|host| *host != group.home)
 }
 
@@ -58,21 +60,21 @@ fn summary(view: &View<'_>, at: &str, status: &Status) -> Markup {
         section.card {
             header {
                 h2 { (status.cluster) " " small { (at) } }
-                div { (view.orders(at, Scope::Cluster, &status.cluster, &["maintenance", "reload"])) }
+                div { (view.action_buttons(at, Scope::Cluster, &status.cluster, &["maintenance", "reload"])) }
             }
-            (out_of_date(&view.site.managers[at].contact))
+            (stale_warning(&view.site.managers[at].contact))
             p {
-                @if !status.managed || status.superseded { (badge("warning", "only observes")) }
+                @if !status.managed || status.superseded { (badge("warning", "monitoring only")) }
                 (maintenance(status.maintenance_until))
-                (running) " of " (status.groups.len()) " groups run, "
-                (status.groups.iter().filter(|group| is_away(group)).count()) " not at home. "
+                (running) " of " (status.groups.len()) " groups are running, "
+                (status.groups.iter().filter(|group| is_away_from_home(group)).count()) " not on their home host. "
                 (connected) " of " (status.hosts.len()) " hosts are connected."
                 @for manager in &status.managers {
-                    " " (manager.host) @if manager.leads { " leads." } @else { " stands by." }
+                    " " (manager.host) @if manager.leads { " is the leader." } @else { " is on standby." }
                 }
             }
             p role="status" {
-                @if let Some(last) = status.commands.first().filter(|last| seconds(last.at) + RECENT > now()) {
+                @if let Some(last) = status.commands.first().filter(|last| seconds(last.at) + RECENT_COMMAND_SECONDS > now()) {
                     b { (last.what) } " " (commands::progress(&last.progress))
                 }
             }
@@ -80,25 +82,25 @@ fn summary(view: &View<'_>, at: &str, status: &Status) -> Markup {
     }
 }
 
-/// What does not run, or not at home, comes first.
+/// Renders the resource groups. Groups that are not running or not on their home host come first.
 fn groups(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
     let mut rows: Vec<_> = clusters
         .iter()
         .flat_map(|(at, status)| status.groups.iter().map(move |group| (*at, group)))
         .collect();
-    rows.sort_by_key(|(_, group)| (group.phase == Phase::Running, !is_away(group)));
+    rows.sort_by_key(|(_, group)| (group.phase == Phase::Running, !is_away_from_home(group)));
     let text = |(_, group): &(_, &GroupStatus)| {
         format!(
             "{} {} {} {}",
             group.id,
-            word(group.phase),
+            state_name(group.phase),
             group.home,
             group.location.as_ref().unwrap_or(&group.home)
         )
     };
-    view.table("Resource groups", &["Group", "State", "Host", "Home", "Failover", ""]).of(rows, text, |(at, group)| {
-        let (tone, orders) = match group.phase {
-            Phase::Running => ("well", ["move", "stop"]),
+    view.table("Resource groups", &["Group", "State", "Host", "Home host", "Failover hosts", ""]).of(rows, text, |(at, group)| {
+        let (tone, actions) = match group.phase {
+            Phase::Running => ("ok", ["move", "stop"]),
             Phase::Planned | Phase::Starting | Phase::Stopping | Phase::Partial => ("warning", ["start", "stop"]),
             Phase::Stopped if group.stopped_by_operator => ("plain", ["start", "move"]),
             _ => ("critical", ["start", "clear"]),
@@ -106,19 +108,19 @@ fn groups(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
         html! {
             th { (group.id) }
             td {
-                (badge(tone, word(group.phase))) (maintenance(group.maintenance_until))
+                (badge(tone, state_name(group.phase))) (maintenance(group.maintenance_until))
                 @if !group.managed { (badge("warning", "unmanaged")) }
                 @for reason in &group.waits_for { div.note { (reason) } }
             }
             td.name {
-                (or_dash(group.location.as_ref().map(HostId::as_str))) @if is_away(group) {
-                    " " (badge("warning", "not at home"))
+                (or_dash(group.location.as_ref().map(HostId::as_str))) @if is_away_from_home(group) {
+                    " " (badge("warning", "not on home host"))
                 }
             }
             td.name { (group.home) }
             td { (list(group.failover.iter().map(HostId::as_str))) }
-            td.orders {
-                (view.orders(at, Scope::Group, group.id.as_str(), if group.managed { &orders } else { &["manage"] }))
+            td.actions {
+                (view.action_buttons(at, Scope::Group, group.id.as_str(), if group.managed { &actions } else { &["manage"] }))
             }
         }
     })
@@ -128,42 +130,42 @@ fn hosts(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
     let mut rows: Vec<_> =
         clusters.iter().flat_map(|cluster| cluster.1.hosts.iter().map(move |host| (cluster, host))).collect();
     rows.sort_by_key(|(_, host)| host.state == HostState::Connected);
-    let text = |(_, host): &(_, &HostStatus)| format!("{} {}", host.id, word(host.state));
+    let text = |(_, host): &(_, &HostStatus)| format!("{} {}", host.id, state_name(host.state));
     view.table("Hosts", &["Host", "State", "Since", "Power", "Fencing", "#Groups", ""]).of(rows, text, |((at, status), host)| {
-        let is_missed = status.groups.iter().any(|group| group.home == host.id && is_away(group));
-        let orders = match host.state {
+        let has_displaced_groups = status.groups.iter().any(|group| group.home == host.id && is_away_from_home(group));
+        let actions = match host.state {
             HostState::Connected if !host.active => ["activate", "power"],
-            HostState::Connected => [if is_missed { "failback" } else { "deactivate" }, "fence"],
+            HostState::Connected => [if has_displaced_groups { "failback" } else { "deactivate" }, "fence"],
             HostState::Off => ["maintenance", "power"],
             _ => ["maintenance", "fence"],
         };
         html! {
             th { (link("/server", host.id.as_str())) }
             td { (host_state(host)) }
-            td.name { (or_dash((host.since > 0).then(|| moment(seconds(host.since))))) }
+            td.name { (or_dash((host.since > 0).then(|| format_time(seconds(host.since))))) }
             td { (or_dash(host.power.as_ref().map(|power| &power.said))) }
             td { (host.fencing) }
             td.number { (status.groups.iter().filter(|group| group.location.as_ref() == Some(&host.id)).count()) }
-            td.orders { (view.orders(at, Scope::Host, host.id.as_str(), &orders)) }
+            td.actions { (view.action_buttons(at, Scope::Host, host.id.as_str(), &actions)) }
         }
     })
 }
 
 pub fn host_state(host: &HostStatus) -> Markup {
     let tone = match host.state {
-        HostState::Connected => "well",
+        HostState::Connected => "ok",
         HostState::Suspect | HostState::AgentDown => "warning",
         _ => "critical",
     };
     html! {
-        (badge(tone, word(host.state))) (maintenance(host.maintenance_until))
+        (badge(tone, state_name(host.state))) (maintenance(host.maintenance_until))
         @if !host.active { (badge("warning", "deactivated")) }
-        @if host.fenced { (badge("warning", "was fenced")) }
+        @if host.fenced { (badge("warning", "fenced")) }
         @if host.state != HostState::Connected { div.note { (host.detail) } }
     }
 }
 
-/// Without their parameters, among which there may be secrets.
+/// Renders the resources. Their parameters are omitted because they can contain secrets.
 fn resources(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
     let groups = clusters.iter().flat_map(|(at, status)| status.groups.iter().map(move |group| (*at, group)));
     let mut rows: Vec<_> = groups
@@ -177,12 +179,12 @@ fn resources(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
             th { (resource.id) }
             td.name { (group) }
             td { (resource.kind) }
-            td.name { (list(active.map(|(host, seen)| format!("{} on {host}", word(seen.state))))) }
+            td.name { (list(active.map(|(host, seen)| format!("{} on {host}", state_name(seen.state))))) }
             td {
                 (or_dash(resource.failures.last().map(|last| format!("{} on {}: {}", last.action, last.host, last.what))))
             }
-            td.orders {
-                (view.orders(at, Scope::Resource, resource.id.as_str(), &[if resource.stopped_by_operator {
+            td.actions {
+                (view.action_buttons(at, Scope::Resource, resource.id.as_str(), &[if resource.stopped_by_operator {
                     "start"
                 } else {
                     "stop"
@@ -198,12 +200,12 @@ fn pacemaker(view: &View<'_>) -> Markup {
     nodes.sort_by_key(|node| node.online);
     let mut resources: Vec<_> = clusters.iter().flat_map(|cluster| &cluster.resources).collect();
     resources.sort_by_key(|resource| !resource.failed && !resource.hosts.is_empty());
-    let kept = view.table("Kept by Pacemaker", &["Resource", "Agent", "State", "Node"]).short();
+    let kept = view.table("Resources managed by Pacemaker", &["Resource", "Agent", "State", "Node"]).short();
     html! {
-        (view.table("Pacemaker's nodes", &["Node", "State"]).short().of(nodes, |node| node.name.clone(), |node| html! {
+        (view.table("Pacemaker nodes", &["Node", "State"]).short().of(nodes, |node| node.name.clone(), |node| html! {
             th { (node.name) }
             td.text {
-                (if node.online { badge("well", "online") } else { badge("critical", "offline") })
+                (if node.online { badge("ok", "online") } else { badge("critical", "offline") })
                 @for (is, what) in [(node.unclean, "unclean"), (node.standby, "standby"), (node.maintenance, "maintenance")] {
                     @if is { (badge("warning", what)) }
                 }
@@ -216,7 +218,7 @@ fn pacemaker(view: &View<'_>) -> Markup {
                 @if resource.failed {
                     (badge("critical", "failed"))
                 } @else {
-                    (badge(if resource.hosts.is_empty() { "plain" } else { "well" }, resource.role.to_lowercase()))
+                    (badge(if resource.hosts.is_empty() { "plain" } else { "ok" }, resource.role.to_lowercase()))
                 }
                 @if !resource.managed { (badge("warning", "unmanaged")) }
             }

@@ -1,4 +1,4 @@
-//! Heat-maps: a slow OST is seen at once, and a click leads to its page.
+//! The Heat maps page. It makes a slow OST easy to spot, and each row links to its target.
 
 use coordinatool_ha_model::status::{GroupStatus, Phase, Status};
 use maud::{Markup, html};
@@ -11,42 +11,42 @@ use crate::site::manager::hosts;
 
 const MAPS: [(&str, &str); 8] = [
     ("latency", "OST latency"),
-    ("bandwidth", "OST bandwidth"),
+    ("bandwidth", "OST throughput"),
     ("requests", "OST requests"),
-    ("space", "OST fullness"),
+    ("space", "OST space used"),
     ("operations", "MDT requests"),
     ("mdt_latency", "MDT latency"),
-    ("each_operation", "MDT × operation"),
-    ("placement", "Host × group"),
+    ("each_operation", "MDT operations by type"),
+    ("placement", "Group placement"),
 ];
 
 pub fn page(view: &View<'_>) -> Option<Page> {
-    let figure = Some(view.address.get("figure")).filter(|figure| !figure.is_empty()).unwrap_or(MAPS[0].0);
-    let chart = if figure == "each_operation" { "matrix" } else { "heat" };
+    let metric = Some(view.address.get("figure")).filter(|metric| !metric.is_empty()).unwrap_or(MAPS[0].0);
+    let chart = if metric == "each_operation" { "matrix" } else { "heat" };
     let maps = MAPS.into_iter().filter(|(name, _)| *name != "placement" || !view.site.managers.is_empty());
     let content = html! {
-        div.row { (choice(view.address, "figure", figure, maps)) }
-        @if figure == "placement" {
+        div.row { (choice(view.address, "figure", metric, maps)) }
+        @if metric == "placement" {
             @for (_, status) in view.site.clusters() {
                 (placement(status))
             }
         } @else {
             div.row { (view.file_system_choice()) (view.range_choice()) }
-            (view.widget(&view.address.with("figure", figure).with("chart", chart).with("by", "target")))
+            (view.widget(&view.address.with("figure", metric).with("chart", chart).with("by", "target")))
         }
     };
-    Some(Page::new("Heat-maps", content))
+    Some(Page::new("Heat maps", content))
 }
 
-/// A row for each resource group, a column for each host.
+/// Renders the placement of resource groups, with one row per group and one column per host.
 fn placement(status: &Status) -> Markup {
     let levels = [
-        ([0, 140, 110], "runs at home"),
-        ([240, 180, 40], "runs away from home"),
-        ([200, 40, 50], "does not run"),
-        ([150, 160, 172], "may run here"),
+        ([0, 140, 110], "running on home host"),
+        ([240, 180, 40], "running on failover host"),
+        ([200, 40, 50], "not running"),
+        ([150, 160, 172], "allowed host"),
     ]
-    .map(|(colour, meaning)| (colour, meaning.to_owned()));
+    .map(|(color, meaning)| (color, meaning.to_owned()));
     let level = |group: &GroupStatus, host: &str| match group.location.as_ref().unwrap_or(&group.home) {
         place if place.as_str() != host => {
             if hosts(group).any(|known| known == host) {

@@ -1,34 +1,34 @@
-//! HSM of a file system: what waits and runs and why, its movers, and what has failed.
+//! The HSM page of a file system: its request queues, movers and failed requests.
 
 use coordinatool_hsm_core::ops::{ClassLoad, DeadLetter, Load, Lock, Status};
 use coordinatool_hsm_text::errno;
 use maud::{Markup, html};
 
-use super::parts::{ask, badge, choice, list, or_dash, out_of_date};
+use super::parts::{badge, choice, get_form, list, or_dash, stale_warning};
 use super::{Page, View};
+use crate::actions::Scope;
 use crate::address::Address;
-use crate::events::Part;
-use crate::orders::Scope;
+use crate::events::Subsystem;
 use crate::site::daemon::oldest;
-use crate::time::{moment, seconds, span};
+use crate::time::{format_time, seconds, span};
 use crate::units::Unit;
 
-/// One daemon on a page.
+/// The context for rendering the tables of one daemon.
 struct Hsm<'a> {
     view: &'a View<'a>,
     at: &'a str,
     status: &'a Status,
-    /// The page of its single requests.
+    /// The URL of the page that lists the daemon's individual requests.
     requests: Address,
 }
 
 pub fn page(view: &View<'_>) -> Option<Page> {
-    let alerts = view.alerts_about(|alert| alert.part == Part::Hsm);
+    let alerts = view.alerts_about(|alert| alert.part == Subsystem::Hsm);
     let chosen = view.site.hsm().find(|(_, status)| status.fsname == view.address.get("name"));
     let Some((at, status)) = chosen.or(view.site.hsm().next()) else {
         return Some(Page::new(
             "HSM",
-            html! { (alerts) p.card { "No HSM daemon has answered. web.conf names each: " code { "hsm: HOST" } } },
+            html! { (alerts) p.card { "No HSM daemon has responded. Each daemon needs a line in web.conf: " code { "hsm: HOST" } } },
         ));
     };
     let name = &status.fsname;
@@ -38,22 +38,22 @@ pub fn page(view: &View<'_>) -> Option<Page> {
         (alerts)
         div.row {
             (choice(view.address, "name", name, view.site.hsm().map(|(_, status)| (&*status.fsname, &*status.fsname))))
-            (ask(&hsm.requests, html! {
-                input name="fid" aria-label="FID" placeholder="FID, from lfs path2fid"; button { "Why does it wait?" }
+            (get_form(&hsm.requests, html! {
+                input name="fid" aria-label="FID" placeholder="FID, from lfs path2fid"; button { "Explain file status" }
             }))
-            div.end { (view.orders(at, Scope::Daemon, name, &["lock"])) }
+            div.end { (view.action_buttons(at, Scope::Daemon, name, &["lock"])) }
         }
-        div { (out_of_date(&daemon.contact)) }
+        div { (stale_warning(&daemon.contact)) }
         dl.card.numbers {
-            div { dt { "Waiting" } dd { (status.queued.sum()) } }
+            div { dt { "Queued" } dd { (status.queued.sum()) } }
             div { dt { "Running" } dd { (status.running.sum()) } }
             div {
-                dt { "Ending" }
+                dt { "Completion rate" }
                 dd {
                     (Unit::PerSecond.show(status.top.classes.iter().fold(0.0, |sum, class| sum + class.load.rate as f32)))
                 }
             }
-            div { dt { "Oldest" } dd { (or_dash(oldest(status).map(span))) } }
+            div { dt { "Oldest request" } dd { (or_dash(oldest(status).map(span))) } }
             div { dt { "Failed" } dd { (status.dead_letters) } }
         }
         (hsm.queues()) (hsm.movers()) (hsm.failed(&daemon.failed))
@@ -76,7 +76,16 @@ impl Hsm<'_> {
     fn queues(&self) -> Markup {
         let table = self.view.table(
             "Queues",
-            &["Action", "#Archive", "#Waiting", "#Running", "#Oldest", "#Ending", "Why they wait", ""],
+            &[
+                "Action",
+                "#Archive id",
+                "#Queued",
+                "#Running",
+                "#Oldest",
+                "#Completion rate",
+                "Reason for waiting",
+                "",
+            ],
         );
         table.of(&self.status.top.classes, |class| format!("{} {}", class.action, class.archive_id), |class| html! {
             th {
@@ -86,17 +95,18 @@ impl Hsm<'_> {
             }
             td.number { (class.archive_id) }
             (load(&class.load))
-            td.text { (self.why(class)) }
-            td.orders {
+            td.text { (self.waiting_reason(class)) }
+            td.actions {
                 @if class.paused.is_some() {
-                    (self.view.orders(self.at, Scope::Archive, &class.archive_id.to_string(), &["resume"]))
+                    (self.view.action_buttons(self.at, Scope::Archive, &class.archive_id.to_string(), &["resume"]))
                 }
             }
         })
     }
 
-    /// What holds a whole queue up. Each request has its own reasons, on its page.
-    fn why(&self, class: &ClassLoad) -> Markup {
+    /// Renders the reason why a whole queue is waiting. The page of a single request shows the reasons
+    /// specific to it.
+    fn waiting_reason(&self, class: &ClassLoad) -> Markup {
         let movers = self.status.movers.iter().filter(|mover| mover.is_mover && mover.connected);
         let mut able = movers
             .filter(|mover| mover.archive_ids.is_empty() || mover.archive_ids.contains(&class.archive_id))
@@ -112,17 +122,27 @@ impl Hsm<'_> {
             (Some(error), _) => html! { (badge("critical", "paused")) (errno(error)) },
             _ if able.peek().is_none() => badge("critical", "no mover serves this archive"),
             _ if able.all(|mover| mover.drained || mover.quarantined.is_some()) => {
-                badge("warning", "its movers are drained or in quarantine")
+                badge("warning", "all eligible movers are drained or quarantined")
             }
-            (_, count @ 1..) => badge("critical", format!("no connected mover can take {count}")),
-            _ => html! { "for their turn" },
+            (_, count @ 1..) => badge("critical", format!("requests with no eligible mover: {count}")),
+            _ => html! { "waiting for a free mover" },
         }
     }
 
     fn movers(&self) -> Markup {
         let table = self.view.table(
             "Movers",
-            &["Mover", "State", "Archives", "#Running", "#Waiting for it", "#Limit", "#Ended", "#Failed", ""],
+            &[
+                "Mover",
+                "State",
+                "Archive ids",
+                "#Running",
+                "#Queued for this mover",
+                "#Limit",
+                "#Completed",
+                "#Failed",
+                "",
+            ],
         );
         let mut movers: Vec<_> = self.status.movers.iter().filter(|mover| mover.is_mover).collect();
         movers.sort_by_key(|mover| (mover.quarantined.is_none(), mover.connected, &mover.id));
@@ -130,11 +150,11 @@ impl Hsm<'_> {
             movers,
             |mover| format!("{} {}", mover.id, mover.state()),
             |mover| {
-                let (tone, order) = match mover.state() {
+                let (tone, action) = match mover.state() {
                     "quarantined" => ("critical", "release"),
                     _ if mover.drained => ("warning", "undrain"),
                     "away" | "probation" => ("warning", "drain"),
-                    _ => ("well", "drain"),
+                    _ => ("ok", "drain"),
                 };
                 html! {
                     th { a href=(self.requests.with("mover", &mover.id)) { (mover.id) } }
@@ -145,7 +165,7 @@ impl Hsm<'_> {
                     td.number { (or_dash(mover.limit)) }
                     td.number { (mover.done.sum()) }
                     td.number { (mover.failed) }
-                    td.orders { (self.view.orders(self.at, Scope::Mover, &mover.id, &[order, "limit"])) }
+                    td.actions { (self.view.action_buttons(self.at, Scope::Mover, &mover.id, &[action, "limit"])) }
                 }
             },
         )
@@ -159,20 +179,20 @@ impl Hsm<'_> {
             .view
             .table("Failed requests", &["File", "Action", "Error", "Mover", "Hint", "Time", ""])
             .short();
-        let retry_all = self.view.orders(self.at, Scope::Failed, "all", &["retry", "forget"]);
+        let retry_all = self.view.action_buttons(self.at, Scope::Failed, "all", &["retry", "forget"]);
         html! {
             (table.of(all.iter().rev(), text, |failed| html! {
                 th { a href=(self.requests.with("fid", failed.fid)) { (failed.fid) } }
                 td { (failed.action.to_lowercase()) }
                 td.text {
                     (errno(failed.errno))
-                    @if let Some(path) = &failed.missing { div.critical { "The copy of " (path) " is missing." } }
-                    @if let Some(at) = failed.retry { div.note { "Tried again " (moment(seconds(at))) } }
+                    @if let Some(path) = &failed.missing { div.critical { "The archived copy of " (path) " is missing." } }
+                    @if let Some(at) = failed.retry { div.note { "Automatic retry at " (format_time(seconds(at))) } }
                 }
                 td.name { (failed.mover) }
                 td { (failed.data.text) }
-                td.name { (moment(seconds(failed.failed))) }
-                td.orders { (self.view.orders(self.at, Scope::Failed, &failed.fid.to_string(), &["retry"])) }
+                td.name { (format_time(seconds(failed.failed))) }
+                td.actions { (self.view.action_buttons(self.at, Scope::Failed, &failed.fid.to_string(), &["retry"])) }
             }))
             p.row {
                 @if all.len() > 1 && !retry_all.0.is_empty() {
@@ -184,7 +204,7 @@ impl Hsm<'_> {
 
     fn mdts(&self) -> Markup {
         let name = |mdt: Option<u32>| mdt.map_or("unknown".to_owned(), |index| format!("MDT{index:04x}"));
-        self.view.table("MDTs", &["MDT", "Action", "Here", "#Still at the MDT"]).short().of(
+        self.view.table("MDTs", &["MDT", "Action", "In the daemon", "#Still on the MDT"]).short().of(
             &self.status.top.mdts,
             |one| name(one.mdt),
             |one| {
@@ -201,7 +221,7 @@ impl Hsm<'_> {
     fn users(&self) -> Markup {
         let table = self
             .view
-            .table("Top users", &["Owner (fair_share)", "#Waiting", "#Running", "#Oldest", "#Ending"])
+            .table("Top users", &["Owner (fair_share)", "#Queued", "#Running", "#Oldest", "#Completion rate"])
             .short();
         table.of(
             &self.status.top.owners,

@@ -1,4 +1,4 @@
-//! Who keeps the file systems busy, and where clients were evicted.
+//! The Users and jobs page: the busiest jobs, users and clients, and client evictions.
 
 use std::collections::HashMap;
 
@@ -7,15 +7,15 @@ use maud::{Markup, html};
 use super::parts::{choice, link, or_dash};
 use super::{Page, View};
 use crate::site::activity::{Rates, user_of};
-use crate::time::moment;
+use crate::time::format_time;
 use crate::units::Unit;
 
 pub fn page(view: &View<'_>) -> Option<Page> {
     let content = html! {
         div.row {
             (view.file_system_choice())
-            (choice(view.address, "sort", view.address.get("sort"), [("", "By bytes"), ("operations", "By operations")]))
-            p.note { "Over the last minute, of the 100 busiest at each target." }
+            (choice(view.address, "sort", view.address.get("sort"), [("", "Sort by throughput"), ("operations", "Sort by operations")]))
+            p.note { "Rates over the last minute, from the 100 busiest jobs and clients on each target." }
         }
         div.grid.wide {
             (top(view, ["Top jobs", "Job"], "jobs", |job| Some(job)))
@@ -24,14 +24,15 @@ pub fn page(view: &View<'_>) -> Option<Page> {
             (evictions(view))
         }
         p.note {
-            "Lustre counts jobs once " code { "jobid_var" }
-            " is set. Users are known where job ids end with " code { ".%u" } ", as with " code { "procname_uid" } "."
+            "Lustre collects job statistics only if " code { "jobid_var" }
+            " is set. Users can be identified only if job ids end with " code { ".%u" } ", as they do with " code { "procname_uid" } "."
         }
     };
     Some(Page::new("Users and jobs", content))
 }
 
-/// Sums a source up over all servers, by what `key` makes of its ids.
+/// Renders a ranking of `source`, summed over all servers. `key` maps each job id or NID to the row that it
+/// counts for.
 fn top(view: &View<'_>, [title, column]: [&str; 2], source: &str, key: fn(&str) -> Option<&str>) -> Markup {
     let only = view.address.get("only");
     let mut sums = HashMap::<&str, Rates>::new();
@@ -48,7 +49,7 @@ fn top(view: &View<'_>, [title, column]: [&str; 2], source: &str, key: fn(&str) 
     let weight = |[operations, read, written]: Rates| if by_operations { operations } else { read + written };
     let mut rows: Vec<_> = sums.into_iter().collect();
     rows.sort_unstable_by(|one, other| weight(other.1).total_cmp(&weight(one.1)).then(one.0.cmp(other.0)));
-    view.table(title, &[column, "#Operations", "#Read", "#Written"]).short().of(
+    view.table(title, &[column, "#Operations", "#Read", "#Write"]).short().of(
         rows,
         |(id, _)| (*id).to_owned(),
         |(id, [operations, read, written])| {
@@ -73,7 +74,7 @@ fn evictions(view: &View<'_>) -> Markup {
     let targets = view.site.targets.values().filter(|target| only.is_empty() || target.file_system == only);
     let mut rows: Vec<_> = targets.filter(|target| target.facts.evictions > Some(0)).collect();
     rows.sort_by_key(|target| std::cmp::Reverse((last.get(target.name()), target.facts.evictions)));
-    view.table("Evictions", &["Target", "Server", "#Since its mount", "Last"]).short().of(
+    view.table("Evictions", &["Target", "Server", "#Evictions since mount", "Last eviction"]).short().of(
         rows,
         |target| target.name().to_owned(),
         |target| {
@@ -81,7 +82,7 @@ fn evictions(view: &View<'_>) -> Markup {
                 th { (link("/target", target.name())) }
                 td { (link("/server", &target.server)) }
                 td.number { (or_dash(target.facts.evictions)) }
-                td.name { (or_dash(last.get(target.name()).copied().map(moment))) }
+                td.name { (or_dash(last.get(target.name()).copied().map(format_time))) }
             }
         },
     )

@@ -1,17 +1,17 @@
-//! What is around every page, and the pages that there are without an account.
+//! The layout that all pages share, and the login and error pages, which need no account.
 
 use maud::{DOCTYPE, Markup, html};
 
 use super::parts::post;
 use super::{Page, View};
 use crate::address::Address;
-use crate::alerts::word;
+use crate::alerts::severity_name;
 use crate::auth::User;
 use crate::time;
 
 const MENU: [(&str, &str); 11] = [
     ("/", "Dashboard"),
-    ("/heat", "Heat-maps"),
+    ("/heat", "Heat maps"),
     ("/servers", "Servers"),
     ("/storage", "Storage"),
     ("/hsm", "HSM"),
@@ -23,10 +23,10 @@ const MENU: [(&str, &str); 11] = [
     ("/alerts", "Alerts"),
 ];
 
-/// A page for one person. With a revision it is live.
-pub fn whole(view: &View<'_>, user: &User, page: &Page, revision: Option<u64>) -> String {
+/// Renders a complete page for one user. If `revision` is given, the page receives live updates.
+pub fn full_page(view: &View<'_>, user: &User, page: &Page, revision: Option<u64>) -> String {
     let body = html! {
-        a.skip href="#main" { "Skip to the content" }
+        a.skip href="#main" { "Skip to content" }
         p #offline role="alert" {}
         (shared(view, page, revision))
         footer {
@@ -37,7 +37,7 @@ pub fn whole(view: &View<'_>, user: &User, page: &Page, revision: Option<u64>) -
     document(&page.title, body)
 }
 
-/// What replaces the content of a live page.
+/// Renders the HTML that replaces the content of a live page.
 pub fn update(view: &View<'_>, page: &Page, revision: u64) -> String {
     printable(shared(view, page, Some(revision)).0)
 }
@@ -57,7 +57,7 @@ fn shared(view: &View<'_>, page: &Page, revision: Option<u64>) -> Markup {
                     a href=(path) aria-current=[(path == section).then_some("page")] {
                         (title)
                         @if let ("/alerts", Some(worst)) = (path, new.first()) {
-                            " " span.badge.(word(worst.severity)) { (new.len()) }
+                            " " span.badge.(severity_name(worst.severity)) { (new.len()) }
                         }
                     } " "
                 }
@@ -73,7 +73,7 @@ pub fn login(address: &Address, problem: Option<&str>) -> String {
             h1 { "coordinatool" }
             form.card.stack method="post" action=(address) {
                 @if let Some(problem) = problem { p.critical role="alert" { (problem) } }
-                label { "Name " input name="name" autocomplete="username" autocapitalize="none" required autofocus; }
+                label { "User name " input name="name" autocomplete="username" autocapitalize="none" required autofocus; }
                 label { "Password " input name="password" type="password" autocomplete="current-password" required; }
                 button.primary { "Log in" }
             }
@@ -84,9 +84,9 @@ pub fn login(address: &Address, problem: Option<&str>) -> String {
 
 pub fn problem(text: &str) -> String {
     document(
-        "Not possible",
+        "Error",
         html! {
-            main.alone { h1 { "Not possible" } div.card { p { (text) } p { a href="/" { "To the dashboard" } } } }
+            main.alone { h1 { "Error" } div.card { p { (text) } p { a href="/" { "Back to the dashboard" } } } }
         },
     )
 }
@@ -109,7 +109,9 @@ fn document(title: &str, body: Markup) -> String {
     printable(document.0)
 }
 
-/// Makes visible what a terminal would obey, or what turns the direction of text around. Our own markup has none of it.
+/// Replaces control characters and bidirectional overrides with visible symbols, so that untrusted text
+/// cannot control a terminal or reverse the text direction. The web UI's own markup contains no such
+/// characters.
 pub fn printable(text: String) -> String {
     let is_hidden =
         |c: char| c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');

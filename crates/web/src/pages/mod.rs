@@ -1,5 +1,6 @@
-//! The pages, as HTML that can be read and used without a script.
+//! Renders the pages as HTML that is usable without JavaScript.
 
+pub mod action;
 pub mod alerts;
 pub mod commands;
 pub mod configure;
@@ -12,7 +13,6 @@ pub mod heat;
 pub mod hsm;
 pub mod jobs;
 pub mod layout;
-pub mod order;
 mod parts;
 pub mod requests;
 pub mod servers;
@@ -28,17 +28,18 @@ use crate::address::Address;
 use crate::alerts::Alert;
 use crate::auth::Role;
 use crate::cache::Cache;
-use crate::collect::{Question, Reply};
+use crate::collect::{Query, Reply};
 use crate::dashboards::Dashboards;
 use crate::events::Events;
 use crate::history::{Grid, History};
 use crate::site::Site;
 use crate::widget::Widget;
 
-/// Charts that are drawn, by widget, grid, the page that they link to, and the state of the history.
+/// Cache of rendered charts, by widget, grid, link target and version of the history.
 pub type Charts = Cache<(Widget, Grid, Address, u64), Markup>;
 
-/// What a page is made of. Who looks is not among it, only the role: one person's page is served to the next.
+/// The data that a page is rendered from. It includes the user's role but not the user's identity, because
+/// rendered content is shared between users.
 pub struct View<'a> {
     pub site: &'a Site,
     pub alerts: &'a [Alert],
@@ -48,18 +49,18 @@ pub struct View<'a> {
     pub dashboards: &'a Dashboards,
     pub address: &'a Address,
     pub role: Role,
-    /// To the questions of this page.
+    /// The manager's replies to the queries of this page.
     pub replies: &'a [Reply],
 }
 
 impl View<'_> {
-    fn reply(&self, question: &Question) -> Option<&Reply> {
-        self.replies.iter().find(|reply| reply.question == *question)
+    fn reply(&self, query: &Query) -> Option<&Reply> {
+        self.replies.iter().find(|reply| reply.query == *query)
     }
 
-    /// What the manager has answered, or why it has not.
-    fn answer<T: DeserializeOwned>(&self, question: &Question) -> Result<T, String> {
-        self.reply(question).ok_or("the manager does not answer")?.read()
+    /// Returns the manager's parsed reply to a query, or an error message.
+    fn parsed_reply<T: DeserializeOwned>(&self, query: &Query) -> Result<T, String> {
+        self.reply(query).ok_or("the HA manager is not responding")?.read()
     }
 }
 

@@ -1,26 +1,27 @@
-//! Small things that several pages have.
+//! HTML fragments that several pages use.
 
 use maud::{Markup, Render, html};
 
 use super::View;
+use crate::actions::{self, Scope};
 use crate::address::Address;
 use crate::auth::User;
-use crate::orders::{self, Scope};
-use crate::site::Contact;
+use crate::site::ConnectionState;
 use crate::units::Unit;
 
-/// To the page of a file system, target or server.
+/// Renders a link to the page of a file system, target or server.
 pub fn link(path: &str, name: &str) -> Markup {
     html! { a.name href=(Address::of(path, name)) { (name) } }
 }
 
-/// A state in a word, in the colour of `well`, `warning`, `critical` or `plain`.
+/// Renders a status badge. `tone` is the CSS class that sets its color: `ok`, `warning`, `critical` or
+/// `plain`.
 pub fn badge(tone: &str, text: impl Render) -> Markup {
     html! { span.badge.(tone) { (text) } " " }
 }
 
-/// A part of a whole, as a bar with its number.
-pub fn share(part: Option<f64>) -> Markup {
+/// Renders a fraction from 0 to 1 as a bar and a percentage.
+pub fn usage_bar(part: Option<f64>) -> Markup {
     let Some(part) = part.filter(|part| part.is_finite()) else { return html! { "–" } };
     html! {
         span.name {
@@ -34,12 +35,13 @@ pub fn or_dash(text: Option<impl Render>) -> Markup {
     html! { @if let Some(text) = text { (text) } @else { "–" } }
 }
 
-/// With commas between them.
+/// Renders a comma-separated list, or a dash if it is empty.
 pub fn list(items: impl IntoIterator<Item = impl Render>) -> Markup {
     or_dash(items.into_iter().map(|item| item.render()).reduce(|before, item| html! { (before) ", " (item) }))
 }
 
-/// Links to the same address with other values of a parameter, each a value and its title.
+/// Renders a selector: one link per `(value, label)` pair, each pointing to `address` with `parameter` set to
+/// that value.
 pub fn choice<'a>(
     address: &Address,
     parameter: &str,
@@ -57,15 +59,15 @@ pub fn choice<'a>(
     }
 }
 
-/// A form that changes something.
+/// Renders a POST form that includes the user's CSRF token.
 pub fn post(user: &User, address: &Address, fields: Markup) -> Markup {
     html! {
         form method="post" action=(address) { input type="hidden" name="token" value=[&user.form_token]; (fields) }
     }
 }
 
-/// A form that adds its fields to an address.
-pub fn ask(address: &Address, fields: Markup) -> Markup {
+/// Renders a GET form that adds its fields to the parameters of `address`.
+pub fn get_form(address: &Address, fields: Markup) -> Markup {
     html! {
         form.row action=(address.path()) {
             @for (name, value) in address.parameters() { input type="hidden" name=(name) value=(value); }
@@ -74,38 +76,40 @@ pub fn ask(address: &Address, fields: Markup) -> Markup {
     }
 }
 
-/// Says that what follows is old.
-pub fn out_of_date(contact: &Contact) -> Markup {
+/// Renders a warning that the data is outdated if the connection to its source is lost.
+pub fn stale_warning(contact: &ConnectionState) -> Markup {
     html! {
-        @if matches!(contact, Contact::Lost(_)) {
-            p { (badge("critical", "no contact")) "This is what was known last." }
+        @if matches!(contact, ConnectionState::Lost(_)) {
+            p { (badge("critical", "not responding")) "Showing the last known state." }
         }
     }
 }
 
-/// Stands for what a manager has not told.
-pub fn unanswered(view: &View<'_>, why: &str) -> Markup {
-    html! { p.card role="alert" { (badge("critical", "not known")) (why) " " a.button href=(view.address) { "Ask again" } } }
+/// Renders the error of a failed manager query, with a retry button.
+pub fn query_error(view: &View<'_>, why: &str) -> Markup {
+    html! { p.card role="alert" { (badge("critical", "unavailable")) (why) " " a.button href=(view.address) { "Try again" } } }
 }
 
-/// A file, or what a program has printed. Breaks are markup, since a page shows all control characters as pictures.
+/// Renders a file or program output. Line breaks become `<br>` elements, because the layout replaces all
+/// control characters with symbols.
 pub fn lines(text: &str) -> Markup {
     html! { pre.printed { @for line in text.lines() { (line.replace('\t', "        ")) br; } } }
 }
 
 impl View<'_> {
-    /// Links to some orders, for who may give them. The page of each has all the others.
-    pub(super) fn orders(&self, at: &str, scope: Scope, name: &str, wanted: &[&str]) -> Markup {
+    /// Renders buttons for the `wanted` verbs that the user's role permits. Each confirmation page links to
+    /// the object's other verbs.
+    pub(super) fn action_buttons(&self, at: &str, scope: Scope, name: &str, wanted: &[&str]) -> Markup {
         html! {
-            @for verb in orders::verbs(scope, self.role).filter(|verb| wanted.contains(&verb.name)) {
-                a.button href=(orders::address(at, scope, name, verb.name)) aria-label={ (verb.title) " " (name) } {
+            @for verb in actions::verbs(scope, self.role).filter(|verb| wanted.contains(&verb.name)) {
+                a.button href=(actions::address(at, scope, name, verb.name)) aria-label={ (verb.title) " " (name) } {
                     (verb.title) "…"
                 } " "
             }
         }
     }
 
-    /// A choice of one file system or all, as the parameter `only`.
+    /// Renders a selector for one file system or all, which sets the URL parameter `only`.
     pub(super) fn file_system_choice(&self) -> Markup {
         let names = self.site.file_systems().into_keys().map(|name| (name, name));
         choice(self.address, "only", self.address.get("only"), [("", "All")].into_iter().chain(names))

@@ -1,10 +1,10 @@
-//! The servers, and whether they tell how they are.
+//! The server list and the page of one server.
 
 use maud::{Markup, html};
 
-use super::parts::{badge, link, list, or_dash, out_of_date, share};
+use super::parts::{badge, link, list, or_dash, stale_warning, usage_bar};
 use super::{Page, View, target};
-use crate::site::{Contact, Server};
+use crate::site::{ConnectionState, Server};
 use crate::time::span;
 
 pub fn all(view: &View<'_>) -> Option<Page> {
@@ -20,7 +20,7 @@ pub fn one(view: &View<'_>) -> Option<Page> {
         view.site.targets.values().filter(|target| target.server == name).map(|target| &**target).collect();
     let content = html! {
         (view.alerts_about(|alert| alert.subject == name))
-        (out_of_date(&server.contact))
+        (stale_warning(&server.contact))
         dl.card {
             div { dt { "State" } dd { (state(server)) } }
             div { dt { "Lustre" } dd { (or_dash(server.host.version.as_ref())) } }
@@ -29,7 +29,7 @@ pub fn one(view: &View<'_>) -> Option<Page> {
         (view.widgets(name, &["cpu", "memory", "load"]))
         (target::table(view, &targets))
         (target::volumes(view, &targets))
-        (view.table("Readings", &["Source", "#Age", "Problems"]).of(&server.sources, |(name, _)| (*name).clone(), |(name, source)| html! {
+        (view.table("Observer readings", &["Source", "#Age", "Problems"]).of(&server.sources, |(name, _)| (*name).clone(), |(name, source)| html! {
             th { (name) }
             td.number { (or_dash(source.age.map(span))) }
             td.text { (list(source.stuck.iter().chain(&source.problems))) }
@@ -38,11 +38,11 @@ pub fn one(view: &View<'_>) -> Option<Page> {
     Some(Page::new(name, content))
 }
 
-/// Those that do not answer come first.
-pub fn table(view: &View<'_>, is_meant: impl Fn(&str) -> bool) -> Markup {
-    let mut servers: Vec<_> = view.site.servers.iter().filter(|(name, _)| is_meant(name)).collect();
-    servers.sort_by_key(|(_, server)| server.contact == Contact::Answers);
-    view.table("Servers", &["Server", "State", "Lustre", "LNet", "Processors", "Memory", "#Targets"]).of(
+/// Renders the servers that match the filter. Unresponsive servers come first.
+pub fn table(view: &View<'_>, is_selected: impl Fn(&str) -> bool) -> Markup {
+    let mut servers: Vec<_> = view.site.servers.iter().filter(|(name, _)| is_selected(name)).collect();
+    servers.sort_by_key(|(_, server)| server.contact == ConnectionState::Responding);
+    view.table("Servers", &["Server", "State", "Lustre", "LNet", "CPU", "Memory", "#Targets"]).of(
         servers,
         |(name, server)| format!("{name} {}", server.host.version.as_deref().unwrap_or("")),
         |(name, server)| {
@@ -51,8 +51,8 @@ pub fn table(view: &View<'_>, is_meant: impl Fn(&str) -> bool) -> Markup {
                 td { (state(server)) }
                 td { (or_dash(server.host.version.as_ref())) }
                 td { (interfaces(server)) }
-                td { (share(server.figure("cpu"))) }
-                td { (share(server.figure("memory"))) }
+                td { (usage_bar(server.metric("cpu"))) }
+                td { (usage_bar(server.metric("memory"))) }
                 td.number { (or_dash(server.is_fresh("targets").then_some(server.targets.len()))) }
             }
         },
@@ -61,13 +61,11 @@ pub fn table(view: &View<'_>, is_meant: impl Fn(&str) -> bool) -> Markup {
 
 fn state(server: &Server) -> Markup {
     match (&server.contact, &server.host.health) {
-        (Contact::NotAsked, _) => badge("plain", "being asked"),
-        (Contact::Lost(why), _) => html! { (badge("critical", "no answer")) (why) },
-        _ if !server.is_fresh("host") => badge("warning", "not read"),
+        (ConnectionState::NotPolled, _) => badge("plain", "connecting"),
+        (ConnectionState::Lost(why), _) => html! { (badge("critical", "not responding")) (why) },
+        _ if !server.is_fresh("host") => badge("warning", "no recent data"),
         (_, None) => badge("plain", "Lustre is not loaded"),
-        (_, Some(health)) => {
-            badge(if health.state == "healthy" { "well" } else { "critical" }, &health.state)
-        }
+        (_, Some(health)) => badge(if health.state == "healthy" { "ok" } else { "critical" }, &health.state),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The components of the storage, and the targets that depend on each.
+//! The Storage page: storage components and the targets that depend on each.
 
 use coordinatool_base::host_name::is_same_host;
 use maud::{Markup, html};
@@ -6,15 +6,15 @@ use serde_json::Value;
 
 use super::parts::{badge, link, list};
 use super::{Page, View};
-use crate::orders::{self, Scope};
+use crate::actions::{self, Scope};
 use crate::site::report::{Component, ComponentState};
 use crate::site::storage::Node;
 use crate::site::target::Target;
 use crate::units::bytes;
 
-const COLUMNS: [&str; 7] = ["Component", "Kind", "State", "Server", "Concerns", "Details", ""];
-/// So many targets are named in a row.
-const NAMED: usize = 6;
+const COLUMNS: [&str; 7] = ["Component", "Type", "State", "Server", "Dependent targets", "Details", ""];
+/// Maximum number of targets that one row lists by name.
+const MAX_NAMES_LISTED: usize = 6;
 
 pub fn page(view: &View<'_>) -> Option<Page> {
     let content = html! {
@@ -24,11 +24,11 @@ pub fn page(view: &View<'_>) -> Option<Page> {
     Some(Page::new("Storage", content))
 }
 
-/// All that a target depends on. Nothing, if its server does not tell.
+/// Renders the components that a target depends on. The result is empty if its server reports none.
 pub fn of_target(view: &View<'_>, target: &Target) -> Markup {
     let nodes = worst_first(view.site.components_of(target));
     html! {
-        @if !nodes.is_empty() { (view.table("Its components", &COLUMNS).short().of(nodes, text, |node| row(view, *node))) }
+        @if !nodes.is_empty() { (view.table("Storage components", &COLUMNS).short().of(nodes, text, |node| row(view, *node))) }
     }
 }
 
@@ -50,43 +50,44 @@ fn text(node: &Node<'_>) -> String {
 
 fn row(view: &View<'_>, node: Node<'_>) -> Markup {
     let one = node.component();
-    let targets = view.site.concerned_by(node);
+    let targets = view.site.dependent_targets(node);
     html! {
         th { (one.title()) }
         td { (one.kind) }
         td { @if let Some((tone, word)) = state(one) { (badge(tone, word)) } @else { "– " } (one.problem.as_deref().unwrap_or("")) }
         td { (link("/server", node.server)) @if let Some(plugin) = node.plugin() { ", plugin " (plugin) } }
         td {
-            (list(targets.iter().take(NAMED).map(|name| link("/target", name))))
-            @if targets.len() > NAMED { " and " (targets.len() - NAMED) " more" }
+            (list(targets.iter().take(MAX_NAMES_LISTED).map(|name| link("/target", name))))
+            @if targets.len() > MAX_NAMES_LISTED { " and " (targets.len() - MAX_NAMES_LISTED) " more" }
         }
         td.text { (list(details(one))) }
-        td.orders { (actions(view, node).unwrap_or_default()) }
+        td.actions { (actions(view, node).unwrap_or_default()) }
     }
 }
 
-/// What its plugin can do to it, where a manager keeps its server.
+/// Renders buttons for the plugin's actions on a component. Actions run through a manager, so the server must
+/// belong to an HA cluster.
 fn actions(view: &View<'_>, node: Node<'_>) -> Option<Markup> {
     let one = node.component();
-    let verb = orders::verbs(Scope::Component, view.role).next()?;
+    let verb = actions::verbs(Scope::Component, view.role).next()?;
     let part = format!("{}/{}", node.plugin()?, one.id);
     let mut hosts = view
         .site
         .clusters()
         .flat_map(|(at, status)| status.hosts.iter().map(move |host| (at, host.id.as_str())));
     let (at, host) = hosts.find(|(_, host)| is_same_host(host, node.server))?;
-    let order = orders::address(at, Scope::Component, host, verb.name).with("part", part);
+    let url = actions::address(at, Scope::Component, host, verb.name).with("part", part);
     Some(html! {
         @for action in &one.actions {
-            a.button href=(order.with("value", action)) aria-label={ (action) " " (one.title()) } { (action) "…" } " "
+            a.button href=(url.with("value", action)) aria-label={ (action) " " (one.title()) } { (action) "…" } " "
         }
     })
 }
 
-/// Its tone and its word.
+/// Returns the badge tone and label for a component's state.
 fn state(component: &Component) -> Option<(&'static str, &'static str)> {
     Some(match component.state? {
-        ComponentState::Ok => ("well", "ok"),
+        ComponentState::Ok => ("ok", "ok"),
         ComponentState::Degraded => ("warning", "degraded"),
         ComponentState::Failed => ("critical", "failed"),
     })

@@ -1,24 +1,25 @@
-//! Tables with a search and pages. Only the rows that are shown are made.
+//! Tables with search and pagination. Only the visible rows are rendered.
 
 use maud::{Markup, html};
 
 use super::View;
-use super::parts::ask;
+use super::parts::get_form;
 
-/// Up to so many rows need no search.
-const FEW: usize = 10;
+/// Tables with up to this many rows have no search field. It is also the page size of a short table.
+const SHORT_TABLE_ROWS: usize = 10;
 
 pub struct Table<'a> {
     view: &'a View<'a>,
     title: &'a str,
-    /// The parameter of the search: the last word of the title. That of the page has `_page` behind it.
+    /// The last word of the title, in lower case. It is the element id and the URL parameter for the search;
+    /// `ID_page` is the parameter for the page number. Changing that word therefore breaks saved links.
     id: String,
     columns: &'a [&'a str],
     page_size: usize,
 }
 
 impl<'a> View<'a> {
-    /// Titles of columns with numbers begin with `#`.
+    /// Starts a table. A column title that begins with `#` marks a right-aligned numeric column.
     pub(super) fn table(&'a self, title: &'a str, columns: &'a [&'a str]) -> Table<'a> {
         Table {
             view: self,
@@ -29,8 +30,8 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Whether a text has all words that the table of this id is searched for.
-    pub(super) fn finds(&self, id: &str, text: impl FnOnce() -> String) -> bool {
+    /// Returns whether `text` contains all search words of the table `id`, ignoring case.
+    pub(super) fn matches_search(&self, id: &str, text: impl FnOnce() -> String) -> bool {
         let search = self.address.get(id);
         search.is_empty() || {
             let text = text().to_lowercase();
@@ -40,12 +41,12 @@ impl<'a> View<'a> {
 }
 
 impl Table<'_> {
-    /// For a page that has more to show.
+    /// Reduces the page size, for a table that shares its page with other content.
     pub fn short(self) -> Self {
-        Self { page_size: FEW, ..self }
+        Self { page_size: SHORT_TABLE_ROWS, ..self }
     }
 
-    /// `text` is what a row is found by, `cells` what it shows.
+    /// Renders the table. `text` returns the searchable text of a row, and `cells` renders its cells.
     pub fn of<T>(
         self,
         rows: impl IntoIterator<Item = T>,
@@ -53,7 +54,7 @@ impl Table<'_> {
         cells: impl Fn(&T) -> Markup,
     ) -> Markup {
         let Self { view, title, id, columns, page_size } = self;
-        let rows: Vec<T> = rows.into_iter().filter(|row| view.finds(&id, || text(row))).collect();
+        let rows: Vec<T> = rows.into_iter().filter(|row| view.matches_search(&id, || text(row))).collect();
         let search = view.address.get(&id);
         let paging = format!("{id}_page");
         let pages = rows.len().div_ceil(page_size).max(1);
@@ -67,14 +68,14 @@ impl Table<'_> {
             section.card id=(id) {
                 header {
                     h2 { (title) }
-                    @if rows.len() > FEW || !search.is_empty() {
-                        (ask(&view.address.with(&id, "").with(&paging, "").at(&format!("{}#{id}", view.address.path())), html! {
+                    @if rows.len() > SHORT_TABLE_ROWS || !search.is_empty() {
+                        (get_form(&view.address.with(&id, "").with(&paging, "").at(&format!("{}#{id}", view.address.path())), html! {
                             input type="search" name=(id) value=(search) aria-label={ "Search " (id) };
                             button { "Search" }
                         }))
                     }
                 }
-                @if rows.is_empty() { p.note { "None." } } @else {
+                @if rows.is_empty() { p.note { "No entries." } } @else {
                     div.scroll {
                         table {
                             thead {
@@ -95,7 +96,7 @@ impl Table<'_> {
                 @if pages > 1 {
                     p.note {
                         @if page > 1 { (turn(page - 1, "Previous")) }
-                        " Page " (page) " of " (pages) ", " (rows.len()) " in all "
+                        " Page " (page) " of " (pages) ", " (rows.len()) " rows in total "
                         @if page < pages { (turn(page + 1, "Next")) }
                     }
                 }

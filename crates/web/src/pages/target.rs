@@ -1,12 +1,12 @@
-//! One target with its history, and tables of targets and their volumes.
+//! The page of one target, and the tables of targets and their volumes.
 
 use maud::{Markup, html};
 
-use super::parts::{badge, link, list, or_dash, post, share};
+use super::parts::{badge, link, list, or_dash, post, usage_bar};
 use super::{Page, View, storage};
 use crate::address::Address;
 use crate::auth::{Role, User};
-use crate::figures::Kind;
+use crate::metrics::Kind;
 use crate::site::target::{State, Target};
 use crate::time::span;
 use crate::units::bytes;
@@ -14,7 +14,7 @@ use crate::units::bytes;
 pub fn page(view: &View<'_>) -> Option<Page> {
     let name = view.address.get("name");
     let target = view.site.targets.get(name)?;
-    let figures = match target.kind {
+    let metrics = match target.kind {
         Kind::Ost => ["bandwidth", "latency", "requests", "used&chart=area", "space", "objects"],
         _ => {
             ["each_operation&chart=area", "mdt_latency", "clients", "files&chart=area", "mdt_space", "inodes"]
@@ -26,23 +26,23 @@ pub fn page(view: &View<'_>) -> Option<Page> {
             div { dt { "State" } dd { (state(view, target)) } }
             div { dt { "File system" } dd { (link("/fs", &target.file_system)) } }
             div { dt { "Server" } dd { (server(target)) } }
-            div { dt { "Standby" } dd { (standby(view, target)) } }
+            div { dt { "Failover servers" } dd { (standby(view, target)) } }
             @if let Some(group) = view.site.group_of(target) {
                 div {
                     dt { "Resource group" }
                     dd { a href=(Address::new("/ha").with("groups", &group.id)) { (group.id) } }
                 }
             }
-            div { dt { "Mounted on" } dd { (or_dash(target.facts.mounted_on.as_ref())) } }
-            div { dt { "Space" } dd { (share(target.space_used())) } }
-            div { dt { "Full" } dd { (forecast(view, &[target])) } }
-            div { dt { "More" } dd { a href=(Address::new("/events").with("events", name)) { "events" } } }
+            div { dt { "Mount point" } dd { (or_dash(target.facts.mounted_on.as_ref())) } }
+            div { dt { "Space used" } dd { (usage_bar(target.space_used())) } }
+            div { dt { "Projected full" } dd { (forecast(view, &[target])) } }
+            div { dt { "See also" } dd { a href=(Address::new("/events").with("events", name)) { "events" } } }
         }
-        (view.widgets(name, &figures))
+        (view.widgets(name, &metrics))
         (volumes(view, &[target]))
         (storage::of_target(view, target))
         @if target.state != State::Mounted && view.role == Role::Administrator {
-            p { a.button href=(Address::of("/forget", name)) { "It is gone for good…" } }
+            p { a.button href=(Address::of("/forget", name)) { "Forget this target…" } }
         }
     };
     Some(Page::new(name, content))
@@ -52,42 +52,53 @@ pub fn forget(view: &View<'_>, user: &User) -> Option<Page> {
     let target = view.site.targets.get(view.address.get("name"))?;
     let content = html! {
         div.card.stack {
-            p { "The page stops missing it, and sets its history aside. Nothing changes on any server." }
+            p { "Use this for a target that was removed permanently. The web UI stops reporting it as \
+                 missing and renames its history file. Nothing changes on the servers." }
             (post(user, view.address, html! { button.primary { "Forget " (target.name()) } }))
             (post(user, &Address::of("/forget", &target.file_system), html! {
-                button { "Forget all of " (target.file_system) " that is not mounted" }
+                button { "Forget all unmounted targets of " (target.file_system) }
             }))
         }
     };
     Some(Page::new("Forget a target", content))
 }
 
-/// What is not well comes first.
+/// Renders a table of targets. Targets that are unmounted or in recovery come first.
 pub fn table(view: &View<'_>, targets: &[&Target]) -> Markup {
     let mut targets = targets.to_vec();
     targets.sort_by_key(|target| (target.state == State::Mounted, target.recovery().is_none()));
-    view.table("Targets", &["Target", "State", "Server", "Standby", "Device", "Space", "Inodes", "Full"]).of(
-        targets,
-        text,
-        |target| {
-            html! {
-                th { (link("/target", target.name())) }
-                td { (state(view, target)) }
-                td { (server(target)) }
-                td { (standby(view, target)) }
-                td.name { (or_dash(target.facts.device.as_ref())) }
-                td { (share(target.space_used())) }
-                td { (share(target.inodes_used())) }
-                td.name { (forecast(view, &[target])) }
-            }
-        },
+    view.table(
+        "Targets",
+        &[
+            "Target",
+            "State",
+            "Server",
+            "Failover servers",
+            "Device",
+            "Space used",
+            "Inodes used",
+            "Projected full",
+        ],
     )
+    .of(targets, text, |target| {
+        html! {
+            th { (link("/target", target.name())) }
+            td { (state(view, target)) }
+            td { (server(target)) }
+            td { (standby(view, target)) }
+            td.name { (or_dash(target.facts.device.as_ref())) }
+            td { (usage_bar(target.space_used())) }
+            td { (usage_bar(target.inodes_used())) }
+            td.name { (forecast(view, &[target])) }
+        }
+    })
 }
 
-/// From each target down to its disks.
+/// Renders the device of each target and its underlying disks.
 pub fn volumes(view: &View<'_>, targets: &[&Target]) -> Markup {
-    let table =
-        view.table("Volumes", &["Device", "Target", "Backend", "#Size", "Consists of", "WWID"]).short();
+    let table = view
+        .table("Volumes", &["Device", "Target", "Backend", "#Size", "Underlying devices", "WWID"])
+        .short();
     table.of(targets.iter().copied(), text, |target| {
         let path = target.facts.device.as_deref().unwrap_or("–");
         let storage = view.site.servers.get(&target.server).map(|server| server.storage.clone()).unwrap_or_default();
@@ -126,7 +137,7 @@ fn server(target: &Target) -> Markup {
         @if target.server.is_empty() {
             "–"
         } @else {
-            @if target.state != State::Mounted { "was " } (link("/server", &target.server))
+            @if target.state != State::Mounted { "last on " } (link("/server", &target.server))
         }
     }
 }
@@ -140,14 +151,14 @@ fn state(view: &View<'_>, target: &Target) -> Markup {
         _ if view.site.is_stopped_deliberately(target) => badge("plain", "stopped"),
         (State::Unmounted, _) => badge("critical", "not mounted"),
         (State::Unknown, _) => badge("critical", "unknown"),
-        (State::Mounted, None) => badge("well", "mounted"),
+        (State::Mounted, None) => badge("ok", "mounted"),
         (State::Mounted, Some(recovery)) => html! {
             span.name {
                 (badge("warning", recovery.status.to_lowercase().replace('_', " ")))
                 @if let (Some(back), Some(all)) = (recovery.connected_clients.or(recovery.completed_clients), recovery.total_clients) {
                     progress value=(back) max=(all) aria-hidden="true" {} " " (back) " of " (all) " clients"
                 }
-                @if let Some(left) = recovery.time_remaining { ", at most " (span(left)) }
+                @if let Some(left) = recovery.time_remaining { ", timeout in " (span(left)) }
             }
         },
     }

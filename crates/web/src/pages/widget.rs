@@ -1,16 +1,16 @@
-//! Widgets on any page, the choice of their time, and the page on which one is built.
+//! Renders widgets, the time range selector and the widget builder page.
 
 use maud::{Markup, html};
 
-use super::parts::{ask, choice};
+use super::parts::{choice, get_form};
 use super::{Page, View};
 use crate::address::Address;
 use crate::auth::Role;
 use crate::charts;
-use crate::figures::Kind;
-use crate::history::{Grid, SLOT};
-use crate::time::{self, RANGE};
-use crate::widget::{CHARTS, Chart, Figures, GROUPINGS, PARAMETERS, Widget};
+use crate::history::{Grid, SLOT_SECONDS};
+use crate::metrics::Kind;
+use crate::time::{self, RANGE_PARAMETERS};
+use crate::widget::{CHARTS, Chart, GROUPINGS, MetricSet, PARAMETERS, Widget};
 
 const SPANS: [(&str, &str); 7] = [
     ("10m", "10 min"),
@@ -28,17 +28,18 @@ impl View<'_> {
         Grid::new(&time::range(self.address, self.site.recorded), points, self.site.recorded)
     }
 
-    /// The widget of an address, over the time that this page shows.
+    /// Renders the widget that `address` describes, for the time range of the current page.
     pub(super) fn widget(&self, address: &Address) -> Markup {
         let widget = match Widget::of(address) {
             Ok(widget) => widget,
             Err(why) => return html! { p.card.critical { (why) } },
         };
         let grid = self.grid(&widget);
-        let page = Address::new(widget.page()).taking(RANGE, self.address);
-        // The chart of a year does not change in ten seconds. One that was drawn before all had answered lacks some.
-        let state =
-            self.site.recorded / if self.site.is_complete() { (grid.step / 10).clamp(SLOT, 600) } else { 1 };
+        let page = Address::new(widget.page()).with_parameters_from(RANGE_PARAMETERS, self.address);
+        // Charts with longer steps stay cached for longer, because they change slowly. Until all servers have
+        // been polled, charts may be incomplete and expire with the next history update.
+        let state = self.site.recorded
+            / if self.site.is_complete() { (grid.step / 10).clamp(SLOT_SECONDS, 600) } else { 1 };
         let chart = self.charts.get((widget.clone(), grid, page.clone(), state), || {
             let chart = charts::draw(&widget, &widget.groups(self.site, self.history, &grid), &grid, &page);
             let size = chart.0.len();
@@ -47,7 +48,7 @@ impl View<'_> {
         html! {
             section.card.widget {
                 h2 {
-                    a href=(Address::new("/widget").taking(PARAMETERS, address).taking(RANGE, self.address)) {
+                    a href=(Address::new("/widget").with_parameters_from(PARAMETERS, address).with_parameters_from(RANGE_PARAMETERS, self.address)) {
                         (widget.title())
                     }
                     @if widget.only != self.address.get("name") { " " small { (widget.only) } }
@@ -57,22 +58,24 @@ impl View<'_> {
         }
     }
 
-    /// Widgets of one file system, server or target; each is a figure, and more parameters if it needs any.
-    pub(super) fn widgets(&self, only: &str, figures: &[&str]) -> Markup {
+    /// Renders the widgets of one file system, server or target. Each entry is a metric name, optionally
+    /// followed by more URL parameters.
+    pub(super) fn widgets(&self, only: &str, metrics: &[&str]) -> Markup {
         html! {
             div.row { (self.range_choice()) }
-            div.grid.wide[figures.len() == 4] {
-                @for figure in figures {
-                    (self.widget(&Address::new(&format!("?figure={figure}&by=site")).with("only", only)))
+            div.grid.wide[metrics.len() == 4] {
+                @for metric in metrics {
+                    (self.widget(&Address::new(&format!("?figure={metric}&by=site")).with("only", only)))
                 }
             }
         }
     }
 
-    /// All that dragging does can be done with these links too.
+    /// Renders the time range selector. Its links are a keyboard-accessible alternative to dragging in a
+    /// chart.
     pub(super) fn range_choice(&self) -> Markup {
         let range = time::range(self.address, self.site.recorded);
-        let plain = self.address.taking(RANGE, &Address::default());
+        let plain = self.address.with_parameters_from(RANGE_PARAMETERS, &Address::default());
         let half = (range.end - range.start) / 2;
         let is_fixed = !self.address.get("to").is_empty();
         let between = |from: u64, to: u64| plain.with("from", from).with("to", to);
@@ -86,7 +89,7 @@ impl View<'_> {
                     a href=(between(range.start.saturating_sub(half), range.end + half)) { "Zoom out" }
                 }
             }
-            @if is_fixed { p.note { (time::moment(range.start)) " to " (time::moment(range.end)) } }
+            @if is_fixed { p.note { (time::format_time(range.start)) " to " (time::format_time(range.end)) } }
         }
     }
 }
@@ -97,14 +100,14 @@ pub fn page(view: &View<'_>) -> Option<Page> {
             option value=(value) selected[view.address.get(parameter) == value] { (title) }
         }
     };
-    let own = Address::new("/widget").taking(PARAMETERS, view.address);
+    let own = Address::new("/widget").with_parameters_from(PARAMETERS, view.address);
     let fields = html! {
         label {
-            "Figure "
+            "Metric "
             select name="figure" {
                 @for kind in Kind::ALL {
                     optgroup label=(kind.name()) {
-                        @for one in Figures::all().filter(|one| one.kind == kind) {
+                        @for one in MetricSet::all().filter(|one| one.kind == kind) {
                             (option("figure", one.name, one.title))
                         }
                     }
@@ -112,17 +115,17 @@ pub fn page(view: &View<'_>) -> Option<Page> {
             }
         }
         label {
-            "Chart " select name="chart" { @for (value, title, _) in CHARTS { (option("chart", value, title)) } }
+            "Chart type " select name="chart" { @for (value, title, _) in CHARTS { (option("chart", value, title)) } }
         }
-        label { "By " select name="by" { @for (value, title, _) in GROUPINGS { (option("by", value, title)) } } }
+        label { "Group by " select name="by" { @for (value, title, _) in GROUPINGS { (option("by", value, title)) } } }
         label {
-            "Only " input name="only" size="26" list="names" value=(view.address.get("only")) placeholder="file system, server or target";
+            "Filter " input name="only" size="26" list="names" value=(view.address.get("only")) placeholder="file system, server or target";
         }
         datalist #names { @for name in view.site.file_systems().keys() { option value=(name) {} } }
         button.primary { "Show" }
     };
     let content = html! {
-        div.card { (ask(&Address::new("/widget").taking(RANGE, view.address), fields)) }
+        div.card { (get_form(&Address::new("/widget").with_parameters_from(RANGE_PARAMETERS, view.address), fields)) }
         div.row { (view.range_choice()) }
         (view.widget(&own))
         p.row {
@@ -132,7 +135,7 @@ pub fn page(view: &View<'_>) -> Option<Page> {
                 } " "
             }
             a.button href=(view.address.at("/widget.csv")) { "Export as CSV" } " "
-            span.note { "To share it, pass " a href=(view.address) { "this address" } " on." }
+            span.note { "To share this widget, copy " a href=(view.address) { "this link" } "." }
         }
     };
     Some(Page::new("Widget", content))

@@ -1,25 +1,25 @@
-//! What the busiest jobs, or clients, do at one server.
+//! Computes the I/O rates of the busiest jobs or clients on one server.
 
 use std::collections::HashMap;
 
 use super::report::{Busiest, Counters};
 use super::target::split_name;
 
-/// An observer's list of this length may have been cut.
-const LISTED: usize = 100;
+/// The observer lists at most this many entries per target, so a list of this length may be truncated.
+const OBSERVER_LIST_LIMIT: usize = 100;
 
-/// Operations, bytes read and bytes written, in a second.
+/// Operations, bytes read and bytes written, each per second.
 pub type Rates = [f32; 3];
 
 #[derive(Debug, Default)]
 pub struct Activity {
     reading: Busiest,
-    /// By file system and by job id or NID.
+    /// Rates by file system and job id or NID.
     pub rates: HashMap<(String, String), Rates>,
 }
 
 impl Activity {
-    /// With another reading, so many seconds after this one.
+    /// Computes the rates from a new reading that was taken `seconds` after the previous one.
     pub fn next(&self, reading: Busiest, seconds: Option<f64>) -> Self {
         let counts = |of: &Counters| [of.operations, of.read_bytes, of.write_bytes];
         let mut rates = HashMap::<_, Rates>::new();
@@ -31,8 +31,9 @@ impl Activity {
                 continue;
             };
             let known: HashMap<_, _> = before.busiest.iter().map(|one| (&one.id, counts(one))).collect();
-            // Who was not in a whole list is new. Who was not in a cut one may have been at work for days.
-            let unlisted = (known.len() < LISTED).then_some(&[0; 3]);
+            // An id that was missing from a complete list is new, so its counters started at 0. An id that
+            // was missing from a truncated list may have been active for days, so its rate is unknown.
+            let unlisted = (known.len() < OBSERVER_LIST_LIMIT).then_some(&[0; 3]);
             for one in &now.busiest {
                 let Some(before) =
                     known.get(&one.id).or(unlisted).filter(|before| before[0] < one.operations)
@@ -48,13 +49,14 @@ impl Activity {
         Self { reading, rates }
     }
 
-    /// Clients that have mounted an MDT.
+    /// Returns the number of clients that are connected to an MDT.
     pub fn connected(&self, target: &str) -> Option<f64> {
         self.reading.targets.iter().find(|one| one.target == target)?.clients
     }
 }
 
-/// The user in a job id that ends with `.%u`, as Lustre's default does (`obd_jobid_name`, lustre/obdclass/jobid.c).
+/// Returns the uid from a job id that ends with `.%u`, as Lustre's default format does (`obd_jobid_name`,
+/// lustre/obdclass/jobid.c).
 pub fn user_of(job: &str) -> Option<&str> {
     job.rsplit_once('.').map(|(_, user)| user).filter(|user| user.parse::<u32>().is_ok())
 }
@@ -76,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_that_enters_a_cut_list_is_no_spike() {
+    fn a_job_that_enters_a_truncated_list_causes_no_spike() {
         for (listed, newcomer) in [(2, Some(11.0)), (100, None)] {
             let activity = Activity::default()
                 .next(reading(0..listed, 600), None)

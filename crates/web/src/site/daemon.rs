@@ -1,27 +1,27 @@
-//! The HSM daemon of a file system.
+//! The state and metrics of a file system's HSM daemon.
 
 use std::sync::Arc;
 
 use coordinatool_hsm_core::ops::{DeadLetter, Mover, Status};
 
-use super::Contact;
-use crate::figures::Kind;
+use super::ConnectionState;
+use crate::metrics::Kind;
 
 #[derive(Debug, Clone, Default)]
 pub struct Daemon {
-    pub contact: Contact,
-    /// What it said last.
+    pub contact: ConnectionState,
+    /// The latest status received.
     pub status: Option<Arc<Status>>,
-    /// Oldest first.
+    /// The failed requests, oldest first.
     pub failed: Arc<[DeadLetter]>,
 }
 
-/// The figures of [`Kind::Hsm`], with rates since an earlier status.
+/// Returns the metric values of [`Kind::Hsm`]. Rates are computed against the earlier status `before`.
 pub fn values(status: &Status, before: Option<&Status>) -> Vec<f32> {
     let before = before.filter(|before| before.started == status.started && before.now < status.now);
     let rate = |grown: u64| Some(grown as f64 * 1e9 / status.now.abs_diff(before?.now) as f64);
     let bytes = |mover: &Mover| mover.bytes.iter().map(|count| count.bytes).sum::<u64>();
-    // Mover by mover: one that is forgotten takes its count along.
+    // Compute the difference per mover, because the total drops when the daemon forgets a mover.
     let moved = |mover: &Mover| {
         bytes(mover).checked_sub(before?.movers.iter().find(|known| known.id == mover.id).map_or(0, bytes))
     };
@@ -29,7 +29,7 @@ pub fn values(status: &Status, before: Option<&Status>) -> Vec<f32> {
         "hsm_waiting" => Some(status.queued.sum() as f64),
         "hsm_running" => Some(status.running.sum() as f64),
         "hsm_ended" => rate(status.done.sum().checked_sub(before?.done.sum())?),
-        // Sizes are known with `count_bytes on`.
+        // The daemon reports sizes only with `count_bytes on`.
         "hsm_bytes" if status.movers.iter().all(|mover| mover.bytes.is_empty()) => None,
         "hsm_bytes" => rate(status.movers.iter().filter_map(moved).sum()),
         "hsm_oldest" => Some(oldest(status).unwrap_or(0) as f64),
@@ -37,7 +37,7 @@ pub fn values(status: &Status, before: Option<&Status>) -> Vec<f32> {
     })
 }
 
-/// For how many seconds the oldest request has waited.
+/// Returns the age of the oldest queued request in seconds.
 pub fn oldest(status: &Status) -> Option<u64> {
     status.top.classes.iter().filter_map(|class| class.load.oldest_ms).max().map(|age| age / 1000)
 }

@@ -1,4 +1,4 @@
-//! An HA manager, and the failovers in its events.
+//! The state of an HA manager, and the reconstruction of failovers from its events.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,30 +9,31 @@ use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::state::Event;
 use coordinatool_ha_model::status::{GroupStatus, Phase, ResourceStatus, Status};
 
-use super::Contact;
+use super::ConnectionState;
 use super::target::{Target, split_name};
 
 #[derive(Debug, Clone, Default)]
 pub struct Manager {
-    pub contact: Contact,
-    /// What it said last.
+    pub contact: ConnectionState,
+    /// The latest status received.
     pub status: Option<Arc<Status>>,
-    /// Oldest first.
+    /// The manager's events, oldest first.
     pub events: Arc<[Event]>,
 }
 
-/// A resource group's way from one host to another.
+/// A failover or move of a resource group from one host to another.
 #[derive(Debug)]
 pub struct Failover<'a> {
     pub group: &'a str,
     pub from: &'a HostId,
     pub to: &'a HostId,
-    /// From the cause to `running`: each of the others ends a phase.
+    /// The events from the cause to the final `running` event. Each event after the first ends one phase.
     pub steps: Vec<&'a Event>,
 }
 
 impl Manager {
-    /// Failovers and moves, the last first. A start on another host after a deliberate stop is neither.
+    /// Returns the failovers and moves, newest first. A start on another host after a deliberate stop is not
+    /// included.
     pub fn failovers(&self) -> impl Iterator<Item = Failover<'_>> {
         let mut ran = HashMap::new();
         let mut changes = Vec::new();
@@ -66,7 +67,7 @@ impl Manager {
         })
     }
 
-    /// Whether an operator has stopped a target, or it is being started again after such a stop.
+    /// Returns whether an operator has stopped the target, or whether it is starting again after such a stop.
     pub fn is_down_deliberately(&self, target: &Target) -> bool {
         let mut groups = self.status.iter().flat_map(|status| &status.groups);
         let Some(group) = groups.find(|group| mounts(group, target)) else { return false };
@@ -86,7 +87,8 @@ impl Manager {
     }
 }
 
-/// Whether a group that ran on `host` went down on an operator's command. `events` are those since it began to run there.
+/// Returns whether a group that ran on `host` was stopped by an operator's command. `events` are the events
+/// since the group started there.
 fn was_stopped_deliberately(events: &[Event], group: &str, host: &HostId) -> bool {
     let mut is_commanded = false;
     for event in events {
@@ -107,7 +109,7 @@ fn was_stopped_deliberately(events: &[Event], group: &str, host: &HostId) -> boo
     false
 }
 
-/// Whether the command of this number goes on.
+/// Returns whether the command with this id is still running.
 pub fn runs(status: &Status, id: u64) -> bool {
     status
         .commands
@@ -115,17 +117,19 @@ pub fn runs(status: &Status, id: u64) -> bool {
         .any(|command| command.id.0 == id && matches!(command.progress, Progress::Running { .. }))
 }
 
-/// Where a group may run, its home first.
+/// Returns the hosts that may run a group, with the home host first.
 pub fn hosts(group: &GroupStatus) -> impl Iterator<Item = &str> {
     std::iter::once(&group.home).chain(&group.failover).map(HostId::as_str)
 }
 
-/// Whether a group mounts a target: a resource is called like it, or names its device or mount point on its server.
+/// Returns whether a group mounts a target. That is the case if one of its resources has the target's name,
+/// or if the group can run on the target's server and a resource refers to the target's device or mount
+/// point.
 pub fn mounts(group: &GroupStatus, target: &Target) -> bool {
     mounting_resource(group, target).is_some()
 }
 
-/// The resource of a group that mounts a target. See [`mounts`].
+/// Returns the resource of a group that mounts a target. See [`mounts`].
 pub fn mounting_resource<'a>(group: &'a GroupStatus, target: &Target) -> Option<&'a ResourceStatus> {
     let is_its = |value| {
         [&target.facts.device, &target.facts.mounted_on].iter().any(|known| known.as_ref() == Some(value))
@@ -140,7 +144,8 @@ pub fn mounting_resource<'a>(group: &'a GroupStatus, target: &Target) -> Option<
 mod tests {
     use super::*;
 
-    /// The steps of each failover in a list of events, each `EVENT OBJECT [HOST [BY]]`.
+    /// Returns the steps of each failover in a comma-separated list of events, each written as `EVENT OBJECT
+    /// [HOST [BY]]`.
     fn failovers(events: &str) -> Vec<String> {
         let event = |text: &str| {
             let words: Vec<&str> = text.split(' ').collect();
@@ -157,13 +162,13 @@ mod tests {
 
     #[test]
     fn a_failover_begins_with_its_cause() {
-        let told = "running g a, lost a, connected a, lost a, lost c, fencing a, fence a, start other b, start g b, running g b, \
+        let reported = "running g a, lost a, connected a, lost a, lost c, fencing a, fence a, start other b, start g b, running g b, \
                     failed g b, running g b, move g - anna, stop g b, start g a, running g a";
-        assert_eq!(failovers(told), ["move stop start running", "lost fencing fence start running"]);
+        assert_eq!(failovers(reported), ["move stop start running", "lost fencing fence start running"]);
     }
 
     #[test]
-    fn a_start_after_a_deliberate_stop_is_no_failover() {
+    fn a_start_after_a_deliberate_stop_is_not_a_failover() {
         for (between, count) in [
             ("fs_stop fs - anna, stop T a, fs_start fs - anna", 0),
             ("site_shutdown cluster - anna, stop T a, leaving a, site_start cluster - anna", 0),

@@ -1,4 +1,5 @@
-//! What is known of the site now. Pure: answers in, state out. Cheap to clone, so that each page is made of one moment.
+//! The current state of the site, computed from the responses of observers, managers and daemons without any
+//! I/O. It is cheap to clone, so each page is rendered from a consistent snapshot.
 
 pub(crate) mod activity;
 pub(crate) mod daemon;
@@ -24,68 +25,69 @@ use self::manager::Manager;
 use self::report::Pacemaker;
 use self::target::{State, Target};
 use crate::address::Address;
-use crate::events::{Event, Part};
+use crate::events::{Event, Subsystem};
 
-/// Whether an observer, manager or daemon answers.
+/// The connection state of an observer, manager or daemon.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) enum Contact {
+pub(crate) enum ConnectionState {
     #[default]
-    NotAsked,
-    Answers,
-    /// With the reason.
+    NotPolled,
+    Responding,
+    /// The last poll failed with this error.
     Lost(String),
 }
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Site {
-    /// By name.
+    /// Servers by name.
     pub servers: BTreeMap<String, Arc<Server>>,
-    /// By name, with those that no server has now.
+    /// Targets by name, including those that are not currently mounted on any server.
     pub targets: BTreeMap<String, Arc<Target>>,
-    /// By address.
+    /// HA managers by address.
     pub managers: BTreeMap<String, Manager>,
-    /// By address.
+    /// HSM daemons by address.
     pub daemons: BTreeMap<String, Daemon>,
-    /// Bytes by which each OST has grown in a second, over the last week.
+    /// The growth of each OST's used space over the last week, in bytes per second.
     pub growth: Arc<HashMap<String, f64>>,
-    /// Up to when the history is written.
+    /// The time up to which the history has been written.
     pub recorded: u64,
-    /// What is wrong with the page itself, by what it is about.
-    pub troubles: BTreeMap<&'static str, String>,
+    /// Internal problems of the web UI, by affected part, such as `history` or `certificate`.
+    pub internal_problems: BTreeMap<&'static str, String>,
 }
 
 impl Site {
-    /// Takes a server's new state. Returns what has happened to targets.
+    /// Stores a server's new state and updates its targets. Returns events for target moves and client
+    /// evictions.
     pub fn update_server(&mut self, name: &str, server: Arc<Server>, now: u64) -> Vec<Event> {
         let is_fresh = server.is_fresh("targets");
         for target in self.targets.values_mut().filter(|target| target.server == name) {
             if !is_fresh || !server.targets.contains_key(target.name()) {
                 let target = Arc::make_mut(target);
                 target.state = if is_fresh { State::Unmounted } else { State::Unknown };
-                // It does nothing, and still has its data.
+                // Clear the target's rates but keep its space usage.
                 target.measure(None, None);
             }
         }
         let mut events = Vec::new();
         for (id, target) in server.targets.iter().filter(|_| is_fresh) {
-            let mut tell = |what, text| events.push(Event::new(now, Part::Lustre, id, what, text));
+            let mut add_event = |what, text| events.push(Event::new(now, Subsystem::Lustre, id, what, text));
             match self.targets.get(id) {
                 Some(known) if known.server == name => {
                     let counts = target.facts.evictions.zip(known.facts.evictions);
                     if let Some((count, before)) = counts.filter(|(count, before)| count > before) {
-                        tell(
+                        add_event(
                             "evicted",
                             format!(
-                                "{} of its clients; the kernel's log on {name} names them",
+                                "clients evicted: {}; see the kernel log on {name} for their NIDs",
                                 count - before
                             ),
                         );
                     }
                 }
-                // For some seconds after a move both servers tell of it.
+                // For a few seconds after a move, both servers report the target. Keep the newer mount.
                 Some(known) if known.state == State::Mounted && known.since >= target.since => continue,
                 Some(known) if !known.server.is_empty() => {
-                    tell("moved", format!("from {} to {name}", known.server))
+                    add_event("moved", format!("from {} to {name}", known.server))
                 }
                 _ => {}
             }
@@ -95,17 +97,18 @@ impl Site {
         events
     }
 
-    /// Whether everybody has been asked once. Until then, what is not known may yet be there.
+    /// Returns whether every observer, manager and daemon has been polled at least once. Until then, a
+    /// missing object may simply not have been reported yet.
     pub fn is_complete(&self) -> bool {
         let servers = self.servers.values().map(|server| &server.contact);
         let managers = self.managers.values().map(|manager| &manager.contact);
         servers
             .chain(managers)
             .chain(self.daemons.values().map(|daemon| &daemon.contact))
-            .all(|contact| *contact != Contact::NotAsked)
+            .all(|contact| *contact != ConnectionState::NotPolled)
     }
 
-    /// The file systems that have targets or an HSM daemon, each with its targets.
+    /// Returns the file systems that have targets or an HSM daemon, each with its targets.
     pub fn file_systems(&self) -> BTreeMap<&str, Vec<&Target>> {
         let mut all: BTreeMap<_, Vec<&Target>> =
             self.hsm().map(|(_, status)| (&*status.fsname, Vec::new())).collect();
@@ -115,23 +118,24 @@ impl Site {
         all
     }
 
-    /// A server by its full or its short name, with the name that it has here.
+    /// Looks up a server by its full or short host name. Also returns the name under which it is stored.
     pub fn server(&self, name: &str) -> Option<(&str, &Server)> {
         let alike = || self.servers.iter().find(|(known, _)| is_same_host(known, name));
         self.servers.get_key_value(name).or_else(alike).map(|(name, server)| (name.as_str(), &**server))
     }
 
-    /// The last status of each HSM daemon, with its address.
+    /// Returns the address and latest status of each HSM daemon.
     pub fn hsm(&self) -> impl Iterator<Item = (&str, &ops::Status)> {
         self.daemons.iter().filter_map(|(at, daemon)| Some((at.as_str(), daemon.status.as_deref()?)))
     }
 
-    /// The last status of each HA manager, with its address.
+    /// Returns the address and latest status of each HA manager.
     pub fn clusters(&self) -> impl Iterator<Item = (&str, &Status)> {
         self.managers.iter().filter_map(|(at, manager)| Some((at.as_str(), manager.status.as_deref()?)))
     }
 
-    /// The manager that an address names with `at`, or else the first, with its address.
+    /// Returns the manager named by the URL parameter `at`, with its address. Without that parameter, returns
+    /// the first manager.
     pub fn manager(&self, address: &Address) -> Option<(&str, &Manager)> {
         let found = match address.get("at") {
             "" => self.managers.first_key_value(),
@@ -140,18 +144,19 @@ impl Site {
         found.map(|(at, manager)| (at.as_str(), manager))
     }
 
-    /// The resource group that mounts a target.
+    /// Returns the resource group that mounts a target.
     pub fn group_of(&self, target: &Target) -> Option<&GroupStatus> {
         self.clusters().flat_map(|(_, status)| &status.groups).find(|group| manager::mounts(group, target))
     }
 
-    /// Whether a target is not mounted because an operator has stopped it through a manager.
+    /// Returns whether a target is unmounted because an operator stopped it through a manager.
     pub fn is_stopped_deliberately(&self, target: &Target) -> bool {
         target.state != State::Mounted
             && self.managers.values().any(|manager| manager.is_down_deliberately(target))
     }
 
-    /// Servers that could take a target: those of its resource group, or else those that see its disk.
+    /// Returns a target's failover servers: the other hosts of its resource group or, without a group, the
+    /// other servers that see its disk.
     pub fn standby(&self, target: &Target) -> Vec<&str> {
         let by_disk = || {
             let wwid = self
@@ -181,7 +186,7 @@ impl Site {
         hosts
     }
 
-    /// Each cluster of Pacemaker once, though all of its hosts tell of it.
+    /// Returns each Pacemaker cluster once, although every node reports it.
     pub fn pacemakers(&self) -> Vec<&Pacemaker> {
         let views = self
             .servers
@@ -193,13 +198,15 @@ impl Site {
         by_first_host.collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
-    /// In how many days some OSTs are full together, if they go on as in the last week and that is within three years.
+    /// Predicts the number of days until the given OSTs together are full, from last week's growth. Returns
+    /// `None` if they are not growing or if it takes three years or more.
     pub fn days_until_full(&self, targets: &[&Target]) -> Option<u64> {
-        let osts = targets.iter().filter(|target| target.kind == crate::figures::Kind::Ost);
+        let osts = targets.iter().filter(|target| target.kind == crate::metrics::Kind::Ost);
         let growth: f64 = osts.clone().filter_map(|target| self.growth.get(target.name())).sum();
-        let room =
-            osts.filter_map(|target| target.facts.available_kilobytes).reduce(|sum, room| sum + room)?
-                * 1024.0;
-        Some((room / growth) as u64 / crate::time::DAY).filter(|days| growth > 0.0 && *days < 3 * 365)
+        let available = osts
+            .filter_map(|target| target.facts.available_kilobytes)
+            .reduce(|sum, available| sum + available)?
+            * 1024.0;
+        Some((available / growth) as u64 / crate::time::DAY).filter(|days| growth > 0.0 && *days < 3 * 365)
     }
 }

@@ -1,4 +1,4 @@
-//! What an observer answers at `/api/v1/observer` (`docs/observer.md`), as far as it is shown.
+//! The parts of an observer's response at `/api/v1/observer` that the web UI uses (`docs/web/observer.md`).
 
 use std::collections::BTreeMap;
 
@@ -18,12 +18,12 @@ pub struct Source<'a> {
     pub uptime_ms: Option<u64>,
     pub reading_seconds: Option<f64>,
     pub problem: Option<String>,
-    /// Parsed only when they are new.
+    /// Left unparsed here, and parsed only if the reading is new.
     #[serde(borrow)]
     pub facts: Option<&'a RawValue>,
 }
 
-/// What the facts of any source may have.
+/// The `problems` field, which the JSON of any source can contain.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Problems {
@@ -35,7 +35,7 @@ pub struct Host {
     pub version: Option<String>,
     pub health: Option<Health>,
     pub load: Option<f64>,
-    /// Busy ones, and all.
+    /// Busy and total CPU ticks.
     pub cpu_ticks: Option<[u64; 2]>,
     pub memory_used: Option<f64>,
 }
@@ -59,13 +59,13 @@ pub struct Target {
     pub device: Option<String>,
     pub mounted_on: Option<String>,
     pub size_kilobytes: Option<f64>,
-    /// Older observers do not report it.
+    /// Older observers do not report this field.
     pub free_kilobytes: Option<f64>,
     pub available_kilobytes: Option<f64>,
     pub inodes: Option<f64>,
     pub free_inodes: Option<f64>,
     pub evictions: Option<u64>,
-    /// Samples and their sum. What has not happened yet is not there.
+    /// The sample count and sum of each operation. Operations that have never occurred are missing.
     pub operations: Option<BTreeMap<String, [u64; 2]>>,
     pub recovery: Option<Recovery>,
 }
@@ -79,7 +79,7 @@ pub struct Recovery {
     pub total_clients: Option<u64>,
 }
 
-/// The sources `jobs` and `clients`.
+/// The data of the `jobs` and `clients` sources.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Busiest {
@@ -114,7 +114,8 @@ pub struct Interface {
     pub status: String,
 }
 
-/// Beside the components, which older observers do not have, and whose WWIDs are only those that are numbers.
+/// The device and pool lists of the `storage` source. They are used in addition to the components, because
+/// older observers report no components, and components have only numeric WWIDs.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Storage {
@@ -140,7 +141,7 @@ pub struct Pool {
 }
 
 impl Storage {
-    /// The block device of a path below `/dev`.
+    /// Returns the block device for a path under `/dev`.
     pub fn device(&self, path: &str) -> Option<&Device> {
         let is_it = |device: &&Device| {
             device.mapped_as.as_deref() == Some(path) || path.strip_prefix("/dev/") == Some(&device.name)
@@ -148,13 +149,13 @@ impl Storage {
         self.devices.iter().find(is_it)
     }
 
-    /// The ZFS pool of a dataset.
+    /// Returns the ZFS pool that contains a dataset.
     pub fn pool(&self, dataset: &str) -> Option<&Pool> {
         self.pools.iter().find(|pool| dataset.split('/').next() == Some(&pool.name))
     }
 }
 
-/// A part of the storage (`docs/storage.md`).
+/// A storage component (`docs/web/storage-plugins.md`).
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Component {
@@ -167,11 +168,11 @@ pub struct Component {
     pub state: Option<ComponentState>,
     pub problem: Option<String>,
     pub statistics: BTreeMap<String, Value>,
-    /// What its plugin can do to it.
+    /// Names of the actions that the plugin can perform on this component.
     pub actions: Vec<String>,
 }
 
-/// From the best to the worst.
+/// The health of a component, ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ComponentState {
@@ -181,13 +182,13 @@ pub enum ComponentState {
 }
 
 impl Component {
-    /// What people call it.
+    /// Returns the display name.
     pub fn title(&self) -> &str {
         self.name.as_ref().unwrap_or(&self.id)
     }
 }
 
-/// What `crm_mon` says.
+/// The Pacemaker status, from `crm_mon`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Pacemaker {

@@ -1,87 +1,96 @@
-//! A server, as its observer tells of it.
+//! The state of a server, as reported by its observer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::from_str;
 
-use super::Contact;
+use super::ConnectionState;
 use super::activity::Activity;
 use super::report::{Host, Network, Pacemaker, Problems, Report, Storage, Targets};
 use super::storage::{self, Components};
 use super::target::{State, Target};
-use crate::figures::Kind;
+use crate::metrics::Kind;
 use crate::time::span;
 
-/// Seconds after which a reading of what is read every ten seconds is not what is.
-const STALE: u64 = 35;
+/// Age at which the reading of a source with a 10 s period counts as stale.
+const STALE_AFTER_SECONDS: u64 = 35;
 
-/// A server. What is read seldom is shared with its earlier states.
+/// The state of a server. Data that changes rarely is shared with earlier states through `Arc`.
 #[derive(Debug, Clone, Default)]
 pub struct Server {
-    pub(crate) contact: Contact,
-    /// By the name of the source.
+    pub(crate) contact: ConnectionState,
+    /// The status of each source, by source name.
     pub(crate) sources: BTreeMap<String, Source>,
     pub(crate) host: Host,
-    /// From 0 to 1.
+    /// CPU usage, from 0 to 1.
     pub(crate) cpu: Option<f64>,
     pub(crate) targets: BTreeMap<String, Arc<Target>>,
-    /// When the observer read `targets`, in seconds since 1970.
+    /// The Unix time at which the observer read `targets`.
     pub(crate) targets_read_at: u64,
-    /// File systems whose MGS it runs.
+    /// The file systems whose MGS runs on this server.
     pub(crate) mgs_of: Vec<String>,
     pub(crate) jobs: Arc<Activity>,
     pub(crate) clients: Arc<Activity>,
     pub(crate) network: Arc<Network>,
     pub(crate) storage: Arc<Storage>,
-    /// By the name of the source.
+    /// The storage components, by source name.
     pub(crate) components: BTreeMap<String, Arc<Components>>,
     pub(crate) pacemaker: Arc<Pacemaker>,
 }
 
-/// How the reading of one source goes.
+/// The status of one observer source.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Source {
     uptime_ms: Option<u64>,
-    /// In seconds, when the observer answered.
+    /// Age of the reading in seconds, at the time of the observer's response.
     pub age: Option<u64>,
-    /// Why there is nothing new.
+    /// The error or timeout that prevents a new reading.
     pub stuck: Option<String>,
-    /// What was left out.
+    /// Errors for the parts of the source that could not be read.
     pub problems: Vec<String>,
-    /// How many readings in a row had `problems`.
+    /// Number of consecutive readings that had `problems`.
     failed_readings: u32,
 }
 
 impl Source {
-    /// A problem that has outlasted one reading. A single failure is normal while a target or LNet stops.
+    /// Returns a problem if at least two consecutive readings had one. A single failure is normal while a
+    /// target or LNet stops.
     pub fn lasting_problem(&self) -> Option<&String> {
         self.problems.first().filter(|_| self.failed_readings > 1)
     }
 }
 
 impl Server {
-    /// The server of this name after an answer of its observer.
+    /// Returns the new state of the server `name` after a response from its observer.
     ///
     /// # Errors
-    /// When that is not what an observer says.
+    /// Fails if the response is not valid observer JSON.
     pub fn next(&self, name: &str, answer: &[u8], now: u64) -> serde_json::Result<Self> {
-        let mut next = Self { contact: Contact::Answers, sources: BTreeMap::new(), ..self.clone() };
-        for (part, told) in serde_json::from_slice::<Report<'_>>(answer)?.sources {
+        let mut next =
+            Self { contact: ConnectionState::Responding, sources: BTreeMap::new(), ..self.clone() };
+        for (part, reported) in serde_json::from_slice::<Report<'_>>(answer)?.sources {
             let before = self.sources.get(&part).cloned().unwrap_or_default();
-            let waiting =
-                told.reading_seconds.map(|seconds| seconds as u64).filter(|seconds| *seconds > STALE);
+            let waiting = reported
+                .reading_seconds
+                .map(|seconds| seconds as u64)
+                .filter(|seconds| *seconds > STALE_AFTER_SECONDS);
             let mut source = Source {
-                uptime_ms: told.uptime_ms,
-                age: told.age_seconds.map(|age| age as u64),
-                stuck: waiting.map(|seconds| format!("no answer for {}", span(seconds))).or(told.problem),
+                uptime_ms: reported.uptime_ms,
+                age: reported.age_seconds.map(|age| age as u64),
+                stuck: waiting
+                    .map(|seconds| format!("the read has been blocked for {}", span(seconds)))
+                    .or(reported.problem),
                 problems: before.problems,
                 failed_readings: before.failed_readings,
             };
-            if let Some(facts) = told.facts.filter(|_| told.uptime_ms != before.uptime_ms) {
-                // By the observer's clock: when we happen to ask says little about when it read.
-                let elapsed =
-                    told.uptime_ms.zip(before.uptime_ms).and_then(|(now, before)| now.checked_sub(before));
+            if let Some(facts) = reported.facts.filter(|_| reported.uptime_ms != before.uptime_ms) {
+                // Use the observer's clock for rates, because the time of our poll says little about when the
+                // reading was taken.
+                let elapsed = reported
+                    .uptime_ms
+                    .zip(before.uptime_ms)
+                    .and_then(|(now, before)| now.checked_sub(before));
                 let seconds = elapsed.filter(|_| self.is_fresh(&part)).map(|elapsed| elapsed as f64 / 1000.0);
                 source.problems = from_str::<Problems>(facts.get())?.problems;
                 source.failed_readings =
@@ -103,7 +112,7 @@ impl Server {
                     "cluster" => next.pacemaker = from_str(facts.get())?,
                     _ => {}
                 }
-                if part == storage::LINUX || part.starts_with(storage::PLUGIN) {
+                if part == storage::LINUX_SOURCE || part.starts_with(storage::PLUGIN_PREFIX) {
                     next.components.insert(part.clone(), from_str(facts.get())?);
                 }
             }
@@ -119,9 +128,9 @@ impl Server {
         self.host = host;
     }
 
-    fn take_targets(&mut self, told: Targets, server: &str, read_at: u64, seconds: Option<f64>) {
+    fn take_targets(&mut self, reported: Targets, server: &str, read_at: u64, seconds: Option<f64>) {
         let before = std::mem::take(&mut self.targets);
-        for target in told.targets.into_iter().filter_map(Target::new) {
+        for target in reported.targets.into_iter().filter_map(Target::new) {
             let name = target.name().to_owned();
             let before = before.get(&name).map(Arc::as_ref).zip(seconds);
             let since = before.map_or(read_at, |(before, _)| before.since);
@@ -131,18 +140,23 @@ impl Server {
             self.targets.insert(name, target.into());
         }
         self.targets_read_at = read_at;
-        self.mgs_of = told.mgs_of;
+        self.mgs_of = reported.mgs_of;
     }
 
-    /// Whether what a source said last can be taken for what is.
+    /// Returns whether the observer is responding and the latest reading of `source` is recent enough to
+    /// count as current.
     pub(crate) fn is_fresh(&self, source: &str) -> bool {
-        let oldest = if matches!(source, "host" | "targets" | "network") { STALE } else { 6 * STALE };
-        self.contact == Contact::Answers
+        let oldest = if matches!(source, "host" | "targets" | "network") {
+            STALE_AFTER_SECONDS
+        } else {
+            6 * STALE_AFTER_SECONDS
+        };
+        self.contact == ConnectionState::Responding
             && self.sources.get(source).and_then(|source| source.age).is_some_and(|age| age <= oldest)
     }
 
-    /// A figure of [`Kind::Server`].
-    pub(crate) fn figure(&self, name: &str) -> Option<f64> {
+    /// Returns the current value of a metric of [`Kind::Server`].
+    pub(crate) fn metric(&self, name: &str) -> Option<f64> {
         match name {
             _ if !self.is_fresh("host") => None,
             "cpu" => self.cpu,
@@ -152,6 +166,6 @@ impl Server {
     }
 
     pub(crate) fn values(&self) -> Vec<f32> {
-        Kind::Server.values(|name| self.figure(name))
+        Kind::Server.values(|name| self.metric(name))
     }
 }

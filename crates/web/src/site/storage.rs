@@ -1,5 +1,5 @@
-//! The storage of the site as one graph: from enclosures and what plugins list, through each server's block devices and pools, to
-//! the targets. Within a source components are joined by their ids, across sources and servers by their WWIDs.
+//! The site's storage as one dependency graph, from enclosures and plugin components through block devices
+//! and pools to targets. Components are linked by id within a source, and by WWID across sources and servers.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -9,21 +9,22 @@ use super::Site;
 use super::report::{Component, ComponentState};
 use super::target::Target;
 
-/// The source that has what Linux tells; all others are plugins.
-pub const LINUX: &str = "storage";
-/// Before the name of a plugin, as a source.
-pub const PLUGIN: &str = "plugin:";
+/// The name of the built-in source with the components that Linux reports. All other storage sources are
+/// plugins.
+pub const LINUX_SOURCE: &str = "storage";
+/// The prefix of a plugin's source name.
+pub const PLUGIN_PREFIX: &str = "plugin:";
 
-/// The components of one source of one server.
+/// The components that one source on one server reports.
 #[derive(Debug, Default, Deserialize)]
 #[serde(from = "Listed")]
 pub struct Components {
     all: Vec<Component>,
-    /// By place in `all`: what each depends on, and what depends on it.
+    /// For each index in `all`, the indexes of its dependencies (`below`) and of its dependents (`above`).
     below: Vec<Vec<usize>>,
     above: Vec<Vec<usize>>,
     by_wwid: HashMap<String, Vec<usize>>,
-    /// Those that are degraded or have failed, and not since something below them is as bad.
+    /// The root causes: degraded or failed components with no dependency in an equally bad or worse state.
     causes: Vec<usize>,
 }
 
@@ -48,19 +49,21 @@ impl From<Listed> for Components {
         let mut causes = Vec::new();
         for state in [ComponentState::Failed, ComponentState::Degraded] {
             let as_bad = (0..all.len()).filter(|place| all[*place].state >= Some(state));
-            let explained =
-                reach(as_bad.flat_map(|place| above[place].clone()), |place| above[place].clone());
-            let explained: HashSet<usize> = explained.into_iter().collect();
+            let has_cause_below =
+                reachable(as_bad.flat_map(|place| above[place].clone()), |place| above[place].clone());
+            let has_cause_below: HashSet<usize> = has_cause_below.into_iter().collect();
             causes.extend(
-                (0..all.len()).filter(|place| all[*place].state == Some(state) && !explained.contains(place)),
+                (0..all.len())
+                    .filter(|place| all[*place].state == Some(state) && !has_cause_below.contains(place)),
             );
         }
         Self { all, below, above, by_wwid, causes }
     }
 }
 
-/// Some things and all that they lead to, each once, nearest first.
-fn reach<T: Copy + Eq + std::hash::Hash>(
+/// Returns the items in `from` and all items reachable through `next`, in breadth-first order and without
+/// duplicates.
+fn reachable<T: Copy + Eq + std::hash::Hash>(
     from: impl IntoIterator<Item = T>,
     next: impl Fn(T) -> Vec<T>,
 ) -> Vec<T> {
@@ -77,7 +80,7 @@ fn reach<T: Copy + Eq + std::hash::Hash>(
 /// A component in the site's graph.
 #[derive(Debug, Clone, Copy)]
 pub struct Node<'a> {
-    /// Who tells of it.
+    /// The server that reports the component.
     pub server: &'a str,
     pub source: &'a str,
     of: &'a Components,
@@ -103,63 +106,69 @@ impl<'a> Node<'a> {
         &self.of.all[self.place]
     }
 
-    /// The plugin that tells of it, if one does.
+    /// Returns the name of the plugin that reports the component, or `None` for the built-in source.
     pub fn plugin(&self) -> Option<&'a str> {
-        self.source.strip_prefix(PLUGIN)
+        self.source.strip_prefix(PLUGIN_PREFIX)
     }
 
-    /// All of its source.
+    /// Returns all components of the same source.
     fn all(self) -> impl Iterator<Item = Self> + use<'a> {
         (0..self.of.all.len()).map(move |place| Self { place, ..self })
     }
 
-    /// Some of its source.
+    /// Returns the components of the same source at the given indexes.
     fn at(self, places: &'a [usize]) -> impl Iterator<Item = Self> + use<'a> {
         places.iter().map(move |&place| Self { place, ..self })
     }
 
-    /// Whether a target of its server is right on it. `mount.lustre` gives a device its real name, or that of its map.
-    fn bears(&self, target: &Target) -> bool {
+    /// Returns whether this component is the device or pool of `target`, which must be on the same server.
+    /// `mount.lustre` records a device under its real name or its device mapper name.
+    fn is_device_of(&self, target: &Target) -> bool {
         let Component { id, kind, name, .. } = self.component();
         let is_it = |device: &str| match &**kind {
             "pool" => device.split('/').next() == name.as_deref(),
             _ => Some(device) == name.as_deref() || device.strip_prefix("/dev/") == Some(id),
         };
-        self.source == LINUX && target.facts.device.as_deref().is_some_and(is_it)
+        self.source == LINUX_SOURCE && target.facts.device.as_deref().is_some_and(is_it)
     }
 }
 
 impl Site {
-    /// Each source of each server, as a node that has no component yet.
+    /// Returns a placeholder node for each source of each server. Use it only with `all` or `at`, because the
+    /// source may have no components.
     fn storage_sources(&self) -> impl Iterator<Item = Node<'_>> {
-        self.servers.iter().flat_map(|(server, told)| {
-            told.components.iter().map(move |(source, of)| Node { server, source, of, place: 0 })
+        self.servers.iter().flat_map(|(server, reported)| {
+            reported.components.iter().map(move |(source, of)| Node { server, source, of, place: 0 })
         })
     }
 
-    /// All components of all servers.
+    /// Returns the components of all servers.
     pub fn components(&self) -> impl Iterator<Item = Node<'_>> {
         self.storage_sources().flat_map(Node::all)
     }
 
-    /// What is wrong with the storage, without what follows from it; source by source, what has failed first.
+    /// Returns the root causes of storage faults, grouped by source, with failed components before degraded
+    /// ones.
     pub fn storage_faults(&self) -> impl Iterator<Item = Node<'_>> {
         self.storage_sources().flat_map(|source| source.at(&source.of.causes))
     }
 
-    /// The same disk or volume as others tell of it: plugins for a block device, and the other way round.
-    fn with_its_wwid<'a>(&'a self, node: Node<'a>) -> impl Iterator<Item = Node<'a>> {
+    /// Returns the components with the same WWID on the other side: plugin components for a block device, and
+    /// block devices for a plugin component.
+    fn with_same_wwid<'a>(&'a self, node: Node<'a>) -> impl Iterator<Item = Node<'a>> {
         node.component().wwid.iter().flat_map(move |wwid| {
-            let others =
-                self.storage_sources().filter(move |other| (other.source == LINUX) != (node.source == LINUX));
+            let others = self
+                .storage_sources()
+                .filter(move |other| (other.source == LINUX_SOURCE) != (node.source == LINUX_SOURCE));
             others.flat_map(move |other| other.at(other.of.by_wwid.get(wwid).map_or(&[], Vec::as_slice)))
         })
     }
 
-    /// A component and all that depends on it, as far as `passes` says.
-    fn upwards<'a>(&'a self, from: Node<'a>, passes: impl Fn(&Node<'a>) -> bool) -> Vec<Node<'a>> {
-        reach([from], |node| {
-            let devices = node.plugin().into_iter().flat_map(|_| self.with_its_wwid(node));
+    /// Returns a component and its direct and indirect dependents. The search stops at nodes for which
+    /// `passes` is false.
+    fn with_dependents<'a>(&'a self, from: Node<'a>, passes: impl Fn(&Node<'a>) -> bool) -> Vec<Node<'a>> {
+        reachable([from], |node| {
+            let devices = node.plugin().into_iter().flat_map(|_| self.with_same_wwid(node));
             node.at(&node.of.above[node.place]).chain(devices).filter(&passes).collect()
         })
     }
@@ -167,18 +176,21 @@ impl Site {
     fn targets_on<'a>(&'a self, nodes: &[Node<'a>]) -> BTreeSet<&'a str> {
         let on = |node: &Node<'a>| {
             let targets = self.servers[node.server].targets.values();
-            targets.filter(|target| node.bears(target)).map(|target| target.name()).collect::<Vec<_>>()
+            targets.filter(|target| node.is_device_of(target)).map(|target| target.name()).collect::<Vec<_>>()
         };
         nodes.iter().flat_map(on).collect()
     }
 
-    /// The mounted targets that depend on a component.
-    pub fn concerned_by<'a>(&'a self, node: Node<'a>) -> BTreeSet<&'a str> {
-        self.targets_on(&self.upwards(node, |_| true))
+    /// Returns the mounted targets that depend on a component.
+    pub fn dependent_targets<'a>(&'a self, node: Node<'a>) -> BTreeSet<&'a str> {
+        self.targets_on(&self.with_dependents(node, |_| true))
     }
 
-    /// Whether a component has failed, and nothing makes up for it on the way to some target. What says that it is degraded
-    /// does, and so does what is well by the word of the same source: Linux knows nothing of what is behind a volume.
+    /// Returns whether a component has failed and no redundancy protects some target from the failure.
+    ///
+    /// A dependent component absorbs the failure if it is only degraded, or if the same source reports it as
+    /// ok. An ok from another source does not count, because Linux cannot see the disks behind an array
+    /// volume.
     pub fn fails_a_target<'a>(&'a self, node: Node<'a>) -> bool {
         let passes = |other: &Node<'_>| match other.component().state {
             Some(ComponentState::Degraded) => false,
@@ -186,14 +198,15 @@ impl Site {
             _ => true,
         };
         node.component().state == Some(ComponentState::Failed)
-            && !self.targets_on(&self.upwards(node, passes)).is_empty()
+            && !self.targets_on(&self.with_dependents(node, passes)).is_empty()
     }
 
-    /// All that a target depends on, nearest first.
+    /// Returns all components that a target depends on, nearest first.
     pub fn components_of<'a>(&'a self, target: &Target) -> Vec<Node<'a>> {
         let own = self.storage_sources().filter(|source| source.server == target.server).flat_map(Node::all);
-        reach(own.filter(|node| node.bears(target)), |node| {
-            let behind = (node.source == LINUX).then(|| self.with_its_wwid(node)).into_iter().flatten();
+        reachable(own.filter(|node| node.is_device_of(target)), |node| {
+            let behind =
+                (node.source == LINUX_SOURCE).then(|| self.with_same_wwid(node)).into_iter().flatten();
             node.at(&node.of.below[node.place]).chain(behind).collect()
         })
     }

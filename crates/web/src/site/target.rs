@@ -1,36 +1,37 @@
-//! An MDT or OST, and how its figures follow from two readings.
+//! The state of an MDT or OST, and the computation of its metrics from two readings.
 
 use std::collections::BTreeMap;
 
 use super::report::{self, Recovery};
-use crate::figures::{Combine, Kind};
+use crate::metrics::{Aggregation, Kind};
 
-/// A target as a server told of it last.
+/// A target, as last reported by a server.
 #[derive(Debug, Clone)]
 pub struct Target {
     pub kind: Kind,
     pub file_system: String,
-    /// Empty if no server has told of it since the page was started.
+    /// Empty if no server has reported the target since the web UI started.
     pub server: String,
-    /// When that server read it first, and last.
+    /// The time of the first reading of this mount on `server`. `read_at` is the time of the latest one.
     pub since: u64,
     pub read_at: u64,
     pub state: State,
     pub facts: report::Target,
-    /// [`Kind::values`]
+    /// The current metric values, in the order of [`Kind::values`].
     pub values: Vec<f32>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
     Mounted,
-    /// Its server says that it has it no more.
+    /// The target's last server is responding and no longer reports it.
     Unmounted,
-    /// Its server says nothing.
+    /// There is no current data from the target's last server.
     Unknown,
 }
 
-/// Kind and file system of `testfs0-OST0001`. Lustre allows letters, digits, `_` and `-` (`parse_opts`, lustre/utils/mkfs_lustre.c).
+/// Returns the kind and file system for a name such as `testfs0-OST0001`. Lustre allows letters, digits, `_`
+/// and `-` (`parse_opts`, lustre/utils/mkfs_lustre.c).
 pub fn split_name(name: &str) -> Option<(Kind, &str)> {
     let is_plain =
         name.len() <= 64 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
@@ -39,7 +40,7 @@ pub fn split_name(name: &str) -> Option<(Kind, &str)> {
 }
 
 impl Target {
-    /// Without a server and without figures. `None` for what is neither MDT nor OST.
+    /// Creates a target without a server or metric values. Returns `None` unless it is an MDT or OST.
     pub fn new(facts: report::Target) -> Option<Self> {
         let (kind, file_system) = split_name(&facts.name)?;
         let file_system = file_system.to_owned();
@@ -56,18 +57,21 @@ impl Target {
         })
     }
 
-    /// Sets the figures. `before` is what the same server read so many seconds earlier.
+    /// Computes the metric values. `before` is the previous reading from the same server and the seconds
+    /// since then.
     pub fn measure(&mut self, before: Option<(&Self, f64)>, clients: Option<f64>) {
         let rates = before.and_then(|(before, seconds)| rates(&before.facts, &self.facts, seconds));
-        let sum = |is_meant: &dyn Fn(&str) -> bool, part: usize| {
-            let meant = rates.as_ref()?.iter().filter(|(name, _)| is_meant(name));
-            Some(meant.fold(0.0, |sum, (_, rate)| sum + rate[part]))
+        let sum = |is_selected: &dyn Fn(&str) -> bool, part: usize| {
+            let selected = rates.as_ref()?.iter().filter(|(name, _)| is_selected(name));
+            Some(selected.fold(0.0, |sum, (_, rate)| sum + rate[part]))
         };
-        let mean_time = |is_meant: &dyn Fn(&str) -> bool| Some(sum(is_meant, 1)? / sum(is_meant, 0)?);
-        // Transfers are counted once more by size, and renames by kind (`mdt_stats`, lustre/mdt/mdt_lproc.c).
+        let mean_time =
+            |is_selected: &dyn Fn(&str) -> bool| Some(sum(is_selected, 1)? / sum(is_selected, 0)?);
+        // Avoid double counting: Lustre counts transfers again by size, and renames again by type
+        // (`mdt_stats`, lustre/mdt/mdt_lproc.c).
         let is_operation =
             |name: &str| !name.ends_with("_bytes") && (name == "rename" || !name.contains("rename"));
-        self.values = self.kind.values(|figure| match figure {
+        self.values = self.kind.values(|metric| match metric {
             "read" => sum(&|name| name == "read_bytes", 1),
             "write" => sum(&|name| name == "write_bytes", 1),
             "requests" => sum(&|name| name.ends_with("_bytes"), 0),
@@ -87,12 +91,13 @@ impl Target {
         &self.facts.name
     }
 
-    /// NaN if it is not known.
-    pub fn figure(&self, name: &str) -> f32 {
+    /// Returns the current value of a metric, or NaN if it is unknown.
+    pub fn metric(&self, name: &str) -> f32 {
         self.kind.column(name).map_or(f32::NAN, |column| self.values[column])
     }
 
-    /// Without the space that is reserved for root, unless the observer is too old to report the free space.
+    /// Returns the used space. It excludes the space reserved for root, unless the observer is too old to
+    /// report the free space.
     fn used_kilobytes(&self) -> Option<f64> {
         Some(self.facts.size_kilobytes? - self.facts.free_kilobytes.or(self.facts.available_kilobytes)?)
     }
@@ -102,20 +107,20 @@ impl Target {
         space_used([self])
     }
 
-    /// From 0 to 1.
+    /// Returns the used fraction of the inodes, from 0 to 1.
     pub fn inodes_used(&self) -> Option<f64> {
         Some(1.0 - self.facts.free_inodes? / self.facts.inodes.filter(|inodes| *inodes > 0.0)?)
     }
 
-    /// Its recovery, while clients have to wait for it.
+    /// Returns the recovery status while a recovery is in progress.
     pub fn recovery(&self) -> Option<&Recovery> {
         let recovery = self.facts.recovery.as_ref().filter(|_| self.state == State::Mounted);
         recovery.filter(|recovery| !["COMPLETE", "INACTIVE", ""].contains(&&*recovery.status))
     }
 }
 
-/// The used share of the targets' space, from 0 to 1. As in `lfs df`, it is used / (used + available), so reserved space
-/// counts as neither (`obd_statfs_ratio` in lustre/utils/lfs.c).
+/// Returns the used fraction of the targets' space, from 0 to 1. As in `lfs df`, it is used / (used +
+/// available), so reserved space counts as neither (`obd_statfs_ratio` in lustre/utils/lfs.c).
 pub fn space_used<'a>(targets: impl IntoIterator<Item = &'a Target>) -> Option<f64> {
     let mut used = 0.0;
     let mut usable = 0.0;
@@ -128,12 +133,13 @@ pub fn space_used<'a>(targets: impl IntoIterator<Item = &'a Target>) -> Option<f
     (usable > 0.0).then(|| used / usable)
 }
 
-/// A figure of some targets together.
-pub fn total(targets: &[&Target], figure: &str) -> f32 {
-    Combine::Sum.of(targets.iter().map(|target| target.figure(figure)))
+/// Returns the sum of a metric over several targets.
+pub fn total(targets: &[&Target], metric: &str) -> f32 {
+    Aggregation::Sum.of(targets.iter().map(|target| target.metric(metric)))
 }
 
-/// Growth of all counters in a second. `None` if one has shrunk: then the target was mounted anew, or they were cleared.
+/// Returns the increase of each counter per second. Returns `None` if a counter decreased, which means that
+/// the target was remounted or its counters were cleared.
 fn rates<'a>(
     before: &report::Target,
     now: &'a report::Target,

@@ -1,4 +1,4 @@
-//! The block devices of all servers, each once however many servers see it.
+//! Merges the block devices of all servers into volumes, so that a shared device is listed only once.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -10,9 +10,9 @@ use coordinatool_ha_model::ids::HostId;
 #[derive(Debug, Default)]
 pub struct Volume<'a> {
     pub serial: Option<&'a str>,
-    /// Each host that sees it, and how. Never empty.
+    /// Each host that sees the volume, with that host's view of the device. Never empty.
     pub seen: Vec<(&'a HostId, &'a Device)>,
-    /// The file system and the target that it is, or is meant to become.
+    /// The file system and target that the volume holds or is planned to hold.
     pub target: Option<(&'a str, &'a str)>,
 }
 
@@ -21,26 +21,27 @@ impl Volume<'_> {
         self.seen.iter().find_map(|(_, device)| device.signature.as_ref())
     }
 
-    /// Each host that uses it, and how.
+    /// Returns each host that uses the volume, with a description of the use.
     pub fn uses(&self) -> impl Iterator<Item = (&HostId, &str)> {
         self.seen.iter().filter_map(|(host, device)| Some((*host, device.in_use.as_deref()?)))
     }
 
-    /// Whether it can become a target. Without a serial nobody can tell which other hosts see it.
+    /// Returns whether the volume can become a target. It needs a serial number, because otherwise it is
+    /// unknown which other hosts see it.
     pub fn is_free(&self) -> bool {
         self.serial.is_some() && self.target.is_none() && why_not(&self.seen).is_none()
     }
 }
 
-/// What tells a device from all others.
+/// The key that identifies a device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Identity<'a> {
     Serial(&'a str),
-    /// A host, and the path there.
+    /// A host and the device's path on that host.
     Path(&'a str, &'a str),
 }
 
-/// By serial; those without one come last.
+/// Returns the volumes sorted by serial number. Those without a serial number come last.
 pub fn find<'a>(surveys: &'a Surveys, systems: &'a [FileSystemStatus]) -> Vec<Volume<'a>> {
     let mut targets = HashMap::new();
     for (system, target) in
@@ -72,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_device_is_listed_once_and_is_free_only_if_all_who_see_it_agree() {
+    fn a_device_is_listed_once_and_is_free_only_if_free_on_every_host() {
         let device = |serial: &str, path: &str| json!({"serial": (!serial.is_empty()).then_some(serial), "path": path, "size": 1 << 30});
         let used = json!({"serial": "used", "path": "/b", "size": 1 << 30, "in_use": "held by md0"});
         let written = json!({"serial": "written", "path": "/w", "size": 1 << 30, "signature": {"kind": "xfs", "label": ""}});

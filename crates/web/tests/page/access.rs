@@ -1,33 +1,33 @@
-//! Who gets in.
+//! Tests authentication, roles and CSRF protection.
 
 use std::os::unix::fs::MetadataExt;
 
 use crate::support::curl;
-use crate::support::page::{PASSWORD, Page};
+use crate::support::page::{PASSWORD, WebUi};
 use crate::support::site::PAGES;
-use crate::{between, has};
+use crate::{assert_contains, between};
 
 const EDIT: &str = "/dashboard?do=add&name=x&widget=/widget";
 
-/// With a server that does not answer.
-fn start(more: &str) -> Page {
-    let mut page = Page::new();
+/// Starts the web UI with one unreachable observer and the additional configuration lines `more`.
+fn start(more: &str) -> WebUi {
+    let mut page = WebUi::new();
     page.start(&format!("observe: 127.0.0.1:0\n{more}"));
     page
 }
 
-fn log_in(page: &Page, name: &str) -> (String, String) {
-    let answer = page.ask("/login", &["-d", &format!("name={name}&password={PASSWORD}")]);
-    has(&answer, &["Secure; HttpOnly; SameSite=Lax"]);
+fn log_in(page: &WebUi, name: &str) -> (String, String) {
+    let answer = page.request("/login", &["-d", &format!("name={name}&password={PASSWORD}")]);
+    assert_contains(&answer, &["Secure; HttpOnly; SameSite=Lax"]);
     let cookie = between(&answer, "set-cookie: ", ";");
     (
         cookie.to_owned(),
-        format!("token={}", between(&page.ask("/", &["-b", cookie]), "name=\"token\" value=\"", "\"")),
+        format!("token={}", between(&page.request("/", &["-b", cookie]), "name=\"token\" value=\"", "\"")),
     )
 }
 
 #[test]
-fn without_an_account_there_is_only_the_login() {
+fn unauthenticated_clients_can_only_reach_the_login() {
     let page = start("");
     let others = [
         "/requests",
@@ -42,57 +42,62 @@ fn without_an_account_there_is_only_the_login() {
         "/x",
     ];
     for path in PAGES.map(|(_, path)| path).into_iter().chain(others) {
-        has(&page.ask(path, &["-H", "Remote-User: administrator"]), &["HTTP/2 401"]);
+        assert_contains(&page.request(path, &["-H", "Remote-User: admin"]), &["HTTP/2 401"]);
     }
-    has(&page.ask(EDIT, &["--oauth2-bearer", "guess", "-d", ""]), &["HTTP/2 401"]);
-    let login = page.ask("/ha", &["-L", "--http1.1", "-H", "Accept: text/html"]);
-    has(&login, &["location: /login?next=%2Fha", "content-security-policy: default-src 'none'"]);
-    has(
-        &page.ask(between(&login, "script src=\"", "\""), &["--compressed"]),
+    assert_contains(&page.request(EDIT, &["--oauth2-bearer", "guess", "-d", ""]), &["HTTP/2 401"]);
+    let login = page.request("/ha", &["-L", "--http1.1", "-H", "Accept: text/html"]);
+    assert_contains(&login, &["location: /login?next=%2Fha", "content-security-policy: default-src 'none'"]);
+    assert_contains(
+        &page.request(between(&login, "script src=\"", "\""), &["--compressed"]),
         &["content-encoding: gzip", "immutable", "use strict"],
     );
     let plain = curl().arg(page.url.replace("https", "http")).output().unwrap();
-    has(&String::from_utf8_lossy(&plain.stdout), &["begins with https://"]);
+    assert_contains(&String::from_utf8_lossy(&plain.stdout), &["begins with https://"]);
 
-    (0..5).for_each(|_| has(&page.ask("/login", &["-d", "name=reader&password=guess"]), &["HTTP/2 403"]));
-    has(&page.ask("/login", &["-d", &format!("name=reader&password={PASSWORD}")]), &["HTTP/2 429"]);
+    (0..5).for_each(|_| {
+        assert_contains(&page.request("/login", &["-d", "name=viewer&password=guess"]), &["HTTP/2 403"])
+    });
+    assert_contains(
+        &page.request("/login", &["-d", &format!("name=viewer&password={PASSWORD}")]),
+        &["HTTP/2 429"],
+    );
     let log = page.process.as_ref().unwrap().log();
     assert!(log.contains("failed login from 127.0.0.1") && !log.contains("guess"), "{log}");
 }
 
 #[test]
-fn a_change_needs_the_role_and_a_form_of_this_login() {
+fn changes_require_the_role_and_a_valid_csrf_token() {
     let page = start("");
-    let [(operator, token), (reader, readers_token)] = ["operator", "reader"].map(|name| log_in(&page, name));
+    let [(operator, token), (viewer, viewer_token)] = ["operator", "viewer"].map(|name| log_in(&page, name));
     for (cookie, form, site, wanted) in [
-        (&operator, "", "same-origin", "not of your present login"),
-        (&operator, &readers_token, "same-origin", "not of your present login"),
-        (&operator, &token, "same-site", "comes from another site"),
-        (&reader, &readers_token, "same-origin", "needs the role operator"),
+        (&operator, "", "same-origin", "belongs to a different login session"),
+        (&operator, &viewer_token, "same-origin", "belongs to a different login session"),
+        (&operator, &token, "same-site", "was submitted from another site"),
+        (&viewer, &viewer_token, "same-origin", "requires the role operator"),
         (&operator, &token, "same-origin", "location: /?dashboard=x"),
     ] {
-        has(
-            &page.ask(EDIT, &["-b", cookie, "-d", form, "-H", &format!("Sec-Fetch-Site: {site}")]),
+        assert_contains(
+            &page.request(EDIT, &["-b", cookie, "-d", form, "-H", &format!("Sec-Fetch-Site: {site}")]),
             &[wanted],
         );
     }
-    let update = page.ask("/", &["-b", &operator, "--compressed", "-H", "Coordinatool-Shown: 0"]);
+    let update = page.request("/", &["-b", &operator, "--compressed", "-H", "Coordinatool-Shown: 0"]);
     assert!(
         update.contains("<h1>Dashboard") && !update.contains(&token[6..]),
-        "what is shared has nobody's token: {update}"
+        "a shared update must not contain a user's CSRF token: {update}"
     );
-    page.ask("/logout", &["-b", &reader, "-d", &readers_token]);
+    page.request("/logout", &["-b", &viewer, "-d", &viewer_token]);
     page.user("add operator");
     page.user("remove script");
-    [page.ask("/", &["-b", &reader]), page.ask("/", &["-b", &operator]), page.get("/")]
+    [page.request("/", &["-b", &viewer]), page.request("/", &["-b", &operator]), page.get("/")]
         .iter()
-        .for_each(|answer| has(answer, &["HTTP/2 401"]));
-    has(&page.user("list"), &["operator\toperator"]);
+        .for_each(|answer| assert_contains(answer, &["HTTP/2 401"]));
+    assert_contains(&page.user("list"), &["operator\toperator"]);
 }
 
 #[test]
-fn a_proxy_says_who_it_is() {
-    for (more, stranger) in [("", "401"), ("proxy_role: reader", "bert, reader")] {
+fn the_proxy_header_identifies_the_user() {
+    for (more, stranger) in [("", "401"), ("proxy_role: reader", "bert, viewer")] {
         let page = start(&format!("proxy_socket: socket\n{more}"));
         page.user("add anna --proxy --role operator");
         let socket = page.directory.join("socket");
@@ -111,7 +116,7 @@ fn a_proxy_says_who_it_is() {
                 &format!("Remote-User: {name}"),
                 &format!("http://page{path}"),
             ]);
-            has(&String::from_utf8_lossy(&curl.output().unwrap().stdout), &[wanted]);
+            assert_contains(&String::from_utf8_lossy(&curl.output().unwrap().stdout), &[wanted]);
         }
     }
 }

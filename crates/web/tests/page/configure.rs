@@ -1,4 +1,4 @@
-//! File systems are made and changed in the page, on the servers of a stand-in site.
+//! Tests creating and changing file systems through the web UI, on the servers of a mock site.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -9,8 +9,8 @@ use harness::ha::{Cluster, Disk, Shape};
 use harness::{Daemon, FSNAME, FileSet, Gate, MoverSettings, Settings, Testbed};
 
 use crate::support::browser::{Browser, Input};
-use crate::support::page::Page;
-use crate::{between, has};
+use crate::support::page::WebUi;
+use crate::{assert_contains, between};
 
 const PLUGIN: &str = r#"#!/bin/sh
 read -r request
@@ -23,7 +23,7 @@ esac
 
 /// Two servers that share three blank disks.
 struct Pair {
-    page: Page,
+    page: WebUi,
     cluster: Cluster,
     disks: [Disk; 3],
     /// The address of the manager's API.
@@ -31,13 +31,13 @@ struct Pair {
 }
 
 impl Pair {
-    /// The page is not started yet.
+    /// Starts the cluster but not the web UI.
     fn new() -> Self {
-        // Patient: a browser takes the processors for seconds.
+        // Use long timeouts, because a browser can occupy the CPUs for several seconds.
         let settings =
             [("web", "administer"), ("detection_time", "6s"), ("fresh_time", "4s"), ("proof_age", "5s")];
         let shape = settings.into_iter().fold(Shape::hosts(2), |shape, (key, value)| shape.set(key, value));
-        let page = Page::new();
+        let page = WebUi::new();
         let mut cluster = Cluster::with_site(shape);
         let tls = page.directory.join("ca");
         let at = format!("{}:5126", cluster.address());
@@ -64,32 +64,32 @@ impl Pair {
 
     fn start_page(&mut self, more: &str) {
         self.page.start(&format!("ha: {}\ncertificate: ca/web.crt\n{more}", self.at));
-        self.page.shows("/ha", "2 of 2 hosts are connected");
+        self.page.wait_for_text("/ha", "2 of 2 hosts are connected");
     }
 
-    /// With the first so many disks.
+    /// Writes a file system draft that uses the first `count` disks.
     fn write_draft(&self, count: usize) {
         let targets: Vec<_> =
             ["MDT0000", "OST0000", "OST0001"].into_iter().zip(&self.disks).take(count).collect();
         self.cluster.write_file_system("fs", &targets);
     }
 
-    fn order(&self, rest: &str) -> String {
+    fn action(&self, rest: &str) -> String {
         format!("/order?at={}&{rest}", self.at)
     }
 
-    /// Gives an order as a script, and waits until it is done. Returns the address of its command.
+    /// Submits an action with the script's token and waits until it succeeds. Returns the URL of its command.
     #[track_caller]
-    fn carry_out(&self, rest: &str, typed: &str) -> String {
-        let answer = self.page.post(&self.order(rest), &format!("typed={typed}"));
+    fn run_action(&self, rest: &str, typed: &str) -> String {
+        let answer = self.page.post(&self.action(rest), &format!("typed={typed}"));
         let command = format!("/command?id={}", between(&answer, "\"command\":", ","));
-        self.page.shows(&command, r#"<p role="status"><span class="badge well">done"#);
+        self.page.wait_for_text(&command, r#"<p role="status"><span class="badge ok">done"#);
         command
     }
 }
 
 #[test]
-fn a_deliberate_stop_raises_no_alert_and_is_no_failover() {
+fn a_deliberate_stop_raises_no_alert_and_is_not_a_failover() {
     let mut pair = Pair::new();
     pair.write_draft(2);
     pair.cluster.run_client("fs create fs --yes");
@@ -98,24 +98,24 @@ fn a_deliberate_stop_raises_no_alert_and_is_no_failover() {
         .map(|name| pair.page.directory.subdirectory(format!("sys/fs/lustre/osd-ldiskfs/{name}")));
     let (_observer, address) = pair.page.observe_own_directory();
     pair.start_page(&format!("observe: h0={address}"));
-    pair.page.shows("/fs?name=fs", "1 MDT, 1 OST");
+    pair.page.wait_for_text("/fs?name=fs", "1 MDT, 1 OST");
 
     pair.cluster.run_client("fs stop fs --no-hsm --yes");
-    pair.page.shows("/ha", "0 of 2 groups run");
+    pair.page.wait_for_text("/ha", "0 of 2 groups are running");
     targets.iter().for_each(|target| fs::remove_dir(target).unwrap());
-    // No manager has stopped the third target.
-    let alerts = pair.page.shows("/alerts", "is not mounted");
+    // The manager did not stop the third target, so only that one raises an alert.
+    let alerts = pair.page.wait_for_text("/alerts", "is not mounted; it was last mounted");
     assert!(alerts.contains("other-OST0000") && !alerts.contains("name=fs-"), "{alerts}");
-    pair.page.shows("/target?name=fs-OST0000", r#"<span class="badge plain">stopped"#);
+    pair.page.wait_for_text("/target?name=fs-OST0000", r#"<span class="badge plain">stopped"#);
 
-    // The OST starts on its home h1.
+    // The OST starts on its home host, h1.
     pair.cluster.run_client("fs start fs --no-hsm");
-    let status = pair.page.shows("/ha", "2 of 2 groups run");
+    let status = pair.page.wait_for_text("/ha", "2 of 2 groups are running");
     assert!(status.contains("h1 → h0") && !status.contains("h0 → h1"), "{status}");
 }
 
 #[test]
-fn from_empty_disks_to_a_file_system() {
+fn a_file_system_is_created_from_empty_disks() {
     let mut pair = Pair::new();
     let foreign = pair.cluster.add_disk(2, &["h1"]);
     pair.cluster.site().sign(&foreign.serial, "xfs", "<b>home");
@@ -127,70 +127,71 @@ fn from_empty_disks_to_a_file_system() {
         browser.fill("typed", name);
         browser.press("Confirm");
     };
-    browser.log_in("administrator", "/configure");
+    browser.log_in("admin", "/configure");
     browser.press("Volumes");
-    browser.sees("#free", "3 of 4 volumes are free");
-    browser.sees("#volumes", &format!("free 1 GiB h0, h1 {}", mdt.path));
-    browser.sees("#volumes", &format!("holds data 2 GiB h1 {} <b>home (xfs)", foreign.path));
+    browser.wait_for_text("#free", "3 of 4 volumes are free");
+    browser.wait_for_text("#volumes", &format!("free 1 GiB h0, h1 {}", mdt.path));
+    browser.wait_for_text("#volumes", &format!("contains data 2 GiB h1 {} <b>home (xfs)", foreign.path));
     browser.fill("name", "fs");
-    browser.press("Show a draft");
-    browser.sees("#draft", &ost.serial);
+    browser.press("Generate draft");
+    browser.wait_for_text("#draft", &ost.serial);
     assert!(!browser.text("#draft").contains(['␊']) && !pair.cluster.directory().join("ha.d").exists());
 
     pair.write_draft(2);
     site.hold(&mdt.serial, "after-label");
     site.fail_at(&ost.serial, "before-registration");
     browser.press("File systems");
-    browser.sees("#systems", "fs draft");
+    browser.wait_for_text("#systems", "fs draft");
     browser.press("Create fs");
-    browser.sees("#consequences", "fs-OST0000: format");
+    browser.wait_for_text("#consequences", "fs-OST0000: format");
     confirm("fs");
     let command = browser.address();
     let cluster = "lustre";
     let id = command.split_once("&id=").unwrap().1;
-    browser.sees("#steps", &format!("{} running h0", mdt.path));
+    browser.wait_for_text("#steps", &format!("{} running h0", mdt.path));
     browser.press(&format!("Cancel {id}"));
     confirm(cluster);
-    browser.sees("#command", "failed");
+    browser.wait_for_text("#command", "failed");
     browser.press(&format!("Retry {id}"));
     confirm(cluster);
-    browser.sees("#steps", &format!("{} running h0", mdt.path));
+    browser.wait_for_text("#steps", &format!("{} running h0", mdt.path));
     browser.press("Log out");
 
     browser.log_in("operator", &command);
+    browser.wait_for_text("#command .button", "Pause…");
     assert_eq!(browser.text("#command .button"), "Pause…");
     browser.press(&format!("Pause {id}"));
     browser.press("Confirm");
-    browser.sees("#command", "paused");
+    browser.wait_for_text("#command", "paused");
     site.release(&mdt.serial, "after-label");
-    browser.sees("#steps", &format!("{} done h0 0", mdt.path));
+    browser.wait_for_text("#steps", &format!("{} done h0 0", mdt.path));
     assert!(site.mounted().is_empty());
     browser.press(&format!("Resume {id}"));
     browser.press("Confirm");
-    browser.sees("#steps", "fs-OST0000 format, register and keep running failed");
-    browser.sees("#steps", "h1 5");
+    browser.wait_for_text("#steps", "fs-OST0000 format, register and keep running failed");
+    browser.wait_for_text("#steps", "h1 5");
     browser.press("Log out");
 
-    browser.log_in("reader", &command);
+    browser.log_in("viewer", &command);
     assert_eq!(browser.text("#command .button"), "");
     browser.press("Output");
-    browser.sees("#output", "Permanent disk data");
+    browser.wait_for_text("#output", "Permanent disk data");
     site.release(&ost.serial, "before-registration");
-    pair.page.post(&pair.order(&format!("on=command&name={id}&do=retry")), &format!("typed={cluster}"));
-    browser.sees("dl", "2 of 2");
+    pair.page.post(&pair.action(&format!("on=command&name={id}&do=retry")), &format!("typed={cluster}"));
+    browser.wait_for_text("dl", "2 of 2");
     browser.press("Log out");
 
     site.run("h0", "lctl set_param mdt.fs-MDT0000.hsm.max_requests=77");
-    browser.log_in("administrator", "/configure/fs?name=fs");
-    browser.sees("#system", "running Clients mount 10.0.0.1@tcp:10.0.0.2@tcp:/fs");
-    browser.sees("#targets", &format!("fs-OST0000 running h1 h0 {} {}", ost.path, ost.serial));
+    browser.log_in("admin", "/configure/fs?name=fs");
+    browser.wait_for_text("#system", "running Client mount source 10.0.0.1@tcp:10.0.0.2@tcp:/fs");
+    browser.wait_for_text("#targets", &format!("fs-OST0000 running h1 h0 {} {}", ost.path, ost.serial));
     browser.press("Parameters");
-    browser.sees("#parameters tbody tr:first-child", "differs");
+    browser.wait_for_text("#parameters tbody tr:first-child", "differs");
     browser.press("Edit mdt.fs-*.hsm.max_requests");
     browser.fill("value", "0");
     browser.press("Set…");
     confirm("fs");
-    browser.sees("#command", "done");
+    browser.wait_for_text("#command", "done");
     assert_eq!(site.run("h0", "lctl get_param -n mdt.fs-MDT0000.hsm.max_requests").trim(), "770");
 
     browser.screen(380, 800, "dark");
@@ -201,21 +202,21 @@ fn from_empty_disks_to_a_file_system() {
         ("/configure/volumes", "1 of 4 volumes are free"),
         ("/configure/servers", "h1 connected 10.0.0.2@tcp 2."),
         ("/configure/parameters?name=fs", "1 set, 0 with differences"),
-        ("/configure/parameter?name=fs&part=mdt.fs-*.hsm.max_requests", "77 770 administrator (through web)"),
+        ("/configure/parameter?name=fs&part=mdt.fs-*.hsm.max_requests", "77 770 admin (through web)"),
     ] {
         browser.open(path);
-        browser.sees("main", text);
+        browser.wait_for_text("main", text);
         assert_eq!(
             browser.eval("document.documentElement.scrollWidth <= 380", ""),
             true,
-            "{path} fits a phone"
+            "{path} must fit a phone screen"
         );
     }
-    assert_eq!(browser.complaints(), Vec::<harness::Value>::new());
+    assert_eq!(browser.console_errors(), Vec::<harness::Value>::new());
 }
 
 #[test]
-fn every_order_to_a_file_system_is_understood() {
+fn the_manager_accepts_every_file_system_action() {
     let mut pair = Pair::new();
     let (_observer, observer) = pair.page.observe_own_directory();
     pair.start_page(&format!("observe: h0={observer}"));
@@ -224,61 +225,76 @@ fn every_order_to_a_file_system_is_understood() {
     pair.write_draft(2);
     let create = "on=filesystem&name=fs&do=create";
     let operator = page.user("add other --token --role operator");
-    has(&page.ask(&pair.order(create), &["--oauth2-bearer", &operator, "-d", "typed=fs"]), &["HTTP/2 403"]);
-    has(&page.post(&pair.order(create), "typed=other"), &["confirmed by typing fs"]);
+    assert_contains(
+        &page.request(&pair.action(create), &["--oauth2-bearer", &operator, "-d", "typed=fs"]),
+        &["HTTP/2 403"],
+    );
+    assert_contains(&page.post(&pair.action(create), "typed=other"), &["Type fs to confirm"]);
     assert!(site.ledger().is_empty());
-    pair.carry_out(create, "fs");
+    pair.run_action(create, "fs");
 
     pair.write_draft(3);
-    has(&page.shows("/configure", "1 new"), &["Extend fs"]);
-    pair.carry_out("on=filesystem&name=fs&do=extend", "fs");
-    pair.carry_out("on=target&name=fs-OST0001&do=retire", "fs-OST0001");
-    has(
-        &page.shows("/configure/fs?name=fs", "retiring"),
-        &["lfs find MOUNT --ost fs-OST0001_UUID", "fs retire-ost fs-OST0001 --remove --mount MOUNT"],
+    page.wait_for_all("/configure", &["1 new", "Extend fs"]);
+    pair.run_action("on=filesystem&name=fs&do=extend", "fs");
+    pair.run_action("on=target&name=fs-OST0001&do=retire", "fs-OST0001");
+    page.wait_for_all(
+        "/configure/fs?name=fs",
+        &[
+            "retiring",
+            "lfs find MOUNT --ost fs-OST0001_UUID",
+            "fs retire-ost fs-OST0001 --remove --mount MOUNT",
+        ],
     );
 
     let parameter = "on=parameter&name=fs&part=mdt.hsm.max_requests";
-    has(&page.get(&pair.order(&format!("{parameter}&do=set&value=soon"))), &["HTTP/2 409", "not `soon`"]);
-    has(&page.get(&pair.order(&format!("{parameter}&do=set&value=soon&force=yes"))), &["HTTP/2 200"]);
-    pair.carry_out(&format!("{parameter}&do=set&value=99"), "fs");
-    has(
-        &page.shows("/configure/parameters?name=fs", "Unset mdt.fs-*.hsm.max_requests"),
-        &["for osp.fs-OST0001-osc-MDT*.max_create_count"],
+    assert_contains(
+        &page.get(&pair.action(&format!("{parameter}&do=set&value=soon"))),
+        &["HTTP/2 409", "not `soon`"],
     );
-    pair.carry_out(&format!("{parameter}&do=unset"), "fs");
+    assert_contains(
+        &page.get(&pair.action(&format!("{parameter}&do=set&value=soon&force=yes"))),
+        &["HTTP/2 200"],
+    );
+    pair.run_action(&format!("{parameter}&do=set&value=99"), "fs");
+    page.wait_for_all(
+        "/configure/parameters?name=fs",
+        &["Unset mdt.fs-*.hsm.max_requests", "for osp.fs-OST0001-osc-MDT*.max_create_count"],
+    );
+    pair.run_action(&format!("{parameter}&do=unset"), "fs");
     assert!(!site.run("h0", "lctl --device MGS llog_print params").contains("99"));
 
     pair.cluster.mount_client("fs");
-    for order in [
+    for action in [
         "on=filesystem&name=fs&do=stop",
         "on=filesystem&name=fs&do=nids&value=writeconf",
         "on=site&do=shutdown",
     ] {
-        has(&page.get(&pair.order(order)), &["HTTP/2 409", "10.0.0.200@tcp"]);
-        has(&page.get(&pair.order(&format!("{order}&force=yes"))), &["HTTP/2 200"]);
+        assert_contains(&page.get(&pair.action(action)), &["HTTP/2 409", "10.0.0.200@tcp"]);
+        assert_contains(&page.get(&pair.action(&format!("{action}&force=yes"))), &["HTTP/2 200"]);
     }
-    has(&page.get(&pair.order("on=site&do=start")), &["HTTP/2 200"]);
-    pair.carry_out("on=filesystem&name=fs&do=stop&force=yes", "fs");
-    page.shows("/configure/fs?name=fs", "Check fs-OST0000");
-    assert!(!page.shows("/configure/parameters?name=fs", ">not known<").contains(">not set<"));
-    has(
-        &page.get(&pair.carry_out("on=target&name=fs-OST0000&do=check&value=repair", "fs-OST0000")),
-        &["e2fsck -f -p"],
+    assert_contains(&page.get(&pair.action("on=site&do=start")), &["HTTP/2 200"]);
+    pair.run_action("on=filesystem&name=fs&do=stop&force=yes", "fs");
+    page.wait_for_text("/configure/fs?name=fs", "Check fs-OST0000");
+    assert!(
+        !page.wait_for_text("/configure/parameters?name=fs", "badge plain\">unknown<").contains(">not set<")
     );
-    pair.carry_out("on=filesystem&name=fs&do=start", "fs");
+    page.wait_for_text(
+        &pair.run_action("on=target&name=fs-OST0000&do=check&value=repair", "fs-OST0000"),
+        "e2fsck -f -p",
+    );
+    pair.run_action("on=filesystem&name=fs&do=start", "fs");
     assert_eq!(pair.cluster.seen_by_client("fs").len(), 3);
 
     let locate = "on=component&name=h0&do=storage&part=array%2Ftray%2F1&value=locate";
-    page.shows("/storage", &locate.replace('&', "&amp;"));
-    has(&page.get(&pair.order(locate)), &["A light blinks."]);
-    let output = page.shows(&format!("{}&step=1", pair.carry_out(locate, "h0")), "&lt;i&gt;<br>");
-    has(&output, &["&quot;component&quot;:&quot;tray/1&quot;"]);
-    has(&page.get("/command?id=999"), &["there is no command 999"]);
+    page.wait_for_text("/storage", &locate.replace('&', "&amp;"));
+    assert_contains(&page.get(&pair.action(locate)), &["A light blinks."]);
+    let step = format!("{}&step=1", pair.run_action(locate, "h0"));
+    page.wait_for_all(&step, &["&lt;i&gt;<br>", "&quot;component&quot;:&quot;tray/1&quot;"]);
+    assert_contains(&page.get("/command?id=999"), &["there is no command 999"]);
 }
 
 #[test]
-fn hsm_work_ends_before_a_stop_and_goes_on_after_the_start() {
+fn hsm_requests_drain_before_a_stop_and_resume_after_the_start() {
     let mut pair = Pair::new();
     let bed = Testbed::start("web-stop");
     let tls = pair.page.directory.join("ca");
@@ -295,7 +311,7 @@ fn hsm_work_ends_before_a_stop_and_goes_on_after_the_start() {
     pair.start_page(&format!("hsm: {hsm}"));
     pair.cluster.write_file_system(FSNAME, &[("MDT0000", &pair.disks[0]), ("OST0000", &pair.disks[1])]);
     let to = |verb: &str| format!("on=filesystem&name={FSNAME}&do={verb}");
-    pair.carry_out(&to("create"), FSNAME);
+    pair.run_action(&to("create"), FSNAME);
     let page = &pair.page;
     let site = pair.cluster.site();
     let typed = format!("typed={FSNAME}");
@@ -303,31 +319,40 @@ fn hsm_work_ends_before_a_stop_and_goes_on_after_the_start() {
     let is_locked = || daemon.status()["locked"] == 1;
 
     pair.cluster.mount_client(FSNAME);
-    for order in [&stop, "on=site&do=shutdown&force=yes"] {
-        page.shows(&pair.order(order), "testfs0 is locked first; requests that run: 3");
+    for action in [&stop, "on=site&do=shutdown&force=yes"] {
+        page.wait_for_text(&pair.action(action), "testfs0 will be locked first; running requests: 3");
     }
-    has(&page.post(&pair.order(&to("stop")), &typed), &["Nothing was done", "is mounted by 1 client"]);
-    assert!(!is_locked(), "for an order that is refused");
-    has(&page.post(&pair.order(&stop), &typed), &["HTTP/2 409", "Nothing is stopped yet"]);
-    page.shows("/alerts", "the coordinator is locked");
+    assert_contains(
+        &page.post(&pair.action(&to("stop")), &typed),
+        &["No changes were made", "is mounted by 1 client"],
+    );
+    assert!(!is_locked(), "a rejected action must not lock the coordinator");
+    assert_contains(
+        &page.post(&pair.action(&stop), &typed),
+        &["HTTP/2 409", "The file system was not stopped:"],
+    );
+    page.wait_for_text("/alerts", "the coordinator is locked");
     gate.open();
-    page.shows(&pair.order(&stop), "is locked already; requests that run: 0");
-    assert_eq!(site.mounted().len(), 2, "nothing is stopped behind anybody's back");
-    pair.carry_out(&stop, FSNAME);
+    page.wait_for_text(&pair.action(&stop), "is already locked; running requests: 0");
+    assert_eq!(site.mounted().len(), 2, "the stop must not proceed without a new confirmation");
+    pair.run_action(&stop, FSNAME);
     assert_eq!((site.mounted().len(), mover.copies()), (0, 3));
 
-    has(&page.get(&pair.order(&to("start"))), &["is unlocked when the command is done"]);
-    pair.carry_out(&to("start"), FSNAME);
+    assert_contains(&page.get(&pair.action(&to("start"))), &["will be unlocked when the command succeeds"]);
+    pair.run_action(&to("start"), FSNAME);
     files.wait_archived();
-    page.shows("/events", "unlocked after a start");
+    page.wait_for_text("/events", "coordinator unlocked after a file system start");
 
     daemon.kill();
-    has(&page.post(&pair.order(&stop), &typed), &["Nothing is stopped yet", "cannot be drained"]);
-    pair.carry_out(&format!("{stop}&urgent=yes"), FSNAME);
+    assert_contains(
+        &page.post(&pair.action(&stop), &typed),
+        &["The file system was not stopped:", "cannot be drained"],
+    );
+    pair.run_action(&format!("{stop}&urgent=yes"), FSNAME);
 }
 
 #[test]
-fn what_is_only_mounted_is_offered_for_import() {
+fn an_unmanaged_mounted_file_system_is_offered_for_import() {
     let mut pair = Pair::new();
     pair.start_page("");
     let site = pair.cluster.site();
@@ -335,10 +360,10 @@ fn what_is_only_mounted_is_offered_for_import() {
     site.run("h0", &format!("mkfs.lustre --mgs --mdt --fsname=old --index=0 {}", disk.path));
     site.make_directory("h0", "/mnt/mdt");
     site.run("h0", &format!("mount -t lustre {} /mnt/mdt", disk.path));
-    let listed = pair.page.shows("/configure", "only found");
+    let listed = pair.page.wait_for_text("/configure", "not imported");
     let import =
-        between(between(&listed, "<td class=\"orders\">", "</td>"), "href=\"", "\"").replace("&amp;", "&");
-    has(&pair.page.get(&import), &["coordinatool-client fs import old", &disk.serial, "/mnt/mdt"]);
-    let reader = pair.page.user("add other --token --role reader");
-    has(&pair.page.ask(&import, &["--oauth2-bearer", &reader]), &["HTTP/2 403"]);
+        between(between(&listed, "<td class=\"actions\">", "</td>"), "href=\"", "\"").replace("&amp;", "&");
+    assert_contains(&pair.page.get(&import), &["ctool fs import old", &disk.serial, "/mnt/mdt"]);
+    let viewer = pair.page.user("add other --token --role viewer");
+    assert_contains(&pair.page.request(&import, &["--oauth2-bearer", &viewer]), &["HTTP/2 403"]);
 }

@@ -1,31 +1,32 @@
-//! The page as its users have it: real processes, curl, w3m and Chromium.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a test ends with what is wrong")]
+//! End-to-end tests of the web UI with real processes, curl, w3m and Chromium.
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a test may panic on any error")]
 
 mod access;
+mod actions;
 mod configure;
 mod managers;
-mod orders;
 #[path = "../../../observer/tests/printed/mod.rs"]
 mod printed;
 mod real_files;
 mod state;
 #[path = "../support/mod.rs"]
 mod support;
-mod visits;
+mod workflows;
 
-/// What must stay text.
+/// Untrusted text that must never be interpreted as HTML, a spreadsheet formula or a terminal escape
+/// sequence.
 const HOSTILE: &str = "=1<script>alert(\"x\")</script>'&\u{1b}[2J.77";
 const PLAN: support::site::Plan = support::site::Plan { osts: 12, hours: 1, text: HOSTILE };
 
 #[track_caller]
-fn has(answer: &str, parts: &[&str]) {
+fn assert_contains(answer: &str, parts: &[&str]) {
     for part in parts {
-        assert!(answer.contains(part), "no {part:?} in {answer}");
+        assert!(answer.contains(part), "{part:?} not found in {answer}");
     }
 }
 
 #[track_caller]
 fn between<'a>(text: &'a str, before: &str, after: &str) -> &'a str {
-    has(text, &[before]);
+    assert_contains(text, &[before]);
     text.split_once(before).unwrap().1.split_once(after).unwrap().0
 }

@@ -1,14 +1,14 @@
-//! Several managers of one cluster.
+//! Tests a cluster with several managers.
 
 use coordinatool_tls::pki::authority::Request;
 use coordinatool_tls::pki::{Authority, Role};
 use harness::ha::{Cluster, Etcd, Shape};
 
-use crate::support::page::Page;
+use crate::support::page::WebUi;
 
 #[test]
-fn the_page_follows_the_manager_that_leads() {
-    let mut page = Page::new();
+fn the_web_ui_follows_the_leader() {
+    let mut page = WebUi::new();
     let mut cluster = Cluster::new(Shape::pair().set("web", "operate"));
     let tls = page.directory.join("ca");
     let address = cluster.address().to_owned();
@@ -29,10 +29,10 @@ fn the_page_follows_the_manager_that_leads() {
         );
     }
     page.start(&format!("ha: {first}+{second}\ncertificate: ca/web.crt"));
-    page.shows("/ha", "old leads. manager stands by.");
+    page.wait_for_text("/ha", "old is the leader. manager is on standby.");
     page.post(&format!("/order?at={first}&on=cluster&do=clear"), "reason=first");
     assert_eq!(cluster.wait_event("clear", "cluster"), "first");
 
     cluster.manager("old").kill();
-    page.shows("/ha", "manager leads.");
+    page.wait_for_text("/ha", "manager is the leader.");
 }

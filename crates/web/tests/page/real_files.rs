@@ -1,36 +1,36 @@
-//! From what a real Lustre printed, through the observer, to the page.
+//! Tests the path from files captured on a real Lustre, through the observer, to the web UI.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
+use crate::printed;
 use crate::support::lustre_files::write;
-use crate::support::page::Page;
-use crate::{has, printed};
+use crate::support::page::WebUi;
 
 #[test]
-fn figures_follow_from_the_files_of_a_real_lustre() {
-    let mut page = Page::new();
+fn metrics_are_computed_from_real_lustre_files() {
+    let mut page = WebUi::new();
     let lustre = page.directory.join("sys/fs/lustre");
     for (name, text) in printed::parameters() {
         let path = lustre.join(printed::path(&name));
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, text).unwrap();
     }
-    // At first this OST has done nothing.
+    // Start with empty statistics for this OST, so that the captured counters appear as new activity.
     let stats = lustre.join("obdfilter/testfs0-OST0000/stats");
     fs::rename(&stats, lustre.join("later")).unwrap();
     fs::write(&stats, "").unwrap();
     let (_observer, address) = page.observe_own_directory();
     page.start(&format!("observe: server={address}"));
-    has(&page.shows("/fs?name=testfs0", "2 MDT, 2 OST"), &["/dev/vdd", "2.17.57", ">healthy<"]);
+    page.wait_for_all("/fs?name=testfs0", &["2 MDT, 2 OST", "/dev/vdd", "2.17.57", ">healthy<"]);
     fs::rename(lustre.join("later"), &stats).unwrap();
-    // 384,806 µs for 79 writes.
-    page.shows("/widget.csv?figure=latency&only=testfs0-OST0000", ",4870.96");
+    // The capture has 79 writes that took 384,806 µs in total.
+    page.wait_for_text("/widget.csv?figure=latency&only=testfs0-OST0000", ",4870.96");
 }
 
 #[test]
-fn a_disk_that_only_a_plugin_knows_tells_whom_it_concerns() {
-    let mut page = Page::new();
+fn a_failed_plugin_disk_names_the_affected_targets() {
+    let mut page = WebUi::new();
     for (path, text) in [
         ("sys/fs/lustre/osd-ldiskfs/a-OST0000/mntdev", "/dev/sda"),
         ("sys/block/sda/size", "65536"),
@@ -50,11 +50,11 @@ fn a_disk_that_only_a_plugin_knows_tells_whom_it_concerns() {
     write(page.directory.join("answer"), answer);
     let (_observer, address) = page.observe_own_directory();
     page.start(&format!("observe: oss1={address}"));
-    let alert = "disk &lt;script&gt; (pulled) has failed; this concerns a-OST0000";
-    page.shows("/fs?name=a", alert);
+    let alert = "disk &lt;script&gt; (pulled) has failed; affected targets: a-OST0000";
+    page.wait_for_text("/fs?name=a", alert);
     for path in ["/storage?components=oss1+failed", "/target?name=a-OST0000"] {
-        assert!(!page.shows(path, ", plugin array").contains("<script>"), "{path}");
+        assert!(!page.wait_for_text(path, ", plugin array").contains("<script>"), "{path}");
     }
     write(page.directory.join("answer"), "Segmentation fault");
-    has(&page.shows("/alerts", "its storage plugin array fails: its answer cannot be read"), &[alert]);
+    page.wait_for_all("/alerts", &["storage plugin array failed: cannot parse the plugin's output", alert]);
 }

@@ -1,17 +1,17 @@
-//! What the page keeps.
+//! Tests the web UI's persistent state.
 
 use std::fs;
 use std::process::Command;
 
-use coordinatool_web::figures::Kind;
 use coordinatool_web::history::{Grid, History};
+use coordinatool_web::metrics::Kind;
 
-use crate::support::page::{PASSWORD, Page};
-use crate::{between, has};
+use crate::support::page::{PASSWORD, WebUi};
+use crate::{assert_contains, between};
 
 #[test]
-fn a_crash_loses_nothing_and_a_target_that_went_meanwhile_is_missed() {
-    let mut page = Page::new();
+fn state_survives_a_crash_and_a_vanished_target_raises_an_alert() {
+    let mut page = WebUi::new();
     let target = page.directory.subdirectory("sys/fs/lustre/osd-zfs/a-OST0000");
     for (file, text) in [("kbytestotal", "1000"), ("kbytesavail", "50"), ("mntdev", "<script>")] {
         fs::write(target.join(file), text).unwrap();
@@ -19,35 +19,35 @@ fn a_crash_loses_nothing_and_a_target_that_went_meanwhile_is_missed() {
     let (mut observer, address) = page.observe_own_directory();
     let config = format!("observe: <script>={address}");
     page.start(&config);
-    let alerts = page.shows("/alerts", "95 % of its space is used");
+    let alerts = page.wait_for_text("/alerts", "space usage is 95 %");
     page.post(&format!("/alert?{}", between(&alerts, "/alert?", "\"")), "do=3600&note=ordered");
     page.post("/dashboard?do=add&widget=/widget?figure=space", "name=Night");
     page.post("/dashboard?do=default", "name=Night");
-    page.shows("/widget.csv?figure=used", ",972800\n");
+    page.wait_for_text("/widget.csv?figure=used", ",972800\n");
     for path in ["/fs?name=a", "/widget?figure=used&by=server&chart=heat", "/widget?figure=used&by=server"] {
-        assert!(!page.shows(path, "&lt;script&gt;").contains("<script>"), "{path}");
+        assert!(!page.wait_for_text(path, "&lt;script&gt;").contains("<script>"), "{path}");
     }
 
     page.start(&config);
-    has(&page.shows("/", "1 muted"), &["<b>Night</b>"]);
-    has(&page.get("/events.csv"), &["muted,ordered"]);
+    page.wait_for_all("/", &["1 muted", "<b>Night</b>"]);
+    page.wait_for_text("/events.csv", "muted,ordered");
     observer.kill();
     page.start(&config);
-    page.shows("/", "is on no server that answers");
-    has(&page.get("/widget.csv?figure=used"), &[",972800\n"]);
+    page.wait_for_text("/", "is not mounted on any responding server");
+    page.wait_for_text("/widget.csv?figure=used", ",972800\n");
     page.post("/forget?name=a", "");
     page.start(&config);
-    has(&page.get("/api/v1/site"), &["\"targets\":[]"]);
+    page.wait_for_text("/api/v1/site", "\"targets\":[]");
 }
 
 #[test]
-fn a_state_directory_of_format_1_opens_whole() {
-    let mut page = Page::new();
+fn a_state_directory_of_format_1_loads_completely() {
+    let mut page = WebUi::new();
     let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/formats/web-state-1.tar.gz");
     assert!(Command::new("tar").args(["-xzof", sample, "-C"]).arg(page.state()).status().unwrap().success());
-    // The times of the sample are past: they are read as they were then.
+    // The sample's data is old, so read it relative to the time at which it was written.
     const WRITTEN: u64 = 1_798_171_053;
-    let column = Kind::Ost.figures().iter().position(|figure| figure.name == "used").unwrap();
+    let column = Kind::Ost.metrics().iter().position(|metric| metric.name == "used").unwrap();
     for days in [0, 3, 99] {
         let grid = Grid::new(&(WRITTEN - 60..WRITTEN), 6, WRITTEN + days * 86_400);
         assert!(
@@ -56,9 +56,12 @@ fn a_state_directory_of_format_1_opens_whole() {
         );
     }
     page.start("observe: 127.0.0.1:0");
-    let login = page.ask("/login", &["-d", &format!("name=operator&password={PASSWORD}")]);
-    has(&page.ask("/", &["-b", between(&login, "set-cookie: ", ";")]), &["<b>Night</b>", "OST fullness"]);
+    let login = page.request("/login", &["-d", &format!("name=operator&password={PASSWORD}")]);
+    assert_contains(
+        &page.request("/", &["-b", between(&login, "set-cookie: ", ";")]),
+        &["<b>Night</b>", "OST space used (%)"],
+    );
     page.token = page.user("add script --token");
-    // The alert of then is over, which only who has read it knows.
-    has(&page.shows("/events.csv", "<script>,cleared"), &["muted,ordered"]);
+    // The `cleared` event proves that the sample's stored alert was loaded.
+    page.wait_for_all("/events.csv", &["<script>,cleared", "muted,ordered"]);
 }

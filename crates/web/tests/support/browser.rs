@@ -1,4 +1,4 @@
-//! Chromium, driven by WebDriver (W3C).
+//! Controls Chromium through the W3C WebDriver protocol.
 
 use std::path::Path;
 use std::process::Command;
@@ -6,15 +6,15 @@ use std::process::Command;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use harness::{Process, TestDirectory, Value, json};
 
-use super::page::{PASSWORD, Page};
+use super::page::{PASSWORD, WebUi};
 use super::{curl, logged, spawn, wait};
 
 const TAB: &str = "\u{e004}";
 const ENTER: &str = "\u{e007}";
-/// JavaScript for the element of the XPath that is the first argument.
+/// A JavaScript expression that finds the element for the XPath in the first argument.
 const FIND: &str = "document.evaluate(arguments[0], document, null, 9).singleNodeValue";
 
-/// What a person uses.
+/// The input device that the simulated user uses.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Input {
     Mouse,
@@ -30,7 +30,7 @@ pub struct Browser {
 }
 
 impl Browser {
-    pub fn start(page: &Page, input: Input) -> Self {
+    pub fn start(page: &WebUi, input: Input) -> Self {
         let directory = TestDirectory::new("browser");
         let mut command = Command::new("chromedriver");
         command.arg("--port=0").env("TMPDIR", directory.path());
@@ -65,7 +65,7 @@ impl Browser {
         self.try_call(path, &body).unwrap()
     }
 
-    /// The value of an expression; null while the page is being left.
+    /// Evaluates a JavaScript expression. Returns null on errors, such as during a navigation.
     pub fn eval(&self, expression: &str, argument: &str) -> Value {
         self.try_call("/execute/sync", &json!({"script": format!("return {expression}"), "args": [argument]}))
             .unwrap_or_default()
@@ -79,7 +79,7 @@ impl Browser {
         self.eval("location.pathname + location.search", "").as_str().unwrap_or("").to_owned()
     }
 
-    /// Follows a link that needs a login.
+    /// Opens `path`, which redirects to the login page, and logs in as `name`.
     pub fn log_in(&self, name: &str, path: &str) {
         self.open(path);
         self.fill("name", name);
@@ -87,7 +87,7 @@ impl Browser {
         self.press("Log in");
     }
 
-    /// With single blanks for all white space.
+    /// Returns the text of all elements that match `selector`, with white space collapsed to single spaces.
     pub fn text(&self, selector: &str) -> String {
         let text = self.eval(
             "[...document.querySelectorAll(arguments[0])].map(one => one.innerText).join(' ')",
@@ -96,11 +96,16 @@ impl Browser {
         text.as_str().unwrap_or("").split_whitespace().collect::<Vec<_>>().join(" ")
     }
 
-    /// Waits until a part of the page has a text.
+    /// Waits until the elements that match `selector` contain `text`.
     #[track_caller]
-    pub fn sees(&self, selector: &str, text: &str) {
+    pub fn wait_for_text(&self, selector: &str, text: &str) {
         let seen = harness::poll(harness::patience(), || self.text(selector).contains(text).then_some(()));
-        assert!(seen.is_some(), "no {text:?} in {selector} at {}: {}", self.address(), self.text("body"));
+        assert!(
+            seen.is_some(),
+            "{text:?} not found in {selector} at {}: {}",
+            self.address(),
+            self.text("body")
+        );
     }
 
     fn keys(&self, keys: &str) {
@@ -111,7 +116,7 @@ impl Browser {
         self.call("/actions", json!({"actions": [{"type": "key", "id": "keys", "actions": strokes}]}));
     }
 
-    /// Clicks on an element, or goes there with the tab key.
+    /// Clicks an element, or focuses it with the Tab key.
     #[track_caller]
     fn reach(&self, xpath: &str, input: Input) {
         wait(xpath, || match input {
@@ -134,7 +139,7 @@ impl Browser {
         });
     }
 
-    /// Uses the first link or button of that name, and waits for the next page.
+    /// Activates the first link or button with this label and waits for the next page to load.
     #[track_caller]
     pub fn press(&self, name: &str) {
         self.eval("window.left = true", "");
@@ -154,7 +159,7 @@ impl Browser {
         self.keys(text);
     }
 
-    /// Chooses the option that begins with a word.
+    /// Selects the option whose label begins with `word`.
     #[track_caller]
     pub fn choose(&self, field: &str, word: &str) {
         if self.input == Input::Mouse {
@@ -165,7 +170,8 @@ impl Browser {
         self.keys(word);
     }
 
-    /// Points at a place of an element, in parts of its width and height; and presses there to let go at another part of its width.
+    /// Moves the pointer to a position given as fractions of an element's width and height. With `release`,
+    /// drags from there to that fraction of the width.
     pub fn point(&self, selector: &str, [x, y]: [f64; 2], release: Option<f64>) {
         let area = self.eval("document.querySelector(arguments[0]).getBoundingClientRect()", selector);
         let [left, top, width, height] =
@@ -181,7 +187,7 @@ impl Browser {
         self.call("/goog/cdp/execute", json!({"cmd": command, "params": parameters}))
     }
 
-    /// A screen of this size, and `light` or `dark`.
+    /// Sets the screen size and the color scheme, `light` or `dark`.
     pub fn screen(&self, width: u64, height: u64, scheme: &str) {
         self.devtools(
             "Emulation.setDeviceMetricsOverride",
@@ -193,8 +199,8 @@ impl Browser {
         );
     }
 
-    /// Saves a picture of the whole page.
-    pub fn shoot(&self, path: &Path, width: u64, scheme: &str) {
+    /// Saves a screenshot of the whole page.
+    pub fn screenshot(&self, path: &Path, width: u64, scheme: &str) {
         self.screen(width, 600, scheme);
         self.screen(
             width,
@@ -205,8 +211,8 @@ impl Browser {
         std::fs::write(path, BASE64_STANDARD.decode(picture["data"].as_str().unwrap()).unwrap()).unwrap();
     }
 
-    /// Errors of scripts, and what the content security policy has refused.
-    pub fn complaints(&self) -> Vec<Value> {
+    /// Returns JavaScript errors and content security policy violations.
+    pub fn console_errors(&self) -> Vec<Value> {
         let log = self.call("/se/log", json!({"type": "browser"}));
         log.as_array()
             .unwrap()

@@ -1,22 +1,23 @@
-//! The files of Lustre servers, with made-up figures that move, in the forms of `observer/tests/data/busy.txt`.
+//! Simulates the files of Lustre servers with changing synthetic statistics, in the formats of
+//! `observer/tests/data/busy.txt`.
 
 use std::fs;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::path::{Path, PathBuf};
 
-use coordinatool_web::figures::Kind;
+use coordinatool_web::metrics::Kind;
 
 pub const SLOW_OST: &str = "scratch-OST0007";
-/// Of a target, in bytes.
-const SIZE: f64 = (120_u64 << 40) as f64;
+/// Size of each target.
+const SIZE_BYTES: f64 = (120_u64 << 40) as f64;
 const INODES: f64 = 4e8;
 const CLIENTS: usize = 24;
-/// Seconds that a recovery takes.
-const RECOVERY: u64 = 30;
+/// Duration of a simulated recovery.
+const RECOVERY_SECONDS: u64 = 30;
 const OPERATIONS: [(&str, f64); 6] =
     [("open", 0.22), ("close", 0.22), ("getattr", 0.38), ("setattr", 0.1), ("unlink", 0.06), ("mkdir", 0.02)];
 
-/// Whole, as the kernel gives it.
+/// Replaces a file atomically, so that readers never see partial content, as with a kernel file.
 pub fn write(path: PathBuf, text: impl std::fmt::Display) {
     if harness::demo::is_ending() {
         return;
@@ -26,12 +27,12 @@ pub fn write(path: PathBuf, text: impl std::fmt::Display) {
     fs::rename(path.with_extension("new"), path).unwrap();
 }
 
-/// From 0 to 1, the same for the same.
+/// Returns a pseudo-random number from 0 to 1 that depends only on the argument.
 fn noise(of: impl std::hash::Hash) -> f64 {
     (BuildHasherDefault::<DefaultHasher>::new().hash_one(of) % 1000) as f64 / 1000.0
 }
 
-/// From 0 to 1: the day's wave, and jobs that come and go.
+/// Returns a simulated load from 0 to 1: a daily cycle plus jobs that start and finish.
 pub fn load(name: &str, at: u64) -> f64 {
     0.25 + 0.15 * (at as f64 / 13_751.0).sin()
         + 0.35 * noise((name, at / 700)).powi(2)
@@ -41,9 +42,10 @@ pub fn load(name: &str, at: u64) -> f64 {
 pub struct Target {
     pub name: String,
     pub kind: Kind,
-    /// The root of its server's files, and since when it is there.
+    /// The root directory of the target's current server, and the time of the move there (0 for the first
+    /// mount).
     mounted: Option<(PathBuf, u64)>,
-    /// Bytes read, bytes written, operations, and their time.
+    /// Totals of bytes read, bytes written, operations and operation time.
     counted: [f64; 4],
     created: u64,
 }
@@ -59,14 +61,14 @@ impl Target {
         }
     }
 
-    /// By the name that the page has for it.
-    pub fn figure(&self, figure: &str, at: u64) -> f64 {
+    /// Returns the simulated value of a web UI metric at the time `at`.
+    pub fn metric(&self, metric: &str, at: u64) -> f64 {
         let slowness = if self.name == SLOW_OST { 6.0 } else { 1.0 };
         let load = |shift| load(&self.name[..7], at + shift) * (0.85 + 0.3 * noise((&self.name, at / 20)));
-        match figure {
+        match metric {
             "read" => load(0) * 2.4e9 / slowness,
             "write" => load(5000) * 1.5e9 / slowness,
-            "requests" => (self.figure("read", at) + self.figure("write", at)) / 4e6,
+            "requests" => (self.metric("read", at) + self.metric("write", at)) / 4e6,
             "latency" => (1500.0 + 5000.0 * load(0)) * slowness,
             "operations" => load(900) * 40_000.0,
             "mdt_latency" => 90.0 + 200.0 * load(900),
@@ -75,33 +77,33 @@ impl Target {
                     + 0.15 * noise(&self.name)
                     + (at as f64 - self.created as f64) / 3e7
             }
-            "used" => self.figure("space", at) * SIZE,
+            "used" => self.metric("space", at) * SIZE_BYTES,
             "mdt_space" | "objects" | "inodes" => 0.2,
             "files" => 0.2 * INODES,
             "clients" => CLIENTS as f64,
             _ => OPERATIONS
                 .iter()
-                .find(|one| one.0 == figure)
-                .map_or(0.0, |one| one.1 * self.figure("operations", at)),
+                .find(|one| one.0 == metric)
+                .map_or(0.0, |one| one.1 * self.metric("operations", at)),
         }
     }
 
-    /// Of its disk, and of what clients talk to.
+    /// Returns the parameter directories of the target's backing device (OSD) and of its service.
     fn directories(&self, root: &Path) -> [PathBuf; 2] {
         ["osd-ldiskfs", if self.kind == Kind::Ost { "obdfilter" } else { "mdt" }]
             .map(|kind| root.join("sys/fs/lustre").join(kind).join(&self.name))
     }
 
-    /// A server sees its multipath device.
+    /// Makes the target's multipath device visible on the server under `root`.
     pub fn attach(&self, root: &Path, number: usize) {
         let device = root.join(format!("sys/block/dm-{number}"));
-        write(device.join("size"), SIZE / 512.0);
+        write(device.join("size"), SIZE_BYTES / 512.0);
         write(device.join("dm/name"), self.name.to_lowercase());
         write(device.join("dm/uuid"), format!("mpath-3600a098000f6{number:08x}"));
         (0..2).for_each(|path| write(device.join(format!("slaves/nvme{path}n{}", number + 1)), ""));
     }
 
-    /// Mounts it on this server and no other, or nowhere.
+    /// Moves the target to the server under `root`, or unmounts it if `root` is `None`.
     pub fn place(&mut self, root: Option<PathBuf>, now: u64) {
         if self.mounted.as_ref().map(|(root, _)| root) == root.as_ref() {
             return;
@@ -113,10 +115,10 @@ impl Target {
         let Some(root) = root else { return };
         let has_moved = std::mem::take(&mut self.counted) != [0.0; 4];
         let [disk, service] = self.directories(&root);
-        let used = self.figure(if self.kind == Kind::Ost { "space" } else { "mdt_space" }, now);
+        let used = self.metric(if self.kind == Kind::Ost { "space" } else { "mdt_space" }, now);
         for (file, value) in [
-            ("kbytestotal", SIZE / 1024.0),
-            ("kbytesavail", SIZE / 1024.0 * (1.0 - used)),
+            ("kbytestotal", SIZE_BYTES / 1024.0),
+            ("kbytesavail", SIZE_BYTES / 1024.0 * (1.0 - used)),
             ("filestotal", INODES),
             ("filesfree", 0.8 * INODES),
         ] {
@@ -134,14 +136,14 @@ impl Target {
         self.mounted = Some((root, if has_moved { now } else { 0 }));
     }
 
-    /// Counts what happens in some seconds.
+    /// Advances the counters by `seconds` of simulated load and writes the statistics files.
     pub fn work(&mut self, now: u64, seconds: f64, jobs: &[&str]) {
         let Some((root, since)) = &self.mounted else { return };
         let [_, service] = self.directories(root);
         let [count, time] =
             if self.kind == Kind::Ost { ["requests", "latency"] } else { ["operations", "mdt_latency"] };
         let [read, written, count, time] =
-            ["read", "write", count, time].map(|figure| self.figure(figure, now));
+            ["read", "write", count, time].map(|metric| self.metric(metric, now));
         self.counted
             .iter_mut()
             .zip([read, written, count, count * time])
@@ -153,8 +155,8 @@ impl Target {
         };
         write(service.join(if self.kind == Kind::Ost { "stats" } else { "md_stats" }), stats(1.0));
         if *since > 0 {
-            let left = RECOVERY.saturating_sub(now - since);
-            let back = (now - since) * CLIENTS as u64 / RECOVERY;
+            let left = RECOVERY_SECONDS.saturating_sub(now - since);
+            let back = (now - since) * CLIENTS as u64 / RECOVERY_SECONDS;
             let recovering =
                 format!("status: RECOVERING\ntime_remaining: {left}\nconnected_clients: {back}/{CLIENTS}");
             write(service.join("recovery_status"), if left > 0 { &recovering } else { "status: COMPLETE" });
@@ -173,7 +175,7 @@ impl Target {
         }
     }
 
-    /// A part of what was counted.
+    /// Formats the fraction `part` of the counters as statistics lines.
     fn lines(&self, part: f64, line: impl Fn(&str, u64, &str, u64) -> String) -> String {
         let [read, written, count, time] = self.counted.map(|counted| counted * part);
         let lines = match self.kind {

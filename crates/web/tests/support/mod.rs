@@ -1,5 +1,5 @@
-//! A whole site on this machine and a browser, for the tests, the demo and the benchmark.
-#![allow(dead_code, reason = "each of these needs a part")]
+//! A simulated site on the local machine and a browser driver, for the tests, the demo and the benchmark.
+#![allow(dead_code, reason = "the tests, the demo and the benchmark each use only a part of this module")]
 
 pub mod browser;
 pub mod lustre_files;
@@ -11,12 +11,13 @@ use std::process::Command;
 
 use harness::{Process, Programs, TEST_VARIABLE};
 
-/// One of our programs.
+/// Returns a command that runs one of the workspace's programs.
 pub fn program(name: &str) -> Command {
     Command::new(Programs::find_ha().path(name))
 }
 
-/// Starts what ends with a directory of the harness, and logs there.
+/// Starts a process that logs to the test directory `directory` and is killed when that directory is cleaned
+/// up.
 pub fn spawn(name: &str, mut command: Command, directory: &Path) -> Process {
     command.env(TEST_VARIABLE, directory);
     let log = directory.join(format!("{name}.log"));
@@ -25,12 +26,14 @@ pub fn spawn(name: &str, mut command: Command, directory: &Path) -> Process {
 }
 
 #[track_caller]
-pub fn wait<T>(what: &str, look: impl FnMut() -> Option<T>) -> T {
-    let Some(found) = harness::poll(harness::patience(), look) else { panic!("waited in vain for {what}") };
+pub fn wait<T>(description: &str, probe: impl FnMut() -> Option<T>) -> T {
+    let Some(found) = harness::poll(harness::patience(), probe) else {
+        panic!("timed out waiting for {description}")
+    };
     found
 }
 
-/// What stands in a log between two texts, once it does.
+/// Waits until the process's log contains `before` followed by `after`, and returns the text between them.
 pub fn logged(process: &mut Process, before: &str, after: &str) -> String {
     wait(before, || {
         assert!(process.is_running(), "{}", process.log());

@@ -1,4 +1,4 @@
-//! The page as a process.
+//! Runs the web UI as a process and sends requests to it.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -10,17 +10,17 @@ use super::{curl, logged, program, spawn, wait};
 
 pub const PASSWORD: &str = "correct-horse";
 
-pub struct Page {
+pub struct WebUi {
     pub process: Option<Process>,
-    /// `https://ADDRESS:PORT`
+    /// The base URL, `https://ADDRESS:PORT`.
     pub url: String,
-    /// Of a script that is an administrator.
+    /// The bearer token of the account `script`, which has the admin role.
     pub token: String,
     pub directory: TestDirectory,
 }
 
-impl Page {
-    /// Not started yet, with an account for each role that is called like it.
+impl WebUi {
+    /// Creates the accounts, one per role and named after it, without starting the web UI.
     pub fn new() -> Self {
         let mut page = Self {
             process: None,
@@ -28,10 +28,10 @@ impl Page {
             token: String::new(),
             directory: TestDirectory::new("web"),
         };
-        for role in ["reader", "operator", "administrator"] {
+        for role in ["viewer", "operator", "admin"] {
             page.user(&format!("add {role} --role {role}"));
         }
-        page.token = page.user("add script --token --role administrator");
+        page.token = page.user("add script --token --role admin");
         page
     }
 
@@ -39,33 +39,34 @@ impl Page {
         self.directory.join("state")
     }
 
-    /// `coordinatool web user ...`
+    /// Runs `coordinatool web user WORDS` and returns its output.
     pub fn user(&self, words: &str) -> String {
         let mut command = program("coordinatool");
         command.args(["web", "user"]).args(words.split(' ')).arg("--state-dir").arg(self.state());
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        // Not all read it.
+        // Ignore write errors: only some subcommands read the password.
         let _ = child.stdin.take().unwrap().write_all(PASSWORD.as_bytes());
         let output = child.wait_with_output().unwrap();
         assert!(output.status.success(), "{words}");
         String::from_utf8(output.stdout).unwrap().trim().to_owned()
     }
 
-    /// An observer of the files below its directory, and its address, once it has read them.
+    /// Starts an observer on the files in the test directory and waits for its first readings. Returns the
+    /// process and its address.
     pub fn observe_own_directory(&self) -> (Process, String) {
         let mut command = program("coordinatool-observer");
         command.args(["--listen=127.0.0.1:0", "--period=1", "--root"]).arg(self.directory.path());
         command.arg("--plugins").arg(self.directory.join("plugins"));
         let mut observer = spawn("observer", command, self.directory.path());
         let address = logged(&mut observer, "http://", "/");
-        wait("all sources", || {
+        wait("a reading of every source", || {
             let answer = curl().arg(format!("http://{address}/api/v1/observer")).output().unwrap().stdout;
             (!String::from_utf8_lossy(&answer).contains("\"facts\":null")).then_some(())
         });
         (observer, address)
     }
 
-    /// Kills it if it runs, and starts it with this configuration.
+    /// Starts or restarts the web UI with this configuration.
     pub fn start(&mut self, config: &str) {
         self.process.iter_mut().for_each(Process::kill);
         let path = self.directory.join("web.conf");
@@ -76,8 +77,8 @@ impl Page {
         self.url = logged(process, "listening on ", "/\n");
     }
 
-    /// Head and body of the answer, with some arguments for curl.
-    pub fn ask(&self, path: &str, more: &[&str]) -> String {
+    /// Sends a request with the additional curl arguments `more`, and returns the response headers and body.
+    pub fn request(&self, path: &str, more: &[&str]) -> String {
         let output = curl()
             .args(["-i", "--cacert"])
             .arg(self.state().join("tls/ca.crt"))
@@ -89,22 +90,28 @@ impl Page {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// As the script.
+    /// Sends a GET request with the script's token.
     pub fn get(&self, path: &str) -> String {
-        self.ask(path, &["--oauth2-bearer", &self.token])
+        self.request(path, &["--oauth2-bearer", &self.token])
     }
 
-    /// As the script.
+    /// Sends a POST request with the script's token.
     pub fn post(&self, path: &str, form: &str) -> String {
-        self.ask(path, &["--oauth2-bearer", &self.token, "-d", form])
+        self.request(path, &["--oauth2-bearer", &self.token, "-d", form])
     }
 
-    /// Waits until a page has a text.
+    /// Waits until the page at `path` contains `text`, and returns the page.
     #[track_caller]
-    pub fn shows(&self, path: &str, text: &str) -> String {
-        let found =
-            harness::poll(harness::patience(), || Some(self.get(path)).filter(|page| page.contains(text)));
-        let Some(page) = found else { panic!("{path} has no {text:?}: {}", self.get(path)) };
+    pub fn wait_for_text(&self, path: &str, text: &str) -> String {
+        self.wait_for_all(path, &[text])
+    }
+
+    /// Waits until one response for `path` contains all `texts`, and returns that response.
+    #[track_caller]
+    pub fn wait_for_all(&self, path: &str, texts: &[&str]) -> String {
+        let is_complete = |page: &String| texts.iter().all(|text| page.contains(text));
+        let found = harness::poll(harness::patience(), || Some(self.get(path)).filter(is_complete));
+        let Some(page) = found else { panic!("{texts:?} not found in {path}: {}", self.get(path)) };
         page
     }
 }

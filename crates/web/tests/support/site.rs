@@ -1,5 +1,6 @@
-//! Two file systems. `testfs0` has the embedded Lustre with an HSM daemon, and four servers that our manager keeps. `scratch` has
-//! as many OSTs as are wanted, on pairs that Pacemaker is said to keep. All programs are the real ones, with certificates.
+//! A simulated site with two file systems. `testfs0` has the embedded Lustre, an HSM daemon, and four servers
+//! under the HA manager. `scratch` has a configurable number of OSTs on server pairs with a mock Pacemaker.
+//! All coordinatool programs are the real ones and use TLS certificates.
 
 use std::fmt::Write;
 use std::path::PathBuf;
@@ -8,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use coordinatool_tls::pki::Role;
 use coordinatool_tls::pki::authority::{Authority, Request as Issue};
-use coordinatool_web::figures::Kind;
 use coordinatool_web::history::History;
+use coordinatool_web::metrics::Kind;
 use coordinatool_web::time::now;
 use harness::demo::{PROJECTS, Users};
 use harness::ha::{Cluster, GroupShape, Shape};
@@ -19,14 +20,14 @@ use harness::{
 use parking_lot::Mutex;
 
 use super::lustre_files::{Target, load, write};
-use super::page::Page;
+use super::page::WebUi;
 use super::{logged, program, spawn};
 
 pub const SLOW_OST: &str = super::lustre_files::SLOW_OST;
 pub const HOSTS: [&str; 4] = ["mds1", "mds2", "oss1", "oss2"];
-/// Each at home on the host of the same place.
+/// The home host of each group is the entry of `HOSTS` with the same index.
 pub const GROUPS: [&str; 4] = ["testfs0-MDT0000", "testfs0-MDT0001", "testfs0-OST0000", "testfs0-OST0001"];
-/// An address of each page.
+/// A name and a URL for each type of page.
 pub const PAGES: [(&str, &str); 17] = [
     ("dashboard", "/"),
     ("file-system", "/fs?name=testfs0"),
@@ -49,28 +50,28 @@ pub const PAGES: [(&str, &str); 17] = [
 
 #[derive(Clone, Copy)]
 pub struct Plan {
-    /// Of both file systems; at least the two of `testfs0`.
+    /// Total number of OSTs in both file systems. The minimum is 2, the OSTs of `testfs0`.
     pub osts: usize,
-    /// Of made-up history.
+    /// Hours of synthetic history to generate.
     pub hours: u64,
-    /// A job id, which is also the hint of the requests that have failed.
+    /// Text that is used as a job id and as the hint of the failed requests.
     pub text: &'static str,
 }
 
 pub struct Site<'a> {
-    pub page: &'a Page,
+    pub page: &'a WebUi,
     pub cluster: &'a Mutex<Cluster>,
-    /// Two files whose archives have failed.
+    /// Two files whose archive requests have failed.
     pub failed: FileSet<'a>,
-    /// Addresses of the APIs.
+    /// The manager's API address. `daemon` is the HSM daemon's.
     pub manager: String,
     pub daemon: String,
 }
 
 impl Plan {
-    /// Runs the site for as long as `visit` takes.
+    /// Starts the site, calls `visit`, and stops the site.
     pub fn run(self, visit: impl FnOnce(&Site<'_>)) {
-        let mut page = Page::new();
+        let mut page = WebUi::new();
         let mut cluster = Cluster::new(shape());
         let bed = TestbedSettings::new("web").mounts(3).start();
         let tls = page.directory.join("ca");
@@ -109,9 +110,10 @@ impl Plan {
         let _users = Users::start(&bed);
 
         let cluster = Mutex::new(cluster);
-        servers.play(&cluster);
+        servers.step(&cluster);
         let mut config = format!("ha: {manager}\nhsm: {daemon}\ncertificate: ca/web.crt\nobserve_tls: yes\n");
-        // The first has the usual port, and is found through the manager.
+        // Omit the first server. It uses the default port, so the web UI must discover it through the
+        // manager.
         servers.all[1..]
             .iter()
             .for_each(|server| writeln!(config, "observe: {}={}", server.name, server.address).unwrap());
@@ -124,7 +126,7 @@ impl Plan {
                     == Err(RecvTimeoutError::Timeout)
                     && !harness::demo::is_ending()
                 {
-                    servers.play(cluster);
+                    servers.step(cluster);
                 }
             });
             visit(&Site { page: &page, cluster, failed, manager, daemon });
@@ -133,7 +135,7 @@ impl Plan {
 }
 
 fn shape() -> Shape {
-    // Patient: a browser takes the processors for seconds.
+    // Use long timeouts, because a browser can occupy the CPUs for several seconds.
     let settings = [
         ("web", "administer"),
         ("heartbeat_interval", "500ms"),
@@ -159,7 +161,7 @@ fn fail_archives<'a>(bed: &'a Testbed, hint: &str) -> FileSet<'a> {
     let files = FileSet::create(bed, 0..2);
     files.archive(&Request::data(hint));
     files.wait_ended();
-    bed.wait("the daemon has heard of it", || {
+    bed.wait("the daemon to complete the failed requests", || {
         bed.status().is_some_and(|status| harness::known(&status) == 0)
     });
     mover.stop();
@@ -171,21 +173,21 @@ struct Server {
     address: String,
     root: PathBuf,
     observer: Option<Process>,
-    /// Busy and idle.
+    /// Busy and idle CPU ticks.
     ticks: [f64; 2],
 }
 
 struct Servers {
     plan: Plan,
     all: Vec<Server>,
-    /// Those of [`GROUPS`] first.
+    /// The targets of [`GROUPS`] come first.
     targets: Vec<Target>,
     directory: PathBuf,
-    played: Instant,
+    last_step: Instant,
 }
 
 impl Servers {
-    fn new(plan: Plan, page: &Page, authority: &Authority, address: &str) -> Self {
+    fn new(plan: Plan, page: &WebUi, authority: &Authority, address: &str) -> Self {
         let osts = plan.osts - 2;
         let scratch = (0..osts.min(2))
             .map(|mdt| format!("scratch-MDT{mdt:04x}"))
@@ -239,7 +241,7 @@ impl Servers {
             );
             pair.iter().for_each(|server| write_program(&server.root.join("bin/crm_mon"), &script));
         }
-        Self { plan, all, targets, directory: page.directory.path().to_owned(), played: Instant::now() }
+        Self { plan, all, targets, directory: page.directory.path().to_owned(), last_step: Instant::now() }
     }
 
     fn write_history(&self, history: &History) {
@@ -249,17 +251,17 @@ impl Servers {
         {
             for target in &self.targets {
                 history
-                    .note(
+                    .record(
                         target.kind,
                         &target.name,
                         at,
-                        &target.kind.values(|figure| Some(target.figure(figure, at))),
+                        &target.kind.values(|metric| Some(target.metric(metric, at))),
                     )
                     .unwrap();
             }
             let busy = load("HSM", at) as f32;
             history
-                .note(
+                .record(
                     Kind::Hsm,
                     "testfs0",
                     at,
@@ -268,15 +270,21 @@ impl Servers {
                 .unwrap();
             for Server { name, .. } in &self.all {
                 history
-                    .note(Kind::Server, name, at, &[load(name, at) as f32, 0.4, 32.0 * load(name, at) as f32])
+                    .record(
+                        Kind::Server,
+                        name,
+                        at,
+                        &[load(name, at) as f32, 0.4, 32.0 * load(name, at) as f32],
+                    )
                     .unwrap();
             }
         }
     }
 
-    /// Targets are where the agents have put them, and a server's programs run while it has power.
-    fn play(&mut self, cluster: &Mutex<Cluster>) {
-        let seconds = std::mem::replace(&mut self.played, Instant::now()).elapsed().as_secs_f64();
+    /// Advances the simulation: moves the targets to where the agents have started them, updates the
+    /// statistics, and runs each server's programs only while it is powered on.
+    fn step(&mut self, cluster: &Mutex<Cluster>) {
+        let seconds = std::mem::replace(&mut self.last_step, Instant::now()).elapsed().as_secs_f64();
         let active = cluster.lock().active();
         for target in &mut self.targets[..GROUPS.len()] {
             let host =
@@ -305,7 +313,7 @@ impl Servers {
                 let mut command = program("coordinatool-observer");
                 command.env("PATH", root.join("bin")).args(["--listen", address, "--root"]).arg(&root);
                 command.arg("--certificate").arg(self.directory.join(format!("ca/{name}.crt")));
-                // Nobody wants to wait a minute for jobs.
+                // Shorten the period, which is one minute for job statistics by default.
                 command.args((self.plan.osts < 100).then_some("--period=5"));
                 logged(observer.insert(spawn(name, command, &self.directory)), "listening", "\n");
             }
@@ -320,7 +328,7 @@ impl Servers {
 }
 
 impl Site<'_> {
-    /// A host loses its power. It boots when it is powered on.
+    /// Simulates a power failure of a host. The host boots again when it is powered on.
     pub fn crash(&self, host: &str) {
         let mut cluster = self.cluster.lock();
         cluster.power_off(host);

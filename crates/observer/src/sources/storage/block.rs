@@ -1,4 +1,5 @@
-//! Block devices as components, from `/sys/block`: disks with their enclosures, partitions, multipath, md and LVM.
+//! Builds storage components from `/sys/block`: disks and their enclosures, partitions, multipath devices, md
+//! arrays and LVM volumes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -6,7 +7,8 @@ use std::path::Path;
 use super::{SECTOR, entries, text};
 use crate::component::{Component, Health, plain_wwid};
 
-/// All of them by their ids, which are the kernel's names. `failed_paths`: numbers of those that multipath has given up.
+/// Returns all block components by id, which is the kernel name. `failed_paths` has the device numbers of the
+/// paths that multipath has marked as failed.
 pub fn components(block: &Path, failed_paths: &BTreeSet<&str>) -> BTreeMap<String, Component> {
     let mut all = BTreeMap::new();
     for name in entries(block) {
@@ -15,9 +17,9 @@ pub fn components(block: &Path, failed_paths: &BTreeSet<&str>) -> BTreeMap<Strin
         if text(&directory, "dev").is_some_and(|number| failed_paths.contains(&*number))
             && !is_failed(&device)
         {
-            device.set_state(Health::Failed, "multipath has given up this path");
+            device.set_state(Health::Failed, "multipath marked this path as failed");
         }
-        // Loop devices and the like that hold nothing; but a disk may lose its size when it dies.
+        // Skip empty devices, such as unused loop devices. Keep failed disks, which can also report size 0.
         if !device.attributes.contains_key("bytes") && !is_failed(&device) {
             continue;
         }
@@ -29,8 +31,8 @@ pub fn components(block: &Path, failed_paths: &BTreeSet<&str>) -> BTreeMap<Strin
     for id in all.keys().cloned().collect::<Vec<_>>() {
         let Some(mut device) = all.remove(&id) else { continue };
         match device.kind.as_str() {
-            "multipath" => judge_paths(&mut device, &all),
-            "raid" => judge_array(&mut device, &block.join(&id).join("md"), &mut all),
+            "multipath" => set_multipath_health(&mut device, &all),
+            "raid" => set_array_health(&mut device, &block.join(&id).join("md"), &mut all),
             _ => {}
         }
         all.insert(id, device);
@@ -68,7 +70,8 @@ fn sized(directory: &Path, name: &str, kind: &str) -> Component {
 }
 
 fn device(directory: &Path, name: &str) -> Component {
-    // Whoever makes a map puts his own name before its UUID: multipathd, LVM, and kpartx with `part1-`.
+    // The creator of a device mapper device puts a prefix before the UUID: `mpath-` (multipathd), `LVM-`, or
+    // `part1-` (kpartx).
     let uuid = text(directory, "dm/uuid").unwrap_or_default();
     let (maker, id) = uuid.split_once('-').unwrap_or_default();
     let kind = match maker {
@@ -86,7 +89,8 @@ fn device(directory: &Path, name: &str) -> Component {
     device.wwid = plain_wwid(if kind == "multipath" { id } else { wwid.as_deref().unwrap_or_default() });
     device.describe("model", text(directory, "device/model"));
     device.describe("serial", text(directory, "device/serial").or_else(|| text(directory, "serial")));
-    // `sdev_states` of drivers/scsi/scsi_sysfs.c, and `nvme_sysfs_show_state` of drivers/nvme/host.
+    // The state names come from `sdev_states` in drivers/scsi/scsi_sysfs.c and `nvme_sysfs_show_state` in
+    // drivers/nvme/host.
     if let Some(state) = text(directory, "device/state") {
         let health = match state.as_str() {
             "offline" | "transport-offline" | "dead" => Health::Failed,
@@ -108,8 +112,10 @@ fn partitions<'a>(directory: &'a Path, disk: &'a str) -> impl Iterator<Item = Co
     )
 }
 
-/// The driver `ses` links a disk to its slot, which is a directory of its enclosure (`enclosure_add_links`,
-/// drivers/misc/enclosure.c). The slot's status is not read: each reading is a command to the enclosure.
+/// Returns a disk's enclosure, and adds the slot and the dependency to the disk. The `ses` driver links a
+/// disk to its slot, which is a subdirectory of the enclosure (`enclosure_add_links`,
+/// drivers/misc/enclosure.c). The slot's status is not read, because each read sends a command to the
+/// enclosure.
 fn enclosure(directory: &Path, disk: &mut Component) -> Option<Component> {
     let device = directory.join("device");
     let links = entries(&device);
@@ -122,8 +128,8 @@ fn enclosure(directory: &Path, disk: &mut Component) -> Option<Component> {
     Some(enclosure)
 }
 
-/// NVMe has a multipath of its own: `nvme0c2n1` is the path to `nvme0n1` through controller 2 (`nvme_alloc_ns`,
-/// drivers/nvme/host/core.c).
+/// Links NVMe namespaces to their paths. With native NVMe multipath, `nvme0c2n1` is the path to `nvme0n1`
+/// through controller 2 (`nvme_alloc_ns`, drivers/nvme/host/core.c).
 fn join_nvme_paths(all: &mut BTreeMap<String, Component>) {
     let namespace = |path: &String| {
         let (subsystem, rest) = path.strip_prefix("nvme")?.split_once('c')?;
@@ -137,7 +143,7 @@ fn join_nvme_paths(all: &mut BTreeMap<String, Component>) {
     }
 }
 
-fn judge_paths(device: &mut Component, all: &BTreeMap<String, Component>) {
+fn set_multipath_health(device: &mut Component, all: &BTreeMap<String, Component>) {
     let paths = device.depends_on.len();
     let failed = device.depends_on.iter().filter(|path| all.get(*path).is_some_and(is_failed)).count();
     let health = match failed {
@@ -146,7 +152,7 @@ fn judge_paths(device: &mut Component, all: &BTreeMap<String, Component>) {
         _ => Health::Degraded,
     };
     let problem = if paths == 0 {
-        "no path is left".to_owned()
+        "no paths remain".to_owned()
     } else {
         format!("{failed} of {paths} paths have failed")
     };
@@ -154,21 +160,22 @@ fn judge_paths(device: &mut Component, all: &BTreeMap<String, Component>) {
     device.count("working_paths", Some((paths - failed) as u64));
 }
 
-/// Documentation/admin-guide/md.rst of the kernel has the files.
-fn judge_array(array: &mut Component, md: &Path, all: &mut BTreeMap<String, Component>) {
+/// Sets the health of an md array and its members. The files are described in the kernel's
+/// Documentation/admin-guide/md.rst.
+fn set_array_health(array: &mut Component, md: &Path, all: &mut BTreeMap<String, Component>) {
     for id in &array.depends_on {
         let state = text(md, &format!("dev-{id}/state")).unwrap_or_default();
         let faulty = state.split(',').any(|word| word == "faulty");
         if let Some(member) = all.get_mut(id).filter(|member| faulty && !is_failed(member)) {
-            member.set_state(Health::Failed, format!("faulty in {}", array.id));
+            member.set_state(Health::Failed, format!("marked faulty in {}", array.id));
         }
     }
     let level = text(md, "level");
     let missing = number(md, "degraded").unwrap_or(0);
-    let dispensable = match level.as_deref() {
+    let tolerated_failures = match level.as_deref() {
         Some("raid4" | "raid5") => 1,
         Some("raid6") => 2,
-        // Mirrors never give up their last copy.
+        // md never removes the last working copy of a mirror.
         _ => u64::MAX,
     };
     let is_broken = text(md, "array_state").is_some_and(|state| state == "broken");
@@ -177,10 +184,10 @@ fn judge_array(array: &mut Component, md: &Path, all: &mut BTreeMap<String, Comp
         0 if is_broken => array.set_state(Health::Failed, "broken"),
         0 => array.set_state(Health::Ok, ""),
         _ => {
-            let health = if missing > dispensable { Health::Failed } else { Health::Degraded };
-            let rebuilt = if action.as_deref() == Some("recover") { ", and is being rebuilt" } else { "" };
+            let health = if missing > tolerated_failures { Health::Failed } else { Health::Degraded };
+            let rebuilt = if action.as_deref() == Some("recover") { "; rebuild in progress" } else { "" };
             let disks = number(md, "raid_disks").unwrap_or(missing);
-            array.set_state(health, format!("lacks {missing} of {disks} disks{rebuilt}"));
+            array.set_state(health, format!("{missing} of {disks} disks missing{rebuilt}"));
         }
     }
     array.describe("level", level);

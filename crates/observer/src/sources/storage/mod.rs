@@ -1,4 +1,5 @@
-//! Block devices and what they consist of, ZFS pools, Lustre's mounts: the way from a disk to its target.
+//! The `storage` source: block devices, ZFS pools and Lustre mounts, which together link each disk to its
+//! target.
 
 mod block;
 
@@ -15,27 +16,27 @@ use crate::formats::{multipath, zpool};
 use crate::metrics::Metrics;
 use crate::parameters::Parameters;
 
-/// A block device that is no partition.
+/// A whole block device (not a partition).
 #[derive(Debug, Serialize)]
 struct Device {
-    /// The kernel's name: `sda`, `dm-3`.
+    /// Kernel name, such as `sda` or `dm-3`.
     name: String,
-    /// The device mapper's: `/dev/mapper/mpatha`.
+    /// Device mapper path, such as `/dev/mapper/mpatha`.
     mapped_as: Option<String>,
     bytes: u64,
     model: Option<String>,
-    /// What it is on every server that sees it.
+    /// Identifies the device on every server that sees it.
     wwid: Option<String>,
-    /// Devices that it consists of: the paths of a multipath device, the disks of a volume.
+    /// The underlying devices, such as the paths of a multipath device or the disks of a volume.
     consists_of: Vec<String>,
 }
 
-/// A mount of Lustre: a target on this server, or a client.
+/// A Lustre mount on this host, of a target or of a client.
 #[derive(Debug, Serialize)]
 pub(super) struct Mount {
-    /// The target's device or dataset, or what the client has mounted.
+    /// The target's device or dataset, or the file system that the client has mounted.
     pub source: String,
-    /// Where.
+    /// The mount point.
     pub path: String,
 }
 
@@ -47,12 +48,12 @@ struct Pool {
     health: String,
 }
 
-/// Reads it.
+/// Adds the storage metrics and returns the JSON of this source.
 pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Value {
     let block = root.join("sys/block");
     let devices: Vec<Device> = entries(&block).into_iter().filter_map(|name| device(&block, name)).collect();
     let mounts = fs::read_to_string(root.join("proc/self/mounts")).unwrap_or_default();
-    let ask = |program, arguments: &[&str]| {
+    let query = |program, arguments: &[&str]| {
         let answer = if is_installed(program) { output_of(program, arguments) } else { Ok(String::new()) };
         answer.unwrap_or_else(|error| {
             // The ZFS tools can be installed on a server that does not use ZFS (`libzfs_error_init` in OpenZFS).
@@ -62,12 +63,12 @@ pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Valu
             String::new()
         })
     };
-    let pools = zpools(&ask("zpool", &["list", "-Hp", "-o", "name,size,free,health"]));
+    let pools = zpools(&query("zpool", &["list", "-Hp", "-o", "name,size,free,health"]));
     let has_multipath =
         devices.iter().filter_map(|device| device.wwid.as_ref()).any(|id| id.starts_with("mpath-"));
     let paths =
-        if has_multipath { ask("dmsetup", &["status", "--target", "multipath"]) } else { String::new() };
-    let vdevs = if pools.is_empty() { String::new() } else { ask("zpool", &["status", "-P"]) };
+        if has_multipath { query("dmsetup", &["status", "--target", "multipath"]) } else { String::new() };
+    let vdevs = if pools.is_empty() { String::new() } else { query("zpool", &["status", "-P"]) };
 
     let block_devices = block::components(&block, &multipath::failed_paths(&paths).collect());
     let zfs = zpool::components(&vdevs, |path| {
@@ -82,7 +83,7 @@ pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Valu
 fn device(block: &Path, name: String) -> Option<Device> {
     let directory = block.join(&name);
     let text = |file| text(&directory, file);
-    // Loop devices and the like that hold nothing.
+    // Skip empty devices, such as unused loop devices.
     let sectors: u64 = text("size")?.parse().ok().filter(|sectors| *sectors > 0)?;
     Some(Device {
         mapped_as: text("dm/name").map(|name| format!("/dev/mapper/{name}")),
@@ -94,7 +95,7 @@ fn device(block: &Path, name: String) -> Option<Device> {
     })
 }
 
-/// Targets and clients of Lustre. Blanks in a path are written `\040`.
+/// Returns the Lustre target and client mounts in `/proc/self/mounts`, which escapes a space as `\040`.
 pub(super) fn lustre_mounts(mounts: &str) -> Vec<Mount> {
     let mount = |line: &str| {
         let mut words = line.split(' ');
@@ -125,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn devices_of_a_server() {
+    fn lists_block_devices_and_mounts() {
         let root = tempfile::tempdir().unwrap();
         let write = |path: &str, text: &str| {
             let path = root.path().join("sys/block").join(path);
@@ -157,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn pools_of_a_server() {
+    fn parses_zpool_list() {
         let pools = zpools("ost0\t1000\t400\tONLINE\nost1\t-\t-\tFAULTED\n");
         assert_eq!((&*pools[0].name, pools[0].bytes, pools[0].free_bytes), ("ost0", Some(1000), Some(400)));
         assert_eq!((&*pools[1].health, pools[1].bytes), ("FAULTED", None));

@@ -1,55 +1,57 @@
-//! What would be written to `ha.d`. A person puts it there: the page writes no file of a manager.
+//! Shows a draft of a file for `ha.d`. An administrator must install it, because the web UI never writes a
+//! manager's files.
 
 use coordinatool_ha_model::file_system::draft::Draft;
 use maud::html;
 
-use super::{as_of, tabbed};
+use super::{query_time_note, tabbed};
 use crate::address::Address;
 use crate::auth::Role;
-use crate::collect::Question;
+use crate::collect::Query;
 use crate::pages::parts::{badge, lines};
 use crate::pages::{Page, View};
 
-/// Who may have one made.
-pub const NEEDS: Role = Role::Operator;
+/// The role that is required to generate a draft.
+pub const REQUIRED_ROLE: Role = Role::Operator;
 
 fn is_import(address: &Address) -> bool {
     address.get("from") == "mounted"
 }
 
-fn question(address: &Address) -> Question {
+fn query(address: &Address) -> Query {
     let from = if is_import(address) { "mounted" } else { "devices" };
-    Question::Draft { file_system: address.get("name").to_owned(), from }
+    Query::Draft { file_system: address.get("name").to_owned(), from }
 }
 
-pub fn questions(address: &Address) -> Vec<Question> {
-    vec![question(address)]
+pub fn queries(address: &Address) -> Vec<Query> {
+    vec![query(address)]
 }
 
 pub fn page(view: &View<'_>) -> Option<Page> {
     let name = view.address.get("name");
-    let question = question(view.address);
+    let query = query(view.address);
     let is_import = is_import(view.address);
     tabbed(view, &format!("{} {name}", if is_import { "Import" } else { "Draft of" }), |cluster| {
-        let Draft { text, warnings, extends } = view.answer(&question)?;
+        let Draft { text, warnings, extends } = view.parsed_reply(&query)?;
         let systems = html! { a href=(cluster.page("/configure")) { "file systems" } };
         Ok(html! {
             div.card.stack {
                 @if is_import {
-                    p { "On the manager's host, " code { "coordinatool-client fs import " (name) } " writes this file." }
-                    p { "It puts what is mounted under management. No device is touched." }
+                    p { "On the manager's host, run " code { "ctool fs import " (name) } " to write this file." }
+                    p { "The import puts the mounted targets under HA management. It does not modify \
+                         any device." }
                 } @else {
                     p {
-                        "On the manager's host, "
-                        code { "coordinatool-client ha discover --devices " (name) @if extends { " --append" } }
-                        @if extends { " adds this to its file." } @else { " writes this file." }
+                        "On the manager's host, run "
+                        code { "ctool fs discover --devices " (name) @if extends { " --append" } }
+                        @if extends { " to append this text to the file system's file." } @else { " to write this file." }
                     }
-                    p { "Read it and change it there. It then stands among the " (systems) ", where formatting is ordered." }
+                    p { "Review and edit the file on that host. The draft then appears in the list of " (systems) ", where you can start formatting its devices." }
                 }
                 @for warning in &warnings { p { (badge("warning", "note")) (warning) } }
             }
             section.card #draft { h2 { "ha.d/" (name) ".yaml" } (lines(&text)) }
-            (as_of(view, &question))
+            (query_time_note(view, &query))
         })
     })
 }

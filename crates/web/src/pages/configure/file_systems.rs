@@ -1,4 +1,4 @@
-//! The file systems of a manager, the targets of one, and the MGTs.
+//! The list of a manager's file systems, the page with the targets of one file system, and the list of MGTs.
 
 use std::collections::BTreeMap;
 
@@ -7,21 +7,21 @@ use coordinatool_ha_model::file_system::{Role, migration};
 use coordinatool_ha_model::ids::HostId;
 use maud::{Markup, html};
 
-use super::{Cluster, draft, gaps, tabbed};
+use super::{Cluster, draft, incomplete_data_warnings, tabbed};
+use crate::actions::Scope;
 use crate::address::Address;
-use crate::collect::Question;
-use crate::orders::Scope;
+use crate::collect::Query;
 use crate::pages::parts::{badge, link, list, or_dash};
 use crate::pages::{Page, View};
 
-pub fn questions(_: &Address) -> Vec<Question> {
-    vec![Question::FileSystems]
+pub fn queries(_: &Address) -> Vec<Query> {
+    vec![Query::FileSystems]
 }
 
 pub fn all(view: &View<'_>) -> Option<Page> {
     tabbed(view, "Configure", |cluster| {
-        let Listing { file_systems: systems, warnings } = view.answer(&Question::FileSystems)?;
-        let columns = ["File system", "State", "Clients mount", "MGS", "#MDTs", "#OSTs", ""];
+        let Listing { file_systems: systems, warnings } = view.parsed_reply(&Query::FileSystems)?;
+        let columns = ["File system", "State", "Client mount source", "MGS", "#MDTs", "#OSTs", ""];
         let table = view.table("File systems", &columns).of(
             &systems,
             |system| system.name.clone(),
@@ -34,14 +34,14 @@ pub fn all(view: &View<'_>) -> Option<Page> {
                     td.name { (or_dash(system.mgs.as_ref())) }
                     td.number { (count(Role::Mdt)) }
                     td.number { (count(Role::Ost)) }
-                    td.orders { (orders(view, cluster, system, &[])) }
+                    td.actions { (file_system_actions(view, cluster, system, &[])) }
                 }
             },
         );
         Ok(html! {
-            (gaps(&warnings))
+            (incomplete_data_warnings(&warnings))
             (table)
-            p.note { "A new one begins as a draft from the free " a href=(cluster.page("/configure/volumes")) { "volumes" } "." }
+            p.note { "To create a file system, generate a draft from the free " a href=(cluster.page("/configure/volumes")) { "volumes" } "." }
         })
     })
 }
@@ -49,29 +49,29 @@ pub fn all(view: &View<'_>) -> Option<Page> {
 pub fn one(view: &View<'_>) -> Option<Page> {
     let name = view.address.get("name");
     tabbed(view, &format!("Configure {name}"), |cluster| {
-        let listing: Listing = view.answer(&Question::FileSystems)?;
+        let listing: Listing = view.parsed_reply(&Query::FileSystems)?;
         let system =
             listing.find(name).map_err(|why| [vec![why], listing.warnings.clone()].concat().join("; "))?;
         let mut targets: Vec<_> = system.targets.iter().collect();
         targets.sort_by_key(|target| target.state == TargetState::Running);
         let columns = ["Target", "State", "Server", "Failover partners", "Device", "Serial", ""];
         Ok(html! {
-            (gaps(&listing.warnings))
+            (incomplete_data_warnings(&listing.warnings))
             section.card #system {
                 header {
                     dl {
                         div { dt { "State" } dd { (state(system)) } }
-                        div { dt { "Clients mount" } dd { (source(system)) } }
+                        div { dt { "Client mount source" } dd { (source(system)) } }
                         div { dt { "MGS" } dd { (or_dash(system.mgs.as_ref())) } }
                         @if view.site.file_systems().contains_key(name) {
-                            div { dt { "Space and load" } dd { (link("/fs", name)) } }
+                            div { dt { "Usage and performance" } dd { (link("/fs", name)) } }
                         }
                     }
                     div {
                         @if system.configured && !is_draft(system) {
                             a.button href=(cluster.page("/configure/parameters").with("name", name)) { "Parameters" } " "
                         }
-                        (orders(view, cluster, system, &["nids"]))
+                        (file_system_actions(view, cluster, system, &["nids"]))
                     }
                 }
             }
@@ -81,40 +81,43 @@ pub fn one(view: &View<'_>) -> Option<Page> {
     })
 }
 
-/// What is left to do for an OST that goes. Only a client can see that no file is left on it.
+/// Renders the remaining steps for removing a retired OST. They run on a Lustre client, because only a client
+/// can verify that no files remain on the OST.
 fn retirement(view: &View<'_>, cluster: &Cluster<'_>, target: &TargetStatus) -> Markup {
     let name = &target.name;
     html! {
         @if target.state == TargetState::Retiring {
             section.card.steps {
-                h2 { (name) " gets no new objects. To take it away:" }
+                h2 { (name) " receives no new objects. To remove it:" }
                 ol {
                     li {
-                        "Move its files, on a client that has the file system at MOUNT: "
+                        "Migrate its files. On a client that has the file system mounted at MOUNT, \
+                             run: "
                         @let (line, old) = migration(name);
                         code { (line) }
-                        div.note { "Before Lustre 2.17, end that line with " code { (old) } "." }
+                        div.note { "For Lustre versions before 2.17, end that command with " code { (old) } "." }
                     }
                     li {
-                        "Then this, which refuses while a file is left: "
-                        code { "coordinatool-client fs retire-ost " (name) " --remove --mount MOUNT" }
-                        div.note { "Unless that client is the manager's host, add " code { "--server " (cluster.at) " --certificate FILE" } "." }
+                        "Then remove the OST. This command fails if any file remains on it: "
+                        code { "ctool fs retire-ost " (name) " --remove --mount MOUNT" }
+                        div.note { "If that client is not the manager's host, add " code { "--server " (cluster.at) " --certificate FILE" } "." }
                     }
                 }
             }
         } @else if target.state == TargetState::Retired {
             p.card {
-                (name) " is retired. Take it out of its file in ha.d, and reload. "
-                (view.orders(cluster.at, Scope::Cluster, &cluster.status.cluster, &["reload"]))
+                (name) " is retired. Remove it from the file system's file in ha.d, then reload the \
+                     configuration. "
+                (view.action_buttons(cluster.at, Scope::Cluster, &cluster.status.cluster, &["reload"]))
             }
         }
     }
 }
 
-/// Each target that holds an MGS, once, with the file systems that it serves.
+/// Renders each target that hosts an MGS once, with the file systems that it serves.
 pub fn mgts(view: &View<'_>) -> Option<Page> {
     tabbed(view, "Configure", |cluster| {
-        let Listing { file_systems: systems, warnings } = view.answer(&Question::FileSystems)?;
+        let Listing { file_systems: systems, warnings } = view.parsed_reply(&Query::FileSystems)?;
         let mut served: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for system in &systems {
             served.entry(system.mgs.as_ref()).or_default().push(&system.name);
@@ -132,15 +135,15 @@ pub fn mgts(view: &View<'_>) -> Option<Page> {
                 html! {
                     (facts(view, target))
                     td { (list(served.iter().map(|name| link_to(cluster, name)))) }
-                    (target_orders(view, cluster, system, target))
+                    (target_actions(view, cluster, system, target))
                 }
             },
         );
-        Ok(html! { (gaps(&warnings)) (table) })
+        Ok(html! { (incomplete_data_warnings(&warnings)) (table) })
     })
 }
 
-/// To the page of a file system.
+/// Renders a link to the Configure page of a file system.
 pub(super) fn link_to(cluster: &Cluster<'_>, name: &str) -> Markup {
     html! { a.name href=(cluster.page("/configure/fs").with("name", name)) { (name) } }
 }
@@ -153,7 +156,8 @@ fn count(system: &FileSystemStatus, states: &[TargetState]) -> usize {
     system.targets.iter().filter(|target| states.contains(&target.state)).count()
 }
 
-/// Nothing of it is in service yet, or only its MGT: the manager then takes no order for it but `create`.
+/// Returns whether no target except possibly the MGT is in service yet. The manager accepts only `create` for
+/// such a file system.
 fn is_draft(system: &FileSystemStatus) -> bool {
     system.targets.iter().all(|target| target.state == TargetState::New || target.role == Role::Mgt)
 }
@@ -163,39 +167,45 @@ fn state(system: &FileSystemStatus) -> Markup {
     let [new, running, stopped, unknown] =
         [&[New][..], &[Running, Retiring], &[Stopped], &[Unknown]].map(|states| count(system, states));
     html! {
-        @if system.found { (badge("warning", "only found")) }
+        @if system.found { (badge("warning", "not imported")) }
         @else if is_draft(system) { (badge("plain", "draft")) }
-        @else if !system.configured { (badge("warning", "not loaded")) }
+        @else if !system.configured { (badge("warning", "configuration not loaded")) }
         @else {
             @match (running, stopped + unknown) {
-                (_, 0) => (badge("well", "running")),
+                (_, 0) => (badge("ok", "running")),
                 (0, _) if unknown == 0 => (badge("plain", "stopped")),
-                (_, others) => (badge("warning", format!("{running} of {} run", running + others))),
+                (_, others) => (badge("warning", format!("{running} of {} targets running", running + others))),
             }
             @if new > 0 { (badge("plain", format!("{new} new"))) }
         }
     }
 }
 
-/// What makes sense now. `more` is offered for one that is in service.
-fn orders(view: &View<'_>, cluster: &Cluster<'_>, system: &FileSystemStatus, more: &[&str]) -> Markup {
+/// Renders the actions that apply to a file system in its current state. The verbs in `more` are added if it
+/// is in service.
+fn file_system_actions(
+    view: &View<'_>,
+    cluster: &Cluster<'_>,
+    system: &FileSystemStatus,
+    more: &[&str],
+) -> Markup {
     use TargetState::{New, Retiring, Running, Stopped, Unknown};
     if system.found {
         let import = cluster.page("/configure/draft").with("name", &system.name).with("from", "mounted");
         return html! {
-            @if view.role >= draft::NEEDS { a.button href=(import) aria-label={ "Import " (system.name) } { "Import…" } }
+            @if view.role >= draft::REQUIRED_ROLE { a.button href=(import) aria-label={ "Import " (system.name) } { "Import…" } }
         };
     }
     if is_draft(system) {
-        return view.orders(cluster.at, Scope::FileSystem, &system.name, &["create"]);
+        return view.action_buttons(cluster.at, Scope::FileSystem, &system.name, &["create"]);
     }
     if !system.configured {
-        return view.orders(cluster.at, Scope::Cluster, &cluster.status.cluster, &["reload"]);
+        return view.action_buttons(cluster.at, Scope::Cluster, &cluster.status.cluster, &["reload"]);
     }
     let verbs =
         [("extend", &[New][..]), ("start", &[Stopped, Unknown]), ("stop", &[Running, Retiring, Unknown])];
     let verbs = verbs.into_iter().filter(|(_, states)| count(system, states) > 0).map(|(verb, _)| verb);
-    view.orders(
+    view.action_buttons(
         cluster.at,
         Scope::FileSystem,
         &system.name,
@@ -210,13 +220,14 @@ fn text(target: &TargetStatus) -> String {
 }
 
 fn row(view: &View<'_>, cluster: &Cluster<'_>, system: &FileSystemStatus, target: &TargetStatus) -> Markup {
-    html! { (facts(view, target)) (target_orders(view, cluster, system, target)) }
+    html! { (facts(view, target)) (target_actions(view, cluster, system, target)) }
 }
 
-/// The cells from its name to its serial. One that is mounted nowhere stands with its home.
+/// Renders a target's cells from the name to the serial number. An unmounted target is shown with its home
+/// host.
 fn facts(view: &View<'_>, target: &TargetStatus) -> Markup {
     let tone = match target.state {
-        TargetState::Running => "well",
+        TargetState::Running => "ok",
         TargetState::Retiring | TargetState::Unknown => "warning",
         TargetState::New | TargetState::Stopped | TargetState::Retired => "plain",
     };
@@ -226,7 +237,7 @@ fn facts(view: &View<'_>, target: &TargetStatus) -> Markup {
         th { @if view.site.targets.contains_key(&target.name) { (link("/target", &target.name)) } @else { (target.name) } }
         td { (badge(tone, target.state.to_string())) }
         td.name {
-            (or_dash(server.map(HostId::as_str))) @if home.is_some() && server != home { " " (badge("warning", "not at home")) }
+            (or_dash(server.map(HostId::as_str))) @if home.is_some() && server != home { " " (badge("warning", "not on home host")) }
         }
         td { (list(target.hosts.iter().filter(|host| Some(*host) != server).map(HostId::as_str))) }
         td.name { (target.device) }
@@ -234,7 +245,7 @@ fn facts(view: &View<'_>, target: &TargetStatus) -> Markup {
     }
 }
 
-fn target_orders(
+fn target_actions(
     view: &View<'_>,
     cluster: &Cluster<'_>,
     system: &FileSystemStatus,
@@ -246,7 +257,7 @@ fn target_orders(
         (TargetState::Stopped, _) => &["check"],
         _ => &[],
     };
-    html! { td.orders { (view.orders(cluster.at, Scope::Target, &target.name, verbs)) } }
+    html! { td.actions { (view.action_buttons(cluster.at, Scope::Target, &target.name, verbs)) } }
 }
 
 #[cfg(test)]
@@ -254,7 +265,7 @@ mod tests {
     use serde_json::{from_value, json};
 
     #[test]
-    fn what_has_only_its_mgt_is_still_to_be_created() {
+    fn a_file_system_with_only_its_mgt_running_is_a_draft() {
         let target = |role, state| json!({"name": "", "role": role, "state": state, "hosts": [], "device": "", "mountpoint": ""});
         for (mgt, mdt, wanted) in
             [("new", "new", true), ("running", "new", true), ("running", "running", false)]

@@ -1,4 +1,5 @@
-//! Configure: what the file systems of a manager are made of, and the orders that change them.
+//! The Configure pages, which show the layout of a manager's file systems and offer the actions that change
+//! it.
 
 pub mod draft;
 pub mod file_systems;
@@ -9,11 +10,11 @@ pub mod volumes;
 use coordinatool_ha_model::status::Status;
 use maud::{Markup, html};
 
-use super::parts::{badge, choice, out_of_date, unanswered};
+use super::parts::{badge, choice, query_error, stale_warning};
 use super::{Page, View};
 use crate::address::Address;
-use crate::collect::Question;
-use crate::time::moment;
+use crate::collect::Query;
+use crate::time::format_time;
 
 const TABS: [(&str, &str); 4] = [
     ("/configure", "File systems"),
@@ -22,21 +23,21 @@ const TABS: [(&str, &str); 4] = [
     ("/configure/servers", "Servers"),
 ];
 
-/// The cluster that a page is about.
+/// The cluster that a Configure page shows.
 struct Cluster<'a> {
-    /// The address of its manager.
+    /// The address of the cluster's manager.
     at: &'a str,
     status: &'a Status,
 }
 
 impl Cluster<'_> {
-    /// Another page about it.
+    /// Returns the URL of another page for the same cluster.
     fn page(&self, path: &str) -> Address {
         Address::new(path).with("at", self.at)
     }
 }
 
-/// A page below the tabs. `content` fails with the reason for which the manager has given no answer.
+/// Renders a page with the Configure tabs. `content` returns an error message if a manager query failed.
 fn tabbed(
     view: &View<'_>,
     title: &str,
@@ -44,7 +45,7 @@ fn tabbed(
 ) -> Option<Page> {
     if view.site.managers.is_empty() {
         let advice = html! {
-            p.card { "File systems are configured through a manager, and web.conf names none: " code { "ha: HOST" } }
+            p.card { "Configuring file systems requires an HA manager. To add one, put this line in web.conf: " code { "ha: HOST" } }
         };
         return Some(Page::new(title, advice));
     }
@@ -53,7 +54,8 @@ fn tabbed(
         (at.as_str(), manager.status.as_ref().map_or(at.as_str(), |status| &status.cluster))
     });
     let tab = TABS.into_iter().map(|(path, _)| path).find(|path| *path == view.address.path());
-    let status = manager.status.as_ref().ok_or_else(|| format!("{at} has not answered yet"));
+    let status =
+        manager.status.as_ref().ok_or_else(|| format!("the HA manager at {at} has not responded yet"));
     let content = html! {
         div.row {
             p.choice {
@@ -65,14 +67,14 @@ fn tabbed(
             }
             @if view.site.managers.len() > 1 { (choice(&Address::new(tab.unwrap_or(TABS[0].0)), "at", at, clusters)) }
         }
-        (out_of_date(&manager.contact))
-        (status.and_then(|status| content(&Cluster { at, status })).unwrap_or_else(|why| unanswered(view, &why)))
+        (stale_warning(&manager.contact))
+        (status.and_then(|status| content(&Cluster { at, status })).unwrap_or_else(|why| query_error(view, &why)))
     };
     Some(Page::new(title, content))
 }
 
-/// Why what a page shows may not be all.
-fn gaps(warnings: &[String]) -> Markup {
+/// Renders warnings that explain why the page's data may be incomplete.
+fn incomplete_data_warnings(warnings: &[String]) -> Markup {
     html! {
         @if !warnings.is_empty() {
             ul.card.alerts { @for warning in warnings { li { (badge("warning", "incomplete")) (warning) } } }
@@ -80,11 +82,11 @@ fn gaps(warnings: &[String]) -> Markup {
     }
 }
 
-/// Says how old an answer is that does not stay live.
-fn as_of(view: &View<'_>, question: &Question) -> Markup {
+/// Renders the time of a reply that is not refreshed automatically, with a refresh button.
+fn query_time_note(view: &View<'_>, query: &Query) -> Markup {
     html! {
-        @if let Some(reply) = view.reply(question) {
-            p.note { "The servers were asked at " (moment(reply.at)) ". " a.button href=(view.address) { "Ask again" } }
+        @if let Some(reply) = view.reply(query) {
+            p.note { "The servers were last queried at " (format_time(reply.at)) ". " a.button href=(view.address) { "Refresh" } }
         }
     }
 }

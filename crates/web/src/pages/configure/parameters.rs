@@ -1,4 +1,5 @@
-//! The parameters of a file system: what its MGS holds, what its servers have, and where these differ.
+//! The parameters of a file system: the settings on the MGS, the current values on the servers, and their
+//! differences.
 
 use coordinatool_ha_model::file_system::parameters::status::{
     Method, ParameterStatus, ParametersStatus, Side,
@@ -6,46 +7,46 @@ use coordinatool_ha_model::file_system::parameters::status::{
 use maud::{Markup, html};
 
 use super::file_systems::link_to;
-use super::{Cluster, as_of, gaps, tabbed};
+use super::{Cluster, incomplete_data_warnings, query_time_note, tabbed};
+use crate::actions::{self, Scope};
 use crate::address::Address;
-use crate::collect::Question;
-use crate::orders::{self, Scope};
-use crate::pages::parts::{ask, badge, list, or_dash};
+use crate::collect::Query;
+use crate::pages::parts::{badge, get_form, list, or_dash};
 use crate::pages::{Page, View};
-use crate::time::{moment, seconds};
+use crate::time::{format_time, seconds};
 
-/// So many differences are told in a row of the list.
-const TOLD: usize = 2;
+/// Maximum number of differences that one row of the list shows.
+const MAX_DIFFERENCES_SHOWN: usize = 2;
 
-fn question(address: &Address) -> Question {
-    Question::Parameters(address.get("name").to_owned())
+fn query(address: &Address) -> Query {
+    Query::Parameters(address.get("name").to_owned())
 }
 
-pub fn questions(address: &Address) -> Vec<Question> {
-    vec![question(address)]
+pub fn queries(address: &Address) -> Vec<Query> {
+    vec![query(address)]
 }
 
-/// Those that differ come first, then those that are set.
+/// Renders the parameter list. Parameters with differences come first, followed by those that are set.
 pub fn all(view: &View<'_>) -> Option<Page> {
     let system = view.address.get("name");
-    let question = question(view.address);
+    let query = query(view.address);
     tabbed(view, &format!("Parameters of {system}"), |cluster| {
-        let ParametersStatus { mut parameters, warnings, method, .. } = view.answer(&question)?;
+        let ParametersStatus { mut parameters, warnings, method, .. } = view.parsed_reply(&query)?;
         parameters.sort_by_key(|parameter| (parameter.differences.is_empty(), parameter.settings.is_empty()));
         let set = parameters.iter().filter(|parameter| !parameter.settings.is_empty()).count();
         let differing = parameters.iter().filter(|parameter| !parameter.differences.is_empty()).count();
         let text = |parameter: &&ParameterStatus| {
             format!("{} {}", parameter.name, parameter.description.as_ref().map_or("", |known| &known.help))
         };
-        let columns = ["Parameter", "State", "Set to", "Servers have", "Default", ""];
+        let columns = ["Parameter", "State", "Setting on the MGS", "Values on servers", "Default", ""];
         Ok(html! {
-            (gaps(&warnings))
+            (incomplete_data_warnings(&warnings))
             section.card #summary {
                 header {
                     p { (link_to(cluster, system)) @if method.is_some() { ": " (set) " set, " (differing) " with differences." } }
                     @if may_set(view) {
-                        (ask(&order(cluster, system, "", "set"), html! {
-                            label { "Another " input name="part" placeholder={ "osc." (system) "-*.NAME" } autocapitalize="none" required; }
+                        (get_form(&action(cluster, system, "", "set"), html! {
+                            label { "Other parameter " input name="part" placeholder={ "osc." (system) "-*.NAME" } autocapitalize="none" required; }
                             label { "= " input name="value" size="8" autocapitalize="none" required; }
                             button { "Set…" }
                         }))
@@ -53,7 +54,7 @@ pub fn all(view: &View<'_>) -> Option<Page> {
                 }
             }
             (view.table("Parameters", &columns).of(&parameters, text, |parameter| row(view, cluster, parameter, method)))
-            (as_of(view, &question))
+            (query_time_note(view, &query))
         })
     })
 }
@@ -64,15 +65,17 @@ fn row(
     parameter: &ParameterStatus,
     method: Option<Method>,
 ) -> Markup {
-    let page =
-        cluster.page("/configure/parameter").taking(&["name"], view.address).with("part", &parameter.name);
+    let page = cluster
+        .page("/configure/parameter")
+        .with_parameters_from(&["name"], view.address)
+        .with("part", &parameter.name);
     let description = parameter.description.as_ref();
     html! {
         td.text { a href=(page) { (parameter.name) } @if let Some(known) = description { div.note { (known.help) } } }
         td {
             (state(parameter, method))
-            @for difference in parameter.differences.iter().take(TOLD) { div.note { (difference.message) } }
-            @if parameter.differences.len() > TOLD { div.note { "and " (parameter.differences.len() - TOLD) " more" } }
+            @for difference in parameter.differences.iter().take(MAX_DIFFERENCES_SHOWN) { div.note { (difference.message) } }
+            @if parameter.differences.len() > MAX_DIFFERENCES_SHOWN { div.note { "and " (parameter.differences.len() - MAX_DIFFERENCES_SHOWN) " more" } }
         }
         td {
             @if parameter.settings.is_empty() { "–" }
@@ -82,31 +85,33 @@ fn row(
         }
         td { (list(parameter.live())) }
         td { (or_dash(description.and_then(|known| known.default.as_ref()))) }
-        td.orders {
+        td.actions {
             @if may_set(view) { a.button href=(page) aria-label={ "Edit " (parameter.name) } { "Edit…" } " " }
             (unset(view, cluster, parameter))
         }
     }
 }
 
-/// The parameter `part`. It is edited here and not beside the button that confirms, which does only what its dry run has said.
+/// Renders the parameter named by `part` in the URL. The value is edited here and not on the confirmation
+/// page, so that Confirm applies exactly the value that the dry run checked.
 pub fn one(view: &View<'_>) -> Option<Page> {
     let [system, name] = ["name", "part"].map(|key| view.address.get(key));
-    let question = question(view.address);
+    let query = query(view.address);
     tabbed(view, name, |cluster| {
-        let ParametersStatus { parameters, warnings, method, .. } = view.answer(&question)?;
+        let ParametersStatus { parameters, warnings, method, .. } = view.parsed_reply(&query)?;
         let parameter = parameters.iter().find(|parameter| parameter.name == name);
-        let parameter =
-            parameter.ok_or_else(|| format!("{name} is neither in the catalog nor set for {system}"))?;
+        let parameter = parameter.ok_or_else(|| {
+            format!("the parameter {name} is not in the parameter catalog and is not set for {system}")
+        })?;
         Ok(html! {
-            (gaps(&warnings))
+            (incomplete_data_warnings(&warnings))
             div.card.stack #parameter {
                 p { (state(parameter, method)) @if let Some(known) = &parameter.description { (known.help) } }
                 @for difference in &parameter.differences { p.warning { (difference.message) } }
                 (facts(parameter))
                 div.row {
                     @if may_set(view) {
-                        (ask(&order(cluster, system, name, "set"), html! {
+                        (get_form(&action(cluster, system, name, "set"), html! {
                             input name="value" value=[parameter.present()] aria-label="Value" autocapitalize="none" required;
                             button.primary { "Set…" }
                         }))
@@ -116,7 +121,7 @@ pub fn one(view: &View<'_>) -> Option<Page> {
                 }
             }
             (tables(view, parameter))
-            (as_of(view, &question))
+            (query_time_note(view, &query))
         })
     })
 }
@@ -125,7 +130,7 @@ fn facts(parameter: &ParameterStatus) -> Markup {
     html! {
         @if let Some(known) = &parameter.description {
             dl {
-                div { dt { "Takes" } dd { (known.range) " " (known.unit) } }
+                div { dt { "Valid values" } dd { (known.range) " " (known.unit) } }
                 div { dt { "Default" } dd { (or_dash(known.default.as_ref())) } }
                 div {
                     dt { "Used by" }
@@ -137,9 +142,9 @@ fn facts(parameter: &ParameterStatus) -> Markup {
 }
 
 fn tables(view: &View<'_>, parameter: &ParameterStatus) -> Markup {
-    let settings = view.table("On the MGS", &["Name", "Value", "By conf_param as"]).short();
-    let values = view.table("On the servers", &["Server", "Name", "Value"]).short();
-    let changes = view.table("Changes", &["Time", "From", "To", "By", "Reason"]).short();
+    let settings = view.table("Settings on the MGS", &["Name", "Value", "Name in conf_param"]).short();
+    let values = view.table("Values on the servers", &["Server", "Name", "Value"]).short();
+    let changes = view.table("Changes", &["Time", "Old value", "New value", "User", "Reason"]).short();
     html! {
         (settings.of(&parameter.settings, |one| one.name.clone(), |one| html! {
             th { (one.name) } td { (one.value) } td { (or_dash(one.conf_param.as_ref())) }
@@ -148,7 +153,7 @@ fn tables(view: &View<'_>, parameter: &ParameterStatus) -> Markup {
             th { (one.host) } td.name { (one.name) } td { (one.value) }
         }))
         (changes.of(parameter.changes.iter().rev(), |one| one.by.clone(), |one| html! {
-            td.name { (moment(seconds(one.at))) }
+            td.name { (format_time(seconds(one.at))) }
             td { (or_dash(one.setting.before.as_ref())) }
             td { (one.setting.value.as_deref().unwrap_or("not set")) }
             td { (one.by) }
@@ -157,29 +162,29 @@ fn tables(view: &View<'_>, parameter: &ParameterStatus) -> Markup {
     }
 }
 
-/// Without a method the logs of the MGS were not read.
+/// Renders a parameter's state. `method` is `None` if the configuration logs on the MGS could not be read.
 fn state(parameter: &ParameterStatus, method: Option<Method>) -> Markup {
     match (parameter.differences.is_empty(), parameter.settings.is_empty()) {
-        _ if method.is_none() => badge("plain", "not known"),
+        _ if method.is_none() => badge("plain", "unknown"),
         (false, _) => badge("warning", "differs"),
-        (true, false) => badge("well", "set"),
+        (true, false) => badge("ok", "set"),
         (true, true) => badge("plain", "not set"),
     }
 }
 
 fn may_set(view: &View<'_>) -> bool {
-    orders::verbs(Scope::Parameter, view.role).next().is_some()
+    actions::verbs(Scope::Parameter, view.role).next().is_some()
 }
 
-fn order(cluster: &Cluster<'_>, system: &str, parameter: &str, verb: &str) -> Address {
-    orders::address(cluster.at, Scope::Parameter, system, verb).with("part", parameter)
+fn action(cluster: &Cluster<'_>, system: &str, parameter: &str, verb: &str) -> Address {
+    actions::address(cluster.at, Scope::Parameter, system, verb).with("part", parameter)
 }
 
 fn unset(view: &View<'_>, cluster: &Cluster<'_>, parameter: &ParameterStatus) -> Markup {
-    let order = order(cluster, view.address.get("name"), &parameter.name, "unset");
+    let action = action(cluster, view.address.get("name"), &parameter.name, "unset");
     html! {
         @if may_set(view) && parameter.is_notable() {
-            a.button href=(order) aria-label={ "Unset " (parameter.name) } { "Unset…" }
+            a.button href=(action) aria-label={ "Unset " (parameter.name) } { "Unset…" }
         }
     }
 }

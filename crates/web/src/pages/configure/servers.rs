@@ -1,4 +1,4 @@
-//! The servers of a manager, and the site as a whole.
+//! The Servers tab: a manager's servers, and the actions that shut down and start the whole site.
 
 use std::collections::HashMap;
 
@@ -7,42 +7,42 @@ use coordinatool_ha_model::file_system::status::Listing;
 use coordinatool_ha_model::status::HostState;
 use maud::html;
 
-use super::{as_of, tabbed};
+use super::{query_time_note, tabbed};
+use crate::actions::Scope;
 use crate::address::Address;
-use crate::collect::Question;
-use crate::orders::Scope;
+use crate::collect::Query;
 use crate::pages::parts::{link, list, or_dash};
 use crate::pages::{Page, View, ha};
 
-const SURVEY: Question = Question::Survey { signatures: false };
+const SURVEY: Query = Query::Survey { signatures: false };
 const COLUMNS: [&str; 8] = ["Server", "State", "NIDs", "Lustre", "Agent", "Fencing", "Targets", ""];
 
-pub fn questions(_: &Address) -> Vec<Question> {
-    vec![SURVEY, Question::FileSystems]
+pub fn queries(_: &Address) -> Vec<Query> {
+    vec![SURVEY, Query::FileSystems]
 }
 
 pub fn page(view: &View<'_>) -> Option<Page> {
     tabbed(view, "Configure", |cluster| {
         let (surveys, listing): (Surveys, Listing) =
-            (view.answer(&SURVEY)?, view.answer(&Question::FileSystems)?);
+            (view.parsed_reply(&SURVEY)?, view.parsed_reply(&Query::FileSystems)?);
         let mut mounted: HashMap<_, Vec<&str>> = HashMap::new();
         for target in listing.file_systems.iter().flat_map(|system| &system.targets) {
             mounted.entry(target.location.as_ref()).or_default().push(&target.name);
         }
         let hosts = &cluster.status.hosts;
         let rows = hosts.iter().map(|host| {
-            let told = surveys.hosts.iter().find(|told| told.host == host.id);
-            (host, told, mounted.remove(&Some(&host.id)).unwrap_or_default())
+            let reported = surveys.hosts.iter().find(|reported| reported.host == host.id);
+            (host, reported, mounted.remove(&Some(&host.id)).unwrap_or_default())
         });
         let table = view.table("Servers", &COLUMNS).of(
             rows,
-            |(host, told, targets)| {
-                let nids = told.and_then(|told| told.survey.as_ref()).map(|survey| survey.nids.join(" "));
+            |(host, reported, targets)| {
+                let nids = reported.and_then(|reported| reported.survey.as_ref()).map(|survey| survey.nids.join(" "));
                 format!("{} {} {}", host.id, nids.unwrap_or_default(), targets.join(" "))
             },
-            |(host, told, targets)| {
-                let survey = told.and_then(|told| told.survey.as_ref());
-                let error = told.and_then(|told| told.error.as_ref()).filter(|_| host.state == HostState::Connected);
+            |(host, reported, targets)| {
+                let survey = reported.and_then(|reported| reported.survey.as_ref());
+                let error = reported.and_then(|reported| reported.error.as_ref()).filter(|_| host.state == HostState::Connected);
                 html! {
                     th { (link("/server", host.id.as_str())) }
                     td { (ha::host_state(host)) @if let Some(error) = error { div.note { (error) } } }
@@ -51,7 +51,7 @@ pub fn page(view: &View<'_>) -> Option<Page> {
                     td { (or_dash(host.agent_version.as_ref())) }
                     td { (host.fencing) }
                     td { (list(targets.iter().map(|name| html! { span.name { (name) } }))) }
-                    td.orders { (view.orders(cluster.at, Scope::Host, host.id.as_str(), &["maintenance", "power"])) }
+                    td.actions { (view.action_buttons(cluster.at, Scope::Host, host.id.as_str(), &["maintenance", "power"])) }
                 }
             },
         );
@@ -59,12 +59,12 @@ pub fn page(view: &View<'_>) -> Option<Page> {
         Ok(html! {
             section.card #site {
                 header {
-                    p { (connected) " of " (hosts.len()) " servers of " (cluster.status.cluster) " are connected." }
-                    div { (view.orders(cluster.at, Scope::Site, &cluster.status.cluster, &["shutdown", "start"])) }
+                    p { (connected) " of " (hosts.len()) " servers in cluster " (cluster.status.cluster) " are connected." }
+                    div { (view.action_buttons(cluster.at, Scope::Site, &cluster.status.cluster, &["shutdown", "start"])) }
                 }
             }
             (table)
-            (as_of(view, &SURVEY))
+            (query_time_note(view, &SURVEY))
         })
     })
 }

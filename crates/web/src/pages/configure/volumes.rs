@@ -1,65 +1,69 @@
-//! The block devices of the servers, and which of them are free.
+//! The Volumes tab: the servers' block devices, and which of them are free.
 
 use coordinatool_ha_model::file_system::device::Surveys;
 use coordinatool_ha_model::file_system::draft::why_not;
 use coordinatool_ha_model::file_system::status::Listing;
 use maud::{Markup, html};
 
-use super::{Cluster, as_of, draft, gaps, tabbed};
+use super::{Cluster, draft, incomplete_data_warnings, query_time_note, tabbed};
 use crate::address::Address;
-use crate::collect::Question;
-use crate::pages::parts::{ask, badge, or_dash};
+use crate::collect::Query;
+use crate::pages::parts::{badge, get_form, or_dash};
 use crate::pages::{Page, View};
 use crate::site::volumes::{self, Volume};
 use crate::units::bytes;
 
-const SURVEY: Question = Question::Survey { signatures: true };
-/// The state of a volume whose row does not show why it is not free.
-const UNFIT: &str = "unfit";
-const COLUMNS: [&str; 6] = ["Serial", "State", "#Size", "Seen by", "On it", "Target"];
+const SURVEY: Query = Query::Survey { signatures: true };
+/// The state of a volume that is not free for a reason that no other column shows. The reason is printed next
+/// to it.
+const UNSUITABLE: &str = "unsuitable";
+const COLUMNS: [&str; 6] = ["Serial", "State", "#Size", "Visible on", "Contents", "Target"];
 
-pub fn questions(_: &Address) -> Vec<Question> {
-    vec![SURVEY, Question::FileSystems]
+pub fn queries(_: &Address) -> Vec<Query> {
+    vec![SURVEY, Query::FileSystems]
 }
 
 pub fn page(view: &View<'_>) -> Option<Page> {
     tabbed(view, "Configure", |cluster| {
         let (surveys, listing): (Surveys, Listing) =
-            (view.answer(&SURVEY)?, view.answer(&Question::FileSystems)?);
+            (view.parsed_reply(&SURVEY)?, view.parsed_reply(&Query::FileSystems)?);
         let mut volumes = volumes::find(&surveys, &listing.file_systems);
         volumes.sort_by_key(|volume| (!volume.is_free(), volume.target.is_none(), volume.target));
         let free = volumes.iter().filter(|volume| volume.is_free()).count();
         let silent = surveys.hosts.iter().filter_map(|one| Some((&one.host, one.error.as_ref()?)));
-        let silences: Vec<_> =
-            silent.map(|(host, why)| format!("{host} may use what looks free: {why}")).collect();
+        let silences: Vec<_> = silent
+            .map(|(host, why)| {
+                format!("cannot query {host}, which may be using volumes that are shown as free: {why}")
+            })
+            .collect();
         Ok(html! {
-            (gaps(&silences))
+            (incomplete_data_warnings(&silences))
             section.card #free {
                 header {
                     p { (free) " of " (volumes.len()) " volumes are free." }
-                    @if view.role >= draft::NEEDS {
-                        (ask(&cluster.page("/configure/draft"), html! {
-                            label { "File system " input name="name" size="10" maxlength="8" autocapitalize="none" required; }
-                            button disabled[free == 0] { "Show a draft" }
+                    @if view.role >= draft::REQUIRED_ROLE {
+                        (get_form(&cluster.page("/configure/draft"), html! {
+                            label { "File system name " input name="name" size="10" maxlength="8" autocapitalize="none" required; }
+                            button disabled[free == 0] { "Generate draft" }
                         }))
                     }
                 }
             }
             (view.table("Volumes", &COLUMNS).of(&volumes, |volume| text(volume), |volume| row(cluster, volume)))
-            (as_of(view, &SURVEY))
+            (query_time_note(view, &SURVEY))
         })
     })
 }
 
-/// Its tone and its word.
+/// Returns the badge tone and label for a volume's state.
 fn state(volume: &Volume<'_>) -> (&'static str, &'static str) {
     match volume {
-        _ if volume.is_free() => ("well", "free"),
+        _ if volume.is_free() => ("ok", "free"),
         Volume { target: Some(_), .. } => ("plain", "target"),
         _ if volume.uses().next().is_some() => ("plain", "in use"),
-        _ if volume.signature().is_some() => ("warning", "holds data"),
-        Volume { serial: None, .. } => ("warning", "no serial"),
-        _ => ("warning", UNFIT),
+        _ if volume.signature().is_some() => ("warning", "contains data"),
+        Volume { serial: None, .. } => ("warning", "no serial number"),
+        _ => ("warning", UNSUITABLE),
     }
 }
 
@@ -90,7 +94,7 @@ fn row(cluster: &Cluster<'_>, volume: &Volume<'_>) -> Markup {
     }
     html! {
         th { (or_dash(volume.serial)) @if let Some(model) = first.and_then(|device| device.model.as_ref()) { div.note { (model) } } }
-        td { (badge(tone, word)) @if word == UNFIT { (or_dash(why_not(&volume.seen))) } }
+        td { (badge(tone, word)) @if word == UNSUITABLE { (or_dash(why_not(&volume.seen))) } }
         td.number { (or_dash(first.map(|device| bytes(device.size as f64)))) }
         td { @for (path, hosts) in paths { div { (hosts.join(", ")) " " div.note.name { (path) } } } }
         td {

@@ -1,17 +1,17 @@
-//! Orders against a real manager and a real daemon, and what scripts and text browsers get.
+//! Tests actions against a real manager and daemon, and the output for scripts and text browsers.
 
 use std::process::Command;
 
 use crate::support::site::PAGES;
 use crate::support::{curl, wait};
-use crate::{HOSTILE, PLAN, between, has};
+use crate::{HOSTILE, PLAN, assert_contains};
 
 #[test]
-fn every_order_is_understood_and_goes_no_further_than_the_ceiling() {
+fn every_action_is_accepted_within_the_configured_role() {
     PLAN.run(|site| {
         let page = site.page;
-        page.shows("/ha", "4 of 4 groups run");
-        page.shows("/hsm", "File too large");
+        page.wait_for_text("/ha", "4 of 4 groups are running");
+        page.wait_for_text("/hsm", "File too large");
         let ha = |rest: &str| format!("/order?at={}&{rest}", site.manager);
         for (object, verbs) in [
             (
@@ -25,23 +25,26 @@ fn every_order_is_understood_and_goes_no_further_than_the_ceiling() {
             ),
             ("on=cluster", "maintenance clear reload takeover clear_events"),
         ] {
-            verbs
-                .split(' ')
-                .for_each(|verb| has(&page.get(&ha(&format!("{object}&do={verb}"))), &["\"success\":true"]));
+            verbs.split(' ').for_each(|verb| {
+                assert_contains(&page.get(&ha(&format!("{object}&do={verb}"))), &["\"success\":true"])
+            });
         }
         for verb in ["reset", "confirm_off"] {
-            has(&page.get(&ha(&format!("on=host&name=oss1&do={verb}"))), &["HTTP/2 409", "oss1"]);
+            assert_contains(&page.get(&ha(&format!("on=host&name=oss1&do={verb}"))), &["HTTP/2 409", "oss1"]);
         }
         let stop = ha("on=group&name=testfs0-OST0000&do=stop");
-        has(&page.post(&stop, "seen=something+else"), &["has changed since you looked"]);
-        for (role, order) in [("reader", &stop), ("operator", &ha("on=host&name=oss1&do=fence"))] {
+        assert_contains(&page.post(&stop, "seen=something+else"), &["have changed since the preview"]);
+        for (role, action) in [("viewer", &stop), ("operator", &ha("on=host&name=oss1&do=fence"))] {
             let token = page.user(&format!("add other --token --role {role}"));
-            has(
-                &page.ask(order, &["--oauth2-bearer", &token, "-d", "typed=oss1"]),
-                &["HTTP/2 403", "needs the role"],
+            assert_contains(
+                &page.request(action, &["--oauth2-bearer", &token, "-d", "typed=oss1"]),
+                &["HTTP/2 403", "This action requires the role"],
             );
         }
-        assert!(site.cluster.lock().status().commands.is_empty(), "none of this has done anything");
+        assert!(
+            site.cluster.lock().status().commands.is_empty(),
+            "previews and rejected actions must not create a command"
+        );
 
         let hsm = |rest: &str| page.post(&format!("/order?at={}&{rest}", site.daemon), "typed=testfs0");
         for (verb, shown) in [
@@ -50,32 +53,35 @@ fn every_order_is_understood_and_goes_no_further_than_the_ceiling() {
             ("limit&value=777", ">777<"),
             ("limit&value=none", ""),
         ] {
-            has(&hsm(&format!("on=mover&name=mover1&do={verb}")), &["\"success\":true"]);
-            page.shows("/hsm", shown);
+            assert_contains(&hsm(&format!("on=mover&name=mover1&do={verb}")), &["\"success\":true"]);
+            page.wait_for_text("/hsm", shown);
         }
         let fid = &site.failed.fids()[0];
-        has(&hsm(&format!("on=request&name={fid}&do=cancel")), &["\"selected\":0"]);
-        has(&page.get(&format!("/requests?name=testfs0&fid={fid}")), &["File too large"]);
-        page.shows("/requests?name=testfs0&action=ARCHIVE&archive_id=1", "tag=climate");
-        // The daemon has `web operate`.
-        has(&hsm("on=daemon&do=lock"), &["Nothing was done", "may only operate"]);
-        has(&hsm("on=failed&name=all&do=retry"), &["\"selected\":2"]);
+        assert_contains(&hsm(&format!("on=request&name={fid}&do=cancel")), &["\"selected\":0"]);
+        assert_contains(&page.get(&format!("/requests?name=testfs0&fid={fid}")), &["File too large"]);
+        page.wait_for_text("/requests?name=testfs0&action=ARCHIVE&archive_id=1", "tag=climate");
+        // The daemon is configured with `web operate`, so it rejects admin actions.
+        assert_contains(
+            &hsm("on=daemon&do=lock"),
+            &["No changes were made", "is limited to the role operator"],
+        );
+        assert_contains(&hsm("on=failed&name=all&do=retry"), &["\"selected\":2"]);
         site.failed.wait_archived();
 
         site.cluster.lock().kill_manager();
-        has(&page.shows("/ha", "the manager does not answer"), &["This is what was known last"]);
-        has(&page.post(&stop, ""), &["Nothing was done"]);
+        page.wait_for_all("/ha", &["the HA manager is not responding", "Showing the last known state"]);
+        assert_contains(&page.post(&stop, ""), &["No changes were made"]);
         site.cluster.lock().start_manager();
-        page.shows("/events.csv", "cleared,the manager does not answer");
+        page.wait_for_text("/events.csv", "cleared,the HA manager is not responding");
     });
 }
 
 #[test]
-fn text_stays_text_everywhere() {
+fn untrusted_text_is_escaped_everywhere() {
     PLAN.run(|site| {
         let page = site.page;
         let encoded: String = form_urlencoded::byte_serialize(HOSTILE.as_bytes()).collect();
-        page.shows("/ha", "4 of 4 groups run");
+        page.wait_for_text("/ha", "4 of 4 groups are running");
         page.post(&format!("/order?at={}&on=cluster&do=clear", site.manager), &format!("reason={encoded}"));
         let escaped = "=1&lt;script&gt;alert(&quot;x&quot;)&lt;/script&gt;'&amp;";
         for path in [
@@ -86,7 +92,7 @@ fn text_stays_text_everywhere() {
             &format!("/widget?only={encoded}"),
             &format!("/servers?servers={encoded}"),
         ] {
-            page.shows(path, escaped);
+            page.wait_for_text(path, escaped);
         }
         for (_, path) in PAGES {
             let text = page.get(path);
@@ -95,11 +101,11 @@ fn text_stays_text_everywhere() {
                 "{text}"
             );
         }
-        has(
-            &page.get("/events.csv?events=alert&part=HA"),
+        page.wait_for_all(
+            "/events.csv?events=alert&part=HA",
             &[r#","'=1<script>alert(""x"")</script>'& [2J.77","#],
         );
-        has(&page.get("/widget.csv?figure=read&only=scratch"), &["time,scratch read\n"]);
+        page.wait_for_text("/widget.csv?figure=read&only=scratch", "time,scratch read\n");
 
         let observer = site.manager.replace(":5126", ":32221");
         let metrics = |who: &str| {
@@ -122,7 +128,7 @@ fn text_stays_text_everywhere() {
             .unwrap()
         };
         wait("the job's metrics", || metrics("web").find(r#"jobid="=1<script>alert(\"x\")</script>'&"#));
-        assert_eq!(metrics("api"), "", "a certificate of another role");
+        assert_eq!(metrics("api"), "", "a certificate with the role server must be rejected");
 
         let mut w3m = Command::new("w3m");
         w3m.env("HOME", page.directory.path()).args([
@@ -134,10 +140,12 @@ fn text_stays_text_everywhere() {
             &format!("Authorization: Bearer {}", page.token),
         ]);
         w3m.arg("-o").arg(format!("ssl_ca_file={}/tls/ca.crt", page.state().display()));
-        let text = String::from_utf8_lossy(
-            &w3m.arg(page.url.replace("127.0.0.1", "localhost")).output().unwrap().stdout,
-        )
-        .into_owned();
-        has(between(&text, "scratch", "testfs0"), &["well", "Space", "GiB/s"]);
+        w3m.arg(page.url.replace("127.0.0.1", "localhost"));
+        // Rates appear only after the second reading from the observers.
+        wait("w3m to show scratch as healthy, with its space and throughput", || {
+            let text = String::from_utf8_lossy(&w3m.output().unwrap().stdout).into_owned();
+            let (scratch, _) = text.split_once("scratch")?.1.split_once("testfs0")?;
+            ["healthy", "Space used", "GiB/s"].iter().all(|part| scratch.contains(part)).then_some(())
+        });
     });
 }

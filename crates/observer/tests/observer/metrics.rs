@@ -1,5 +1,6 @@
-//! The figures are those that the crate `lustre_collector`, on which lustrefs-exporter is built, finds in what `lctl
-//! get_param` prints, under lustrefs-exporter's names. `data/busy.txt` was printed by a real Lustre 2.17.57.
+//! Compares the observer's metrics with the values that the `lustre_collector` crate, on which
+//! lustrefs-exporter is built, parses from the same `lctl get_param` output. `data/busy.txt` was captured on
+//! a real Lustre 2.17.57.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,7 +11,7 @@ use lustre_collector::{
     HostStats, LustreServiceStats, QuotaKind, Record, Stat, TargetStat, TargetStats, TargetVariant,
 };
 
-/// Series without help and types, as `name{labels} value`.
+/// Returns the observer's series as `name{labels} value`, without HELP and TYPE lines.
 fn ours() -> BTreeSet<String> {
     let root = tempfile::tempdir().unwrap();
     for (name, text) in parameters() {
@@ -28,7 +29,7 @@ fn ours() -> BTreeSet<String> {
     text.lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect()
 }
 
-/// The series that lustrefs-exporter makes of a record.
+/// Returns the series that lustrefs-exporter produces for a record.
 fn series(record: Record) -> Vec<String> {
     let one = |name: &str, value: u64| vec![format!("{name} {value}")];
     match record {
@@ -246,11 +247,11 @@ fn units(name: &str, stats: &[Stat]) -> Vec<String> {
 }
 
 #[test]
-fn figures_are_those_of_lustrefs_exporter() {
+fn metrics_match_lustrefs_exporter() {
     let mut expected = BTreeSet::new();
     let mut unread = BTreeSet::new();
     for (name, text) in parameters() {
-        // As printed: what has more than one line begins in the next one.
+        // `lctl get_param` starts a multi-line value on a new line.
         let start = if text.lines().count() > 1 { "\n" } else { "" };
         let printed = format!("{name}={start}{text}");
         let parse = match name.ends_with(".recovery_status") {
@@ -262,13 +263,13 @@ fn figures_are_those_of_lustrefs_exporter() {
             Err(_) => drop(unread.insert(name.rsplit('.').next().unwrap().to_owned())),
         }
     }
-    println!("the crate does not read: {unread:?}");
+    println!("parameters that lustre_collector cannot parse: {unread:?}");
     let ours = ours();
     let missing: Vec<_> = expected.difference(&ours).collect();
     assert!(missing.is_empty(), "{missing:#?}");
     assert!(expected.len() > 300, "{}", expected.len());
 
-    // What there is beyond: metrics that this version of the crate does not have.
+    // The only extra series allowed are those of metrics that this version of `lustre_collector` lacks.
     let newer = ["_start_time", "lustre_osp_", "lustre_job_", "recovery_status_duration", "get_page"];
     assert!(ours.iter().any(|line| line.starts_with("lustre_get_page_total") && line.ends_with(" 91")));
     let more: Vec<_> =

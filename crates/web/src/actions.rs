@@ -1,0 +1,429 @@
+//! The actions that users can run on managers and daemons, and their API requests (`docs/reference/api.md`).
+//!
+//! A URL describes an action completely: `/order?at=mgmt1:5126&on=group&name=ost0&do=move&value=oss2`.
+
+use std::io;
+
+use Scope::{
+    Archive, Cluster, Command, Component, Daemon, Failed, FileSystem, Group, Host, Mover, Parameter, Request,
+    Resource, Target,
+};
+use coordinatool_ha_model::status::Status;
+use coordinatool_http_client::address::segment;
+use serde_json::{Value, json};
+
+use crate::address::Address;
+use crate::auth::Role::{self, Administrator, Operator};
+use crate::collect::Apis;
+use crate::site::{Site, manager};
+
+/// The type of object that an action applies to. The lowercase variant name is the `on` parameter of the URL.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    Group,
+    Resource,
+    Host,
+    Cluster,
+    FileSystem,
+    /// A file system parameter. The action's `part` is the parameter name.
+    Parameter,
+    Target,
+    /// A storage component of a host. The action's `part` is `PLUGIN_PREFIX/ID`.
+    Component,
+    /// All servers of a cluster.
+    Site,
+    /// A manager command that runs as jobs, identified by its id.
+    Command,
+    Mover,
+    Archive,
+    /// The failed requests of one FID, or all failed requests if the name is `all`.
+    Failed,
+    /// The requests of one FID.
+    Request,
+    Daemon,
+}
+
+impl Scope {
+    fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+
+    pub fn is_ha(self) -> bool {
+        !matches!(self, Mover | Archive | Failed | Request | Daemon)
+    }
+}
+
+#[derive(Debug)]
+pub struct Verb {
+    scopes: &'static [Scope],
+    /// The verb's name in the API.
+    pub name: &'static str,
+    pub title: &'static str,
+    pub required_role: Role,
+    pub description: &'static str,
+}
+
+const fn verb(
+    scopes: &'static [Scope],
+    name: &'static str,
+    title: &'static str,
+    required_role: Role,
+    description: &'static str,
+) -> Verb {
+    Verb { scopes, name, title, required_role, description }
+}
+
+#[rustfmt::skip]
+static VERBS: &[Verb] = &[
+    verb(&[Group], "move", "Move", Operator, "Moves the group to another host. Clients block until its targets have recovered there."),
+    verb(&[Group, Resource], "start", "Start", Operator, "Starts this group or resource, together with its dependencies."),
+    verb(&[Group, Resource], "stop", "Stop", Operator, "Stops this group or resource and its dependents, and keeps them stopped. Clients block in the \
+         meantime."),
+    verb(&[Group], "manage", "Manage", Operator, "The manager resumes control of the group and keeps it running."),
+    verb(&[Group], "unmanage", "Unmanage", Operator, "The manager only monitors the group and does not fail it over."),
+    verb(&[Host], "failback", "Fail back", Operator, "Moves all groups whose home is this host back to it."),
+    verb(&[Host], "deactivate", "Deactivate", Operator, "Moves all groups off this host and starts no new ones on it."),
+    verb(&[Host], "leave", "Leave", Operator, "Stops all groups on this host, including those that cannot run on any other host."),
+    verb(&[Host], "activate", "Activate", Operator, "Allows this host to run groups again."),
+    verb(&[Group, Host, Cluster], "maintenance", "Maintenance", Operator, "The manager takes no automatic action on this group, host or cluster during the maintenance \
+         period."),
+    verb(&[Group, Resource, Host, Cluster], "clear", "Clear failures", Operator, "Clears the recorded failures, so that the manager retries the failed resources."),
+    verb(&[Host], "power", "Power", Administrator, "Queries or switches the host's power through its fence devices."),
+    verb(&[Host], "fence", "Fence", Administrator, "Powers the host off immediately and starts its groups on other hosts."),
+    verb(&[Host], "reset", "Reset fencing", Administrator, "Allows automatic fencing of this host again."),
+    verb(&[Host], "confirm_off", "Confirm powered off", Administrator,
+        "Tells the manager that this host is powered off. If it is still running, two servers will \
+             mount the same target and corrupt it. Check the host in person first."),
+    verb(&[Cluster], "reload", "Reload", Administrator, "The manager reloads its configuration."),
+    verb(&[Cluster], "takeover", "Take over", Administrator,
+        "Agents then accept operations only from this manager. Make sure that the other manager is \
+             no longer running."),
+    verb(&[Cluster], "clear_events", "Clear events", Administrator, "Empties the list shown by `ctool ha events`. The history is kept."),
+    verb(&[FileSystem], "create", "Create", Administrator,
+        "Formats the devices listed in the file system's file in ha.d, mounts the targets in order \
+             and keeps them running."),
+    verb(&[FileSystem], "extend", "Extend", Administrator, "Formats the devices of the file system's new targets and puts those targets into service."),
+    verb(&[FileSystem], "start", "Start", Administrator, "Mounts all targets of the file system in order."),
+    verb(&[FileSystem], "stop", "Stop", Administrator, "Drains HSM requests, then unmounts all targets of the file system in order."),
+    verb(&[FileSystem], "nids", "Change NIDs", Administrator,
+        "Drains HSM requests, stops the file system, applies the NIDs from its file in ha.d and \
+             starts it again."),
+    verb(&[Parameter], "set", "Set", Administrator, "Stores the parameter on the MGS, which distributes it to servers and clients."),
+    verb(&[Parameter], "unset", "Unset", Administrator, "Removes the parameter from the MGS, which then no longer distributes it."),
+    // The web UI cannot also remove the OST, because only a Lustre client can verify that no files remain on
+    // it.
+    verb(&[Target], "retire", "Retire", Administrator,
+        "Stops creating new objects on this OST. The remaining steps run on a Lustre client; the \
+             file system's page under Configure then shows the commands."),
+    verb(&[Target], "check", "Check", Administrator, "Runs e2fsck on a stopped target."),
+    verb(&[Component], "storage", "Change", Administrator,
+        "Runs an action of the storage plugin. Only the plugin checks whether this is safe for the \
+             targets on the component."),
+    verb(&[Scope::Site], "shutdown", "Shut down", Administrator, "Drains HSM requests, stops all resources and shuts down the servers."),
+    verb(&[Scope::Site], "start", "Start", Administrator, "Powers on the servers and starts the resources that the shutdown stopped."),
+    verb(&[Command], "pause", "Pause", Operator, "Lets the running steps finish and starts no new ones."),
+    verb(&[Command], "resume", "Resume", Operator, "Continues the paused command with its remaining steps."),
+    verb(&[Command], "cancel", "Cancel", Administrator, "Kills the running steps. Completed steps are not rolled back."),
+    verb(&[Command], "retry", "Retry", Administrator, "Runs the failed or cancelled jobs again."),
+    verb(&[Mover], "drain", "Drain", Operator, "The mover finishes its running requests and receives no new ones."),
+    verb(&[Mover], "undrain", "Undrain", Operator, "The mover receives requests again."),
+    verb(&[Mover], "limit", "Limit", Operator, "Limits the number of requests that the mover runs at the same time."),
+    verb(&[Mover], "release", "Unquarantine", Operator, "Ends the mover's quarantine immediately."),
+    verb(&[Archive], "resume", "Resume", Operator, "Resumes the paused archive, so that movers try to write to it again immediately."),
+    verb(&[Failed], "retry", "Retry", Operator, "Resubmits the failed requests to the MDT."),
+    verb(&[Failed], "forget", "Forget", Administrator, "Removes the failed requests from the list without retrying them."),
+    verb(&[Request], "cancel", "Cancel", Operator, "Cancels all requests for this file. Processes that are waiting to read it get an error."),
+    verb(&[Daemon], "lock", "Lock or unlock", Administrator, "While the daemon is locked, it dispatches no requests."),
+];
+
+/// Returns the verbs that `role` may use on objects of `scope`.
+pub fn verbs(scope: Scope, role: Role) -> impl Iterator<Item = &'static Verb> {
+    VERBS.iter().filter(move |verb| verb.scopes.contains(&scope) && verb.required_role <= role)
+}
+
+pub fn address(at: &str, scope: Scope, name: &str, verb: &str) -> Address {
+    Address::new("/order").with("at", at).with("on", scope.name()).with("name", name).with("do", verb)
+}
+
+/// Converts the command line that a manager's alert recommends into the URL of the equivalent action and the
+/// role that it requires. Returns `None` if there is no such action.
+///
+/// Older managers recommend `coordinatool-client ...` and newer ones `ctool ...`. Both forms are accepted.
+pub fn from_alert_command(at: &str, status: &Status, command: &str) -> Option<(Address, Role)> {
+    let (program, arguments) = command.split_once(' ')?;
+    if !matches!(program, "ctool" | "coordinatool-client") {
+        return None;
+    }
+    if let Some((verb, name)) = arguments.strip_prefix("fs ").and_then(|rest| rest.split_once(' ')) {
+        let verb = verbs(FileSystem, Administrator).find(|known| known.name == verb)?;
+        return Some((address(at, FileSystem, name, verb.name), verb.required_role));
+    }
+    let words: Vec<_> = arguments.strip_prefix("ha ")?.split(' ').collect();
+    let (verb, name, value) = match words[..] {
+        [verb] => (verb, "", ""),
+        [verb, name] => (verb, name, ""),
+        [verb, name, "--force"] => (verb, name, "force"),
+        [verb @ "power", value, name] | [verb @ "move", name, "--to", value] => (verb, name, value),
+        _ => return None,
+    };
+    let scope = match name {
+        "" => Cluster,
+        _ if status.hosts.iter().any(|host| host.id.as_str() == name) => Host,
+        _ if status.groups.iter().any(|group| group.id.as_str() == name) => Group,
+        _ => Resource,
+    };
+    let verb = verbs(scope, Administrator).find(|known| known.name == verb.replace('-', "_"))?;
+    Some((address(at, scope, name, verb.name).with("value", value), verb.required_role))
+}
+
+/// Returns the actions that a plugin on `host` offers for the component `part`, given as `PLUGIN_PREFIX/ID`.
+fn plugin_actions<'a>(site: &'a Site, host: &str, part: &str) -> Option<&'a [String]> {
+    let (server, _) = site.server(host)?;
+    let (plugin, id) = part.split_once('/')?;
+    let mut nodes = site.components().filter(|node| node.server == server && node.plugin() == Some(plugin));
+    Some(&nodes.find(|node| node.component().id == id)?.component().actions)
+}
+
+#[derive(Debug)]
+pub struct Action {
+    /// The address of the manager or daemon.
+    pub at: String,
+    pub scope: Scope,
+    pub name: String,
+    /// The parameter name or storage component. Empty for all other scopes.
+    pub part: String,
+    pub verb: &'static Verb,
+    pub value: String,
+    /// The selectable values, each with its label. The first is the default.
+    pub choices: Vec<(String, String)>,
+    /// The user has chosen to skip the check that [`Self::caution`] describes.
+    pub is_forced: bool,
+    /// The user has chosen to [stop](Self::stops) the file system even if HSM requests are still running.
+    pub is_urgent: bool,
+    /// The name of the cluster (HA actions) or of the file system (HSM actions).
+    pub owner: String,
+}
+
+impl Action {
+    /// Parses an action from its URL. Returns `None` if the verb is unknown, or if its manager or daemon has
+    /// never responded.
+    pub fn of(address: &Address, site: &Site) -> Option<Self> {
+        let [at, name] = ["at", "name"].map(|name| address.get(name).to_owned());
+        let named = VERBS.iter().filter(|verb| verb.name == address.get("do"));
+        let (verb, scope) = named
+            .flat_map(|verb| verb.scopes.iter().map(move |scope| (verb, *scope)))
+            .find(|(_, scope)| scope.name() == address.get("on"))?;
+        let part = if matches!(scope, Parameter | Component) { address.get("part") } else { "" }.to_owned();
+        let cluster = site.managers.get(&at).and_then(|manager| manager.status.as_ref());
+        let owner =
+            if scope.is_ha() { &cluster?.cluster } else { &site.daemons.get(&at)?.status.as_ref()?.fsname };
+        // Ignore the name in the URL for site-wide actions, so that a crafted link cannot disguise one as an
+        // action on a harmless object.
+        let name = if matches!(scope, Cluster | Scope::Site | Daemon) { owner.clone() } else { name };
+        let choices = match verb.name {
+            "move" => {
+                let group = cluster?.groups.iter().find(|group| group.id.as_str() == name)?;
+                let others = manager::hosts(group)
+                    .filter(|host| group.location.as_ref().is_none_or(|now| now.as_str() != *host));
+                std::iter::once(("", "Best available host")).chain(others.map(|host| (host, host))).collect()
+            }
+            "maintenance" => vec![
+                ("3600", "1 hour"),
+                ("14400", "4 hours"),
+                ("86400", "1 day"),
+                ("604800", "1 week"),
+                ("0", "End maintenance"),
+            ],
+            "fence" | "deactivate" => vec![("", "Only if the safety checks pass"), ("force", "Force")],
+            "nids" => vec![
+                ("", "Keep the configuration logs"),
+                ("writeconf", "Regenerate the configuration logs (writeconf)"),
+            ],
+            "check" => vec![("", "Check only"), ("repair", "Repair")],
+            "storage" => {
+                plugin_actions(site, &name, &part)?.iter().map(|action| (&**action, &**action)).collect()
+            }
+            "power" => vec![("status", "Query status"), ("on", "On"), ("off", "Off")],
+            "limit" => ["1", "2", "4", "8", "16", "32", "64", "none"].map(|most| (most, most)).into(),
+            "lock" => vec![("locked", "Lock"), ("unlocked", "Unlock")],
+            _ => Vec::new(),
+        };
+        let mut choices: Vec<(String, String)> =
+            choices.into_iter().map(|(value, title)| (value.into(), title.into())).collect();
+        let value = match address.get("value") {
+            "" => choices.first().map(|(value, _)| value.clone()).unwrap_or_default(),
+            value => value.to_owned(),
+        };
+        if !value.is_empty() && choices.iter().all(|(known, _)| *known != value) {
+            choices.push((value.clone(), value.clone()));
+        }
+        let [is_forced, is_urgent] = ["force", "urgent"].map(|name| address.get(name) == "yes");
+        Some(Self { at, scope, name, part, verb, value, choices, is_forced, is_urgent, owner: owner.clone() })
+    }
+
+    /// Returns whether the action stops entire file systems.
+    pub fn stops(&self) -> bool {
+        matches!((self.scope, self.verb.name), (FileSystem, "stop" | "nids") | (Scope::Site, "shutdown"))
+    }
+
+    /// Returns whether the action ends by starting entire file systems.
+    pub fn starts(&self) -> bool {
+        matches!((self.scope, self.verb.name), (FileSystem | Scope::Site, "start" | "nids"))
+    }
+
+    /// Returns the label of the non-forced option, which states the check that the manager applies. Used for
+    /// actions where force is a separate choice from `value`.
+    pub fn caution(&self) -> Option<&'static str> {
+        match (self.scope, self.verb.name) {
+            _ if self.stops() => Some("Only if no clients are mounted"),
+            (Parameter, "set") => Some("Only if the name and value are valid"),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the preview stays the same as long as the cluster state does. The preview of `retire`
+    /// does not, because it includes the OST's space usage.
+    pub fn has_stable_preview(&self) -> bool {
+        self.verb.name != "retire"
+    }
+
+    /// Returns the name that the user must type to confirm a dangerous action, or `None` if no typed
+    /// confirmation is needed.
+    pub fn confirmation_name(&self) -> Option<&str> {
+        let is_named = matches!(self.scope, Host | FileSystem | Parameter | Target | Component);
+        (self.verb.required_role == Administrator).then_some(if is_named { &self.name } else { &self.owner })
+    }
+
+    /// Returns a description of the affected object, for display.
+    pub fn object(&self) -> String {
+        match self.scope {
+            Parameter => format!("{} of {}", self.part, self.name),
+            Component => format!("{} on {}", self.part, self.name),
+            Command => format!("command {}", self.name),
+            _ => self.name.clone(),
+        }
+    }
+
+    /// Returns the URL of the page that shows the affected object.
+    pub fn page(&self) -> Address {
+        let configure = |path, name| Address::new(path).with("at", &self.at).with("name", name);
+        match self.scope {
+            Group | Resource | Host | Cluster => Address::new("/ha"),
+            FileSystem => configure("/configure/fs", &*self.name),
+            Parameter => configure("/configure/parameters", &self.name),
+            Target => configure("/configure/fs", self.name.rsplit_once('-').map_or("", |(system, _)| system)),
+            Component => Address::new("/storage"),
+            Scope::Site => configure("/configure/servers", ""),
+            Command => Address::of_command(&self.at, &self.name),
+            Mover | Archive | Failed | Request | Daemon => Address::of("/hsm", &self.owner),
+        }
+    }
+
+    /// Returns the URL to redirect to after the API has accepted the action: the command's page if it runs as
+    /// jobs, otherwise the object's page.
+    pub fn page_after(&self, answer: &Value) -> Address {
+        let has_jobs = matches!(self.scope, FileSystem | Parameter | Target | Component | Scope::Site);
+        answer["command"]
+            .as_u64()
+            .filter(|_| has_jobs)
+            .map_or_else(|| self.page(), |id| Address::of_command(&self.at, id))
+    }
+
+    /// Returns the path and body of the API request. Validating the value is left to the API.
+    fn request(&self, reason: &str) -> (String, Value) {
+        let name = segment(&self.name);
+        let value = &self.value;
+        let place = match self.scope {
+            Group => format!("ha/groups/{name}"),
+            Host | Component => format!("ha/hosts/{name}"),
+            Resource | Cluster => "ha".to_owned(),
+            FileSystem | Parameter => format!("ha/file-systems/{name}"),
+            Target => format!("ha/targets/{name}"),
+            Scope::Site => "ha/site".to_owned(),
+            Command => format!("ha/commands/{name}"),
+            Mover => format!("hsm/movers/{name}"),
+            Archive => format!("hsm/archives/{name}"),
+            Failed => "hsm/dead-letters".to_owned(),
+            Request | Daemon => "hsm".to_owned(),
+        };
+        let number = value.parse::<u64>().map_or_else(|_| json!(value), Value::from);
+        let mut body = match (self.scope, self.verb.name) {
+            (Resource, _) => json!({"target": self.name}),
+            (Failed, _) if self.name == "all" => json!({"select": {"all": true}}),
+            (Failed | Request, _) => json!({"select": {"fids": [self.name]}}),
+            (Parameter, verb) => json!({"name": self.part, "value": (verb == "set").then_some(value)}),
+            (Component, _) => {
+                let (plugin, component) = self.part.split_once('/').unwrap_or_default();
+                json!({"plugin": plugin, "component": component, "action": value})
+            }
+            (_, "nids") => json!({"writeconf": value == "writeconf"}),
+            (_, "check") => json!({"repair": value == "repair"}),
+            (_, "move") if !value.is_empty() => json!({"to": value}),
+            (_, "maintenance") => json!({"seconds": number}),
+            (_, "fence" | "deactivate") => json!({"force": value == "force"}),
+            (_, "power") => json!({"action": value}),
+            (_, "limit") => json!({"max": (value != "none").then_some(number)}),
+            (_, "lock") => json!({"lock": value}),
+            _ => Value::Null,
+        };
+        if self.caution().is_some() {
+            body["force"] = self.is_forced.into();
+        }
+        if self.scope.is_ha() && !reason.is_empty() {
+            body["reason"] = reason.into();
+        }
+        let verb = if self.scope == Parameter { "parameters" } else { self.verb.name };
+        (format!("/api/v1/{place}/{verb}"), body)
+    }
+
+    /// Requests a dry run from the manager and returns its description of the effects. Returns an empty list
+    /// for HSM actions.
+    pub async fn consequences(&self, apis: &Apis, person: &str, reason: &str) -> io::Result<Vec<String>> {
+        if !self.scope.is_ha() {
+            return Ok(Vec::new());
+        }
+        let (path, mut body) = self.request(reason);
+        body["dry_run"] = true.into();
+        let answer = apis
+            .connection(&self.at)?
+            .post(&path, &body, person, self.confirmation_name().unwrap_or(""))
+            .await?;
+        let lines = ["warnings", "difference", "consequences"]
+            .into_iter()
+            .filter_map(|list| answer[list].as_array())
+            .flatten();
+        Ok(lines.filter_map(|line| Some(line.as_str()?.to_owned())).collect())
+    }
+
+    /// Sends the action to the manager or daemon and returns the API response.
+    pub async fn submit(&self, apis: &Apis, person: &str, typed: &str, reason: &str) -> io::Result<Value> {
+        let (path, body) = self.request(reason);
+        apis.connection(&self.at)?.post(&path, &body, person, typed).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn alert_commands_become_actions_with_either_program_name() {
+        let status = json!({"cluster": "c", "managed": true, "epoch": 1, "superseded": false, "hosts": [],
+            "groups": [], "commands": [], "alerts": []});
+        let status: Status = serde_json::from_value(status).unwrap();
+        let url = |command: &str| from_alert_command("m", &status, command).map(|(url, _)| url.to_string());
+        for (arguments, expected) in [
+            ("ha takeover", Some("/order?at=m&on=cluster&do=takeover")),
+            ("ha clear pool0", Some("/order?at=m&on=resource&name=pool0&do=clear")),
+            ("fs nids scratch", Some("/order?at=m&on=filesystem&name=scratch&do=nids")),
+            ("ha etcd attach", None),
+            ("job show 7", None),
+        ] {
+            for program in ["ctool", "coordinatool-client"] {
+                let command = format!("{program} {arguments}");
+                assert_eq!(url(&command).as_deref(), expected, "{command}");
+            }
+            assert_eq!(url(&format!("other {arguments}")), None);
+        }
+    }
+}
