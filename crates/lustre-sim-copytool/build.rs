@@ -1,9 +1,10 @@
-//! Makes a stand-in for `liblustreapi.so.1` to link against, so that the program needs that name like any other copytool.
+//! Builds a stub `liblustreapi.so.1` to link against, so that the program depends on that soname like any
+//! other copytool.
 
 use std::path::PathBuf;
 use std::process::Command;
 
-/// What the program imports.
+/// The liblustreapi functions that the program imports.
 const FUNCTIONS: [&str; 12] = [
     "llapi_hsm_copytool_register",
     "llapi_hsm_copytool_unregister",
@@ -26,7 +27,7 @@ fn main() {
     let source = out.join("stub.c");
     let text: String = FUNCTIONS.iter().map(|name| format!("void {name}(void) {{}}\n")).collect();
     if let Err(error) = std::fs::write(&source, text) {
-        fail(&format!("{}: {error}", source.display()));
+        fail(&format!("cannot write {}: {error}", source.display()));
     }
     let compiler = std::env::var("CC").unwrap_or_else(|_| "cc".to_owned());
     let status = Command::new(&compiler)
@@ -37,8 +38,10 @@ fn main() {
         .status();
     match status {
         Ok(status) if status.success() => {}
-        Ok(status) => fail(&format!("{compiler} of a shared library: {status}")),
-        Err(error) => fail(&format!("a C compiler is needed, and `{compiler}` cannot be run: {error}")),
+        Ok(status) => fail(&format!("cannot build the stub library: {compiler} failed ({status})")),
+        Err(error) => {
+            fail(&format!("cannot run the C compiler `{compiler}`: {error}; install one or set CC"))
+        }
     }
     println!("cargo:rustc-link-search=native={}", out.display());
     println!("cargo:rustc-link-lib=dylib=lustreapi_stub");

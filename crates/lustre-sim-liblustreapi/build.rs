@@ -1,4 +1,4 @@
-//! Compiles the one C file with the system's compiler and gives the library its name.
+//! Compiles `csrc/messages.c` with the system's C compiler and sets the library's soname.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -18,8 +18,10 @@ fn main() {
         .status();
     match status {
         Ok(status) if status.success() => {}
-        Ok(status) => fail(&format!("{compiler} {source}: {status}")),
-        Err(error) => fail(&format!("a C compiler is needed, and `{compiler}` cannot be run: {error}")),
+        Ok(status) => fail(&format!("cannot compile {source}: {compiler} failed ({status})")),
+        Err(error) => {
+            fail(&format!("cannot run the C compiler `{compiler}`: {error}; install one or set CC"))
+        }
     }
     println!("cargo:rustc-link-arg={}", object.display());
     println!("cargo:rustc-cdylib-link-arg=-Wl,-soname,liblustreapi.so.1");

@@ -1,11 +1,11 @@
-//! Actions held back by whoever runs a test.
+//! Lets a test block actions by creating files in a directory (`--hold`).
 
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::Duration;
 
-/// Waits as long as `directory` has a file `all`, or one with the name of the action's data (without the zeros that it is
-/// padded with). Data that is no file's name is held by `all` only.
+/// Blocks while `directory` contains a file named `all`, or a file named after the action's data (without its
+/// NUL padding). If the data is not a valid file name, only `all` blocks the action.
 pub fn wait(directory: &Path, data: &[u8]) {
     let end = data.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
     let name = Path::new(std::ffi::OsStr::from_bytes(&data[..end]));

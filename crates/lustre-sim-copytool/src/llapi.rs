@@ -1,4 +1,4 @@
-//! The functions of liblustreapi that a copytool needs, and safe handles around them.
+//! Declarations of the liblustreapi functions that a copytool needs, and safe wrappers for them.
 
 use std::ffi::{CString, c_char, c_int};
 use std::mem::MaybeUninit;
@@ -63,25 +63,25 @@ fn c_path(path: &Path) -> io::Result<CString> {
     CString::new(path.as_os_str().as_bytes()).map_err(|_| io::ErrorKind::InvalidInput.into())
 }
 
-/// The registered handle, also for the signal handler.
+/// The handle of the registered copytool. It is global so that the signal handler can use it.
 static REGISTERED: AtomicPtr<hsm_copytool_private> = AtomicPtr::new(ptr::null_mut());
 
-/// A registered copytool. Threads may begin actions on it; one receives.
+/// A registered copytool. Any thread may begin actions, but only one thread may receive.
 #[derive(Debug, Clone, Copy)]
 pub struct Copytool(*mut hsm_copytool_private);
 
 // SAFETY: the library's action functions only read the handle; `recv` is called from one thread.
 unsafe impl Send for Copytool {}
-// SAFETY: as above.
+// SAFETY: the same reasoning as for `Send` applies.
 unsafe impl Sync for Copytool {}
 
 impl Copytool {
-    /// Registers, and remembers the handle for [`unregister_and_exit`].
+    /// Registers the copytool and stores its handle for [`unregister_and_exit`].
     pub fn register(mnt: &Path, archives: &[c_int], nonblock: bool) -> io::Result<Self> {
         let mnt = c_path(mnt)?;
         let mut handle = ptr::null_mut();
         let flags = if nonblock { libc::O_NONBLOCK } else { 0 };
-        // SAFETY: the list has as many entries as is said.
+        // SAFETY: the count is the length of `archives`.
         check(unsafe {
             llapi_hsm_copytool_register(
                 &mut handle,
@@ -95,13 +95,13 @@ impl Copytool {
         Ok(Self(handle))
     }
 
-    /// The descriptor to poll.
+    /// Returns the descriptor to poll for action lists.
     pub fn fd(&self) -> io::Result<c_int> {
         // SAFETY: the handle is registered.
         check(unsafe { llapi_hsm_copytool_get_fd(self.0) })
     }
 
-    /// The next list, copied. Only one thread may call this.
+    /// Returns a copy of the next action list. Only one thread may call this.
     pub fn recv(&self) -> io::Result<Vec<u8>> {
         let mut list = ptr::null_mut();
         let mut size = 0;
@@ -112,11 +112,11 @@ impl Copytool {
         }
     }
 
-    /// Begins an action. `item` is at least the fixed part of an item.
+    /// Begins an action. `item` must contain at least a whole `hsm_action_item` header.
     pub fn begin(&self, item: &[u8], mdt: c_int, flags: c_int, is_error: bool) -> io::Result<Action> {
         assert!(item.len() >= size_of::<hsm_action_item>(), "an item is shorter than its header");
         let mut action = ptr::null_mut();
-        // SAFETY: checked above; the structure is packed and may be anywhere.
+        // SAFETY: the length is checked above, and the structure is packed, so it needs no alignment.
         check(unsafe {
             llapi_hsm_action_begin(&mut action, self.0, item.as_ptr().cast(), mdt, flags, is_error)
         })?;
@@ -124,10 +124,10 @@ impl Copytool {
     }
 }
 
-/// Unregisters and ends the process: what copytools do in their signal handlers.
+/// Signal handler that unregisters the copytool and exits, as real copytools do.
 pub extern "C" fn unregister_and_exit(_signal: c_int) {
     let mut handle = REGISTERED.swap(ptr::null_mut(), Ordering::AcqRel);
-    // SAFETY: the handle is registered or NULL, both of which the library takes; _exit runs no destructors.
+    // SAFETY: a non-NULL handle is still registered, and `_exit` runs no destructors.
     unsafe {
         if !handle.is_null() {
             llapi_hsm_copytool_unregister(&mut handle);
@@ -136,7 +136,7 @@ pub extern "C" fn unregister_and_exit(_signal: c_int) {
     }
 }
 
-/// Unregisters.
+/// Unregisters the copytool if it is registered.
 pub fn unregister() {
     let mut handle = REGISTERED.swap(ptr::null_mut(), Ordering::AcqRel);
     if !handle.is_null() {
@@ -145,7 +145,7 @@ pub fn unregister() {
     }
 }
 
-/// An action in progress. Must be ended.
+/// An action in progress. The owner must call [`Action::end`].
 #[derive(Debug)]
 pub struct Action(*mut hsm_copyaction_private);
 
@@ -153,20 +153,20 @@ pub struct Action(*mut hsm_copyaction_private);
 unsafe impl Send for Action {}
 
 impl Action {
-    /// Reports bytes copied.
+    /// Reports the range that has been copied.
     pub fn progress(&self, offset: u64, length: u64, total: u64) -> io::Result<()> {
         let extent = hsm_extent { offset, length };
         // SAFETY: the action has begun and not ended.
         check(unsafe { llapi_hsm_action_progress(self.0, &extent, total, 0) }).map(drop)
     }
 
-    /// A descriptor of the file to read or write.
+    /// Returns a descriptor of the file to read (archive) or write (restore).
     pub fn fd(&self) -> io::Result<OwnedFd> {
-        // SAFETY: the action has begun; the descriptor returned is the caller's.
+        // SAFETY: the action has begun, and the caller owns the returned descriptor.
         unsafe { check(llapi_hsm_action_get_fd(self.0)).map(|fd| OwnedFd::from_raw_fd(fd)) }
     }
 
-    /// The FID whose data is copied.
+    /// Returns the FID of the file whose data is copied.
     pub fn dfid(&self) -> io::Result<Fid> {
         let mut fid = MaybeUninit::<lu_fid>::zeroed();
         // SAFETY: the action has begun; zero is a valid FID structure.
@@ -176,7 +176,7 @@ impl Action {
         }
     }
 
-    /// Ends the action with an errno, 0 for success.
+    /// Completes the action with an errno, or 0 for success.
     pub fn end(mut self, offset: u64, length: u64, flags: c_int, errno: c_int) -> io::Result<()> {
         let extent = hsm_extent { offset, length };
         // SAFETY: the action has begun; the library frees it.
@@ -184,26 +184,26 @@ impl Action {
     }
 }
 
-/// The MDT of a FID.
+/// Returns the index of the MDT that holds `fid`.
 pub fn mdt_index(root: c_int, fid: Fid) -> io::Result<c_int> {
     let mut index = 0;
-    // SAFETY: both pointers are to locals.
+    // SAFETY: both pointers refer to local variables.
     check(unsafe { llapi_get_mdt_index_by_fid(root, &fid.into(), &mut index) })?;
     Ok(index)
 }
 
-/// The file system's name.
+/// Returns the name of the file system mounted at `mnt`.
 pub fn fsname(mnt: &Path) -> io::Result<String> {
     let mnt = c_path(mnt)?;
     let mut name = [0u8; 256];
-    // SAFETY: more room than any name needs.
+    // SAFETY: the buffer is larger than any file system name.
     check(unsafe { llapi_search_fsname(mnt.as_ptr(), name.as_mut_ptr().cast()) })?;
     let end = name.iter().position(|b| *b == 0).unwrap_or(name.len());
     Ok(String::from_utf8_lossy(&name[..end]).into_owned())
 }
 
-/// Sets which messages of the library are printed.
+/// Sets the log level of liblustreapi.
 pub fn set_level(level: c_int) {
-    // SAFETY: stores an integer.
+    // SAFETY: the function only stores an integer.
     unsafe { llapi_msg_set_level(level) }
 }

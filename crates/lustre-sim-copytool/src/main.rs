@@ -37,7 +37,7 @@ fn run(options: Options) -> io::Result<()> {
     let fsname = llapi::fsname(&options.mount)?;
     llapi::set_level(4);
     if options.daemon {
-        // SAFETY: no thread was started yet, and nothing is registered.
+        // SAFETY: the process is still single-threaded and has not registered as a copytool.
         if unsafe { libc::daemon(1, 0) } < 0 {
             return Err(io::Error::last_os_error());
         }
@@ -46,7 +46,7 @@ fn run(options: Options) -> io::Result<()> {
     let copytool = Copytool::register(&options.mount, &options.archives, options.nonblock)?;
     for signal in [libc::SIGINT, libc::SIGTERM] {
         let handler: extern "C" fn(libc::c_int) = llapi::unregister_and_exit;
-        // SAFETY: the handler does what copytools do in theirs.
+        // SAFETY: the handler only unregisters and calls `_exit`, as the handlers of real copytools do.
         unsafe { libc::signal(signal, handler as libc::sighandler_t) };
     }
     log(&format!("registered on {} ({fsname})", options.mount.display()));
@@ -57,18 +57,18 @@ fn run(options: Options) -> io::Result<()> {
     result
 }
 
-/// Receives lists until the client is unmounted.
+/// Receives and dispatches action lists until the Lustre client is unmounted.
 fn receive(context: &Arc<Context>, fsname: &str, queue: &Workers) -> io::Result<()> {
     let fd = if context.options.nonblock { Some(context.copytool.fd()?) } else { None };
     loop {
         if let Some(fd) = fd {
             let mut wait = libc::pollfd { fd, events: libc::POLLIN, revents: 0 };
-            // SAFETY: one pollfd.
+            // SAFETY: the pointer refers to one `pollfd`, and the count is 1.
             unsafe { libc::poll(&mut wait, 1, -1) };
         }
         loop {
             match context.copytool.recv() {
-                Ok(bytes) => take(context, fsname, &bytes, queue),
+                Ok(bytes) => dispatch_list(context, fsname, &bytes, queue),
                 Err(error) => match error.raw_os_error() {
                     Some(libc::EAGAIN) if fd.is_some() => break,
                     Some(libc::EINTR | libc::EAGAIN) => {}
@@ -83,8 +83,8 @@ fn receive(context: &Arc<Context>, fsname: &str, queue: &Workers) -> io::Result<
     }
 }
 
-/// Hands out the items of a list.
-fn take(context: &Arc<Context>, fsname: &str, bytes: &[u8], queue: &Workers) {
+/// Parses an action list and passes each item to the workers.
+fn dispatch_list(context: &Arc<Context>, fsname: &str, bytes: &[u8], queue: &Workers) {
     let list = match ActionList::parse(bytes) {
         Ok(list) => list,
         Err(error) => return log(&format!("bad list: {error}")),
@@ -114,21 +114,21 @@ fn take(context: &Arc<Context>, fsname: &str, bytes: &[u8], queue: &Workers) {
     }
 }
 
-/// Who carries out actions.
+/// The threads or processes that run actions.
 enum Workers {
-    /// So many threads.
+    /// A fixed pool of threads that read items from this channel.
     Pool(Sender<Item>),
-    /// A thread for each action.
+    /// One new thread per action.
     ThreadEach,
-    /// A process for each action.
+    /// One new process per action.
     ProcessEach,
 }
 
 impl Workers {
     fn start(context: &Arc<Context>) -> io::Result<Self> {
         if context.options.fork_per_action {
-            // Children that have ended are of no interest.
-            // SAFETY: sets a disposition.
+            // Ignore SIGCHLD so that the kernel reaps the children; their exit status is not needed.
+            // SAFETY: only changes a signal disposition.
             unsafe { libc::signal(libc::SIGCHLD, libc::SIG_IGN) };
             return Ok(Workers::ProcessEach);
         }
@@ -163,17 +163,18 @@ impl Workers {
                     log(&format!("cannot start a thread: {error}"));
                 }
             }
-            // SAFETY: this process has one thread; the child works and ends.
+            // SAFETY: this process is single-threaded, and the child only runs the action and exits.
             Workers::ProcessEach => match unsafe { libc::fork() } {
                 0 => {
-                    // The registration is the parent's to end.
-                    // SAFETY: sets dispositions.
+                    // Restore the default handlers, because only the parent may unregister the copytool.
+                    // SAFETY: only changes signal dispositions.
                     unsafe {
                         libc::signal(libc::SIGTERM, libc::SIG_DFL);
                         libc::signal(libc::SIGINT, libc::SIG_DFL);
                     }
                     work::process(context, &item);
-                    // SAFETY: ends the child without running what belongs to the parent.
+                    // SAFETY: `_exit` terminates the child without running the parent's destructors or exit
+                    // handlers.
                     unsafe { libc::_exit(0) };
                 }
                 -1 => log(&format!("cannot fork: {}", io::Error::last_os_error())),

@@ -1,4 +1,4 @@
-//! What was done, step by step, as lines of JSON in a file: for tests.
+//! Records each step of an action as a JSON line in a file that tests read (`--steps`).
 
 use std::fmt::Write as _;
 use std::fs::File;
@@ -7,22 +7,24 @@ use std::path::Path;
 
 use crate::work::{Item, name};
 
-/// Something that happened to an action.
+/// A step in the processing of an action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// It came in a list.
+    /// The action arrived in an action list.
     Received,
     /// `llapi_hsm_action_begin` was called and succeeded.
     Begun,
-    /// Left without an end.
+    /// The action was abandoned without a call to `llapi_hsm_action_end`.
     Dropped,
-    /// `llapi_hsm_action_end` is about to be called: nothing of the file is touched any more.
+    /// `llapi_hsm_action_end` is about to be called. The copytool no longer accesses the file.
     Ending,
-    /// `llapi_hsm_action_end` was called: with this errno, or failing with it.
+    /// `llapi_hsm_action_end` has returned. Holds the errno passed to it, or its own errno if the call
+    /// failed.
     Ended(i32),
 }
 
-/// Adds a line. One write each: lines of several threads and processes do not mix.
+/// Appends the line for a step. A single write keeps the lines of different threads and processes from
+/// interleaving.
 pub fn add(path: &Path, step: Step, item: &Item) -> io::Result<()> {
     let (word, errno) = match step {
         Step::Received => ("received", 0),

@@ -1,4 +1,4 @@
-//! One action: archive, restore, remove, cancel.
+//! Runs one action: archive, restore, remove or cancel.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -14,46 +14,43 @@ use crate::llapi::{self, Action, Copytool};
 use crate::options::Options;
 use crate::steps::{self, Step};
 
-/// An item of an action list, its own copy.
+/// An owned copy of one item of an action list.
 #[derive(Debug, Clone)]
 pub struct Item {
     /// The item's bytes, as received.
     pub bytes: Vec<u8>,
-    /// `HSMA_*`.
+    /// An `HSMA_*` constant.
     pub action: u32,
-    /// The file.
     pub fid: Fid,
-    /// The request.
+    /// The MDT's id for the request.
     pub cookie: u64,
-    /// Of its list.
+    /// The archive id of the list that contained the item.
     pub archive_id: u32,
-    /// First byte.
+    /// Start of the range to copy, in bytes.
     pub offset: u64,
-    /// Bytes.
+    /// Length of the range in bytes; `u64::MAX` means up to the end of the file.
     pub length: u64,
-    /// What the user passed along.
+    /// Opaque data that the user attached to the request.
     pub data: Vec<u8>,
 }
 
-/// What all actions share.
+/// State shared by all actions.
 #[derive(Debug)]
 pub struct Context {
-    /// The command line.
     pub options: Options,
-    /// The registration.
     pub copytool: Copytool,
-    /// The mount's root.
+    /// A descriptor of the mount point.
     pub root: OwnedFd,
 }
 
-/// Prints a step.
+/// Writes a log line to standard error.
 pub fn log(text: &str) {
     let line = format!("lustre-sim-copytool[{}]: {text}\n", std::process::id());
-    // Nobody may be listening any more.
+    // Ignore errors, because the reader of standard error may have exited.
     let _ = io::stderr().write_all(line.as_bytes());
 }
 
-/// `HSMA_*` in words.
+/// Returns the name of an `HSMA_*` constant.
 pub fn name(action: u32) -> &'static str {
     match action {
         HSMA_ARCHIVE => "ARCHIVE",
@@ -68,29 +65,29 @@ fn errno_of(error: &io::Error) -> i32 {
     error.raw_os_error().unwrap_or(libc::EIO)
 }
 
-/// Carries out one action from begin to end.
+/// Runs one action and reports its completion.
 pub fn process(context: &Context, item: &Item) {
-    let what = format!("{} {} cookie={:#x}", name(item.action), item.fid, item.cookie);
+    let label = format!("{} {} cookie={:#x}", name(item.action), item.fid, item.cookie);
     let data = String::from_utf8_lossy(&item.data);
-    log(&format!("{what} data='{}'", data.trim_end_matches('\0')));
-    note(context, item, Step::Received);
+    log(&format!("{label} data='{}'", data.trim_end_matches('\0')));
+    record_step(context, item, Step::Received);
     if let Err(error) = journal(context, item) {
-        log(&format!("{what}: journal: {error}"));
+        log(&format!("{label}: journal: {error}"));
     }
     if item.action == HSMA_CANCEL {
         if context.options.ack_cancel {
-            end_only(context, item, 0, &what);
+            complete_without_running(context, item, 0, &label);
         } else {
-            log(&format!("{what}: the copy will see it at its next progress"));
+            log(&format!("{label}: the copy will see it at its next progress"));
         }
         return;
     }
     if context.options.drop_removes && item.action == HSMA_REMOVE {
-        log(&format!("{what}: dropped without an end"));
-        return note(context, item, Step::Dropped);
+        log(&format!("{label}: dropped without an end"));
+        return record_step(context, item, Step::Dropped);
     }
     if let Some(errno) = context.options.fail {
-        return end_only(context, item, errno, &what);
+        return complete_without_running(context, item, errno, &label);
     }
     let mdt = match item.action {
         HSMA_RESTORE => match llapi::mdt_index(context.root.as_raw_fd(), item.fid)
@@ -98,22 +95,22 @@ pub fn process(context: &Context, item: &Item) {
         {
             Ok(mdt) => mdt,
             Err(error) if context.options.early_return_on_missing => {
-                log(&format!("{what}: {error}; dropped without an end"));
-                note(context, item, Step::Dropped);
+                log(&format!("{label}: {error}; dropped without an end"));
+                record_step(context, item, Step::Dropped);
                 return;
             }
-            Err(error) => return end_only(context, item, errno_of(&error), &what),
+            Err(error) => return complete_without_running(context, item, errno_of(&error), &label),
         },
         _ => -1,
     };
     let action = match context.copytool.begin(&item.bytes, mdt, 0, false) {
         Ok(action) => action,
         Err(error) => {
-            log(&format!("{what}: begin: {error}"));
-            return end_only(context, item, errno_of(&error), &what);
+            log(&format!("{label}: begin: {error}"));
+            return complete_without_running(context, item, errno_of(&error), &label);
         }
     };
-    note(context, item, Step::Begun);
+    record_step(context, item, Step::Begun);
     if let Some(directory) = &context.options.hold {
         hold::wait(directory, &item.data);
     }
@@ -126,39 +123,39 @@ pub fn process(context: &Context, item: &Item) {
     let errno = match &result {
         Ok(()) => 0,
         Err(error) => {
-            log(&format!("{what}: {error}"));
+            log(&format!("{label}: {error}"));
             errno_of(error)
         }
     };
-    finish(context, item, action, errno, &what);
+    finish(context, item, action, errno, &label);
 }
 
-/// Whether the file of a restore can be opened by its FID.
+/// Returns `mdt` if the file to restore can be found by its FID.
 fn exists(context: &Context, item: &Item, mdt: i32) -> io::Result<i32> {
     fs::symlink_metadata(context.options.mount.join(".lustre/fid").join(item.fid.file_name())).map(|_| mdt)
 }
 
-fn end_only(context: &Context, item: &Item, errno: i32, what: &str) {
+fn complete_without_running(context: &Context, item: &Item, errno: i32, label: &str) {
     match context.copytool.begin(&item.bytes, -1, 0, true) {
-        Ok(action) => finish(context, item, action, errno, what),
+        Ok(action) => finish(context, item, action, errno, label),
         Err(error) => {
-            log(&format!("{what}: begin: {error}"));
-            note(context, item, Step::Dropped);
+            log(&format!("{label}: begin: {error}"));
+            record_step(context, item, Step::Dropped);
         }
     }
 }
 
-fn finish(context: &Context, item: &Item, action: Action, errno: i32, what: &str) {
+fn finish(context: &Context, item: &Item, action: Action, errno: i32, label: &str) {
     let flags = if errno != 0 && context.options.retry { i32::from(HP_FLAG_RETRY) } else { 0 };
-    note(context, item, Step::Ending);
+    record_step(context, item, Step::Ending);
     match action.end(item.offset, item.length, flags, errno) {
         Ok(()) => {
-            log(&format!("{what}: ended with {errno}"));
-            note(context, item, Step::Ended(errno));
+            log(&format!("{label}: ended with {errno}"));
+            record_step(context, item, Step::Ended(errno));
         }
         Err(error) => {
-            log(&format!("{what}: end ({errno}): {error}"));
-            note(context, item, Step::Ended(errno_of(&error)));
+            log(&format!("{label}: end ({errno}): {error}"));
+            record_step(context, item, Step::Ended(errno_of(&error)));
         }
     }
 }
@@ -169,11 +166,11 @@ fn journal(context: &Context, item: &Item) -> io::Result<()> {
     let mut line = format!("{} {} {:#x} ", name(item.action), item.fid, item.cookie).into_bytes();
     line.extend_from_slice(&item.data);
     line.push(b'\n');
-    // One write: lines of several threads and processes do not mix.
+    // A single write keeps the lines of different threads and processes from interleaving.
     file.write_all(&line)
 }
 
-fn note(context: &Context, item: &Item, step: Step) {
+fn record_step(context: &Context, item: &Item, step: Step) {
     if let Some(path) = &context.options.steps
         && let Err(error) = steps::add(path, step, item)
     {
@@ -181,14 +178,14 @@ fn note(context: &Context, item: &Item, step: Step) {
     }
 }
 
-/// Where a file is in the archive.
-fn archived(context: &Context, fid: Fid) -> PathBuf {
+/// Returns the path of a file's copy in the archive.
+fn archive_path(context: &Context, fid: Fid) -> PathBuf {
     context.options.hsm_root.join(fid.file_name())
 }
 
 fn archive(context: &Context, item: &Item, action: &Action) -> io::Result<()> {
     let mut from = File::from(action.fd()?);
-    let path = archived(context, item.fid);
+    let path = archive_path(context, item.fid);
     let temporary = path.with_file_name(format!("{}_tmp", item.fid.file_name()));
     let mut to = File::create(&temporary)?;
     let copied = copy(context, item, action, &mut from, &mut to)
@@ -201,7 +198,7 @@ fn archive(context: &Context, item: &Item, action: &Action) -> io::Result<()> {
 }
 
 fn restore(context: &Context, item: &Item, action: &Action) -> io::Result<()> {
-    let mut from = File::open(archived(context, item.fid))?;
+    let mut from = File::open(archive_path(context, item.fid))?;
     log(&format!("RESTORE {} into {}", item.fid, action.dfid()?));
     let mut to = File::from(action.fd()?);
     copy(context, item, action, &mut from, &mut to)?;
@@ -209,16 +206,17 @@ fn restore(context: &Context, item: &Item, action: &Action) -> io::Result<()> {
 }
 
 fn remove(context: &Context, item: &Item) -> io::Result<()> {
-    fs::remove_file(archived(context, item.fid))
+    fs::remove_file(archive_path(context, item.fid))
 }
 
-/// Copies the item's range in chunks, with the delay and the bandwidth asked for; ends early when progress says so.
+/// Copies the item's range in chunks, applying the configured delay and bandwidth limit. Stops early if a
+/// progress report fails, for example because the request was cancelled.
 fn copy(context: &Context, item: &Item, action: &Action, from: &mut File, to: &mut File) -> io::Result<()> {
     let options = &context.options;
     let size = from.metadata()?.len();
     let mut at = item.offset.min(size);
     let end = if item.length == u64::MAX { size } else { item.offset.saturating_add(item.length).min(size) };
-    let mut report = Reports::new(context, action, end - at);
+    let mut report = ProgressReporter::new(context, action, end - at);
     report.send(at, 0)?;
     report.pause(Duration::from_millis(options.delay_ms), at)?;
     from.seek(SeekFrom::Start(at))?;
@@ -247,8 +245,8 @@ fn copy(context: &Context, item: &Item, action: &Action, from: &mut File, to: &m
     Ok(())
 }
 
-/// Progress reports of one action.
-struct Reports<'a> {
+/// Sends the progress reports of one action.
+struct ProgressReporter<'a> {
     action: &'a Action,
     total: u64,
     interval: Duration,
@@ -256,7 +254,7 @@ struct Reports<'a> {
     last: Instant,
 }
 
-impl<'a> Reports<'a> {
+impl<'a> ProgressReporter<'a> {
     fn new(context: &Context, action: &'a Action, total: u64) -> Self {
         let interval = Duration::from_millis(context.options.progress_interval);
         Self { action, total, interval, enabled: !context.options.no_progress, last: Instant::now() }
@@ -272,7 +270,8 @@ impl<'a> Reports<'a> {
             return Ok(());
         }
         match self.action.progress(offset, length, self.total) {
-            // The MDT may not know the request after a restart; the end will tell.
+            // The MDT may have lost the request in a restart. Continue; the completion call gives the final
+            // result.
             Err(error) if error.raw_os_error() == Some(libc::ENOENT) => {
                 log(&format!("progress: {error}"));
                 Ok(())
@@ -281,7 +280,7 @@ impl<'a> Reports<'a> {
         }
     }
 
-    /// Waits, reporting that nothing was copied meanwhile.
+    /// Sleeps for `time` while sending progress reports of zero bytes.
     fn pause(&mut self, time: Duration, at: u64) -> io::Result<()> {
         let start = Instant::now();
         loop {

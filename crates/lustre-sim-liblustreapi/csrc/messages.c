@@ -1,7 +1,7 @@
 /*
  * The message functions of liblustreapi. They take variable arguments, which
- * stable Rust cannot define: here and nowhere else C is needed. The exported
- * names are in src/messages.rs, which jumps to these.
+ * stable Rust cannot define, so they are written in C. The exported
+ * symbols are in src/messages.rs and jump to these functions.
  */
 #include <errno.h>
 #include <stdarg.h>
@@ -85,7 +85,7 @@ void lustre_sim_c_printf(int level, const char *format, ...)
 	errno = saved;
 }
 
-/* A message of the library itself, already formatted. */
+/* Logs an already formatted message from the Rust part of this library. */
 void lustre_sim_c_message(int level, int err, const char *text)
 {
 	lustre_sim_c_error(level, err, "%s", text);

@@ -1,4 +1,4 @@
-//! Begin, progress and end of an action.
+//! The `llapi_hsm_action_*` functions: begin an action, report progress and complete it.
 
 use std::ffi::{CStr, CString, OsStr, c_int};
 use std::mem::zeroed;
@@ -17,29 +17,29 @@ use crate::bridge::{Root, errno, lustre_ioctl};
 use crate::events::{self, Stage};
 use crate::{files, messages};
 
-/// How the library opens a file by its FID: a released file is not restored by that.
-const BY_FID: c_int = libc::O_RDONLY | libc::O_NONBLOCK | libc::O_NOFOLLOW | libc::O_NOATIME;
+/// Flags for opening a file by FID. With these flags, opening a released file does not restore it.
+const OPEN_BY_FID_FLAGS: c_int = libc::O_RDONLY | libc::O_NONBLOCK | libc::O_NOFOLLOW | libc::O_NOATIME;
 
 unsafe fn open_by_fid(ct: &hsm_copytool_private, fid: lu_fid) -> Result<c_int, c_int> {
     let name = CString::new(Fid::from(fid).file_name()).map_err(|_| -libc::EINVAL)?;
-    // SAFETY: the name is a C string, the descriptor the handle's.
-    let mut fd = unsafe { libc::openat(ct.open_by_fid_fd, name.as_ptr(), BY_FID) };
+    // SAFETY: `name` is a C string, and the handle owns the descriptor.
+    let mut fd = unsafe { libc::openat(ct.open_by_fid_fd, name.as_ptr(), OPEN_BY_FID_FLAGS) };
     if fd < 0 && errno() == libc::EPERM {
-        // O_NOATIME is for the owner and root only.
-        // SAFETY: as above.
-        fd = unsafe { libc::openat(ct.open_by_fid_fd, name.as_ptr(), BY_FID & !libc::O_NOATIME) };
+        // Only the file's owner and root may use O_NOATIME.
+        // SAFETY: the same arguments as in the first call.
+        fd = unsafe { libc::openat(ct.open_by_fid_fd, name.as_ptr(), OPEN_BY_FID_FLAGS & !libc::O_NOATIME) };
     }
     if fd < 0 { Err(-errno()) } else { Ok(fd) }
 }
 
 unsafe fn close(fd: c_int) {
     if fd >= 0 {
-        // SAFETY: the descriptor is the action's own.
+        // SAFETY: the action owns the descriptor.
         unsafe { libc::close(fd) };
     }
 }
 
-/// Attributes from the MDT, by FID.
+/// Fetches the attributes of `fid` from the MDT.
 unsafe fn getattr(ct: &hsm_copytool_private, fid: lu_fid) -> Result<libc::statx, c_int> {
     let root = Root::of_fd(ct.open_by_fid_fd).ok_or(-libc::ENOTTY)?;
     let mut out = [0u8; size_of::<libc::statx>()];
@@ -55,7 +55,7 @@ unsafe fn getattr(ct: &hsm_copytool_private, fid: lu_fid) -> Result<libc::statx,
     Ok(unsafe { out.as_ptr().cast::<libc::statx>().read_unaligned() })
 }
 
-/// The bytes of a FID as they are in memory.
+/// Returns the in-memory representation of a FID.
 pub fn fid_bytes(fid: lu_fid) -> [u8; 16] {
     let mut out = [0; 16];
     out[..8].copy_from_slice(&{ fid.f_seq }.to_ne_bytes());
@@ -64,7 +64,8 @@ pub fn fid_bytes(fid: lu_fid) -> [u8; 16] {
     out
 }
 
-/// Creates the volatile file of a restore, next to the file where that can be told.
+/// Creates the volatile file for a restore in the restored file's directory, or in the mount point if the
+/// path is unknown.
 unsafe fn create_volatile(hcp: &mut hsm_copyaction_private, mdt: c_int, flags: c_int) -> Result<(), c_int> {
     // SAFETY: the handle outlives its actions; its mount point is a C string.
     let (ct, mnt) = unsafe { (&*hcp.ct_priv, CStr::from_ptr((*hcp.ct_priv).mnt)) };
@@ -79,7 +80,7 @@ unsafe fn create_volatile(hcp: &mut hsm_copyaction_private, mdt: c_int, flags: c
     };
     let flags = flags & !(libc::O_CREAT | libc::O_EXCL);
     let (fd, dfid) = files::create_volatile(&parent, mdt, flags, 0o600, Some(hcp.source_fd))?;
-    // SAFETY: statx was filled by getattr, the descriptor is ours.
+    // SAFETY: `getattr` filled in `statx`, and this function owns the descriptor.
     unsafe {
         let attributes = ptr::addr_of!(hcp.statx).cast::<libc::statx>().read_unaligned();
         if libc::fchown(fd, attributes.stx_uid, attributes.stx_gid) < 0 {
@@ -93,12 +94,14 @@ unsafe fn create_volatile(hcp: &mut hsm_copyaction_private, mdt: c_int, flags: c
     Ok(())
 }
 
-/// Begins an action. With `is_error` nothing is opened or sent, only the handle for an end is made.
+/// Begins an action. With `is_error`, it opens and sends nothing, and only allocates the handle that is
+/// needed to complete the action.
 ///
-/// Works with any handle of the right shape, registered or not. On error nothing is left and `*phcp` is untouched.
+/// `ct` only needs the right layout; it does not have to be registered. On error, all resources are freed and
+/// `*phcp` is unchanged.
 ///
 /// # Safety
-/// As for the C function.
+/// The arguments must meet the requirements of the same function in the real liblustreapi.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_hsm_action_begin(
     phcp: *mut *mut hsm_copyaction_private,
@@ -111,7 +114,8 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
     if phcp.is_null() || ct.is_null() || hai.is_null() {
         return -libc::EINVAL;
     }
-    // SAFETY: all fields of the structure may be zero; the pointers are the caller's.
+    // SAFETY: all-zero is a valid value of the structure, and the caller guarantees that the pointers are
+    // valid.
     unsafe {
         let hcp = libc::calloc(1, size_of::<hsm_copyaction_private>()).cast::<hsm_copyaction_private>();
         if hcp.is_null() {
@@ -139,7 +143,7 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
 }
 
 unsafe fn begin(action: &mut hsm_copyaction_private, mdt: c_int, flags: c_int) -> Result<(), c_int> {
-    // SAFETY: the handle is the caller's and outlives the action.
+    // SAFETY: the caller's copytool handle outlives the action.
     unsafe {
         let ct = &*action.ct_priv;
         let item = action.copy.hc_hai;
@@ -160,7 +164,7 @@ unsafe fn begin(action: &mut hsm_copyaction_private, mdt: c_int, flags: c_int) -
                         action.source_fd = fd;
                         Ok(())
                     }
-                    // The file may be gone: that is what removes are for.
+                    // A remove is often for a file that has already been deleted.
                     Err(rc) if rc == -libc::ENOENT => Ok(()),
                     Err(rc) => Err(rc),
                 };
@@ -174,12 +178,12 @@ unsafe fn begin(action: &mut hsm_copyaction_private, mdt: c_int, flags: c_int) -
     }
 }
 
-/// Ends an action with the errno `errval` (0: success), frees the handle and sets it to NULL.
+/// Completes an action with the errno `errval` (0 for success), frees the handle and sets it to NULL.
 ///
-/// Returns what the MDT answered. `-EINVAL` for a bad handle, which is not freed.
+/// Returns the MDT's result, or `-EINVAL` for an invalid handle, which is not freed.
 ///
 /// # Safety
-/// As for the C function.
+/// The arguments must meet the requirements of the same function in the real liblustreapi.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_hsm_action_end(
     phcp: *mut *mut hsm_copyaction_private,
@@ -187,7 +191,7 @@ pub unsafe extern "C" fn llapi_hsm_action_end(
     hp_flags: c_int,
     errval: c_int,
 ) -> c_int {
-    // SAFETY: the caller vouches for the pointers.
+    // SAFETY: the caller guarantees that the pointers are valid.
     unsafe {
         if phcp.is_null() || (*phcp).is_null() || extent.is_null() || (**phcp).magic != CP_PRIV_MAGIC {
             return -libc::EINVAL;
@@ -217,9 +221,9 @@ pub unsafe extern "C" fn llapi_hsm_action_end(
     }
 }
 
-/// Writes the volatile out and gives it the times of the file. Returns 0 or a negative errno.
+/// Syncs the volatile file and gives it the timestamps of the restored file. Returns 0 or a negative errno.
 unsafe fn finish_volatile(action: &hsm_copyaction_private) -> c_int {
-    // SAFETY: the descriptor is the action's; statx is plain data.
+    // SAFETY: the action owns the descriptor, and `statx` is plain data.
     unsafe {
         if libc::fsync(action.data_fd) < 0 {
             return -errno();
@@ -234,10 +238,11 @@ unsafe fn finish_volatile(action: &hsm_copyaction_private) -> c_int {
     }
 }
 
-/// Reports that `extent` was copied. `-ECANCELED` when the request was cancelled, `-ENOENT` when the MDT does not know it.
+/// Reports that `extent` was copied. Returns `-ECANCELED` if the request was cancelled, and `-ENOENT` if the
+/// MDT has no such request.
 ///
 /// # Safety
-/// As for the C function.
+/// The arguments must meet the requirements of the same function in the real liblustreapi.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_hsm_action_progress(
     hcp: *const hsm_copyaction_private,
@@ -245,7 +250,7 @@ pub unsafe extern "C" fn llapi_hsm_action_progress(
     total: u64,
     hp_flags: c_int,
 ) -> c_int {
-    // SAFETY: the caller vouches for the pointers; a progress is plain data.
+    // SAFETY: the caller guarantees that the pointers are valid, and `hsm_progress` is plain data.
     unsafe {
         if hcp.is_null() || extent.is_null() || (*hcp).magic != CP_PRIV_MAGIC {
             return -libc::EINVAL;
@@ -261,16 +266,17 @@ pub unsafe extern "C" fn llapi_hsm_action_progress(
     }
 }
 
-/// The FID whose data is copied: of an archive the file, of a restore the volatile file.
+/// Stores the FID of the file whose data is copied: the file itself for an archive, the volatile file for a
+/// restore.
 ///
 /// # Safety
-/// As for the C function.
+/// The arguments must meet the requirements of the same function in the real liblustreapi.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_hsm_action_get_dfid(
     hcp: *const hsm_copyaction_private,
     fid: *mut lu_fid,
 ) -> c_int {
-    // SAFETY: the caller vouches for the pointers.
+    // SAFETY: the caller guarantees that the pointers are valid.
     unsafe {
         if hcp.is_null() || fid.is_null() || (*hcp).magic != CP_PRIV_MAGIC {
             return -libc::EINVAL;
@@ -285,13 +291,13 @@ pub unsafe extern "C" fn llapi_hsm_action_get_dfid(
     }
 }
 
-/// A new descriptor of the file to read (archive) or to write (restore); the caller closes it.
+/// Returns a new descriptor of the file to read (archive) or write (restore). The caller must close it.
 ///
 /// # Safety
-/// As for the C function.
+/// The arguments must meet the requirements of the same function in the real liblustreapi.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_hsm_action_get_fd(hcp: *const hsm_copyaction_private) -> c_int {
-    // SAFETY: the caller vouches for the pointer.
+    // SAFETY: the caller guarantees that the pointer is valid.
     unsafe {
         if hcp.is_null() || (*hcp).magic != CP_PRIV_MAGIC {
             return -libc::EINVAL;

@@ -1,37 +1,37 @@
-//! From a descriptor to the server of the embedded Lustre it belongs to.
+//! Finds the embedded Lustre that a descriptor or path belongs to, and sends requests to its server.
 
 use std::ffi::{c_int, c_void};
 use std::os::fd::BorrowedFd;
 
 use lustre_sim::protocol;
 
-/// Room for a path and the socket's name behind it.
-const ROOM: usize = libc::PATH_MAX as usize + 64;
+/// Buffer size for a path with the socket's name appended.
+const PATH_BUFFER_BYTES: usize = libc::PATH_MAX as usize + 64;
 
-/// The root directory of the embedded Lustre that a descriptor is in.
+/// The root directory of an embedded Lustre.
 pub struct Root {
-    bytes: [u8; ROOM],
+    bytes: [u8; PATH_BUFFER_BYTES],
     len: usize,
 }
 
 impl Root {
-    /// The path of the root, without a NUL.
+    /// Returns the path of the root, without a trailing NUL.
     pub fn path(&self) -> &[u8] {
         &self.bytes[..self.len]
     }
 
-    /// Walks up from where the descriptor was opened. A file that was unlinked, as a volatile one, still shows where it
-    /// was. Allocates nothing.
+    /// Finds the root by walking up from the path of `fd`, without allocating. This also works for an
+    /// unlinked file, such as a volatile file, because `/proc` still shows its former path.
     pub fn of_fd(fd: c_int) -> Option<Self> {
         if fd < 0 {
             return None;
         }
         let mut link = [0u8; 32];
-        // SAFETY: only used to print the number; nothing is closed or read through it.
+        // SAFETY: the borrow is only used to format the descriptor's number, never for I/O.
         let len = protocol::proc_fd(unsafe { BorrowedFd::borrow_raw(fd) }, &mut link);
         debug_assert!(len < link.len());
-        let mut root = Self { bytes: [0; ROOM], len: 0 };
-        // SAFETY: `link` is NUL-terminated, the buffer has PATH_MAX bytes of room.
+        let mut root = Self { bytes: [0; PATH_BUFFER_BYTES], len: 0 };
+        // SAFETY: `link` is NUL-terminated, and the buffer holds at least PATH_MAX bytes.
         let n = unsafe {
             libc::readlink(link.as_ptr().cast(), root.bytes.as_mut_ptr().cast(), libc::PATH_MAX as usize)
         };
@@ -39,11 +39,11 @@ impl Root {
         root.find()
     }
 
-    /// The same from a path, which need not exist itself.
+    /// Finds the root by walking up from `path`, which does not have to exist.
     pub fn of_path(path: &std::path::Path) -> Option<Self> {
         let found = protocol::root_of(path)?;
         let found = protocol::path_bytes(&found);
-        let mut root = Self { bytes: [0; ROOM], len: found.len() };
+        let mut root = Self { bytes: [0; PATH_BUFFER_BYTES], len: found.len() };
         root.bytes.get_mut(..found.len())?.copy_from_slice(found);
         Some(root)
     }
@@ -69,12 +69,12 @@ impl Root {
         }
     }
 
-    /// Asks the server. The result is not negative, or a negative errno; an unreachable server is `-ENOTCONN`, as a client
-    /// without an MDT.
+    /// Sends a request to the server. Returns the result (a negative errno on failure) and the length of the
+    /// reply in `out`. An unreachable server gives `-ENOTCONN`, as on a client that has lost its MDT.
     pub fn call(&self, op: u64, body: &[u8], fds: &[c_int], out: &mut [u8]) -> (c_int, usize) {
         let mut borrowed = [None; protocol::MAX_FDS];
         for (slot, fd) in borrowed.iter_mut().zip(fds) {
-            // SAFETY: the descriptors are the caller's and stay open during the call.
+            // SAFETY: the caller keeps the descriptors open during the call.
             *slot = (*fd >= 0).then(|| unsafe { BorrowedFd::borrow_raw(*fd) });
         }
         let mut list = [None; protocol::MAX_FDS];
@@ -90,9 +90,9 @@ impl Root {
     }
 }
 
-/// The client node's number, read without allocating.
+/// Returns the client node's number from `LUSTRE_SIM_CLIENT` (default 0), without allocating.
 fn client() -> u32 {
-    // SAFETY: the name is a C string; the value is read at once.
+    // SAFETY: the name is a C string, and the returned pointer is used immediately.
     let value = unsafe { libc::getenv(c"LUSTRE_SIM_CLIENT".as_ptr()) };
     if value.is_null() {
         return 0;
@@ -101,24 +101,23 @@ fn client() -> u32 {
     u32::try_from(unsafe { libc::atoi(value) }).unwrap_or(0)
 }
 
-/// Sets `errno`.
 pub fn set_errno(value: c_int) {
-    // SAFETY: the location is this thread's own.
+    // SAFETY: `errno` is thread-local.
     unsafe { *libc::__errno_location() = value }
 }
 
-/// This thread's `errno`.
+/// Returns this thread's `errno`.
 pub fn errno() -> c_int {
-    // SAFETY: the location is this thread's own.
+    // SAFETY: `errno` is thread-local.
     unsafe { *libc::__errno_location() }
 }
 
-/// The ioctl this library makes itself: the interposed one.
+/// Calls this library's interposed `ioctl`, and returns a negative errno on failure.
 ///
 /// # Safety
-/// `arg` must be what the request takes.
+/// `arg` must point to the argument type of `request`.
 pub unsafe fn lustre_ioctl<T>(fd: c_int, request: u64, arg: *mut T) -> c_int {
-    // SAFETY: passed on from the caller.
+    // SAFETY: the caller guarantees that `arg` matches `request`.
     let rc = unsafe { crate::interpose::ioctl(fd, request, arg.cast::<c_void>()) };
     if rc < 0 { -errno() } else { rc }
 }

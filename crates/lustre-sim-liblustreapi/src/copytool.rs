@@ -1,4 +1,4 @@
-//! Registration of a copytool and reception of its action lists.
+//! Registers a copytool and receives its action lists.
 
 use std::ffi::{CStr, c_char, c_int};
 use std::ptr;
@@ -13,49 +13,50 @@ use lustreapi_sys::ioctl::HSM_CT_START;
 use crate::bridge::{errno, lustre_ioctl};
 use crate::{events, messages};
 
-const HEADER: usize = size_of::<kuc_hdr>();
+const HEADER_BYTES: usize = size_of::<kuc_hdr>();
 
-/// Where the archive ids begin in the block behind `hsm_copytool_private.kuc`.
+/// Returns a pointer to the archive ids, which follow the `lustre_kernelcomm` structure in memory.
 unsafe fn ids(kuc: *mut lustre_kernelcomm) -> *mut u32 {
-    // SAFETY: the block was allocated with room for the ids behind the structure.
+    // SAFETY: the allocation has space for the ids after the structure.
     unsafe { kuc.add(1).cast::<u32>() }
 }
 
-/// Whether `ct` is a handle of [`llapi_hsm_copytool_register`].
+/// Returns whether `ct` is a handle created by [`llapi_hsm_copytool_register`].
 unsafe fn is_registered(ct: *const hsm_copytool_private) -> bool {
-    // SAFETY: the caller gives NULL or a handle; any handle begins with its magic.
+    // SAFETY: the caller passes NULL or a handle, and every handle starts with its magic number.
     !ct.is_null() && unsafe { (*ct).magic } as u32 == CT_PRIV_MAGIC
 }
 
 unsafe fn close(fd: c_int) {
     if fd >= 0 {
-        // SAFETY: the descriptor is the handle's own.
+        // SAFETY: the handle owns the descriptor.
         unsafe { libc::close(fd) };
     }
 }
 
-/// Everything that belongs to a handle is one mapping, so that it can be let go in a signal handler, where `free` may not be
-/// called: the handle, its archive ids, the mount point's name, the buffer for messages.
-struct Parts {
+/// Byte offsets within the memory mapping that holds a handle, its archive ids, the mount point's path and
+/// the message buffer. A mapping is used so that a signal handler can release the handle; calling `free`
+/// there is not allowed.
+struct HandleLayout {
     ids: usize,
     mnt: usize,
     buffer: usize,
     len: usize,
 }
 
-impl Parts {
+impl HandleLayout {
     fn of(ids: usize, mnt: &CStr) -> Self {
         let kuc = size_of::<hsm_copytool_private>();
         let name = kuc + size_of::<lustre_kernelcomm>() + 4 * ids;
         let buffer = (name + mnt.to_bytes_with_nul().len()).next_multiple_of(align_of::<kuc_hdr>());
-        Self { ids: kuc, mnt: name, buffer, len: buffer + HAL_MAXSIZE + HEADER }
+        Self { ids: kuc, mnt: name, buffer, len: buffer + HAL_MAXSIZE + HEADER_BYTES }
     }
 
-    /// Maps a zeroed handle whose pointers are in place, or NULL.
+    /// Maps a zeroed handle and initializes its pointers. Returns NULL if `mmap` fails.
     unsafe fn map(&self, mnt: &CStr) -> *mut hsm_copytool_private {
         let protection = libc::PROT_READ | libc::PROT_WRITE;
         let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
-        // SAFETY: a new mapping; all parts lie within it.
+        // SAFETY: the mapping is new, and all offsets lie within it.
         unsafe {
             let base = libc::mmap(ptr::null_mut(), self.len, protection, flags, -1, 0);
             if base == libc::MAP_FAILED {
@@ -80,11 +81,11 @@ impl Parts {
 
 /// Closes a handle's descriptors and unmaps it.
 unsafe fn dispose(ct: *mut hsm_copytool_private) {
-    // SAFETY: mapped by `Parts::map`; the buffer is its last part.
+    // SAFETY: `HandleLayout::map` created the mapping, and the buffer is its last part.
     unsafe {
         close((*ct).open_by_fid_fd);
         close((*ct).mnt_fd);
-        let end = (*ct).kuch.cast::<u8>().add(HAL_MAXSIZE + HEADER);
+        let end = (*ct).kuch.cast::<u8>().add(HAL_MAXSIZE + HEADER_BYTES);
         let len = usize::try_from(end.offset_from(ct.cast::<u8>())).unwrap_or(0);
         (*ct).magic = 0;
         libc::munmap(ct.cast(), len);
@@ -93,7 +94,7 @@ unsafe fn dispose(ct: *mut hsm_copytool_private) {
 
 /// Closes both ends of the pipe.
 unsafe fn close_pipe(kuc: *mut lustre_kernelcomm) {
-    // SAFETY: the block is the handle's own.
+    // SAFETY: `kuc` points into the handle's mapping.
     unsafe {
         for end in [ptr::addr_of_mut!((*kuc).lk_wfd), ptr::addr_of_mut!((*kuc).lk_rfd)] {
             let fd = end.read_unaligned();
@@ -105,13 +106,14 @@ unsafe fn close_pipe(kuc: *mut lustre_kernelcomm) {
     }
 }
 
-/// Registers a copytool on the mount point `mnt` for `archive_count` archive ids (0 or an id of 0: all).
+/// Registers a copytool on the mount point `mnt` for `archive_count` archive ids. A count of 0 or an id of 0
+/// means all archives.
 ///
-/// Returns 0, also if this mount has a copytool already, or `-EINVAL` (no list, a negative id), or what opening the mount and the
-/// coordinators said.
+/// Returns 0 on success, even if the mount already has a copytool. Returns `-EINVAL` for a NULL list or a
+/// negative id, and otherwise the error from opening the mount or from the MDTs' coordinators.
 ///
 /// # Safety
-/// As for the C function: `archives` has `archive_count` entries, `mnt` is a string, `handle` can be written.
+/// `archives` must have `archive_count` entries, `mnt` must be a C string, and `handle` must be writable.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_hsm_copytool_register(
     handle: *mut *mut hsm_copytool_private,
@@ -126,17 +128,17 @@ pub unsafe extern "C" fn llapi_hsm_copytool_register(
     }
     let wanted = match usize::try_from(archive_count) {
         Ok(0) | Err(_) => &[][..],
-        // SAFETY: the caller vouches for the list.
+        // SAFETY: the caller guarantees that `archives` has `n` entries.
         Ok(n) => unsafe { std::slice::from_raw_parts(archives, n) },
     };
     let wanted = if wanted.contains(&0) { &[][..] } else { wanted };
     if handle.is_null() || mnt.is_null() || wanted.len() > LL_HSM_MAX_ARCHIVES_PER_AGENT {
         return -libc::EINVAL;
     }
-    // SAFETY: the caller vouches for the string; the handle is disposed of on every error.
+    // SAFETY: the caller guarantees that `mnt` is a C string. Every error path disposes of the handle.
     unsafe {
         let mnt = CStr::from_ptr(mnt);
-        let ct = Parts::of(wanted.len(), mnt).map(mnt);
+        let ct = HandleLayout::of(wanted.len(), mnt).map(mnt);
         if ct.is_null() {
             return -libc::ENOMEM;
         }
@@ -151,7 +153,7 @@ pub unsafe extern "C" fn llapi_hsm_copytool_register(
 }
 
 unsafe fn register(ct: &mut hsm_copytool_private, wanted: &[c_int], rfd_flags: c_int) -> c_int {
-    // SAFETY: strings are NUL-terminated, `kuc` has room for the ids.
+    // SAFETY: the strings are NUL-terminated, and there is space for the ids after `kuc`.
     unsafe {
         ct.mnt_fd = libc::open(ct.mnt, libc::O_RDONLY);
         if ct.mnt_fd < 0 {
@@ -194,20 +196,20 @@ unsafe fn register(ct: &mut hsm_copytool_private, wanted: &[c_int], rfd_flags: c
             return rc;
         }
         events::registration(ct, true);
-        // Only the server's copy keeps the write end open.
+        // From here on, only the server's copy of the descriptor keeps the write end open.
         libc::close(ends[1]);
         (*ct.kuc).lk_wfd = LK_NOFD;
     }
     0
 }
 
-/// Ends a registration. The read end is closed first, so that a server that waits for room in the pipe is set free.
+/// Unregisters a copytool. Closes the pipe first, to unblock a server that is writing to a full pipe.
 ///
 /// # Safety
-/// `handle` must be NULL or point to NULL or a handle.
+/// `handle` must be NULL, or point to NULL or to a copytool handle.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_hsm_copytool_unregister(handle: *mut *mut hsm_copytool_private) -> c_int {
-    // SAFETY: the caller vouches for the handle.
+    // SAFETY: the caller guarantees that the handle is valid.
     unsafe {
         if handle.is_null() || !is_registered(*handle) {
             return -libc::EINVAL;
@@ -223,17 +225,18 @@ pub unsafe extern "C" fn llapi_hsm_copytool_unregister(handle: *mut *mut hsm_cop
     0
 }
 
-/// The descriptor to poll for action lists, or `-EINVAL`.
+/// Returns the descriptor to poll for action lists, or `-EINVAL`.
 ///
 /// # Safety
-/// `ct` must be NULL or a handle.
+/// `ct` must be NULL or a copytool handle.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_hsm_copytool_get_fd(ct: *const hsm_copytool_private) -> c_int {
-    // SAFETY: the caller vouches for the handle.
+    // SAFETY: the caller guarantees that the handle is valid.
     unsafe { if is_registered(ct) { (*(*ct).kuc).lk_rfd as c_int } else { -libc::EINVAL } }
 }
 
-/// Reads exactly `len` bytes. `-EAGAIN` only when nothing was read, `-EPIPE` at the end of the pipe.
+/// Reads exactly `len` bytes. Returns `-EAGAIN` only if no part of the message has been read, and `-EPIPE` if
+/// the writer closed the pipe.
 unsafe fn read_full(fd: c_int, buffer: *mut u8, len: usize, started: bool) -> c_int {
     let mut have = 0;
     while have < len {
@@ -248,7 +251,7 @@ unsafe fn read_full(fd: c_int, buffer: *mut u8, len: usize, started: bool) -> c_
                 libc::EINTR => {}
                 libc::EAGAIN if have > 0 || started => {
                     let mut poll = libc::pollfd { fd, events: libc::POLLIN, revents: 0 };
-                    // SAFETY: one pollfd.
+                    // SAFETY: the pointer refers to one `pollfd`, and the count is 1.
                     if unsafe { libc::poll(&mut poll, 1, -1) } < 0 && errno() != libc::EINTR {
                         return -errno();
                     }
@@ -260,20 +263,21 @@ unsafe fn read_full(fd: c_int, buffer: *mut u8, len: usize, started: bool) -> c_
     0
 }
 
-/// Waits for the next action list; its buffer is valid until the next call.
+/// Waits for the next action list. The list's buffer is valid until the next call.
 ///
-/// Lists of archive ids that were not registered are skipped. Returns 0, `-ESHUTDOWN` (the client is being unmounted),
-/// `-EAGAIN` (non-blocking and nothing there), `-EPROTO`, `-EMSGSIZE` or `-EPIPE`.
+/// Skips lists for archive ids that the copytool did not register. Returns 0, `-ESHUTDOWN` (the client is
+/// being unmounted), `-EAGAIN` (non-blocking mode and no list is available), `-EPROTO`, `-EMSGSIZE` or
+/// `-EPIPE`.
 ///
 /// # Safety
-/// `ct` must be NULL or a handle, and no other thread may receive on it.
+/// `ct` must be NULL or a copytool handle, and no other thread may receive on it.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_hsm_copytool_recv(
     ct: *mut hsm_copytool_private,
     hal: *mut *mut hsm_action_list,
     msgsize: *mut c_int,
 ) -> c_int {
-    // SAFETY: the caller vouches for the pointers.
+    // SAFETY: the caller guarantees that the pointers are valid.
     unsafe {
         if !is_registered(ct) || hal.is_null() || msgsize.is_null() {
             return -libc::EINVAL;
@@ -294,13 +298,14 @@ pub unsafe extern "C" fn llapi_hsm_copytool_recv(
 }
 
 unsafe fn receive(ct: &hsm_copytool_private) -> Result<usize, c_int> {
-    // SAFETY: `kuch` has HAL_MAXSIZE bytes behind its header, `kuc` its ids behind its structure.
+    // SAFETY: HAL_MAXSIZE bytes follow the header at `kuch`, and the archive ids follow the structure at
+    // `kuc`.
     unsafe {
         let fd = (*ct.kuc).lk_rfd as c_int;
         let buffer = ct.kuch.cast::<u8>();
         loop {
-            ptr::write_bytes(buffer, 0, HAL_MAXSIZE + HEADER);
-            let rc = read_full(fd, buffer, HEADER, false);
+            ptr::write_bytes(buffer, 0, HAL_MAXSIZE + HEADER_BYTES);
+            let rc = read_full(fd, buffer, HEADER_BYTES, false);
             if rc < 0 {
                 return Err(rc);
             }
@@ -310,10 +315,10 @@ unsafe fn receive(ct: &hsm_copytool_private) -> Result<usize, c_int> {
                 messages::error_text(&format!("bad message magic {:#x}, not {KUC_MAGIC:#x}", head.kuc_magic));
                 return Err(-libc::EPROTO);
             }
-            if len < HEADER {
+            if len < HEADER_BYTES {
                 return Err(-libc::EPROTO);
             }
-            let rc = read_full(fd, buffer.add(HEADER), len - HEADER, true);
+            let rc = read_full(fd, buffer.add(HEADER_BYTES), len - HEADER_BYTES, true);
             if rc < 0 {
                 return Err(rc);
             }
@@ -326,14 +331,14 @@ unsafe fn receive(ct: &hsm_copytool_private) -> Result<usize, c_int> {
                 }
                 _ => continue,
             }
-            if len < HEADER + size_of::<hsm_action_list>() {
+            if len < HEADER_BYTES + size_of::<hsm_action_list>() {
                 messages::error_text(&format!("short HSM message of {len} bytes"));
                 return Err(-libc::EPROTO);
             }
-            let archive = buffer.add(HEADER).cast::<hsm_action_list>().read_unaligned().hal_archive_id;
+            let archive = buffer.add(HEADER_BYTES).cast::<hsm_action_list>().read_unaligned().hal_archive_id;
             let count = (*ct.kuc).lk_data_count as usize;
             if count == 0 || (0..count).any(|i| ids(ct.kuc).add(i).read_unaligned() == archive) {
-                return Ok(len - HEADER);
+                return Ok(len - HEADER_BYTES);
             }
         }
     }

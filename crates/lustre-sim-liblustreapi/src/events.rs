@@ -1,4 +1,5 @@
-//! The event FIFO: one JSON line for every registration, action, progress and message, for who monitors a copytool.
+//! The event FIFO for monitoring a copytool: one JSON line per registration, action, progress report and log
+//! message.
 
 use std::ffi::{CStr, OsStr, c_char, c_int};
 use std::os::unix::ffi::OsStrExt;
@@ -17,29 +18,26 @@ use crate::{files, messages, mounts};
 static FIFO: AtomicI32 = AtomicI32::new(-1);
 static CREATED: AtomicBool = AtomicBool::new(false);
 
-/// How far an action is.
+/// The stage of an action that an event reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
-    /// Begun.
     Start,
-    /// Progress.
     Running,
-    /// Ended.
     Finish,
 }
 
-fn open_fifo() -> Option<c_int> {
+fn fifo_fd() -> Option<c_int> {
     let fd = FIFO.load(Ordering::Acquire);
     (fd >= 0).then_some(fd)
 }
 
-/// Opens a FIFO for events, made if need be; SIGPIPE is ignored from then on.
+/// Opens the event FIFO, creating it if necessary. The process ignores SIGPIPE from then on.
 ///
 /// # Safety
 /// `path` must be a C string.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_hsm_register_event_fifo(path: *const c_char) -> c_int {
-    // SAFETY: the caller vouches for the string; the rest are plain calls.
+    // SAFETY: the caller guarantees that `path` is a C string; the other pointers refer to local variables.
     unsafe {
         if libc::mkfifo(path, 0o644) == 0 {
             CREATED.store(true, Ordering::Release);
@@ -55,7 +53,7 @@ pub unsafe extern "C" fn llapi_hsm_register_event_fifo(path: *const c_char) -> c
                 return -libc::EEXIST;
             }
         }
-        // Without a reader, opening for writing fails: be one for a moment.
+        // Opening a FIFO for non-blocking writes fails if it has no reader, so open a temporary reader first.
         let reader = libc::open(path, libc::O_RDONLY | libc::O_NONBLOCK);
         if reader < 0 {
             return -errno();
@@ -72,7 +70,7 @@ pub unsafe extern "C" fn llapi_hsm_register_event_fifo(path: *const c_char) -> c
     0
 }
 
-/// Closes the FIFO and removes it if it was made here.
+/// Closes the event FIFO, and removes it if this library created it.
 ///
 /// # Safety
 /// `path` must be a C string.
@@ -82,7 +80,7 @@ pub unsafe extern "C" fn llapi_hsm_unregister_event_fifo(path: *const c_char) ->
     if fd < 0 {
         return 0;
     }
-    // SAFETY: the descriptor is ours, the caller vouches for the string.
+    // SAFETY: this module owns the descriptor, and the caller guarantees that `path` is a C string.
     unsafe {
         if libc::close(fd) < 0 {
             return -errno();
@@ -94,10 +92,10 @@ pub unsafe extern "C" fn llapi_hsm_unregister_event_fifo(path: *const c_char) ->
     0
 }
 
-/// Writes an event. Nobody reading, or a full FIFO, loses it.
+/// Writes an event. The event is lost if the FIFO is full or has no reader.
 fn write(mut members: Vec<(String, String)>) {
-    let Some(fd) = open_fifo() else { return };
-    // SAFETY: plain calls with buffers of the given lengths.
+    let Some(fd) = fifo_fd() else { return };
+    // SAFETY: each buffer is passed with its own length.
     unsafe {
         let now = libc::time(std::ptr::null_mut());
         let mut parts: libc::tm = std::mem::zeroed();
@@ -116,12 +114,12 @@ fn member(key: &str, value: String) -> (String, String) {
     (key.to_owned(), value)
 }
 
-/// A copytool was registered, or is being unregistered.
+/// Writes a `REGISTER` or `UNREGISTER` event.
 pub fn registration(ct: &hsm_copytool_private, register: bool) {
-    if open_fifo().is_none() {
+    if fifo_fd().is_none() {
         return;
     }
-    // SAFETY: a registered handle's mount point is a C string, its block is allocated.
+    // SAFETY: in a registered handle, `mnt` is a C string and `kuc` is valid.
     let (mnt, archives) = unsafe { (CStr::from_ptr(ct.mnt), (*ct.kuc).lk_data_count) };
     let uuid = mounts::agent_uuid(Path::new(OsStr::from_bytes(mnt.to_bytes()))).unwrap_or_default();
     write(vec![
@@ -132,9 +130,9 @@ pub fn registration(ct: &hsm_copytool_private, register: bool) {
     ]);
 }
 
-/// An action has come to a stage.
+/// Writes the event for an action that has reached `stage`.
 pub fn progress(action: &hsm_copyaction_private, stage: Stage, total: u64, current: u64) {
-    if open_fifo().is_none() {
+    if fifo_fd().is_none() {
         return;
     }
     let item = action.copy.hc_hai;
@@ -154,7 +152,7 @@ pub fn progress(action: &hsm_copyaction_private, stage: Stage, total: u64, curre
     };
     let mut members = vec![member("event_type", quoted(&format!("{kind}_{end}")))];
     if error != 0 && error != libc::ECANCELED {
-        members.push(member("error", quoted(&text_of(error))));
+        members.push(member("error", quoted(&errno_text(error))));
         members.push(member("errno", error.to_string()));
     }
     if error == 0 {
@@ -174,18 +172,18 @@ pub fn progress(action: &hsm_copyaction_private, stage: Stage, total: u64, curre
     write(members);
 }
 
-fn text_of(error: c_int) -> String {
-    // SAFETY: strerror returns a C string, copied at once.
+fn errno_text(error: c_int) -> String {
+    // SAFETY: `strerror` returns a C string, which is copied immediately.
     unsafe { CStr::from_ptr(libc::strerror(error)) }.to_string_lossy().into_owned()
 }
 
-/// Whether there is a FIFO.
+/// Returns 1 if the event FIFO is open, otherwise 0. Called from C.
 #[unsafe(no_mangle)]
 extern "C" fn lustre_sim_events_open() -> c_int {
-    c_int::from(open_fifo().is_some())
+    c_int::from(fifo_fd().is_some())
 }
 
-/// A message as an event; called from C.
+/// Writes a log message as an event. Called from C.
 ///
 /// # Safety
 /// `text` must be a C string.
@@ -193,7 +191,7 @@ extern "C" fn lustre_sim_events_open() -> c_int {
 unsafe extern "C" fn lustre_sim_event_log(level: c_int, err: c_int, text: *const c_char) {
     const LEVELS: [&str; 7] = ["OFF", "FATAL", "ERROR", "WARN", "NORMAL", "INFO", "DEBUG"];
     let name = usize::try_from(level & 7).ok().and_then(|i| LEVELS.get(i)).copied().unwrap_or("UNKNOWN");
-    // SAFETY: the caller vouches for the string.
+    // SAFETY: the caller guarantees that the argument is a valid C string.
     let text = unsafe { CStr::from_ptr(text) }.to_string_lossy();
     let mut members = vec![
         member("event_type", quoted("LOGGED_MESSAGE")),
@@ -201,7 +199,7 @@ unsafe extern "C" fn lustre_sim_event_log(level: c_int, err: c_int, text: *const
         member("message", quoted(&text)),
     ];
     if level & messages::NO_ERRNO == 0 {
-        members.push(member("error", quoted(&text_of(err.abs()))));
+        members.push(member("error", quoted(&errno_text(err.abs()))));
         members.push(member("errno", err.to_string()));
     }
     write(members);

@@ -1,4 +1,4 @@
-//! Files by path, descriptor and FID.
+//! File functions: conversions between paths, descriptors and FIDs, volatile files, and data versions.
 
 use std::ffi::{CStr, CString, OsStr, c_char, c_int, c_uint, c_ulong};
 use std::os::unix::ffi::OsStrExt;
@@ -14,53 +14,54 @@ use crate::action::fid_bytes;
 use crate::bridge::{Root, errno, lustre_ioctl};
 use crate::{messages, mounts};
 
-/// The start of a volatile file's name.
+/// The prefix of a volatile file's name.
 pub const VOLATILE: &str = ".\x0c\x13\x14\x12:VOLATILE";
-const PATH_ROOM: usize = libc::PATH_MAX as usize;
+const MAX_PATH_BYTES: usize = libc::PATH_MAX as usize;
 
-/// A path as Rust has it.
+/// Converts a C string to a `Path`.
 ///
 /// # Safety
 /// `path` must be a C string.
 pub unsafe fn path<'a>(path: *const c_char) -> &'a Path {
-    // SAFETY: the caller vouches for the string.
+    // SAFETY: the caller guarantees that the argument is a valid C string.
     Path::new(OsStr::from_bytes(unsafe { CStr::from_ptr(path) }.to_bytes()))
 }
 
-/// A descriptor of `path`, or a negative errno.
+/// Opens `path` and returns the descriptor or a negative errno.
 pub fn open(path: &Path, flags: c_int, mode: c_uint) -> c_int {
     let Ok(path) = CString::new(path.as_os_str().as_bytes()) else { return -libc::EINVAL };
-    // SAFETY: a C string.
+    // SAFETY: `path` is a C string.
     let fd = unsafe { libc::open(path.as_ptr(), flags, mode) };
     if fd < 0 { -errno() } else { fd }
 }
 
-/// Calls `f` with a descriptor of `path`.
+/// Opens `path`, calls `f` with the descriptor and closes it again.
 pub fn with_open(path: &Path, flags: c_int, f: impl FnOnce(c_int) -> c_int) -> c_int {
     let fd = open(path, flags, 0);
     if fd < 0 {
         return fd;
     }
     let rc = f(fd);
-    // SAFETY: opened above.
+    // SAFETY: this function opened `fd`.
     unsafe { libc::close(fd) };
     rc
 }
 
-/// The argument of `FID2PATH`: head, then the path.
+/// Calls the `FID2PATH` ioctl, whose argument is a 32-byte header followed by the path buffer. Returns the
+/// record number, the link number and the path.
 fn fid2path_ioctl(
     fd: c_int,
     fid: lu_fid,
     recno: i64,
     linkno: u32,
-    room: usize,
+    capacity: usize,
 ) -> Result<(i64, u32, Vec<u8>), c_int> {
-    let mut argument = vec![0u8; 32 + room];
+    let mut argument = vec![0u8; 32 + capacity];
     argument[..16].copy_from_slice(&fid_bytes(fid));
     argument[16..24].copy_from_slice(&recno.to_ne_bytes());
     argument[24..28].copy_from_slice(&linkno.to_ne_bytes());
-    argument[28..32].copy_from_slice(&(room as u32).to_ne_bytes());
-    // SAFETY: the argument has the room its head says.
+    argument[28..32].copy_from_slice(&(capacity as u32).to_ne_bytes());
+    // SAFETY: the path buffer has the size given in the header.
     let rc = unsafe { lustre_ioctl(fd, FID2PATH, argument.as_mut_ptr()) };
     if rc < 0 {
         return Err(rc);
@@ -73,15 +74,15 @@ fn fid2path_ioctl(
     Ok((i64::from_ne_bytes(word), linkno, path[..end].to_vec()))
 }
 
-/// The first path of a file, relative to the root.
+/// Returns the first path of a file, relative to the file system's root.
 pub fn fid_to_path(fd: c_int, fid: lu_fid) -> Result<Vec<u8>, c_int> {
-    fid2path_ioctl(fd, fid, -1, 0, PATH_ROOM).map(|(_, _, path)| path)
+    fid2path_ioctl(fd, fid, -1, 0, MAX_PATH_BYTES).map(|(_, _, path)| path)
 }
 
-/// Writes a path of `fid` relative to the root into `buffer`.
+/// Writes a path of `fid`, relative to the file system's root, into `buffer`.
 ///
 /// # Safety
-/// As for the C function: `buffer` has `size` bytes.
+/// `buffer` must hold `size` bytes, and the other pointers must be NULL or valid.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_fid2path_at(
     mnt_fd: c_int,
@@ -91,19 +92,19 @@ pub unsafe extern "C" fn llapi_fid2path_at(
     recno: *mut i64,
     linkno: *mut c_int,
 ) -> c_int {
-    let Ok(room) = usize::try_from(size) else { return -libc::EINVAL };
+    let Ok(capacity) = usize::try_from(size) else { return -libc::EINVAL };
     if fid.is_null() || buffer.is_null() {
         return -libc::EINVAL;
     }
-    // SAFETY: the caller vouches for the pointers.
+    // SAFETY: the caller guarantees that the pointers are valid.
     unsafe {
         let first = if recno.is_null() { -1 } else { recno.read() };
         let link = if linkno.is_null() { 0 } else { linkno.read() as u32 };
-        match fid2path_ioctl(mnt_fd, fid.read_unaligned(), first, link, room.min(PATH_ROOM)) {
+        match fid2path_ioctl(mnt_fd, fid.read_unaligned(), first, link, capacity.min(MAX_PATH_BYTES)) {
             Err(rc) => rc,
             Ok((first, link, path)) => {
                 let path = if path.is_empty() { &b"/"[..] } else { &path };
-                if path.len() + 1 > room {
+                if path.len() + 1 > capacity {
                     return -libc::EOVERFLOW;
                 }
                 std::ptr::copy_nonoverlapping(path.as_ptr().cast(), buffer, path.len());
@@ -120,10 +121,10 @@ pub unsafe extern "C" fn llapi_fid2path_at(
     }
 }
 
-/// [`llapi_fid2path_at`] with the mount as a path (or file system name) and the FID as text.
+/// Like [`llapi_fid2path_at`], but takes the mount as a path (or file system name) and the FID as text.
 ///
 /// # Safety
-/// As for the C function.
+/// The arguments must meet the requirements of the same function in the real liblustreapi.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_fid2path(
     device: *const c_char,
@@ -133,7 +134,7 @@ pub unsafe extern "C" fn llapi_fid2path(
     recno: *mut i64,
     linkno: *mut c_int,
 ) -> c_int {
-    // SAFETY: the caller vouches for the pointers.
+    // SAFETY: the caller guarantees that the pointers are valid.
     unsafe {
         if device.is_null() || *device == 0 {
             return -libc::EINVAL;
@@ -155,7 +156,7 @@ pub unsafe extern "C" fn llapi_fid2path(
     }
 }
 
-/// The FID of the file behind a descriptor.
+/// Stores the FID of an open file in `*fid`.
 ///
 /// # Safety
 /// `fid` must be writable.
@@ -164,20 +165,20 @@ pub unsafe extern "C" fn llapi_fd2fid(fd: c_int, fid: *mut lu_fid) -> c_int {
     if fid.is_null() {
         return -libc::EINVAL;
     }
-    // SAFETY: 16 bytes, as the ioctl fills.
+    // SAFETY: `fid` has the 16 bytes that the ioctl writes.
     unsafe {
         fid.write_unaligned(lu_fid::default());
         lustre_ioctl(fd, protocol::ioctl::PATH2FID, fid)
     }
 }
 
-/// The FID of a path.
+/// Stores the FID of a path in `*fid`.
 ///
 /// # Safety
-/// As for the C function.
+/// The arguments must meet the requirements of the same function in the real liblustreapi.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_path2fid(name: *const c_char, fid: *mut lu_fid) -> c_int {
-    // SAFETY: the caller vouches for both.
+    // SAFETY: the caller guarantees that both pointers are valid.
     unsafe {
         with_open(path(name), libc::O_RDONLY | libc::O_NONBLOCK | libc::O_NOFOLLOW, |fd| {
             llapi_fd2fid(fd, fid)
@@ -185,45 +186,45 @@ pub unsafe extern "C" fn llapi_path2fid(name: *const c_char, fid: *mut lu_fid) -
     }
 }
 
-/// Opens a file by its FID; `lustre_fd` is anything in the file system.
+/// Opens a file by its FID. `lustre_fd` is a descriptor of any file or directory in the file system.
 ///
 /// # Safety
-/// As for the C function.
+/// The arguments must meet the requirements of the same function in the real liblustreapi.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_open_by_fid_at(lustre_fd: c_int, fid: *const lu_fid, flags: c_int) -> c_int {
     if fid.is_null() {
-        set_and(-libc::EINVAL)
+        set_errno_on_failure(-libc::EINVAL)
     } else if let Some(root) = Root::of_fd(lustre_fd) {
-        // SAFETY: the caller vouches for the FID.
+        // SAFETY: the caller guarantees that the FID is valid.
         let name = Fid::from(unsafe { fid.read_unaligned() }).file_name();
         let path = Path::new(OsStr::from_bytes(root.path())).join(".lustre/fid").join(name);
-        set_and(open(&path, flags, 0))
+        set_errno_on_failure(open(&path, flags, 0))
     } else {
-        set_and(-libc::ENOTTY)
+        set_errno_on_failure(-libc::ENOTTY)
     }
 }
 
-/// [`llapi_open_by_fid_at`] with a path in the file system.
+/// Like [`llapi_open_by_fid_at`], but identifies the file system by a path.
 ///
 /// # Safety
-/// As for the C function.
+/// The arguments must meet the requirements of the same function in the real liblustreapi.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_open_by_fid(dir: *const c_char, fid: *const lu_fid, flags: c_int) -> c_int {
-    // SAFETY: the caller vouches for both.
+    // SAFETY: the caller guarantees that both pointers are valid.
     unsafe { with_open(path(dir), libc::O_RDONLY, |fd| llapi_open_by_fid_at(fd, fid, flags)) }
 }
 
-fn set_and(rc: c_int) -> c_int {
+fn set_errno_on_failure(rc: c_int) -> c_int {
     if rc < 0 {
         crate::bridge::set_errno(-rc);
     }
     rc
 }
 
-/// The index of the MDT that holds a FID, also stored in `*mdt_index`.
+/// Returns the index of the MDT that holds `fid`, and also stores it in `*mdt_index`.
 ///
 /// # Safety
-/// As for the C function.
+/// The arguments must meet the requirements of the same function in the real liblustreapi.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_get_mdt_index_by_fid(
     fd: c_int,
@@ -233,7 +234,7 @@ pub unsafe extern "C" fn llapi_get_mdt_index_by_fid(
     if fid.is_null() {
         return -libc::EINVAL;
     }
-    // SAFETY: the caller vouches for the pointers.
+    // SAFETY: the caller guarantees that the pointers are valid.
     unsafe {
         let mut copy = fid.read_unaligned();
         let rc = lustre_ioctl(fd, FID2MDTIDX, &mut copy);
@@ -244,23 +245,24 @@ pub unsafe extern "C" fn llapi_get_mdt_index_by_fid(
     }
 }
 
-/// The index of the MDT that holds the file behind a descriptor.
+/// Stores the index of the MDT that holds an open file in `*mdt_index`.
 ///
 /// # Safety
-/// As for the C function.
+/// The arguments must meet the requirements of the same function in the real liblustreapi.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_file_fget_mdtidx(fd: c_int, mdt_index: *mut c_int) -> c_int {
     if mdt_index.is_null() {
         return -libc::EINVAL;
     }
-    // SAFETY: the caller vouches for the pointer.
+    // SAFETY: the caller guarantees that the pointer is valid.
     unsafe { lustre_ioctl(fd, protocol::ioctl::GET_MDTIDX, mdt_index) }
 }
 
-/// Reads `[seq:oid:ver]` with or without brackets; numbers as `strtoull` reads them. `*end` is what follows.
+/// Parses `[seq:oid:ver]`, with or without brackets, reading the numbers with `strtoull`. Sets `*end` to the
+/// first unparsed character.
 ///
 /// # Safety
-/// As for the C function.
+/// The arguments must meet the requirements of the same function in the real liblustreapi.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_fid_parse(
     text: *const c_char,
@@ -311,22 +313,23 @@ pub unsafe extern "C" fn llapi_fid_parse(
     }
 }
 
-/// A hash of a FID in `shift` bits (any spread will do: callers use it for buckets).
+/// Hashes a FID to `shift` bits. Callers only use the hash to choose a bucket, so it need not match Lustre's.
 ///
 /// # Safety
 /// `fid` must be readable.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_fid_hash(fid: *const lu_fid, shift: c_uint) -> c_ulong {
-    // SAFETY: the caller vouches for the FID.
+    // SAFETY: the caller guarantees that the FID is valid.
     let fid = Fid::from(unsafe { fid.read_unaligned() });
     let mixed =
         (fid.seq ^ (u64::from(fid.oid) << 7) ^ u64::from(fid.ver)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     if shift == 0 || shift >= 64 { mixed } else { mixed >> (64 - shift) }
 }
 
-/// Creates a file without a name on the MDT `mdt` (-1: its parent's) and returns its descriptor and FID.
+/// Creates an unnamed file on MDT `mdt` (-1 for the parent directory's MDT) and returns its descriptor and
+/// FID.
 ///
-/// `source` is put into the name, as Lustre since 2.16 does on a restore.
+/// `source` becomes part of the temporary name, as in a restore on Lustre 2.16 and later.
 pub fn create_volatile(
     dir: &Path,
     mdt: c_int,
@@ -339,7 +342,8 @@ pub fn create_volatile(
         if flags & libc::O_ACCMODE == libc::O_RDONLY { libc::O_RDWR } else { flags & libc::O_ACCMODE };
     let flags = (flags & !libc::O_ACCMODE) | access | libc::O_CREAT | libc::O_EXCL | libc::O_NOFOLLOW;
     loop {
-        // Two processes may draw the same number: then the file exists and the next is tried.
+        // If another process picks the same number, the open fails with EEXIST and the loop tries the next
+        // number.
         let number = NEXT.fetch_add(1, Ordering::Relaxed).wrapping_mul(0x9e37_79b9) ^ std::process::id();
         let index = if mdt < 0 { String::new() } else { format!("{mdt:04X}") };
         let source = source.map(|fd| format!(":fd={fd:02}")).unwrap_or_default();
@@ -351,18 +355,18 @@ pub fn create_volatile(
         if fd < 0 {
             return Err(fd);
         }
-        // The server gives it a FID while it still has a name.
+        // The server must assign the FID before the file is unlinked.
         let mut out = [0; 16];
         let (rc, _) = match Root::of_fd(fd) {
             Some(root) => root.call(protocol::OP_VOLATILE, &mdt.to_ne_bytes(), &[fd], &mut out),
             None => (-libc::ENOTTY, 0),
         };
         if let Ok(path) = CString::new(path.as_os_str().as_bytes()) {
-            // SAFETY: a C string.
+            // SAFETY: `path` is a C string.
             unsafe { libc::unlink(path.as_ptr()) };
         }
         if rc < 0 {
-            // SAFETY: opened above.
+            // SAFETY: this function opened `fd`.
             unsafe { libc::close(fd) };
             return Err(rc);
         }
@@ -375,21 +379,21 @@ pub fn create_volatile(
 /// Creates a volatile file in `directory`.
 ///
 /// # Safety
-/// As for the C function.
+/// The arguments must meet the requirements of the same function in the real liblustreapi.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_create_volatile_idx(
     directory: *const c_char,
     mdt: c_int,
     flags: c_int,
 ) -> c_int {
-    // SAFETY: the caller vouches for the string.
+    // SAFETY: the caller guarantees that the argument is a valid C string.
     create_volatile(unsafe { path(directory) }, mdt, flags, 0o600, None).map_or_else(|rc| rc, |(fd, _)| fd)
 }
 
-/// Creates a volatile file with a mode; stripe parameters have no meaning here.
+/// Creates a volatile file with the given mode. The stripe parameters are ignored.
 ///
 /// # Safety
-/// As for the C function.
+/// The arguments must meet the requirements of the same function in the real liblustreapi.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_create_volatile_param(
     directory: *const c_char,
@@ -398,22 +402,23 @@ pub unsafe extern "C" fn llapi_create_volatile_param(
     mode: c_uint,
     _stripe: *const std::ffi::c_void,
 ) -> c_int {
-    // SAFETY: the caller vouches for the string.
+    // SAFETY: the caller guarantees that the argument is a valid C string.
     create_volatile(unsafe { path(directory) }, mdt, flags, mode, None).map_or_else(|rc| rc, |(fd, _)| fd)
 }
 
-/// The data version of a file: it changes when its content changes.
+/// Stores a file's data version, which changes whenever its content changes, in `*version`.
 ///
 /// # Safety
-/// As for the C function.
+/// The arguments must meet the requirements of the same function in the real liblustreapi.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_get_data_version(fd: c_int, version: *mut u64, flags: u64) -> c_int {
     if version.is_null() {
         return -libc::EINVAL;
     }
-    // idv_version, idv_layout_version and idv_flags.
+    // The fields are `idv_version`, `idv_layout_version` and `idv_flags`.
     let mut argument = [0u64, flags << 32];
-    // SAFETY: 16 bytes, as the ioctl takes; the caller vouches for `version`.
+    // SAFETY: `argument` has the 16 bytes that the ioctl takes, and the caller guarantees that `version` is
+    // writable.
     unsafe {
         let rc = lustre_ioctl(fd, protocol::ioctl::DATA_VERSION, &mut argument);
         if rc == 0 {
@@ -426,11 +431,11 @@ pub unsafe extern "C" fn llapi_get_data_version(fd: c_int, version: *mut u64, fl
 /// Flushes a file.
 #[unsafe(no_mangle)]
 pub extern "C" fn llapi_fsync(fd: c_int) -> c_int {
-    // SAFETY: the descriptor is the caller's.
+    // SAFETY: `fsync` takes no pointers.
     if unsafe { libc::fsync(fd) } < 0 { -errno() } else { 0 }
 }
 
-/// Flushes a file's pages of all clients: here there is one.
+/// Flushes a file's pages on all clients. The embedded Lustre has one page cache, so `fsync` is enough.
 #[unsafe(no_mangle)]
 pub extern "C" fn llapi_file_flush(fd: c_int) -> c_int {
     llapi_fsync(fd)
@@ -441,7 +446,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fids_are_read_and_what_follows_is_found() {
+    fn fid_parse_returns_the_fid_and_the_remaining_text() {
         let cases = [
             ("[0x200000402:0x1:0x0]", 0, Some((0x2_0000_0402, 1, 0)), ""),
             ("  0x200000402:0x80000001:0x0 rest", 0, Some((0x2_0000_0402, 0x8000_0001, 0)), " rest"),
@@ -456,12 +461,12 @@ mod tests {
             let c = CString::new(text).unwrap();
             let mut fid = lu_fid::default();
             let mut end = std::ptr::null_mut();
-            // SAFETY: a C string and two locals.
+            // SAFETY: the arguments are a C string and pointers to two local variables.
             let rc = unsafe { llapi_fid_parse(c.as_ptr(), &mut fid, &mut end) };
             assert_eq!(rc, want_rc, "{text}");
             if let Some((seq, oid, ver)) = want {
                 assert_eq!(Fid::from(fid), Fid::new(seq, oid, ver), "{text}");
-                // SAFETY: within the string above.
+                // SAFETY: `end` points into `c`.
                 assert_eq!(unsafe { CStr::from_ptr(end) }.to_str().unwrap(), rest, "{text}");
             }
         }

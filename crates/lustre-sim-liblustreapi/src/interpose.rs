@@ -1,8 +1,8 @@
-//! Functions of the C library that behave differently on Lustre: `ioctl` and the extended attributes `lustre.lov` and
-//! `trusted.som`.
+//! Interposes the libc functions that behave differently on Lustre: `ioctl`, and access to the extended
+//! attributes `lustre.lov` and `trusted.som`.
 //!
-//! A copytool that links liblustreapi finds them here before libc's, and so does a program started with this library
-//! preloaded. On anything that is not in an embedded Lustre they are the plain system calls.
+//! These definitions take precedence over libc's in a program that links or preloads this library. For files
+//! outside an embedded Lustre they make the plain system call.
 
 use std::ffi::{CStr, c_char, c_int, c_ulong, c_void};
 
@@ -11,26 +11,28 @@ use lustreapi_sys::ioctl as num;
 
 use crate::bridge::{Root, set_errno};
 
-/// Most path bytes that `FID2PATH` may ask for.
+/// The largest path buffer, in bytes, that `FID2PATH` may request.
 const MAX_PATH: usize = libc::PATH_MAX as usize;
-const MAX_ARGUMENT: usize = 4 * 1024 + 64;
-/// The longest `HSM_REQUEST` that is passed on; the server says `E2BIG` long before.
+const MAX_ARGUMENT_BYTES: usize = 4 * 1024 + 64;
+/// The most bytes of an `HSM_REQUEST` that are forwarded. The server returns `E2BIG` at a much smaller size.
 const MAX_HSM_REQUEST: usize = 64 * 1024;
 
-/// How an ioctl's argument travels.
+/// The direction and size of an ioctl's argument.
 enum Argument {
-    /// So many bytes to the server.
+    /// This many bytes are sent to the server.
     In(usize),
-    /// So many bytes from the server.
+    /// This many bytes are received from the server.
     Out(usize),
-    /// Both ways.
+    /// This many bytes are sent, and up to as many are received.
     Both(usize),
 }
 
+/// Returns the direction and size of the argument, or `None` if the embedded Lustre does not serve `request`.
+///
 /// # Safety
-/// `arg` must be what the request takes.
+/// `arg` must point to the argument type of `request`.
 unsafe fn argument(request: u64, arg: *const u8) -> Option<Argument> {
-    // SAFETY: the caller vouches for `arg`; a 4-byte word is read at an offset inside the structure.
+    // SAFETY: the caller guarantees that `arg` is valid, and the 4-byte word lies inside the structure.
     let word = |at: usize| unsafe { arg.add(at).cast::<u32>().read_unaligned() as usize };
     Some(match request {
         num::HSM_STATE_GET => Argument::Out(32),
@@ -55,7 +57,7 @@ unsafe fn argument(request: u64, arg: *const u8) -> Option<Argument> {
         protocol::ioctl::PATH2FID => Argument::Out(16),
         protocol::ioctl::GETMDNAME => Argument::Out(128),
         protocol::ioctl::GET_MDTIDX => Argument::Out(4),
-        protocol::ioctl::OBD_STATFS => Argument::In(word(0).min(MAX_ARGUMENT)),
+        protocol::ioctl::OBD_STATFS => Argument::In(word(0).min(MAX_ARGUMENT_BYTES)),
         protocol::ioctl::GETOBDCOUNT => Argument::Both(4),
         protocol::ioctl::DATA_VERSION => Argument::Both(16),
         protocol::ioctl::DATA_VERSION_SET => Argument::In(16),
@@ -64,29 +66,29 @@ unsafe fn argument(request: u64, arg: *const u8) -> Option<Argument> {
 }
 
 unsafe fn real_ioctl(fd: c_int, request: c_ulong, arg: *mut c_void) -> c_int {
-    // SAFETY: the caller's own ioctl, passed on unchanged.
+    // SAFETY: the caller's arguments are forwarded unchanged.
     unsafe { libc::syscall(libc::SYS_ioctl, fd, request, arg) as c_int }
 }
 
-/// `ioctl` with Lustre's requests served by the embedded Lustre.
+/// Replaces libc's `ioctl`, sending Lustre requests to the embedded Lustre.
 ///
 /// # Safety
-/// As for ioctl(2): `arg` must be what the request takes.
+/// As for ioctl(2), `arg` must point to the argument type of `request`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ioctl(fd: c_int, request: c_ulong, arg: *mut c_void) -> c_int {
     // The C library passes the request as unsigned long; some callers sign-extend it.
     let number = u64::from(request as u32);
     if (number >> 8) & 0xff != u64::from(b'f') || arg.is_null() {
-        // SAFETY: passed on unchanged.
+        // SAFETY: the caller's arguments are forwarded unchanged.
         return unsafe { real_ioctl(fd, request, arg) };
     }
-    // SAFETY: the caller vouches for `arg`.
+    // SAFETY: the caller guarantees that `arg` is valid.
     let Some(shape) = (unsafe { argument(number, arg.cast()) }) else {
-        // SAFETY: passed on unchanged.
+        // SAFETY: the caller's arguments are forwarded unchanged.
         return unsafe { real_ioctl(fd, request, arg) };
     };
     let Some(root) = Root::of_fd(fd) else {
-        // SAFETY: passed on unchanged.
+        // SAFETY: the caller's arguments are forwarded unchanged.
         return unsafe { real_ioctl(fd, request, arg) };
     };
     let (send, receive) = match shape {
@@ -94,10 +96,11 @@ pub unsafe extern "C" fn ioctl(fd: c_int, request: c_ulong, arg: *mut c_void) ->
         Argument::Out(n) => (0, n),
         Argument::Both(n) => (n, n),
     };
-    // SAFETY: the argument has at least this many bytes, as computed from its own counts.
+    // SAFETY: `send` was computed from the argument's own length fields, so the argument has at least that
+    // many bytes.
     let body = unsafe { std::slice::from_raw_parts(arg.cast::<u8>(), send) };
-    let pipe = if number == num::HSM_CT_START && !stops(body) { word(body, 0) as c_int } else { -1 };
-    let mut out = [0u8; MAX_ARGUMENT];
+    let pipe = if number == num::HSM_CT_START && !is_unregister(body) { word(body, 0) as c_int } else { -1 };
+    let mut out = [0u8; MAX_ARGUMENT_BYTES];
     let (rc, len) = root.call(number, body, &[fd, pipe], &mut out);
     if rc < 0 {
         set_errno(-rc);
@@ -114,21 +117,21 @@ fn word(bytes: &[u8], at: usize) -> u32 {
     bytes.get(at..at + 4).and_then(|b| b.try_into().ok()).map_or(0, u32::from_ne_bytes)
 }
 
-/// Whether a `lustre_kernelcomm` unregisters.
-fn stops(body: &[u8]) -> bool {
+/// Returns whether a `lustre_kernelcomm` is a request to unregister.
+fn is_unregister(body: &[u8]) -> bool {
     word(body, 20) & lustreapi_sys::abi::LK_FLG_STOP != 0
 }
 
-/// Whether an attribute's name is that of the layout.
+/// Returns whether `name` is the layout attribute, `lustre.lov`.
 ///
 /// # Safety
 /// `name` must be a C string.
 unsafe fn is_layout(name: *const c_char) -> bool {
-    // SAFETY: the caller vouches for the string.
+    // SAFETY: the caller guarantees that the argument is a valid C string.
     !name.is_null() && unsafe { CStr::from_ptr(name) } == c"lustre.lov"
 }
 
-/// The operation that reads an attribute, if the server has it.
+/// Returns the server operation that reads the attribute `name`, or `None` if the server does not provide it.
 ///
 /// # Safety
 /// `name` must be a C string.
@@ -136,7 +139,7 @@ unsafe fn read_operation(name: *const c_char) -> Option<u64> {
     if name.is_null() {
         return None;
     }
-    // SAFETY: the caller vouches for the string.
+    // SAFETY: the caller guarantees that the argument is a valid C string.
     match unsafe { CStr::from_ptr(name) }.to_bytes() {
         b"lustre.lov" => Some(protocol::OP_GET_LAYOUT),
         b"trusted.som" => Some(protocol::OP_GET_SOM),
@@ -144,17 +147,17 @@ unsafe fn read_operation(name: *const c_char) -> Option<u64> {
     }
 }
 
-/// `fgetxattr` that knows `lustre.lov` and `trusted.som`.
+/// Replaces libc's `fgetxattr`, reading `lustre.lov` and `trusted.som` from the embedded Lustre.
 ///
 /// # Safety
-/// As for fgetxattr(2).
+/// The requirements of fgetxattr(2) apply.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fgetxattr(fd: c_int, name: *const c_char, value: *mut c_void, size: usize) -> isize {
-    // SAFETY: the caller vouches for the name.
+    // SAFETY: the caller guarantees that `name` is a valid C string.
     if let Some(operation) = unsafe { read_operation(name) }
         && let Some(root) = Root::of_fd(fd)
     {
-        let mut out = [0u8; MAX_ARGUMENT];
+        let mut out = [0u8; MAX_ARGUMENT_BYTES];
         let (rc, len) = root.call(operation, &[], &[fd], &mut out);
         if rc < 0 {
             set_errno(-rc);
@@ -170,14 +173,14 @@ pub unsafe extern "C" fn fgetxattr(fd: c_int, name: *const c_char, value: *mut c
         }
         return len as isize;
     }
-    // SAFETY: passed on unchanged.
+    // SAFETY: the caller's arguments are forwarded unchanged.
     unsafe { libc::syscall(libc::SYS_fgetxattr, fd, name, value, size) as isize }
 }
 
-/// `fsetxattr` that knows `lustre.lov`.
+/// Replaces libc's `fsetxattr`, writing `lustre.lov` to the embedded Lustre.
 ///
 /// # Safety
-/// As for fsetxattr(2).
+/// The requirements of fsetxattr(2) apply.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fsetxattr(
     fd: c_int,
@@ -186,7 +189,7 @@ pub unsafe extern "C" fn fsetxattr(
     size: usize,
     flags: c_int,
 ) -> c_int {
-    // SAFETY: the caller vouches for the name.
+    // SAFETY: the caller guarantees that `name` is a valid C string.
     if unsafe { is_layout(name) }
         && let Some(root) = Root::of_fd(fd)
     {
@@ -199,6 +202,6 @@ pub unsafe extern "C" fn fsetxattr(
         }
         return 0;
     }
-    // SAFETY: passed on unchanged.
+    // SAFETY: the caller's arguments are forwarded unchanged.
     unsafe { libc::syscall(libc::SYS_fsetxattr, fd, name, value, size, flags) as c_int }
 }

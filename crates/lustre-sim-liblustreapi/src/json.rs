@@ -1,4 +1,4 @@
-//! The JSON lists of liblustreapi: items are put in front, and written as one line.
+//! The `llapi_json_*` functions. New items are prepended to a list, and a list is written as one line.
 
 use std::ffi::{CStr, c_char, c_double, c_int, c_void};
 use std::fmt::Write;
@@ -8,7 +8,7 @@ const BIGNUM: u32 = 2;
 const REAL: u32 = 3;
 const STRING: u32 = 4;
 
-/// `struct llapi_json_item`'s value.
+/// The value union of `struct llapi_json_item`.
 #[repr(C)]
 #[derive(Clone, Copy)]
 union Value {
@@ -34,13 +34,13 @@ pub struct List {
     first: *mut Item,
 }
 
-/// Makes an empty list.
+/// Allocates an empty list.
 ///
 /// # Safety
 /// `list` must be writable.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_json_init_list(list: *mut *mut List) -> c_int {
-    // SAFETY: plain allocation; zero is an empty list.
+    // SAFETY: zeroed memory is a valid empty list.
     unsafe {
         let new = libc::calloc(1, size_of::<List>()).cast::<List>();
         if new.is_null() {
@@ -54,10 +54,10 @@ pub unsafe extern "C" fn llapi_json_init_list(list: *mut *mut List) -> c_int {
 /// Frees a list and sets it to NULL.
 ///
 /// # Safety
-/// `list` must point to a list of [`llapi_json_init_list`], or NULL.
+/// `list` must be NULL or point to a list created by [`llapi_json_init_list`].
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_json_destroy_list(list: *mut *mut List) -> c_int {
-    // SAFETY: items and strings are from malloc.
+    // SAFETY: the items and their strings were allocated with malloc.
     unsafe {
         if list.is_null() || (*list).is_null() {
             return -libc::EINVAL;
@@ -78,10 +78,11 @@ pub unsafe extern "C" fn llapi_json_destroy_list(list: *mut *mut List) -> c_int 
     0
 }
 
-/// Adds an item; key and string are copied. `-EINVAL` for an unknown type or nothing to add.
+/// Adds an item, copying the key and a string value. Returns `-EINVAL` for an unknown type or a NULL
+/// argument.
 ///
 /// # Safety
-/// `value` must point to what `kind` says (a string for a string).
+/// `value` must point to a value of the type `kind`. For a string it must point to the characters.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_json_add_item(
     list: *mut *mut List,
@@ -89,7 +90,7 @@ pub unsafe extern "C" fn llapi_json_add_item(
     kind: u32,
     value: *const c_void,
 ) -> c_int {
-    // SAFETY: the caller vouches for the pointers.
+    // SAFETY: the caller guarantees that the pointers are valid.
     unsafe {
         if list.is_null() || (*list).is_null() || key.is_null() || value.is_null() {
             return -libc::EINVAL;
@@ -118,7 +119,7 @@ pub unsafe extern "C" fn llapi_json_add_item(
 /// `list` must point to a list, `stream` must be open for writing.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_json_write_list(list: *mut *mut List, stream: *mut libc::FILE) -> c_int {
-    // SAFETY: the caller vouches for the pointers.
+    // SAFETY: the caller guarantees that the pointers are valid.
     unsafe {
         if list.is_null() || (*list).is_null() {
             return -libc::EINVAL;
@@ -144,7 +145,7 @@ pub unsafe extern "C" fn llapi_json_write_list(list: *mut *mut List, stream: *mu
     0
 }
 
-/// A JSON string.
+/// Returns `text` as a quoted and escaped JSON string.
 pub fn quoted(text: &str) -> String {
     let mut out = String::from("\"");
     for c in text.chars() {
@@ -165,7 +166,7 @@ pub fn quoted(text: &str) -> String {
     out
 }
 
-/// A line with an object of already encoded values.
+/// Formats a JSON object on one line. The values must already be encoded.
 pub fn object(members: &[(String, String)]) -> String {
     let members: Vec<String> = members.iter().map(|(key, value)| format!("\"{key}\": {value}")).collect();
     format!("{{{}}}\n", members.join(", "))
@@ -182,7 +183,8 @@ mod tests {
         let big = u64::MAX;
         let real = 1.5f64;
         let mut buffer = [0u8; 256];
-        // SAFETY: the list is made here; values have the types that are named; the stream writes into the buffer.
+        // SAFETY: the list is created here, each value has its declared type, and the stream writes into
+        // `buffer`.
         unsafe {
             assert_eq!(llapi_json_init_list(&mut list), 0);
             let mut add = |key: &CStr, kind, value: *const c_void| {

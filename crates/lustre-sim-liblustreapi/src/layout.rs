@@ -1,4 +1,4 @@
-//! Layouts, as far as copytools look at them: one plain component, from or to a `lov_user_md`.
+//! The part of the layout API that copytools use: one plain component, converted from and to a `lov_user_md`.
 
 use std::ffi::{CStr, c_char, c_int, c_uint};
 use std::path::Path;
@@ -15,11 +15,11 @@ const MAGIC_V1: u32 = 0x0bd1_0bd0;
 const MAGIC_V3: u32 = 0x0bd3_0bd0;
 /// `LOV_PATTERN_F_RELEASED`.
 const RELEASED: u32 = 0x8000_0000;
-/// Values that mean "the file system's default" (`LLAPI_LAYOUT_DEFAULT`).
+/// The value that selects the file system's default (`LLAPI_LAYOUT_DEFAULT`).
 const DEFAULT: u64 = 0x1 << 56;
-const POOL_ROOM: usize = 16;
-const HEAD_V1: usize = 32;
-const HEAD_V3: usize = HEAD_V1 + POOL_ROOM;
+const POOL_NAME_BYTES: usize = 16;
+const V1_HEADER_BYTES: usize = 32;
+const V3_HEADER_BYTES: usize = V1_HEADER_BYTES + POOL_NAME_BYTES;
 
 /// `struct llapi_layout`, which callers see only as a pointer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,12 +48,12 @@ impl Layout {
         let word = |at: usize| Some(u32::from_ne_bytes(bytes.get(at..at + 4)?.try_into().ok()?));
         let magic = word(0)?;
         let head = match magic {
-            MAGIC_V1 => HEAD_V1,
-            MAGIC_V3 => HEAD_V3,
+            MAGIC_V1 => V1_HEADER_BYTES,
+            MAGIC_V3 => V3_HEADER_BYTES,
             _ => return None,
         };
         let count = u16::from_ne_bytes(bytes.get(28..30)?.try_into().ok()?);
-        let pool = if magic == MAGIC_V3 { bytes.get(HEAD_V1..HEAD_V3)? } else { &[] };
+        let pool = if magic == MAGIC_V3 { bytes.get(V1_HEADER_BYTES..V3_HEADER_BYTES)? } else { &[] };
         let pool = &pool[..pool.iter().position(|b| *b == 0).unwrap_or(pool.len())];
         let objects = bytes.get(head..)?.chunks_exact(24);
         let osts = objects.map(|o| u32::from_ne_bytes([o[20], o[21], o[22], o[23]])).collect();
@@ -69,7 +69,7 @@ impl Layout {
     /// Writes a `lov_user_md` without objects.
     fn encode(&self) -> Vec<u8> {
         let or = |value: u64, default: u32| if value >= DEFAULT { default } else { value as u32 };
-        let mut out = Vec::with_capacity(HEAD_V3);
+        let mut out = Vec::with_capacity(V3_HEADER_BYTES);
         out.extend_from_slice(&if self.pool.is_empty() { MAGIC_V1 } else { MAGIC_V3 }.to_ne_bytes());
         out.extend_from_slice(&or(self.pattern, 1).to_ne_bytes());
         out.extend_from_slice(&[0; 16]);
@@ -78,7 +78,7 @@ impl Layout {
         out.extend_from_slice(&u16::MAX.to_ne_bytes());
         if !self.pool.is_empty() {
             out.extend_from_slice(&self.pool);
-            out.resize(HEAD_V3, 0);
+            out.resize(V3_HEADER_BYTES, 0);
         }
         out
     }
@@ -113,7 +113,7 @@ fn get_path(file: &Path) -> *mut Layout {
     if rc < 0 { fail(-rc) } else { found }
 }
 
-/// A new layout with default values.
+/// Allocates a layout with default values.
 #[unsafe(no_mangle)]
 pub extern "C" fn llapi_layout_alloc() -> *mut Layout {
     Layout::new().boxed()
@@ -122,42 +122,43 @@ pub extern "C" fn llapi_layout_alloc() -> *mut Layout {
 /// Frees a layout.
 ///
 /// # Safety
-/// `layout` must be NULL or from this library, and is gone afterwards.
+/// `layout` must be NULL or come from this library, and must not be used afterwards.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_layout_free(layout: *mut Layout) {
     if !layout.is_null() {
-        // SAFETY: made by Box::into_raw.
+        // SAFETY: the pointer came from `Box::into_raw`.
         drop(unsafe { Box::from_raw(layout) });
     }
 }
 
-/// The layout of an open file; NULL and errno on error.
+/// Returns the layout of an open file. On error, returns NULL and sets errno.
 #[unsafe(no_mangle)]
 pub extern "C" fn llapi_layout_get_by_fd(fd: c_int, _flags: c_uint) -> *mut Layout {
     get_fd(fd)
 }
 
-/// The layout of a path; NULL and errno on error.
+/// Returns the layout of a path. On error, returns NULL and sets errno.
 ///
 /// # Safety
 /// `name` must be a C string.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_layout_get_by_path(name: *const c_char, _flags: c_uint) -> *mut Layout {
-    // SAFETY: the caller vouches for the string.
+    // SAFETY: the caller guarantees that the argument is a valid C string.
     get_path(unsafe { path(name) })
 }
 
-/// The layout of a FID in the file system of a path; NULL and errno on error.
+/// Returns the layout of `fid` in the file system that contains the path `name`. On error, returns NULL and
+/// sets errno.
 ///
 /// # Safety
-/// As for the C function.
+/// The arguments must meet the requirements of the same function in the real liblustreapi.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_layout_get_by_fid(
     name: *const c_char,
     fid: *const lu_fid,
     _flags: c_uint,
 ) -> *mut Layout {
-    // SAFETY: the caller vouches for the pointers.
+    // SAFETY: the caller guarantees that the pointers are valid.
     let (name, fid) = unsafe { (path(name), Fid::from(fid.read_unaligned())) };
     match lustre_sim::protocol::root_of(name) {
         Some(root) => get_path(&root.join(".lustre/fid").join(fid.file_name())),
@@ -165,10 +166,10 @@ pub unsafe extern "C" fn llapi_layout_get_by_fid(
     }
 }
 
-/// The layout that an attribute's bytes describe; NULL and errno on error.
+/// Parses the value of a layout attribute. On error, returns NULL and sets errno.
 ///
 /// # Safety
-/// `bytes` must have `size` bytes.
+/// `bytes` must point to `size` readable bytes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_layout_get_by_xattr(
     bytes: *const u8,
@@ -176,14 +177,14 @@ pub unsafe extern "C" fn llapi_layout_get_by_xattr(
     _flags: c_uint,
 ) -> *mut Layout {
     let Ok(size) = usize::try_from(size) else { return fail(libc::EINVAL) };
-    // SAFETY: the caller vouches for the bytes.
+    // SAFETY: the caller guarantees that `bytes` points to `size` bytes.
     let bytes = unsafe { std::slice::from_raw_parts(bytes, size) };
     Layout::parse(bytes).map_or_else(|| fail(libc::EINVAL), Layout::boxed)
 }
 
 macro_rules! accessors {
     ($($get:ident, $set:ident, $field:ident;)*) => {$(
-        /// Reads a property: 0, or -1 and errno.
+        /// Reads a layout property. Returns 0, or -1 with errno set.
         ///
         /// # Safety
         /// Both pointers must be valid.
@@ -193,12 +194,12 @@ macro_rules! accessors {
                 set_errno(libc::EINVAL);
                 return -1;
             }
-            // SAFETY: the caller vouches for both.
+            // SAFETY: the caller guarantees that both pointers are valid.
             unsafe { value.write((*layout).$field) };
             0
         }
 
-        /// Changes a property: 0, or -1 and errno.
+        /// Sets a layout property. Returns 0, or -1 with errno set.
         ///
         /// # Safety
         /// `layout` must be valid.
@@ -208,7 +209,7 @@ macro_rules! accessors {
                 set_errno(libc::EINVAL);
                 return -1;
             }
-            // SAFETY: the caller vouches for it.
+            // SAFETY: the caller guarantees that `layout` is valid.
             unsafe { (*layout).$field = value };
             0
         }
@@ -221,7 +222,7 @@ accessors! {
     llapi_layout_pattern_get, llapi_layout_pattern_set, pattern;
 }
 
-/// The OST of an object: 0, or -1 and errno.
+/// Stores the OST index of a stripe in `*index`. Returns 0, or -1 with errno set.
 ///
 /// # Safety
 /// Both pointers must be valid.
@@ -231,11 +232,11 @@ pub unsafe extern "C" fn llapi_layout_ost_index_get(
     stripe: u64,
     index: *mut u64,
 ) -> c_int {
-    // SAFETY: the caller vouches for the pointers.
+    // SAFETY: the caller guarantees that the pointers are valid.
     let found = unsafe { layout.as_ref() }.and_then(|l| l.osts.get(usize::try_from(stripe).ok()?).copied());
     match found {
         Some(ost) if !index.is_null() => {
-            // SAFETY: as above.
+            // SAFETY: the caller guarantees that `index` is writable.
             unsafe { index.write(u64::from(ost)) };
             0
         }
@@ -246,20 +247,20 @@ pub unsafe extern "C" fn llapi_layout_ost_index_get(
     }
 }
 
-/// The pool's name: 0, or -1 and errno.
+/// Copies the pool name to `out`. Returns 0, or -1 with errno set.
 ///
 /// # Safety
-/// `out` must have `room` bytes.
+/// `out` must hold `capacity` bytes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_layout_pool_name_get(
     layout: *const Layout,
     out: *mut c_char,
-    room: usize,
+    capacity: usize,
 ) -> c_int {
-    // SAFETY: the caller vouches for the pointers.
+    // SAFETY: the caller guarantees that the pointers are valid.
     unsafe {
         match layout.as_ref() {
-            Some(layout) if !out.is_null() && layout.pool.len() < room => {
+            Some(layout) if !out.is_null() && layout.pool.len() < capacity => {
                 ptr::copy_nonoverlapping(layout.pool.as_ptr().cast(), out, layout.pool.len());
                 *out.add(layout.pool.len()) = 0;
                 0
@@ -272,17 +273,17 @@ pub unsafe extern "C" fn llapi_layout_pool_name_get(
     }
 }
 
-/// Sets the pool's name, at most 15 characters: 0, or -1 and errno.
+/// Sets the pool name, which has at most 15 characters. Returns 0, or -1 with errno set.
 ///
 /// # Safety
-/// As for the C function.
+/// The arguments must meet the requirements of the same function in the real liblustreapi.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_layout_pool_name_set(layout: *mut Layout, name: *const c_char) -> c_int {
-    // SAFETY: the caller vouches for the pointers.
+    // SAFETY: the caller guarantees that the pointers are valid.
     unsafe {
         let name = if name.is_null() { &[][..] } else { CStr::from_ptr(name).to_bytes() };
         match layout.as_mut() {
-            Some(layout) if name.len() < POOL_ROOM => {
+            Some(layout) if name.len() < POOL_NAME_BYTES => {
                 layout.pool = name.to_vec();
                 0
             }
@@ -300,13 +301,13 @@ fn set_fd(fd: c_int, layout: &Layout) -> c_int {
     unsafe { interpose::fsetxattr(fd, c"lustre.lov".as_ptr(), bytes.as_ptr().cast(), bytes.len(), 0) }
 }
 
-/// Sets the layout of an open file: 0, or -1 and errno.
+/// Sets the layout of an open file. Returns 0, or -1 with errno set.
 ///
 /// # Safety
 /// `layout` must be valid.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_layout_set_by_fd(fd: c_int, layout: *const Layout) -> c_int {
-    // SAFETY: the caller vouches for the layout.
+    // SAFETY: the caller guarantees that the layout is valid.
     match unsafe { layout.as_ref() } {
         Some(layout) => set_fd(fd, layout),
         None => {
@@ -316,10 +317,10 @@ pub unsafe extern "C" fn llapi_layout_set_by_fd(fd: c_int, layout: *const Layout
     }
 }
 
-/// Opens a file; a new one gets the layout. The descriptor, or -1 and errno.
+/// Opens a file, and applies the layout if the file is new. Returns the descriptor, or -1 with errno set.
 ///
 /// # Safety
-/// As for the C function.
+/// The arguments must meet the requirements of the same function in the real liblustreapi.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_layout_file_open(
     name: *const c_char,
@@ -327,7 +328,7 @@ pub unsafe extern "C" fn llapi_layout_file_open(
     mode: c_uint,
     layout: *const Layout,
 ) -> c_int {
-    // SAFETY: the caller vouches for the pointers.
+    // SAFETY: the caller guarantees that the pointers are valid.
     unsafe {
         let new = flags & libc::O_CREAT != 0 && libc::access(name, libc::F_OK) != 0;
         let fd = libc::open(name, flags, mode);
@@ -345,10 +346,10 @@ pub unsafe extern "C" fn llapi_layout_file_open(
     }
 }
 
-/// [`llapi_layout_file_open`] of a file that must not exist.
+/// Like [`llapi_layout_file_open`], but fails if the file exists.
 ///
 /// # Safety
-/// As for the C function.
+/// The arguments must meet the requirements of the same function in the real liblustreapi.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_layout_file_create(
     name: *const c_char,
@@ -356,7 +357,7 @@ pub unsafe extern "C" fn llapi_layout_file_create(
     mode: c_uint,
     layout: *const Layout,
 ) -> c_int {
-    // SAFETY: passed on.
+    // SAFETY: the called function has the same requirements as this one.
     unsafe { llapi_layout_file_open(name, flags | libc::O_CREAT | libc::O_EXCL, mode, layout) }
 }
 
@@ -364,23 +365,23 @@ pub unsafe extern "C" fn llapi_layout_file_create(
 mod tests {
     use super::*;
 
-    /// What a real lhsmtool_posix saved in a `.lov` file.
-    const REAL: [u8; 56] = [
+    /// The content of a `.lov` file that a real lhsmtool_posix saved.
+    const REAL_LAYOUT: [u8; 56] = [
         0xd0, 0x0b, 0xd1, 0x0b, 1, 0, 0, 0, 0x1d, 0, 0, 0, 0, 0, 0, 0, 2, 4, 0, 0, 2, 0, 0, 0, 0, 0, 0x40, 0,
         1, 0, 0xff, 0xff, 1, 4, 0, 0x80, 2, 0, 0, 0, 0x17, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0,
     ];
 
     #[test]
     fn reads_a_real_layout_and_writes_it_without_objects() {
-        let layout = Layout::parse(&REAL).unwrap();
+        let layout = Layout::parse(&REAL_LAYOUT).unwrap();
         assert_eq!((layout.stripe_count, layout.stripe_size, layout.pattern), (1, 4 << 20, 1));
         assert_eq!(layout.osts, [0]);
         let written = layout.encode();
         assert_eq!(Layout::parse(&written).unwrap(), Layout { osts: vec![], ..layout.clone() });
         let pooled = Layout { pool: b"flash".to_vec(), ..layout };
         assert_eq!(Layout::parse(&pooled.encode()).unwrap().pool, b"flash");
-        for cut in 0..HEAD_V1 {
-            assert_eq!(Layout::parse(&REAL[..cut]), None, "cut at {cut}");
+        for cut in 0..V1_HEADER_BYTES {
+            assert_eq!(Layout::parse(&REAL_LAYOUT[..cut]), None, "truncated to {cut} bytes");
         }
     }
 }

@@ -1,8 +1,9 @@
-//! The embedded Lustre's `liblustreapi.so.1`: what copytools import, served by [`lustre_sim::server`].
+//! The embedded Lustre's `liblustreapi.so.1`: the functions that copytools import, served by
+//! [`lustre_sim::server`].
 //!
-//! Names, structures and results are those of liblustreapi 2.17; unmodified copytools load it in place of the real one,
-//! and make the same system calls through it in the same order. It also stands before libc's `ioctl`, so that a program
-//! which makes Lustre's ioctls itself reaches the embedded Lustre when this library is preloaded.
+//! Names, structures and results match liblustreapi 2.17. Unmodified copytools load this library in place of
+//! the real one, and it makes the same system calls in the same order. It also interposes libc's `ioctl`, so
+//! a program that issues Lustre ioctls directly reaches the embedded Lustre when this library is preloaded.
 
 pub mod action;
 pub mod bridge;

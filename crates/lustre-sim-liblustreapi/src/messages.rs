@@ -1,7 +1,8 @@
 //! Exports the variadic message functions, which are written in C (`csrc/messages.c`).
 //!
-//! A symbol of a C object is not exported from a Rust library, and a variadic function cannot be written in stable Rust:
-//! each exported name is a bare jump that leaves all argument registers and the stack as they are.
+//! A Rust library does not export the symbols of a C object file, and stable Rust cannot define a variadic
+//! function. Each exported symbol is therefore a bare jump that leaves the argument registers and the stack
+//! unchanged.
 
 use std::ffi::{CString, c_char, c_int, c_void};
 
@@ -19,7 +20,7 @@ unsafe extern "C" {
 
 /// `LLAPI_MSG_ERROR`.
 pub const ERROR: c_int = 2;
-/// `LLAPI_MSG_NO_ERRNO`: a level without an errno in the message.
+/// `LLAPI_MSG_NO_ERRNO`: a flag in the level that omits the errno from the message.
 pub const NO_ERRNO: c_int = 0x10;
 
 macro_rules! jump {
@@ -27,7 +28,7 @@ macro_rules! jump {
         $(#[$doc])*
         ///
         /// # Safety
-        /// As for the C function of that name: the arguments must fit the format.
+        /// As for the same function in the real liblustreapi, the arguments must match the format.
         #[unsafe(naked)]
         #[unsafe(no_mangle)]
         pub unsafe extern "C" fn $name() {
@@ -48,7 +49,7 @@ jump! {
     llapi_printf => lustre_sim_c_printf
 }
 jump! {
-    /// `void llapi_hsm_log_error(level, err, format, va_list)`: a message as an event.
+    /// `void llapi_hsm_log_error(level, err, format, va_list)`: writes a message to the event FIFO.
     llapi_hsm_log_error => lustre_sim_c_log_error
 }
 
@@ -69,37 +70,37 @@ fn message(level: c_int, err: c_int, text: &str) {
     }
 }
 
-/// Replaces the error callback, NULL for the default; returns the one before.
+/// Sets the error callback (NULL for the default) and returns the previous one.
 ///
 /// # Safety
 /// `callback` must be NULL or an `llapi_log_callback_t`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_error_callback_set(callback: *const c_void) -> *const c_void {
-    // SAFETY: the caller vouches for the callback.
+    // SAFETY: the caller guarantees that the callback is valid.
     unsafe { lustre_sim_c_set_error_callback(callback) }
 }
 
-/// Replaces the information callback, NULL for the default; returns the one before.
+/// Sets the information callback (NULL for the default) and returns the previous one.
 ///
 /// # Safety
 /// `callback` must be NULL or an `llapi_log_callback_t`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_info_callback_set(callback: *const c_void) -> *const c_void {
-    // SAFETY: the caller vouches for the callback.
+    // SAFETY: the caller guarantees that the callback is valid.
     unsafe { lustre_sim_c_set_info_callback(callback) }
 }
 
 /// Sets the highest level that is printed, 0 to 6.
 #[unsafe(no_mangle)]
 pub extern "C" fn llapi_msg_set_level(level: c_int) {
-    // SAFETY: stores an integer.
+    // SAFETY: the function only stores an integer.
     unsafe { lustre_sim_c_set_level(level) }
 }
 
-/// The highest level that is printed.
+/// Returns the highest level that is printed.
 #[unsafe(no_mangle)]
 pub extern "C" fn llapi_msg_get_level() -> c_int {
-    // SAFETY: reads an integer.
+    // SAFETY: the function only reads an integer.
     unsafe { lustre_sim_c_get_level() }
 }
 
@@ -109,11 +110,11 @@ pub extern "C" fn llapi_msg_get_level() -> c_int {
 /// `name` must be NULL or a string that lives until it is replaced.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_set_command_name(name: *const c_char) {
-    // SAFETY: the caller vouches for the string.
+    // SAFETY: the caller guarantees that the argument is a valid C string.
     unsafe { lustre_sim_c_set_command(name) }
 }
 
-/// Forgets the command's name.
+/// Removes the command name from messages.
 #[unsafe(no_mangle)]
 pub extern "C" fn llapi_clear_command_name() {
     // SAFETY: NULL is allowed.

@@ -1,4 +1,4 @@
-//! What users ask of HSM: requests, states, imports.
+//! The HSM functions for users: submit requests, read and set file states, and import files.
 
 use std::ffi::{c_char, c_int, c_ulonglong, c_void};
 
@@ -12,25 +12,26 @@ use crate::bridge::lustre_ioctl;
 use crate::files::{self, path, with_open};
 use crate::{messages, mounts};
 
-/// A request with room for items and data, to be freed with `free`. NULL when there is no memory.
+/// Allocates a request with space for the items and data. The caller frees it with `free`. Returns NULL if
+/// allocation fails.
 #[unsafe(no_mangle)]
 pub extern "C" fn llapi_hsm_user_request_alloc(itemcount: c_int, data_len: c_int) -> *mut hsm_user_request {
     let (Ok(items), Ok(data)) = (usize::try_from(itemcount), usize::try_from(data_len)) else {
         return std::ptr::null_mut();
     };
     let len = size_of::<hsm_user_request>() + items * size_of::<hsm_user_item>() + data;
-    // SAFETY: plain allocation.
+    // SAFETY: `calloc` has no preconditions.
     unsafe { libc::calloc(1, len).cast() }
 }
 
 /// Submits a request on the file system that holds `name`.
 ///
 /// # Safety
-/// As for the C function.
+/// The arguments must meet the requirements of the same function in the real liblustreapi.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_hsm_request(name: *const c_char, request: *const hsm_user_request) -> c_int {
     let mut fd = -1;
-    // SAFETY: the caller vouches for the pointers; the request is only read.
+    // SAFETY: the caller guarantees that the pointers are valid. The request is only read.
     unsafe {
         let rc = mounts::llapi_root_path_open(name, &mut fd);
         if rc < 0 {
@@ -42,29 +43,29 @@ pub unsafe extern "C" fn llapi_hsm_request(name: *const c_char, request: *const 
     }
 }
 
-/// HSM state of the file behind a descriptor.
+/// Reads the HSM state of an open file.
 ///
 /// # Safety
-/// As for the C function.
+/// The arguments must meet the requirements of the same function in the real liblustreapi.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_hsm_state_get_fd(fd: c_int, state: *mut hsm_user_state) -> c_int {
-    // SAFETY: the caller vouches for the pointer.
+    // SAFETY: the caller guarantees that the pointer is valid.
     unsafe { lustre_ioctl(fd, HSM_STATE_GET, state) }
 }
 
-/// HSM state of a path.
+/// Reads the HSM state of a path.
 ///
 /// # Safety
-/// As for the C function.
+/// The arguments must meet the requirements of the same function in the real liblustreapi.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_hsm_state_get(name: *const c_char, state: *mut hsm_user_state) -> c_int {
-    // SAFETY: the caller vouches for the pointers.
+    // SAFETY: the caller guarantees that the pointers are valid.
     unsafe {
         with_open(path(name), libc::O_RDONLY | libc::O_NONBLOCK, |fd| llapi_hsm_state_get_fd(fd, state))
     }
 }
 
-/// Sets and clears HSM flags, and the archive id unless it is 0.
+/// Sets and clears HSM flags. Also sets the archive id, unless `archive_id` is 0.
 #[unsafe(no_mangle)]
 pub extern "C" fn llapi_hsm_state_set_fd(fd: c_int, setmask: u64, clearmask: u64, archive_id: u32) -> c_int {
     let id_valid = if archive_id > 0 { HSS_ARCHIVE_ID } else { 0 };
@@ -74,14 +75,14 @@ pub extern "C" fn llapi_hsm_state_set_fd(fd: c_int, setmask: u64, clearmask: u64
         hss_setmask: setmask,
         hss_clearmask: clearmask,
     };
-    // SAFETY: the ioctl's own structure.
+    // SAFETY: `set` has the type that the ioctl takes.
     unsafe { lustre_ioctl(fd, HSM_STATE_SET, &mut set) }
 }
 
-/// [`llapi_hsm_state_set_fd`] of a path.
+/// Like [`llapi_hsm_state_set_fd`], but takes a path.
 ///
 /// # Safety
-/// As for the C function.
+/// The arguments must meet the requirements of the same function in the real liblustreapi.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_hsm_state_set(
     name: *const c_char,
@@ -89,32 +90,32 @@ pub unsafe extern "C" fn llapi_hsm_state_set(
     clearmask: u64,
     archive_id: u32,
 ) -> c_int {
-    // SAFETY: the caller vouches for the string.
+    // SAFETY: the caller guarantees that the argument is a valid C string.
     let name = unsafe { path(name) };
     with_open(name, libc::O_WRONLY | libc::O_NONBLOCK, |fd| {
         llapi_hsm_state_set_fd(fd, setmask, clearmask, archive_id)
     })
 }
 
-/// What is being done to a file.
+/// Reads the HSM action that is in progress on a file.
 ///
 /// # Safety
-/// As for the C function.
+/// The arguments must meet the requirements of the same function in the real liblustreapi.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_hsm_current_action(
     name: *const c_char,
     action: *mut hsm_current_action,
 ) -> c_int {
-    // SAFETY: the caller vouches for the pointers.
+    // SAFETY: the caller guarantees that the pointers are valid.
     unsafe {
         with_open(path(name), libc::O_RDONLY | libc::O_NONBLOCK, |fd| lustre_ioctl(fd, HSM_ACTION, action))
     }
 }
 
-/// Makes a released file of what an archive holds. Stripe parameters have no meaning here.
+/// Creates a released file whose data is already in an archive. The stripe parameters are ignored.
 ///
 /// # Safety
-/// As for the C function.
+/// The arguments must meet the requirements of the same function in the real liblustreapi.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_hsm_import(
     dst: *const c_char,
@@ -127,7 +128,7 @@ pub unsafe extern "C" fn llapi_hsm_import(
     _pool_name: *mut c_char,
     newfid: *mut lu_fid,
 ) -> c_int {
-    // SAFETY: the caller vouches for the pointers.
+    // SAFETY: the caller guarantees that the pointers are valid.
     unsafe {
         let st = &*st;
         let fd = files::open(path(dst), libc::O_CREAT | libc::O_EXCL | libc::O_WRONLY, st.st_mode & 0o7777);
@@ -159,11 +160,11 @@ pub unsafe extern "C" fn llapi_hsm_import(
     }
 }
 
-/// Tells the MDT the data version that the archive holds.
+/// Records on the MDT which data version the archive holds.
 #[unsafe(no_mangle)]
 pub extern "C" fn llapi_hsm_data_version_set(fd: c_int, data_version: u64) -> c_int {
     let mut argument = [data_version, 0];
-    // SAFETY: 16 bytes, as the ioctl takes.
+    // SAFETY: `argument` has the 16 bytes that the ioctl takes.
     unsafe {
         lustre_ioctl(
             fd,

@@ -2,12 +2,14 @@
 
 use std::ffi::{c_char, c_int};
 
-/// Reads a size like `4`, `1.5M` or `64kB` into `*size`, and its unit into `*units` (the default unit if it has none).
+/// Parses a size such as `4`, `1.5M` or `64kB` into `*size`, and its unit into `*units`. Without a suffix,
+/// the unit already in `*units` applies.
 ///
-/// With `bytes_spec`, `b` means bytes, otherwise blocks of 512. `-EINVAL` for anything else.
+/// The suffix `b` means bytes with `bytes_spec`, and otherwise 512-byte blocks. Returns `-EINVAL` for invalid
+/// text.
 ///
 /// # Safety
-/// As for the C function.
+/// The arguments must meet the requirements of the same function in the real liblustreapi.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_parse_size(
     text: *const c_char,
@@ -18,7 +20,7 @@ pub unsafe extern "C" fn llapi_parse_size(
     if text.is_null() || size.is_null() || units.is_null() {
         return -libc::EINVAL;
     }
-    // SAFETY: the caller vouches for the pointers; reads stop at the string's NUL.
+    // SAFETY: the caller guarantees that the pointers are valid. Reads stop at the string's NUL.
     unsafe {
         if *text as u8 == b'-' {
             return -libc::EINVAL;
@@ -72,7 +74,8 @@ fn seconds_between(start: libc::timespec, end: libc::timespec) -> f64 {
     (end.tv_sec - start.tv_sec) as f64 + (end.tv_nsec - start.tv_nsec) as f64 / 1e9
 }
 
-/// Sleeps until `written` bytes since `start` are no more than `bandwidth` bytes a second (0: no limit).
+/// Sleeps until the average rate of the `written` bytes since `start` is at most `bandwidth` bytes per second
+/// (0 means no limit).
 ///
 /// # Safety
 /// `now` and `start` must be readable.
@@ -86,7 +89,7 @@ pub unsafe extern "C" fn llapi_bandwidth_throttle(
     if bandwidth == 0 {
         return;
     }
-    // SAFETY: the caller vouches for the pointers.
+    // SAFETY: the caller guarantees that the pointers are valid.
     let elapsed = unsafe { seconds_between(*start, *now) };
     let ahead = written as f64 / bandwidth as f64 - elapsed;
     if ahead > 0.0 && ahead.is_finite() {
@@ -94,10 +97,11 @@ pub unsafe extern "C" fn llapi_bandwidth_throttle(
     }
 }
 
-/// Prints how far a copy is, at most every `interval` seconds and at its end. Nothing for an empty file.
+/// Prints the progress of a copy, at most every `interval` seconds and once on completion. Prints nothing for
+/// an empty file.
 ///
 /// # Safety
-/// The times must be readable, `last_print` writable.
+/// `now` and `start` must be readable, and `last_print` must be readable and writable.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn llapi_stats_log(
     now: *const libc::timespec,
@@ -109,7 +113,7 @@ pub unsafe extern "C" fn llapi_stats_log(
     offset: u64,
     file_size: u64,
 ) {
-    // SAFETY: the caller vouches for the pointers.
+    // SAFETY: the caller guarantees that the pointers are valid.
     unsafe {
         if file_size == 0 || (seconds_between(*last_print, *now) < f64::from(interval) && offset != file_size)
         {
@@ -130,7 +134,7 @@ pub unsafe extern "C" fn llapi_stats_log(
     }
 }
 
-/// Removes one newline at the end and returns it, else 0.
+/// Removes one trailing newline and returns it. Returns 0 if there is none.
 ///
 /// # Safety
 /// `text` must be NULL or a writable C string.
@@ -139,7 +143,7 @@ pub unsafe extern "C" fn llapi_chomp_string(text: *mut c_char) -> c_int {
     if text.is_null() {
         return 0;
     }
-    // SAFETY: the caller vouches for the string.
+    // SAFETY: the caller guarantees that the argument is a valid C string.
     unsafe {
         let len = libc::strlen(text);
         if len == 0 || *text.add(len - 1) as u8 != b'\n' {
@@ -179,7 +183,7 @@ mod tests {
             let c = CString::new(text).unwrap();
             let mut size = 0;
             let mut units = 0;
-            // SAFETY: a C string and two locals.
+            // SAFETY: the arguments are a C string and pointers to two local variables.
             let rc = unsafe { llapi_parse_size(c.as_ptr(), &mut size, &mut units, spec) };
             assert_eq!((rc == 0).then_some((size, units)), want, "{text}");
             assert!(rc == 0 || rc == -libc::EINVAL, "{text}");
@@ -190,7 +194,7 @@ mod tests {
     fn one_newline_is_chomped() {
         for (text, rc, left) in [("", 0, ""), ("a", 0, "a"), ("a\n", 10, "a"), ("a\n\n", 10, "a\n")] {
             let mut bytes = CString::new(text).unwrap().into_bytes_with_nul();
-            // SAFETY: a writable C string.
+            // SAFETY: `bytes` is a writable C string.
             let got = unsafe { llapi_chomp_string(bytes.as_mut_ptr().cast()) };
             let after = std::ffi::CStr::from_bytes_until_nul(&bytes).unwrap().to_str().unwrap().to_owned();
             assert_eq!((got, after.as_str()), (rc, left), "{text:?}");

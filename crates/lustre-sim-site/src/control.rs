@@ -1,4 +1,4 @@
-//! `lustre-sim-site`: builds a site, and cuts the power of its hosts.
+//! The `lustre-sim-site` command, which builds a site and powers off its hosts.
 
 use std::fs::{self, File};
 use std::io;
@@ -13,7 +13,8 @@ use crate::exit::{Exit, Result};
 use crate::programs;
 use crate::site::{Site, VERSION_FILE};
 
-/// Servers with shared disks in a directory. With SITE/hosts/HOST/bin first in PATH you are on that host.
+/// Simulate Lustre servers with shared disks in a directory. To run commands on a host, put
+/// SITE/hosts/HOST/bin first in PATH.
 #[derive(Debug, Parser)]
 #[command(version)]
 struct Arguments {
@@ -25,41 +26,41 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Add a server or client, or give it other NIDs
+    /// Add a server or client, or replace its NIDs
     Host {
         #[arg(value_parser = name)]
         name: String,
         nids: Vec<String>,
     },
-    /// Add a blank disk, or show one to more hosts
+    /// Add a blank disk, or attach an existing disk to more hosts
     Disk {
-        /// Its WWN, in hexadecimal digits
+        /// The disk's WWN, in hexadecimal digits
         #[arg(value_parser = name)]
         serial: String,
-        /// Who sees it under which name, such as oss1:sdb
+        /// A host to attach the disk to and the device name on that host, such as oss1:sdb
         #[arg(value_name = "HOST:NAME")]
-        seen: Vec<String>,
-        /// Its size in MiB
+        attachments: Vec<String>,
+        /// The disk's size in MiB
         #[arg(long, default_value_t = 10240, value_parser = clap::value_parser!(u32).range(1..))]
         size: u32,
     },
-    /// Put somebody else's data on a disk
+    /// Write a non-Lustre signature to a disk
     Sign {
         #[arg(value_parser = name)]
         serial: String,
-        /// As blkid calls it: xfs, LVM2_member, gpt
+        /// The signature type as blkid reports it, such as xfs, LVM2_member or gpt
         kind: String,
         #[arg(default_value = "")]
         label: String,
     },
-    /// Give a host another version of Lustre, with the known differences of its programs
+    /// Set a host's Lustre version; its programs then imitate the known differences of that version
     Version {
         #[arg(value_parser = name)]
         host: String,
-        /// Such as 2.12.9 or 2.15.3
+        /// A Lustre version, such as 2.12.9 or 2.15.3
         version: String,
     },
-    /// Cut the power of a host: its programs, mounts and parameters are gone
+    /// Power off a host: kill its processes and discard its mounts and runtime parameters
     PowerOff {
         #[arg(value_parser = name)]
         host: String,
@@ -79,14 +80,22 @@ pub fn run() -> Result {
     let mut site = Site::open(&directory.canonicalize()?)?;
     match command {
         Command::Host { name, nids } => add_host(&mut site, &name, nids)?,
-        Command::Disk { serial, seen, size } => {
+        Command::Disk { serial, attachments, size } => {
             if !site.disk_path(&serial).exists() {
                 File::create(site.disk_path(&serial))?.set_len(u64::from(size) << 20)?;
             }
-            for one in seen {
+            for one in attachments {
                 let known =
                     |(host, device): &(&str, &str)| site.hosts.contains_key(*host) && name(device).is_ok();
-                let wrong = || Exit::new(2, format!("{one}: expected HOST:NAME, with a host of the site"));
+                let wrong = || {
+                    Exit::new(
+                        2,
+                        format!(
+                            "cannot attach the disk to {one}: expected HOST:NAME, where HOST is a host of the \
+                     site"
+                        ),
+                    )
+                };
                 let (host, device) = one.split_once(':').filter(known).ok_or_else(wrong)?;
                 attach(&mut site, host, device, &serial)?;
             }
@@ -120,7 +129,7 @@ fn add_host(site: &mut Site, name: &str, nids: Vec<String>) -> io::Result<()> {
     site.save(name)
 }
 
-/// What the kernel and udev show of a SCSI disk.
+/// Attaches a disk to a host, creating the files that the kernel and udev create for a SCSI disk.
 fn attach(site: &mut Site, host: &str, name: &str, serial: &str) -> io::Result<()> {
     let root = site.root(host);
     let sectors = site.size(serial)? * 2;
@@ -154,12 +163,13 @@ fn link(target: &Path, link: &Path) -> io::Result<()> {
     symlink(target, link)
 }
 
-/// The site is locked, so no program is in the middle of a change.
+/// Kills a host's processes and discards its in-memory state. The site is locked, so no process is in the
+/// middle of a change.
 fn power_off(site: &mut Site, host: &str) -> io::Result<()> {
     let bin = site.root(host).join("bin");
     while let left @ [_, ..] = processes(&bin)?.as_slice() {
         for process in left {
-            // It may have ended by itself.
+            // The process may already have exited.
             let _ = kill_process(*process, Signal::KILL);
         }
     }
@@ -167,18 +177,19 @@ fn power_off(site: &mut Site, host: &str) -> io::Result<()> {
     let machine = site.machine(host);
     machine.mounts.clear();
     machine.values.clear();
-    site.note(host, "power-off", "-", "-")?;
+    site.record_event(host, "power-off", "-", "-")?;
     site.save(host)
 }
 
-/// What runs on a host: all others whose `PATH` begins with its `bin`.
+/// Returns the processes that run on a host: those whose `PATH` starts with the host's `bin`, except this
+/// process.
 fn processes(bin: &Path) -> io::Result<Vec<Pid>> {
     let wanted = format!("PATH={}:", bin.display());
     let found = fs::read_dir("/proc")?.flatten().filter_map(|entry| {
         let process = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
         let environment = fs::read(entry.path().join("environ")).ok()?;
-        let is_there = environment.split(|&byte| byte == 0).any(|one| one.starts_with(wanted.as_bytes()));
-        (is_there && process != rustix::process::getpid()).then_some(process)
+        let is_on_host = environment.split(|&byte| byte == 0).any(|one| one.starts_with(wanted.as_bytes()));
+        (is_on_host && process != rustix::process::getpid()).then_some(process)
     });
     Ok(found.collect())
 }

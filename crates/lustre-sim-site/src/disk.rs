@@ -1,4 +1,4 @@
-//! What is on a disk: a line of JSON at the beginning of a sparse file.
+//! The content of a mock disk, stored as one JSON line at the start of a sparse file.
 
 use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
@@ -20,25 +20,26 @@ pub const UPDATE: u32 = 0x40;
 pub const WRITECONF: u32 = 0x100;
 pub const NO_PRIMNODE: u32 = 0x1000;
 
-/// Room for that line, in bytes.
-const ROOM: u64 = 1 << 20;
+/// The maximum length of the JSON line.
+const MAX_JSON_BYTES: u64 = 1 << 20;
 
-/// The content of a disk. The default is a blank one.
+/// The content of a disk. The default value is a blank disk.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Disk {
-    /// As `blkid` calls it.
+    /// The signature type as `blkid` reports it.
     pub kind: Option<String>,
     pub label: String,
     pub mountdata: Option<Mountdata>,
     /// The configuration logs, on the disk of an MGS.
     pub mgs: Mgs,
-    /// The serial of the disk of the MGS that it has last registered with. Its logs stand in for the target's copy of them.
+    /// The serial of the disk of the MGS with which this target last registered. That MGS's logs serve as the
+    /// target's local copy of the logs.
     pub registered_with: Option<String>,
-    /// The files that have an object here, below the root of their file system.
+    /// The files that have an object on this target, as paths within their file system.
     pub objects: BTreeSet<String>,
 }
 
-/// `CONFIGS/mountdata`.
+/// The target's configuration, which Lustre stores in `CONFIGS/mountdata`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mountdata {
     pub flags: u32,
@@ -50,9 +51,9 @@ pub struct Mountdata {
 }
 
 impl Disk {
-    /// What cannot be understood has no signature.
+    /// Reads a disk. Content that cannot be parsed is treated as a blank disk.
     pub fn read(path: &Path) -> io::Result<Self> {
-        let mut reader = BufReader::new(File::open(path)?.take(ROOM));
+        let mut reader = BufReader::new(File::open(path)?.take(MAX_JSON_BYTES));
         let mut line = Vec::new();
         if reader.fill_buf()?.starts_with(b"{") {
             reader.read_until(b'\n', &mut line)?;
@@ -62,14 +63,14 @@ impl Disk {
 
     pub fn write(&self, path: &Path) -> io::Result<()> {
         let line = serde_json::to_string(self)? + "\n";
-        if line.len() as u64 > ROOM {
+        if line.len() as u64 > MAX_JSON_BYTES {
             return Err(io::ErrorKind::StorageFull.into());
         }
         OpenOptions::new().write(true).open(path)?.write_all(line.as_bytes())
     }
 
-    /// The mountdata as the programs see it: whether a target is new, or wants new logs, is told by its label alone
-    /// (`parse_ldd` in `lustre/utils/mount_lustre.c`).
+    /// Returns the mountdata as Lustre's programs see it. They take the `VIRGIN` and `WRITECONF` flags from
+    /// the label alone (`parse_ldd` in `lustre/utils/mount_lustre.c`).
     pub fn target(&self) -> Option<Mountdata> {
         let mut data = self.mountdata.clone()?;
         data.flags &= !(VIRGIN | WRITECONF);
@@ -87,12 +88,12 @@ impl Mountdata {
         self.flags & flags != 0
     }
 
-    /// `fs-OST0005`, or `MGS`.
+    /// Returns the target's name, such as `fs-OST0005` or `MGS`.
     pub fn name(&self) -> String {
         self.name_with('-')
     }
 
-    /// `server_make_name` in `include/uapi/linux/lustre/lustre_disk.h`.
+    /// Returns the disk label, like `server_make_name` in `include/uapi/linux/lustre/lustre_disk.h`.
     pub fn label(&self) -> String {
         let marks = [(WRITECONF, '='), (VIRGIN, ':')];
         self.name_with(marks.iter().find(|(flag, _)| self.has(*flag)).map_or('-', |(_, mark)| *mark))
@@ -106,7 +107,8 @@ impl Mountdata {
         format!("{}{mark}{kind}{:04x}", self.fsname, self.index.unwrap_or(u16::MAX))
     }
 
-    /// The hosts in `mgsnode` or `failover.node`, each as its NIDs with commas between them.
+    /// Returns the hosts in the parameter `mgsnode` or `failover.node`, each as a comma-separated list of
+    /// NIDs.
     pub fn nodes(&self, key: &str) -> Vec<String> {
         let values = self.parameters.iter().filter(|(name, _)| name == key);
         values.flat_map(|(_, value)| split_nodes(value)).map(str::to_owned).collect()

@@ -1,11 +1,11 @@
-//! How a program fails.
+//! The error type of the mock programs.
 
 use std::io;
 use std::process::ExitCode;
 
 use rustix::io::Errno;
 
-/// An exit code other than 0, and what is said on standard error.
+/// A non-zero exit code and the message to print on standard error.
 #[derive(Debug)]
 pub struct Exit {
     pub code: i32,
@@ -19,17 +19,17 @@ impl Exit {
         Self { code, message: message.into() }
     }
 
-    /// `WHAT: No such device`, with the number of the error as exit code.
-    pub fn errno(errno: Errno, what: impl std::fmt::Display) -> Self {
-        Self::new(errno.raw_os_error(), format!("{what}: {}", strerror(errno.raw_os_error())))
+    /// Creates an error such as `CONTEXT: No such device`, with the errno as its exit code.
+    pub fn errno(errno: Errno, context: impl std::fmt::Display) -> Self {
+        Self::new(errno.raw_os_error(), format!("{context}: {}", strerror(errno.raw_os_error())))
     }
 
-    /// For what the real program can do, and this one cannot.
-    pub fn unsupported(what: impl std::fmt::Display) -> Self {
-        Self::errno(Errno::OPNOTSUPP, format_args!("{what}, on a stand-in site"))
+    /// Creates the error for a feature of the real program that the mock does not implement.
+    pub fn unsupported(context: impl std::fmt::Display) -> Self {
+        Self::errno(Errno::OPNOTSUPP, format_args!("{context} (not implemented by lustre-sim-site)"))
     }
 
-    pub fn tell(self) -> ExitCode {
+    pub fn report(self) -> ExitCode {
         if !self.message.is_empty() {
             eprintln!("{}", self.message);
         }
@@ -37,7 +37,7 @@ impl Exit {
     }
 }
 
-/// Trouble with the site's own files: `EX_SOFTWARE`.
+/// An I/O error on the site's own files exits with `EX_SOFTWARE`.
 impl From<io::Error> for Exit {
     fn from(error: io::Error) -> Self {
         Self::new(70, format!("lustre-sim-site: {error}"))

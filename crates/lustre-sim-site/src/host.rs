@@ -1,4 +1,4 @@
-//! The host on which a program runs, and its paths.
+//! Identifies the host on which a mock program runs, and resolves paths on that host.
 
 use std::io;
 use std::path::{Component, Path, PathBuf};
@@ -6,21 +6,21 @@ use std::path::{Component, Path, PathBuf};
 use crate::exit::{Exit, Result};
 use crate::site::{STATE, Site};
 
-/// As in Linux.
+/// The limit on symlinks followed in one path, as in Linux.
 const MAX_LINKS: usize = 40;
 
 /// A host of a site.
 #[derive(Debug)]
 pub struct Host {
     pub name: String,
-    /// `SITE/hosts/NAME`.
+    /// The host's root directory, `SITE/hosts/NAME`.
     pub root: PathBuf,
-    /// `SITE`.
+    /// The site's directory, `SITE`.
     pub directory: PathBuf,
 }
 
 impl Host {
-    /// That in whose `bin` the program was found.
+    /// Finds the host from the `bin` directory in the program's path `called`, or else in `PATH`.
     pub fn of(called: &str) -> Result<Self> {
         let path = std::env::var_os("PATH").unwrap_or_default();
         let own = Path::new(called).parent().filter(|_| called.contains('/')).map(Path::to_owned);
@@ -30,21 +30,27 @@ impl Host {
             let directory = root.ancestors().nth(2)?.to_owned();
             directory.join(STATE).exists().then_some(Self { name, root, directory })
         });
-        host.ok_or_else(|| Exit::new(70, format!("{called}: no SITE/hosts/HOST/bin is in PATH")))
+        host.ok_or_else(|| {
+            Exit::new(
+                70,
+                format!("{called}: cannot determine the mock host; add SITE/hosts/HOST/bin to PATH"),
+            )
+        })
     }
 
     pub fn site(&self) -> io::Result<Site> {
         Site::open(&self.directory)
     }
 
-    /// `realpath` below its root, where `/dev/sdb` is no link. `None` if there is no such file.
+    /// Resolves a path like `realpath`, within the host's root. Devices such as `/dev/sdb` are not treated as
+    /// symlinks. Returns `None` if the file does not exist.
     pub fn resolve(&self, path: &str) -> Option<String> {
-        let mut path = tidy(Path::new(path));
+        let mut path = normalize(Path::new(path));
         for _ in 0..MAX_LINKS {
             let real = self.root.join(&path);
             match real.read_link() {
                 Ok(link) if path.parent() != Some(Path::new("dev")) => {
-                    path = tidy(&path.parent()?.join(link))
+                    path = normalize(&path.parent()?.join(link))
                 }
                 _ => return real.exists().then(|| format!("/{}", path.display())),
             }
@@ -52,21 +58,21 @@ impl Host {
         None
     }
 
-    /// That of the disk to which a path leads.
+    /// Returns the serial of the disk that a device path refers to.
     pub fn serial(&self, site: &Site, path: &str) -> Option<String> {
         site.hosts.get(&self.name)?.devices.get(self.resolve(path)?.strip_prefix("/dev/")?).cloned()
     }
 }
 
-/// Without `.` and `..`, and relative to the root.
-fn tidy(path: &Path) -> PathBuf {
-    let mut tidy = PathBuf::new();
+/// Resolves `.` and `..` lexically and makes the path relative to the root.
+fn normalize(path: &Path) -> PathBuf {
+    let mut normalize = PathBuf::new();
     for component in path.components() {
         match component {
-            Component::Normal(name) => tidy.push(name),
-            Component::ParentDir => drop(tidy.pop()),
+            Component::Normal(name) => normalize.push(name),
+            Component::ParentDir => drop(normalize.pop()),
             _ => {}
         }
     }
-    tidy
+    normalize
 }

@@ -1,4 +1,5 @@
-//! What really happened, whatever anybody believes; and the points at which a test can hold a program.
+//! The ledger, which records what actually happened on the site, and the hold points at which a test can
+//! pause a program.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -12,31 +13,41 @@ use crate::host::Host;
 use crate::site::Site;
 
 impl Site {
-    /// Adds `HOST WHAT SERIAL DETAIL` to `SITE/ledger`.
-    pub fn note(&self, host: &str, what: &str, serial: &str, detail: &str) -> io::Result<()> {
+    /// Appends the line `HOST EVENT SERIAL DETAIL` to `SITE/ledger`.
+    pub fn record_event(&self, host: &str, event: &str, serial: &str, detail: &str) -> io::Result<()> {
         let mut ledger = OpenOptions::new().create(true).append(true).open(self.directory.join("ledger"))?;
-        ledger.write_all(format!("{host} {what} {serial} {detail}\n").as_bytes())
+        ledger.write_all(format!("{host} {event} {serial} {detail}\n").as_bytes())
     }
 
-    /// A program begins to use a disk, until the file is closed. Nothing keeps it from that, but the ledger tells if another one
-    /// uses the disk, or if it is mounted.
+    /// Marks a disk as in use by a program until the returned file is closed. If another program uses the
+    /// disk or it is mounted, the claim still succeeds, but a violation is recorded in the ledger.
     pub fn claim(&self, host: &str, program: &str, serial: &str) -> io::Result<File> {
         let claim = File::open(self.disk_path(serial))?;
         if flock(&claim, FlockOperation::NonBlockingLockExclusive).is_err() {
-            self.note(host, "VIOLATION", serial, &format!("{program} while another program uses it"))?;
+            self.record_event(
+                host,
+                "VIOLATION",
+                serial,
+                &format!("{program} while another program uses it"),
+            )?;
         }
         flock(&claim, FlockOperation::NonBlockingLockShared)?;
-        for user in self.users(serial) {
-            self.note(host, "VIOLATION", serial, &format!("{program} while it is mounted on {user}"))?;
+        for user in self.mounting_hosts(serial) {
+            self.record_event(
+                host,
+                "VIOLATION",
+                serial,
+                &format!("{program} while it is mounted on {user}"),
+            )?;
         }
         Ok(claim)
     }
 }
 
 impl Host {
-    /// Waits while `SITE/holds/SERIAL.POINT` is there, and says so by `SERIAL.POINT.reached`. Fails if it has `fail` in it. The
-    /// site must not be locked.
-    pub fn pass(&self, serial: &str, point: &str) -> Result {
+    /// Blocks while the file `SITE/holds/SERIAL.POINT` exists, and creates `SERIAL.POINT.reached` to notify
+    /// the test. Fails if the hold file contains `fail`. The caller must not hold the site's lock.
+    pub fn wait_at_hold_point(&self, serial: &str, point: &str) -> Result {
         let hold = self.directory.join("holds").join(format!("{serial}.{point}"));
         if hold.exists() {
             fs::write(hold.with_file_name(format!("{serial}.{point}.reached")), &self.name)?;

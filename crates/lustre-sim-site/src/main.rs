@@ -1,8 +1,9 @@
-//! A stand-in site: servers with shared disks in one directory, and Lustre's server programs for them.
+//! A mock site: servers with shared disks in one directory, and mocks of Lustre's server programs.
 //!
-//! This program goes by its name. As `lustre-sim-site` it builds the site ([`control`]); through a link in the `bin` of a host it
-//! is that program on that host ([`programs`]). Nothing runs in between: all state is in files ([`site`], [`disk`]). Messages and
-//! exit codes are those of Lustre 2.17; paths in comments are those of its source.
+//! The name under which this program is invoked selects its behavior. As `lustre-sim-site` it builds the site
+//! ([`control`]). Through a symlink in a host's `bin` directory it acts as that program on that host
+//! ([`programs`]). There is no daemon; all state is in files ([`site`], [`disk`]). Messages and exit codes
+//! match Lustre 2.17, and paths in comments refer to Lustre's source tree.
 
 mod control;
 mod disk;
@@ -22,9 +23,9 @@ fn main() -> ExitCode {
     let mut arguments = std::env::args_os().map(|argument| argument.to_string_lossy().into_owned());
     let called = arguments.next().unwrap_or_default();
     let name = called.rsplit('/').next().unwrap_or_default();
-    let ended = match programs::ALL.iter().find(|(known, _)| *known == name) {
+    let result = match programs::ALL.iter().find(|(known, _)| *known == name) {
         Some((_, run)) => host::Host::of(&called).and_then(|host| run(&host, &arguments.collect::<Vec<_>>())),
         None => control::run(),
     };
-    ended.map_or_else(exit::Exit::tell, |()| ExitCode::SUCCESS)
+    result.map_or_else(exit::Exit::report, |()| ExitCode::SUCCESS)
 }

@@ -8,30 +8,30 @@ use serde::{Deserialize, Serialize};
 
 use crate::disk::{MDT, Mountdata, NO_PRIMNODE, UPDATE, VIRGIN, WRITECONF};
 
-/// The log of `set_param -P`.
+/// The name of the log that `set_param -P` writes.
 pub const PARAMS: &str = "params";
 
-/// What an MGS keeps on its disk.
+/// The data that an MGS stores on its disk.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Mgs {
     pub logs: BTreeMap<String, Vec<Section>>,
-    /// The targets whose index is taken.
+    /// The registered targets, whose indexes are in use.
     pub targets: BTreeSet<String>,
 }
 
-/// Records between two markers. What is cancelled keeps its numbers.
+/// The records between a start marker and an end marker. Cancelled records keep their index numbers.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Section {
     pub cancelled: bool,
     pub entry: Entry,
 }
 
-/// What a section is about.
+/// The content of a section.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Entry {
-    /// Records that only have to be printed.
+    /// Records that are only printed, never interpreted.
     Setup(Vec<String>),
-    /// A target, and the hosts where it is looked for.
+    /// A target and the hosts on which clients and MDTs try to reach it.
     Connection {
         target: String,
         nodes: Vec<String>,
@@ -42,16 +42,16 @@ pub enum Entry {
 /// A permanent parameter.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Setting {
-    /// The parameters that it sets on a host.
+    /// The pattern of the parameter names that this setting applies to on a host.
     pub pattern: String,
     pub value: String,
-    /// As it is printed.
+    /// The record as `llog_print` shows it.
     pub record: String,
 }
 
 impl Mgs {
-    /// A target starts on a host with these NIDs. Whether the logs were written for it: `mgs_target_reg` in
-    /// `lustre/mgs/mgs_handler.c`.
+    /// Registers a target that starts on a host with the given NIDs. Returns whether its configuration logs
+    /// were written (`mgs_target_reg` in `lustre/mgs/mgs_handler.c`).
     pub fn register(&mut self, data: &Mountdata, nids: &[String]) -> Result<bool, Errno> {
         let name = data.name();
         let partners = data.nodes("failover.node");
@@ -79,7 +79,8 @@ impl Mgs {
             return Ok(false);
         }
         self.write_own_log(data);
-        // The sections of a target that is known are left as they are, with their NIDs (`mgs_write_log_target`).
+        // The sections of an already registered target are left unchanged, including their NIDs
+        // (`mgs_write_log_target`).
         if is_new {
             self.announce(data, [nids.join(",")].into_iter().chain(partners).collect());
         }
@@ -112,7 +113,7 @@ impl Mgs {
         }
     }
 
-    /// Tells clients and MDTs of a new target.
+    /// Adds a new target to the logs of the clients and the MDTs.
     fn announce(&mut self, data: &Mountdata, nodes: Vec<String>) {
         let target = data.name();
         let client = client_log(&data.fsname);
@@ -144,8 +145,9 @@ impl Mgs {
         }
     }
 
-    /// Cancels what a log has for a parameter, and adds the setting unless it is to be deleted (`mgs_wlp_lcfg`). Whether it is
-    /// new: the same value again is not written, and so reaches nobody.
+    /// Cancels a log's records for a parameter, then adds the setting unless `delete` is set
+    /// (`mgs_wlp_lcfg`). Returns whether a record was added. An unchanged value is not written again, so no
+    /// host applies it again.
     pub fn set(&mut self, log: &str, setting: &Setting, delete: bool) -> bool {
         if !delete && self.settings(log).any(|present| present == setting) {
             return false;
@@ -160,7 +162,7 @@ impl Mgs {
         !delete
     }
 
-    /// Cancels the setting that is printed with this number. Whether there was one.
+    /// Cancels the setting with this record index. Returns whether such a setting existed.
     pub fn cancel(&mut self, log: &str, index: usize) -> bool {
         let Some((_, line)) = self.print(log).into_iter().find(|(at, _)| *at == index) else { return false };
         let found =
@@ -168,7 +170,7 @@ impl Mgs {
         found.inspect(|setting| _ = self.set(log, setting, true)).is_some()
     }
 
-    /// The logs of the MDTs of a file system.
+    /// Returns the names of the MDT logs of a file system.
     pub fn mdts(&self, system: &str) -> Vec<String> {
         self.logs.keys().filter(|log| fsname(log) == system && is_mdt(log)).cloned().collect()
     }
@@ -186,7 +188,7 @@ impl Mgs {
         self.settings(log).any(|setting| setting.pattern == pattern)
     }
 
-    /// The targets that the reader of a log talks to, and where.
+    /// Returns the targets that a reader of `log` connects to, each with its hosts.
     pub fn connections(&self, log: &str) -> impl Iterator<Item = (&str, &[String])> + use<'_> {
         self.entries(log).filter_map(|entry| match entry {
             Entry::Connection { target, nodes } => Some((target.as_str(), nodes.as_slice())),
@@ -194,12 +196,12 @@ impl Mgs {
         })
     }
 
-    /// The records of a log with their numbers, as `llog_print` shows them.
+    /// Returns the records of a log with their indexes, as `llog_print` shows them.
     pub fn print(&self, log: &str) -> Vec<(usize, String)> {
         self.records(log, false)
     }
 
-    /// The same with markers and cancelled records, as `llog_print --raw` shows them.
+    /// Like [`Self::print`], but includes markers and cancelled records, as `llog_print --raw` does.
     pub fn print_raw(&self, log: &str) -> Vec<(usize, String)> {
         self.records(log, true)
     }
@@ -238,7 +240,7 @@ pub fn client_log(fsname: &str) -> String {
     format!("{fsname}-client")
 }
 
-/// Of a target or log.
+/// Returns the file system name in the name of a target or log.
 pub fn fsname(name: &str) -> &str {
     name.rsplit_once('-').map_or("", |(fsname, _)| fsname)
 }
@@ -252,7 +254,7 @@ pub fn index(target: &str) -> u16 {
     u16::from_str_radix(digits, 16).unwrap_or_default()
 }
 
-/// The device through which an MDT talks to another target.
+/// Returns the name of the device through which an MDT connects to another target.
 pub fn proxy(mdt: &str, target: &str) -> String {
     format!("{target}-{}-MDT{:04x}", if is_mdt(target) { "osp" } else { "osc" }, index(mdt))
 }
@@ -274,7 +276,7 @@ fn connection(log: &str, target: &str, nodes: &[String]) -> Vec<String> {
     for (number, nids) in nodes.iter().enumerate() {
         let node = nids.split(',').next().unwrap_or_default();
         records.extend(
-            nids.split(',').map(|nid| format!("add_uuid, nid: {nid}({:#x}), node: {node}", bits(nid))),
+            nids.split(',').map(|nid| format!("add_uuid, nid: {nid}({:#x}), node: {node}", nid_number(nid))),
         );
         if number == 0 {
             records.push(format!("attach, device: {device}, type: {kind}, UUID: {owner}_UUID"));
@@ -292,8 +294,8 @@ fn connection(log: &str, target: &str, nodes: &[String]) -> Vec<String> {
     records
 }
 
-/// A NID as a number: the kind of its network, the number of that, and the address.
-fn bits(nid: &str) -> u64 {
+/// Encodes a NID as a number: network type, network number and address.
+fn nid_number(nid: &str) -> u64 {
     let (address, network) = nid.split_once('@').unwrap_or_default();
     let (kind, number) =
         network.strip_prefix("o2ib").map_or((2, network.trim_start_matches("tcp")), |it| (5, it));

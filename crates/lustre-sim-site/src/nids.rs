@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-/// The nodes of a list. A colon before the `@` of a NID belongs to its IPv6 address.
+/// Splits a list into nodes. A colon before the `@` of a NID is part of an IPv6 address.
 pub fn split_nodes(list: &str) -> impl Iterator<Item = &str> {
     let mut in_network = false;
     list.split(move |character| {
@@ -12,7 +12,7 @@ pub fn split_nodes(list: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// The NIDs of a node as Lustre prints them (`libcfs_nidstr_r` in `lnet/lnet/nidstrings.c`).
+/// Returns the NIDs of a node as Lustre prints them (`libcfs_nidstr_r` in `lnet/lnet/nidstrings.c`).
 pub fn canonical_node(node: &str) -> String {
     let canonical = |nid: &str| {
         let (address, network) = nid.split_once('@').unwrap_or((nid, "tcp"));

@@ -1,17 +1,19 @@
-//! Options as `getopt_long` takes them. Their order is kept, since that of a target's parameters follows from it.
+//! Parses options like `getopt_long`. Their order is preserved because it determines the order of a target's
+//! parameters.
 
 use crate::exit::{Exit, Result};
 
-/// A command line.
+/// A parsed command line.
 #[derive(Debug, Default)]
 pub struct Options {
-    /// By their first names, with their values.
+    /// The options given, each as its primary name and its value.
     pub given: Vec<(&'static str, String)>,
     pub operands: Vec<String>,
 }
 
 impl Options {
-    /// `known` is like `"dryrun|n index|i="`: the names of each option, and `=` if it has a value.
+    /// Parses `arguments`. `known` has the form `"dryrun|n index|i="`: the names of each option, followed by
+    /// `=` if it takes a value.
     pub fn parse(program: &str, known: &'static str, arguments: &[String]) -> Result<Self> {
         let find = |name: &str| {
             let mut all = known.split_whitespace().map(|one| (one.trim_end_matches('='), one.ends_with('=')));
@@ -60,7 +62,7 @@ impl Options {
         self.value(name).is_some()
     }
 
-    /// The last one counts.
+    /// Returns the value of the last occurrence of an option.
     pub fn value(&self, name: &str) -> Option<&str> {
         self.given.iter().rev().find(|(given, _)| *given == name).map(|(_, value)| value.as_str())
     }

@@ -1,4 +1,4 @@
-//! The devices and parameters that a host has because of its mounts.
+//! Derives a host's Lustre devices and parameters from its mounts.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,7 +8,8 @@ use glob::{MatchOptions, Pattern};
 use crate::mgs::{self, Mgs, PARAMS, Setting};
 use crate::site::{Mount, Site};
 
-/// What can be set, with its default, for each kind of device; first what a host has once.
+/// The writable parameters and their defaults for each device type. The first entry holds the host-wide
+/// parameters.
 const TUNABLES: [(&str, &str); 12] = [
     ("", "timeout=100 ldlm_timeout=20 at_min=5 at_max=600 at_history=600 jobid_var=disable jobid_name=%e.%u"),
     ("mds", "mdt/threads_min=4 mdt/threads_max=128"),
@@ -37,23 +38,23 @@ const TUNABLES: [(&str, &str); 12] = [
     ),
 ];
 
-/// A file below `/sys/fs/lustre`, or one of its other places.
+/// A parameter file, in `/sys/fs/lustre` or one of Lustre's other parameter directories.
 #[derive(Debug)]
 pub struct Parameter {
     pub value: String,
     pub is_writable: bool,
 }
 
-/// What Lustre shows on one host.
+/// The Lustre devices and parameters of one host.
 #[derive(Debug, Default)]
 pub struct Tree {
-    /// Kind and name.
+    /// The type and name of each device.
     pub devices: Vec<(&'static str, String)>,
-    /// By their paths, such as `mdt/fs-MDT0000/hsm_control`.
+    /// Keyed by path, such as `mdt/fs-MDT0000/hsm_control`.
     pub parameters: BTreeMap<String, Parameter>,
 }
 
-/// How full a target is.
+/// The total and used space or inodes of a target.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Usage {
     pub total: u64,
@@ -64,8 +65,8 @@ impl Tree {
     pub fn of(site: &Site, host: &str) -> io::Result<Self> {
         let mut tree = Self::default();
         tree.add_tunables("", "");
-        tree.show("version".to_owned(), site.version(host));
-        tree.show("health_check".to_owned(), "healthy");
+        tree.add_read_only("version".to_owned(), site.version(host));
+        tree.add_read_only("health_check".to_owned(), "healthy");
         for mount in site.mounts(host) {
             tree.add_mount(site, host, mount)?;
         }
@@ -79,7 +80,7 @@ impl Tree {
         Ok(tree)
     }
 
-    /// The parameters whose names match a pattern of `lctl`.
+    /// Returns the parameters whose names match an `lctl` pattern.
     pub fn matching(&self, pattern: &str) -> impl Iterator<Item = (&String, &Parameter)> + use<'_> {
         let matches = matcher(pattern);
         self.parameters.iter().filter(move |(path, _)| matches(path))
@@ -101,8 +102,8 @@ impl Tree {
         };
         let data = site.disk(serial)?.mountdata;
         let osd = self.add_device("osd-ldiskfs", data.unwrap_or_default().name());
-        self.show(format!("{osd}/mntdev"), &mount.source);
-        self.show_usage(site, &osd, serial)?;
+        self.add_read_only(format!("{osd}/mntdev"), &mount.source);
+        self.add_usage(site, &osd, serial)?;
         if mount.is_mgs {
             self.add_mgs(&logs);
         }
@@ -111,9 +112,9 @@ impl Tree {
         let (service, kind) = if is_mdt { (("mds", "MDS"), "mdt") } else { (("ost", "OSS"), "obdfilter") };
         self.add_device(service.0, service.1.to_owned());
         let own = self.add_device(kind, name.clone());
-        self.show(format!("{own}/uuid"), format!("{name}_UUID"));
-        self.show(format!("{own}/recovery_status"), "status: INACTIVE");
-        self.show_exports(site, host, &own, mount);
+        self.add_read_only(format!("{own}/uuid"), format!("{name}_UUID"));
+        self.add_read_only(format!("{own}/recovery_status"), "status: INACTIVE");
+        self.add_exports(site, host, &own, mount);
         for directory in
             ["quota_slave", "quota_slave_dt"].into_iter().chain(is_mdt.then_some("quota_slave_md"))
         {
@@ -121,7 +122,7 @@ impl Tree {
             self.parameters.insert(format!("{osd}/{directory}/enabled"), parameter);
         }
         if !is_mdt {
-            return self.show_usage(site, &own, serial);
+            return self.add_usage(site, &own, serial);
         }
         self.add_device("mdd", name.clone());
         self.add_device("lod", format!("{name}-mdtlov"));
@@ -143,7 +144,7 @@ impl Tree {
             current.unwrap_or(first)
         );
         let own = self.add_device("mgc", format!("MGC{first}"));
-        self.show(format!("{own}/import"), import);
+        self.add_read_only(format!("{own}/import"), import);
     }
 
     fn add_mgs(&mut self, logs: &Mgs) {
@@ -152,17 +153,24 @@ impl Tree {
         for target in &logs.targets {
             systems.entry(mgs::fsname(target)).or_default().push(target);
         }
-        self.show(format!("{own}/filesystems"), systems.keys().copied().collect::<Vec<_>>().join("\n"));
-        self.show(format!("{own}/live/{PARAMS}"), format!("fsname: {PARAMS}\nflags: 0x20     gen: 1"));
+        self.add_read_only(
+            format!("{own}/filesystems"),
+            systems.keys().copied().collect::<Vec<_>>().join("\n"),
+        );
+        self.add_read_only(
+            format!("{own}/live/{PARAMS}"),
+            format!("fsname: {PARAMS}\nflags: 0x20     gen: 1"),
+        );
         for (name, targets) in systems {
             let text =
                 format!("fsname: {name}\nflags: 0x20     gen: {}\n{}", targets.len(), targets.join("\n"));
-            self.show(format!("{own}/live/{name}"), text);
+            self.add_read_only(format!("{own}/live/{name}"), text);
         }
     }
 
-    /// Clients are known by a random UUID; other targets connect too, under names that end in `_UUID`.
-    fn show_exports(&mut self, site: &Site, host: &str, own: &str, mount: &Mount) {
+    /// Adds a target's exports. Clients appear with a random UUID. Other targets also connect, with names
+    /// that end in `_UUID`.
+    fn add_exports(&mut self, site: &Site, host: &str, own: &str, mount: &Mount) {
         let name = mount.target.as_deref().unwrap_or_default();
         let mut exports = BTreeMap::<_, Vec<String>>::new();
         for (at, peer) in site.all_mounts().filter(|(_, peer)| peer.fsname == mount.fsname) {
@@ -177,23 +185,23 @@ impl Tree {
             let nid = site.nids(at).first().filter(|_| at != host).map_or("0@lo", String::as_str);
             exports.entry(nid).or_default().push(uuid);
         }
-        self.show(format!("{own}/num_exports"), exports.values().map(Vec::len).sum::<usize>());
+        self.add_read_only(format!("{own}/num_exports"), exports.values().map(Vec::len).sum::<usize>());
         for (nid, uuids) in exports {
-            self.show(format!("{own}/exports/{nid}/uuid"), uuids.join("\n"));
+            self.add_read_only(format!("{own}/exports/{nid}/uuid"), uuids.join("\n"));
         }
     }
 
-    fn show_usage(&mut self, site: &Site, own: &str, serial: &str) -> io::Result<()> {
+    fn add_usage(&mut self, site: &Site, own: &str, serial: &str) -> io::Result<()> {
         let (space, files) = site.usage(serial)?;
         for (name, Usage { total, used }) in [("kbytes", space), ("files", files)] {
-            self.show(format!("{own}/{name}total"), total);
-            self.show(format!("{own}/{name}free"), total.saturating_sub(used));
+            self.add_read_only(format!("{own}/{name}total"), total);
+            self.add_read_only(format!("{own}/{name}free"), total.saturating_sub(used));
         }
-        self.show(format!("{own}/kbytesavail"), space.total.saturating_sub(space.used));
+        self.add_read_only(format!("{own}/kbytesavail"), space.total.saturating_sub(space.used));
         Ok(())
     }
 
-    /// Its directory.
+    /// Adds a device and its tunables, and returns its parameter directory.
     fn add_device(&mut self, kind: &'static str, name: String) -> String {
         let directory = format!("{kind}/{name}");
         self.add_tunables(kind, &format!("{directory}/"));
@@ -211,14 +219,14 @@ impl Tree {
         }
     }
 
-    fn show(&mut self, path: String, value: impl ToString) {
+    fn add_read_only(&mut self, path: String, value: impl ToString) {
         self.parameters.insert(path, Parameter { value: value.to_string(), is_writable: false });
     }
 }
 
 impl Parameter {
-    /// A number can only be replaced by one.
-    pub fn takes(&self, value: &str) -> bool {
+    /// Returns whether the parameter can be set to `value`. A numeric parameter accepts only numbers.
+    pub fn accepts(&self, value: &str) -> bool {
         let is_number =
             |text: &str| text.trim_end_matches(['k', 'K', 'm', 'M', 'g', 'G']).parse::<i64>().is_ok();
         self.is_writable && (is_number(value) || !is_number(&self.value))
@@ -226,7 +234,8 @@ impl Parameter {
 }
 
 impl Site {
-    /// KiB and inodes. An empty target uses some of both, and each object takes 1 MiB.
+    /// Returns a target's space usage in KiB and its inode usage. An empty target uses some of both, and each
+    /// object uses 1 MiB.
     pub fn usage(&self, serial: &str) -> io::Result<(Usage, Usage)> {
         let size = self.size(serial)?;
         let objects = self.disk(serial)?.objects.len() as u64;
@@ -234,7 +243,8 @@ impl Site {
         Ok((space, Usage { total: size / 16, used: 369 + objects }))
     }
 
-    /// Sets permanent parameters on a host. What it does not have, or does not take, is passed over.
+    /// Applies permanent parameters to a host. Skips parameters that the host does not have and values that
+    /// it rejects.
     pub fn apply<'a>(
         &mut self,
         host: &str,
@@ -244,7 +254,7 @@ impl Site {
         let values = &mut self.machine(host).values;
         values.retain(|path, _| tree.parameters.contains_key(path));
         for Setting { pattern, value, .. } in settings {
-            let taken = tree.matching(pattern).filter(|(_, parameter)| parameter.takes(value));
+            let taken = tree.matching(pattern).filter(|(_, parameter)| parameter.accepts(value));
             values.extend(taken.map(|(path, _)| (resolve_link(path), value.clone())));
         }
         Ok(())
@@ -252,7 +262,7 @@ impl Site {
 }
 
 impl Mount {
-    /// The configuration logs that it follows.
+    /// Returns the names of the configuration logs that this mount reads.
     pub fn logs(&self) -> Vec<String> {
         let own =
             if self.serial.is_none() { Some(mgs::client_log(&self.fsname)) } else { self.target.clone() };
@@ -260,13 +270,14 @@ impl Mount {
     }
 }
 
-/// `quota_slave` is a link to the directory for inodes on an MDT, and to that for blocks on an OST (`qsd_init` in
-/// `lustre/quota/qsd_lib.c`).
+/// Resolves the `quota_slave` link, which points to the inode quota directory on an MDT and to the block
+/// quota directory on an OST (`qsd_init` in `lustre/quota/qsd_lib.c`).
 pub fn resolve_link(path: &str) -> String {
     path.replace("/quota_slave/", if path.contains("-MDT") { "/quota_slave_md/" } else { "/quota_slave_dt/" })
 }
 
-/// Dots become slashes, but not those of a NID (`jt_clean_path` in `lustre/utils/lustre_param.c`).
+/// Converts a parameter name to a path. Dots become slashes, except within a NID (`jt_clean_path` in
+/// `lustre/utils/lustre_param.c`).
 pub fn path_of(name: &str) -> String {
     let mut parts: Vec<String> = Vec::new();
     for part in name.split(['.', '/']) {

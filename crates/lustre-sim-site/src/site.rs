@@ -1,4 +1,5 @@
-//! What the hosts of a site have in memory, in `SITE/state.json`. Who reads or changes that, or a disk, holds `SITE/lock`.
+//! The in-memory state of a site's hosts, stored in `SITE/state.json`. A program must hold `SITE/lock` to
+//! read or change this state or a disk.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -11,11 +12,11 @@ use serde::{Deserialize, Serialize};
 use crate::disk::Disk;
 
 pub const STATE: &str = "state.json";
-/// Below the root of a host that does not have [`DEFAULT_VERSION`].
+/// The file, relative to a host's root, that overrides [`DEFAULT_VERSION`].
 pub const VERSION_FILE: &str = "sys/fs/lustre/version";
 const DEFAULT_VERSION: &str = "2.17.57";
 
-/// A site, locked.
+/// A site whose lock this process holds.
 #[derive(Debug)]
 pub struct Site {
     pub directory: PathBuf,
@@ -27,10 +28,10 @@ pub struct Site {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Machine {
     pub nids: Vec<String>,
-    /// Serials of its disks, by their names below `/dev`.
+    /// Maps device names in `/dev` to disk serials.
     pub devices: BTreeMap<String, String>,
     pub mounts: Vec<Mount>,
-    /// Parameters that were set since their device came up.
+    /// Parameter values set since their device was started.
     pub values: BTreeMap<String, String>,
 }
 
@@ -40,18 +41,18 @@ pub struct Mount {
     pub source: String,
     pub point: String,
     pub options: String,
-    /// Of its disk; a client has none.
+    /// The serial of the mounted disk, or `None` for a client.
     pub serial: Option<String>,
-    /// The MDT or OST that it serves.
+    /// The name of the MDT or OST that this mount serves.
     pub target: Option<String>,
-    /// Whether it runs an MGS.
+    /// Whether this mount runs an MGS.
     pub is_mgs: bool,
     pub fsname: String,
-    /// Where it looks for its MGS.
+    /// The hosts on which this mount tries to reach its MGS.
     pub mgs_nodes: Vec<String>,
-    /// The serial of the disk of that.
+    /// The serial of the MGS's disk.
     pub mgs: String,
-    /// Tells it from all others of the site.
+    /// A number that is unique among the site's mounts.
     pub number: usize,
 }
 
@@ -66,7 +67,7 @@ impl Site {
         Ok(Self { directory: directory.to_owned(), hosts, _lock: lock })
     }
 
-    /// Stores the state, and shows the mounts of a host in its `/proc/self/mountinfo`.
+    /// Saves the state and writes the host's mounts to its `/proc/self/mountinfo`.
     pub fn save(&self, host: &str) -> io::Result<()> {
         replace(&self.directory.join(STATE), &serde_json::to_string(&self.hosts)?)?;
         let mut lines = String::from("1 0 254:0 / / rw,relatime - ext4 /dev/root rw\n");
@@ -83,13 +84,13 @@ impl Site {
         self.directory.join("hosts").join(host)
     }
 
-    /// The version of Lustre on a host.
+    /// Returns a host's Lustre version.
     pub fn version(&self, host: &str) -> String {
         let stored = fs::read_to_string(self.root(host).join(VERSION_FILE));
         stored.map_or_else(|_| DEFAULT_VERSION.to_owned(), |version| version.trim().to_owned())
     }
 
-    /// The same as major, minor and patch number.
+    /// Returns a host's Lustre version as major, minor and patch numbers.
     pub fn version_numbers(&self, host: &str) -> [u32; 3] {
         let version = self.version(host);
         let mut numbers = version.split('.').map(|number| number.parse().unwrap_or_default());
@@ -108,34 +109,34 @@ impl Site {
         self.hosts.get(host).map_or(&[], |machine| &machine.mounts)
     }
 
-    /// Those of all hosts.
+    /// Returns the mounts of all hosts, each with its host's name.
     pub fn all_mounts(&self) -> impl Iterator<Item = (&str, &Mount)> {
         let hosts = self.hosts.iter();
         hosts.flat_map(|(host, machine)| machine.mounts.iter().map(move |mount| (host.as_str(), mount)))
     }
 
-    /// The hosts that have a disk mounted.
-    pub fn users(&self, serial: &str) -> Vec<&str> {
+    /// Returns the hosts on which a disk is mounted.
+    pub fn mounting_hosts(&self, serial: &str) -> Vec<&str> {
         let mounts = self.all_mounts().filter(|(_, mount)| mount.serial.as_deref() == Some(serial));
         mounts.map(|(host, _)| host).collect()
     }
 
-    /// Whether one of these NIDs is a host's.
-    pub fn answers(&self, host: &str, nodes: &[String]) -> bool {
+    /// Returns whether `host` has one of the NIDs in `nodes`.
+    pub fn has_any_nid(&self, host: &str, nodes: &[String]) -> bool {
         let mut nids = nodes.iter().flat_map(|node| node.split(','));
         nids.any(|nid| self.nids(host).iter().any(|own| own == nid))
     }
 
-    /// The serial of the disk of the MGS that answers at one of these NIDs.
+    /// Returns the disk serial of the MGS that runs at one of the NIDs in `nodes`.
     pub fn find_mgs(&self, nodes: &[String]) -> Option<String> {
-        let found = self.all_mounts().find(|(host, mount)| mount.is_mgs && self.answers(host, nodes));
+        let found = self.all_mounts().find(|(host, mount)| mount.is_mgs && self.has_any_nid(host, nodes));
         found.map(|(_, mount)| mount.mgs.clone())
     }
 
-    /// The mount of a target, if it answers at one of these NIDs.
+    /// Returns the host and mount of a target, if it runs at one of the NIDs in `nodes`.
     pub fn find_target(&self, name: &str, nodes: &[String]) -> Option<(&str, &Mount)> {
         self.all_mounts()
-            .find(|(host, mount)| mount.target.as_deref() == Some(name) && self.answers(host, nodes))
+            .find(|(host, mount)| mount.target.as_deref() == Some(name) && self.has_any_nid(host, nodes))
     }
 
     pub fn disk_path(&self, serial: &str) -> PathBuf {
@@ -153,25 +154,25 @@ impl Site {
         Ok(changed)
     }
 
-    /// In KiB.
+    /// Returns a disk's size in KiB.
     pub fn size(&self, serial: &str) -> io::Result<u64> {
         Ok(fs::metadata(self.disk_path(serial))?.len() / 1024)
     }
 }
 
 impl Mount {
-    /// What the names of a client's devices end with.
+    /// Returns the suffix of a client's device names.
     pub fn instance(&self) -> String {
         format!("ffff8881{:08x}", self.number << 11)
     }
 
-    /// What servers know a client by.
+    /// Returns the UUID that identifies a client to the servers.
     pub fn uuid(&self) -> String {
         format!("{:08x}-8292-433e-b05e-5b08419ff6f6", self.number)
     }
 }
 
-/// Writes a file at once, for those who read it without the lock.
+/// Replaces a file atomically, because some readers do not hold the lock.
 fn replace(path: &Path, text: &str) -> io::Result<()> {
     let new = path.with_extension("new");
     fs::write(&new, text)?;

@@ -1,4 +1,4 @@
-//! What `lustre-sim` and tests ask of a server.
+//! The client that `lustre-sim` and tests use to send requests to an embedded Lustre server.
 
 use std::fs::File;
 use std::io;
@@ -13,34 +13,28 @@ use crate::control::{CallRecord, Command, Status, Until};
 use crate::mdt::ParamFile;
 use crate::protocol;
 
-/// Why something could not be done.
+/// The error of a failed request.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// The path is in no embedded file system whose server runs.
+    /// The path is not in an embedded file system with a running server.
     #[error("{}: not in an embedded Lustre", .0.display())]
     NotThere(PathBuf),
-    /// The server cannot be reached, or a file cannot be opened.
-    #[error("{what}: {error}")]
-    Io {
-        /// What was being done.
-        what: String,
-        /// Why it failed.
-        error: io::Error,
-    },
-    /// The server refused.
-    #[error("{what}: {text}")]
+    /// The server is unreachable, or a file cannot be opened.
+    #[error("{context}: {error}")]
+    Io { context: String, error: io::Error },
+    /// The server rejected the request.
+    #[error("{context}: {text}")]
     Refused {
-        /// What was being done.
-        what: String,
+        context: String,
         /// A positive errno.
         errno: i32,
-        /// What the server said, or the errno's meaning.
+        /// The server's error message, or the description of the errno.
         text: String,
     },
 }
 
 impl ClientError {
-    /// The errno, where there is one.
+    /// Returns the errno, if the error has one.
     pub fn errno(&self) -> Option<i32> {
         match self {
             ClientError::NotThere(_) => Some(libc::ENOTTY),
@@ -50,16 +44,16 @@ impl ClientError {
     }
 }
 
-/// HSM state and current action of a file, as `HSM_STATE_GET` has them.
+/// The HSM state of a file, as `HSM_STATE_GET` returns it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileState {
-    /// `HS_*`.
+    /// `HS_*` flags.
     pub flags: u32,
-    /// Archive id.
     pub archive_id: u32,
 }
 
-/// A connection's worth of knowledge: where the file system is. Every question is a connection of its own.
+/// A client of one embedded Lustre. It stores only the file system's location, and opens a new connection for
+/// each request.
 #[derive(Debug, Clone)]
 pub struct Client {
     root: PathBuf,
@@ -67,24 +61,24 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client of the embedded Lustre that holds `path`.
+    /// Creates a client for the embedded Lustre that contains `path`.
     pub fn of(path: &Path) -> Result<Self, ClientError> {
         let root = protocol::root_of(path).ok_or_else(|| ClientError::NotThere(path.to_path_buf()))?;
         Ok(Self { root, number: protocol::client_from_environment() })
     }
 
-    /// The file system's root as this client sees it.
+    /// Returns the file system's root as this client sees it.
     pub fn root(&self) -> &Path {
         &self.root
     }
 
-    /// The file system's name.
+    /// Returns the file system's name.
     pub fn fsname(&self) -> io::Result<String> {
         let name = std::fs::read_to_string(self.root.join(protocol::FSNAME_FILE))?;
         Ok(name.trim_end().to_owned())
     }
 
-    /// Says that this is the client node of that number.
+    /// Sets the number of the simulated client node that sends the requests.
     pub fn numbered(mut self, number: u32) -> Self {
         self.number = number;
         self
@@ -93,121 +87,122 @@ impl Client {
     fn open(&self, path: &Path) -> Result<File, ClientError> {
         use std::os::unix::fs::OpenOptionsExt;
         let opened = File::options().read(true).custom_flags(libc::O_NONBLOCK | libc::O_NOFOLLOW).open(path);
-        opened.map_err(|error| ClientError::Io { what: path.display().to_string(), error })
+        opened.map_err(|error| ClientError::Io { context: path.display().to_string(), error })
     }
 
-    /// Sends a command, with descriptors if it needs some.
+    /// Sends a command with the descriptors that it requires.
     pub fn command(&self, command: &Command, fds: &[BorrowedFd<'_>]) -> Result<Value, ClientError> {
         self.command_as(command, fds)
     }
 
-    /// The same, with the answer read as a type of the caller's.
+    /// Like [`Client::command`], but deserializes the reply as `T`.
     pub fn command_as<T: serde::de::DeserializeOwned>(
         &self,
         command: &Command,
         fds: &[BorrowedFd<'_>],
     ) -> Result<T, ClientError> {
-        let what =
+        let context =
             || format!("{}: {}", self.root.display(), serde_json::to_string(command).unwrap_or_default());
-        let io_error = |error| ClientError::Io { what: what(), error };
+        let io_error = |error| ClientError::Io { context: context(), error };
         let body = serde_json::to_vec(command).map_err(|e| io_error(e.into()))?;
         let root = protocol::path_bytes(&self.root);
         let (rc, answer) =
             protocol::call_vec(root, protocol::OP_CONTROL, self.number, &body, fds).map_err(io_error)?;
         if rc < 0 {
             let text = String::from_utf8_lossy(&answer).into_owned();
-            return Err(ClientError::Refused { what: self.root.display().to_string(), errno: -rc, text });
+            return Err(ClientError::Refused { context: self.root.display().to_string(), errno: -rc, text });
         }
         serde_json::from_slice(&answer).map_err(|e| io_error(e.into()))
     }
 
-    /// Makes an ioctl on `fd`.
+    /// Sends an ioctl for `fd`. `context` is the prefix of error messages.
     pub fn ioctl(
         &self,
-        what: &str,
+        context: &str,
         number: u64,
         body: &[u8],
         fd: BorrowedFd<'_>,
     ) -> Result<(i32, Vec<u8>), ClientError> {
         let root = protocol::path_bytes(&self.root);
         let (rc, answer) = protocol::call_vec(root, number, self.number, body, &[fd])
-            .map_err(|error| ClientError::Io { what: what.to_owned(), error })?;
+            .map_err(|error| ClientError::Io { context: context.to_owned(), error })?;
         if rc < 0 {
             let text = io::Error::from_raw_os_error(-rc).to_string();
-            return Err(ClientError::Refused { what: what.to_owned(), errno: -rc, text });
+            return Err(ClientError::Refused { context: context.to_owned(), errno: -rc, text });
         }
         Ok((rc, answer))
     }
 
     fn words(&self, path: &Path, number: u64, len: usize) -> Result<Vec<u32>, ClientError> {
         let file = self.open(path)?;
-        let what = path.display().to_string();
-        let (_, answer) = self.ioctl(&what, number, &[], file.as_fd())?;
+        let context = path.display().to_string();
+        let (_, answer) = self.ioctl(&context, number, &[], file.as_fd())?;
         if answer.len() < len {
             let error = io::ErrorKind::UnexpectedEof.into();
-            return Err(ClientError::Io { what, error });
+            return Err(ClientError::Io { context, error });
         }
         Ok(answer.chunks_exact(4).map(|c| u32::from_ne_bytes([c[0], c[1], c[2], c[3]])).collect())
     }
 
-    /// The FID of a file; it gets one at the first question.
+    /// Returns the FID of a file. The server assigns the FID on first use.
     pub fn fid(&self, path: &Path) -> Result<Fid, ClientError> {
         let w = self.words(path, protocol::ioctl::PATH2FID, 16)?;
         Ok(Fid::new(u64::from(w[0]) | (u64::from(w[1]) << 32), w[2], w[3]))
     }
 
-    /// All paths of a file or directory, relative to the root.
+    /// Returns all paths of a file or directory, relative to the root.
     pub fn paths_of(&self, fid: Fid) -> Result<Vec<PathBuf>, ClientError> {
-        const ROOM: u32 = libc::PATH_MAX as u32;
+        const PATH_BUFFER_BYTES: u32 = libc::PATH_MAX as u32;
         let root = self.open(&self.root)?;
         let mut paths = Vec::new();
         loop {
-            // `struct getinfo_fid2path`: FID, record number, link number, room for the path.
+            // `struct getinfo_fid2path`: FID, record number, link number and size of the path buffer.
             let link = paths.len() as u32;
             let mut body = Vec::with_capacity(32);
             body.extend_from_slice(&fid.seq.to_ne_bytes());
-            for word in [fid.oid, fid.ver, u32::MAX, u32::MAX, link, ROOM] {
+            for word in [fid.oid, fid.ver, u32::MAX, u32::MAX, link, PATH_BUFFER_BYTES] {
                 body.extend_from_slice(&word.to_ne_bytes());
             }
             let (_, answer) = self.ioctl(&fid.to_string(), num::FID2PATH, &body, root.as_fd())?;
             let (head, path) = answer.split_at_checked(32).unwrap_or((&[0; 32], &[]));
             let path = path.split(|byte| *byte == 0).next().unwrap_or_default();
             paths.push(PathBuf::from(std::ffi::OsStr::from_bytes(path)));
-            // The link number goes up while there are more.
+            // The server increments the link number if there are more links.
             if head[24..28] == link.to_ne_bytes() {
                 return Ok(paths);
             }
         }
     }
 
-    /// Gives a new file a chosen FID.
+    /// Assigns `fid` to a file that has no FID yet.
     pub fn adopt(&self, path: &Path, fid: Fid) -> Result<(), ClientError> {
         let file = self.open(path)?;
         self.command(&Command::Adopt { fid: Some(fid.to_string()) }, &[file.as_fd()]).map(drop)
     }
 
-    /// Makes a directory whose files are on an MDT.
+    /// Creates a directory whose files are placed on MDT `mdt`.
     pub fn mkdir(&self, path: &Path, mdt: u32) -> Result<(), ClientError> {
         std::fs::create_dir(path)
-            .map_err(|error| ClientError::Io { what: path.display().to_string(), error })?;
+            .map_err(|error| ClientError::Io { context: path.display().to_string(), error })?;
         let dir = self.open(path)?;
         self.command(&Command::DirectoryMdt { index: mdt }, &[dir.as_fd()]).map(drop)
     }
 
-    /// `HSM_STATE_GET`.
+    /// Returns a file's HSM state (`HSM_STATE_GET`).
     pub fn state(&self, path: &Path) -> Result<FileState, ClientError> {
         let w = self.words(path, num::HSM_STATE_GET, 32)?;
         Ok(FileState { flags: w[0], archive_id: w[1] })
     }
 
-    /// `HSM_ACTION`: state (`HPS_*`), action (`HUA_*`), offset, length.
+    /// Returns a file's current action (`HSM_ACTION`) as state (`HPS_*`), action (`HUA_*`), offset and
+    /// length.
     pub fn action(&self, path: &Path) -> Result<(u32, u32, u64, u64), ClientError> {
         let w = self.words(path, num::HSM_ACTION, 24)?;
         let long = |at: usize| u64::from(w[at]) | (u64::from(w[at + 1]) << 32);
         Ok((w[0], w[1], long(2), long(4)))
     }
 
-    /// `HSM_STATE_SET`.
+    /// Changes a file's HSM flags and, unless it is 0, its archive id (`HSM_STATE_SET`).
     pub fn set_state(&self, path: &Path, set: u64, clear: u64, archive_id: u32) -> Result<(), ClientError> {
         let file = self.open(path)?;
         let valid: u32 = 3 | if archive_id > 0 { 4 } else { 0 };
@@ -219,7 +214,7 @@ impl Client {
         self.ioctl(&path.display().to_string(), num::HSM_STATE_SET, &body, file.as_fd()).map(drop)
     }
 
-    /// `HSM_REQUEST` (`HUA_*`) for whole files, in one request.
+    /// Submits one `HSM_REQUEST` with the action `hua` (`HUA_*`) for whole files.
     pub fn request(
         &self,
         hua: u32,
@@ -235,7 +230,7 @@ impl Client {
         self.request_fids(hua, archive_id, flags, &fids, data)
     }
 
-    /// [`Client::request`] by FID.
+    /// Like [`Client::request`], but identifies the files by FID.
     pub fn request_fids(
         &self,
         hua: u32,
@@ -260,7 +255,7 @@ impl Client {
         body.extend_from_slice(data);
         if body.len() > protocol::MAX_REQUEST {
             return Err(ClientError::Refused {
-                what: "request".to_owned(),
+                context: "request".to_owned(),
                 errno: libc::E2BIG,
                 text: io::Error::from_raw_os_error(libc::E2BIG).to_string(),
             });
@@ -269,11 +264,11 @@ impl Client {
         self.ioctl("request", num::HSM_REQUEST, &body, root.as_fd()).map(drop)
     }
 
-    /// Reads a file as a process on a Lustre would: a released one is restored first, which blocks.
+    /// Reads a file as on a real Lustre: if the file is released, blocks until it has been restored.
     pub fn read(&self, path: &Path) -> Result<Vec<u8>, ClientError> {
         let file = self.open(path)?;
         self.command(&Command::Access, &[file.as_fd()])?;
-        std::fs::read(path).map_err(|error| ClientError::Io { what: path.display().to_string(), error })
+        std::fs::read(path).map_err(|error| ClientError::Io { context: path.display().to_string(), error })
     }
 
     /// Waits for a condition.
@@ -282,18 +277,19 @@ impl Client {
         self.command(&Command::Wait { until, timeout_ms }, &[]).map(drop)
     }
 
-    /// What `lctl get_param` prints.
+    /// Returns the output of `lctl get_param PATTERN`.
     pub fn get_param(&self, pattern: &str) -> Result<String, ClientError> {
         let answer = self.command(&Command::GetParam { pattern: pattern.to_owned() }, &[])?;
         Ok(answer.as_str().unwrap_or_default().to_owned())
     }
 
-    /// What `lctl set_param` does.
+    /// Sets parameters like `lctl set_param`.
     pub fn set_param(&self, pattern: &str, value: &str) -> Result<(), ClientError> {
         self.set(pattern, value, false)
     }
 
-    /// What `lctl set_param -P` does: nothing is said of what matches no parameter or makes no sense.
+    /// Sets parameters like `lctl set_param -P`. An unmatched pattern or an invalid value is silently
+    /// ignored.
     pub fn set_param_permanently(&self, pattern: &str, value: &str) -> Result<(), ClientError> {
         self.set(pattern, value, true)
     }
@@ -304,22 +300,22 @@ impl Client {
         self.command(&Command::SetParam { pattern, value, permanent }, &[]).map(drop)
     }
 
-    /// The files behind the parameters.
+    /// Returns the sysfs and debugfs files of the parameters.
     pub fn param_files(&self) -> Result<Vec<ParamFile>, ClientError> {
         self.typed(&Command::ParamFiles)
     }
 
-    /// The server's state.
+    /// Returns the server's state.
     pub fn status(&self) -> Result<Status, ClientError> {
         self.typed(&Command::Status)
     }
 
-    /// The calls that were made.
+    /// Returns the calls that the server has served.
     pub fn calls(&self) -> Result<Vec<CallRecord>, ClientError> {
         self.typed(&Command::Calls)
     }
 
-    /// What happened to every request: `entries` and `strays`.
+    /// Returns the history of every request, as JSON with the fields `entries` and `strays`.
     pub fn ledger(&self) -> Result<Value, ClientError> {
         self.command(&Command::Ledger, &[])
     }
@@ -327,6 +323,6 @@ impl Client {
     fn typed<T: serde::de::DeserializeOwned>(&self, command: &Command) -> Result<T, ClientError> {
         let answer = self.command(command, &[])?;
         serde_json::from_value(answer)
-            .map_err(|e| ClientError::Io { what: self.root.display().to_string(), error: e.into() })
+            .map_err(|e| ClientError::Io { context: self.root.display().to_string(), error: e.into() })
     }
 }

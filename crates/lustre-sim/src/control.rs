@@ -1,100 +1,83 @@
-//! Commands to the server of an embedded Lustre that no Lustre has: what `lustre-sim` sends, as JSON.
+//! Control commands for the embedded Lustre's server, which `lustre-sim` sends as JSON. A real Lustre has no
+//! equivalent.
 
 use serde::{Deserialize, Serialize};
 
-/// A command. Descriptors that go with it are named in its description.
+/// A control command. Each variant documents the descriptors that must be sent with it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(tag = "command", rename_all = "kebab-case")]
 pub enum Command {
-    /// Agents, their pipes, MDTs and clocks: [`Status`].
+    /// Returns the [`Status`] of the agents, their pipes, the MDTs and the clock.
     Status,
-    /// What happened to every request, from all MDTs: `{"entries": [...], "strays": [...]}`.
+    /// Returns the history of every request on all MDTs: `{"entries": [...], "strays": [...]}`.
     Ledger,
-    /// The calls that were made, oldest first: a list of [`CallRecord`].
+    /// Returns the served calls as a list of [`CallRecord`], oldest first.
     Calls,
-    /// What `lctl get_param PATTERN` prints.
+    /// Returns the output of `lctl get_param PATTERN`.
     GetParam {
-        /// With `*` for anything but a dot.
+        /// `*` matches any characters except a dot.
         pattern: String,
     },
-    /// What `lctl set_param PATTERN=VALUE` does.
+    /// Sets parameters like `lctl set_param PATTERN=VALUE`.
     SetParam {
-        /// With `*` for anything but a dot.
+        /// `*` matches any characters except a dot.
         pattern: String,
-        /// The value.
         value: String,
-        /// Also for when an MDT starts (`-P`). Never fails.
+        /// Also apply the value whenever an MDT starts (`-P`). The command then never fails.
         #[serde(default)]
         permanent: bool,
     },
-    /// The files behind the parameters: a list of [`crate::mdt::ParamFile`].
+    /// Returns the files of the parameters as a list of [`crate::mdt::ParamFile`].
     ParamFiles,
-    /// Stops an MDT: calls to it block.
-    StopMdt {
-        /// Which.
-        index: u32,
-    },
+    /// Stops an MDT. Calls to it block until it starts again.
+    StopMdt { index: u32 },
     /// Starts an MDT.
-    StartMdt {
-        /// Which.
-        index: u32,
-    },
-    /// New files below the directory (first descriptor) are on this MDT.
-    DirectoryMdt {
-        /// Which.
-        index: u32,
-    },
-    /// Gives a file (first descriptor) that has no FID yet this one. Answers the FID.
+    StartMdt { index: u32 },
+    /// Places new files below a directory (the first descriptor) on this MDT.
+    DirectoryMdt { index: u32 },
+    /// Assigns a FID to a file (the first descriptor) that has none yet. Returns the FID.
     Adopt {
-        /// `[0x200000402:0x1d:0x0]`, or the next one.
+        /// A FID such as `[0x200000402:0x1d:0x0]`, or `None` for the next free FID.
         fid: Option<String>,
     },
-    /// Reads the file (first descriptor), as a process on a Lustre would: a released one is restored first. Answered when
-    /// its content is there.
+    /// Simulates a read of a file (the first descriptor), which restores a released file. The reply is sent
+    /// once the file's data is available.
     Access,
-    /// Waits until a condition holds. Fails with ETIMEDOUT.
-    Wait {
-        /// What to wait for.
-        until: Until,
-        /// For how long at most, in milliseconds.
-        timeout_ms: u64,
-    },
-    /// Writes the last list of each agent into its pipe once more.
+    /// Waits until a condition holds. Fails with ETIMEDOUT after the timeout.
+    Wait { until: Until, timeout_ms: u64 },
+    /// Writes each agent's last action list to its pipe again.
     Redeliver,
     /// Evicts a client.
     Evict {
-        /// The uuid as `hsm.agents` shows it.
+        /// The client's UUID, as shown in `hsm.agents`.
         uuid: String,
-        /// By which MDT, or all.
+        /// The MDT that evicts the client, or `None` for all MDTs.
         mdt: Option<u32>,
     },
-    /// Unmounts a client: its copytool's pipe gets a shutdown message and is closed.
+    /// Unmounts a client. Its copytool's pipe receives a shutdown message and is closed.
     Unmount {
-        /// The uuid as `hsm.agents` shows it.
+        /// The client's UUID, as shown in `hsm.agents`.
         uuid: String,
     },
-    /// Sets the clock forward.
-    Advance {
-        /// By so many seconds.
-        seconds: u64,
-    },
+    /// Advances the clock.
+    Advance { seconds: u64 },
     /// Replaces the fault settings.
     Faults(Faults),
-    /// Looks at all files and registrations at once, as the server otherwise does many times a second.
+    /// Checks all files and registrations for changes now. The server also does this many times per second.
     Sync,
-    /// Ends the server.
+    /// Stops the server.
     Shutdown,
 }
 
-/// Faults on the way to copytools.
+/// Faults to inject into the delivery of action lists to copytools.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Faults {
-    /// So many of the next lists are delivered twice: the MDT does not get the answer and sends again.
+    /// The number of upcoming lists to deliver twice, as if the reply was lost and the MDT resent the list.
     pub deliver_twice: u32,
-    /// So many of the next lists are lost: the MDT is told EIO, and they stay WAITING.
+    /// The number of upcoming lists to drop. The MDT gets EIO, and the requests stay WAITING.
     pub fail_deliveries: u32,
-    /// Every list waits so many milliseconds before it is written.
+    /// The delay before each list is written to the pipe.
     pub delay_ms: u64,
 }
 
@@ -102,99 +85,83 @@ pub struct Faults {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub enum Until {
-    /// All these files have (`set`) and lack (`clear`) these `HS_*` flags.
+    /// All these files have the `HS_*` flags in `set` and none of those in `clear`.
     State {
-        /// FIDs.
         fids: Vec<String>,
         /// Flags that must be set.
         set: u32,
         /// Flags that must not be set.
         clear: u32,
     },
-    /// Every request ever made has ended, and there were at least this many.
-    Ended {
-        /// How many requests, cancels included.
-        at_least: usize,
-    },
-    /// At least so many requests are STARTED.
-    Started {
-        /// How many.
-        at_least: usize,
-    },
-    /// At least so many agents are registered on MDT 0.
-    Agents {
-        /// How many.
-        at_least: usize,
-    },
+    /// Every request has completed, and there were at least `at_least` requests, counting cancels.
+    Ended { at_least: usize },
+    /// At least `at_least` requests are STARTED.
+    Started { at_least: usize },
+    /// At least `at_least` agents are registered on MDT 0.
+    Agents { at_least: usize },
     /// No agent is registered.
     NoAgents,
-    /// At least so many calls of this name were made.
+    /// At least `at_least` calls with this name have been served.
     Calls {
-        /// As in [`CallRecord::name`].
+        /// A name as in [`CallRecord::name`].
         name: String,
-        /// How many.
         at_least: usize,
     },
 }
 
-/// One ioctl (or own operation) that a process made.
+/// One ioctl or `OP_*` operation that the server has served.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CallRecord {
-    /// Process.
+    /// The calling process.
     pub pid: u32,
     /// `CT_START`, `CT_STOP`, `COPY_START`, `PROGRESS`, ...
     pub name: String,
-    /// The FID it was about, where there is one.
+    /// The FID in the call's argument, if any.
     pub fid: Option<String>,
-    /// The cookie it was about, where there is one.
+    /// The cookie in the call's argument, if any.
     pub cookie: Option<u64>,
-    /// The result, 0 or more, or a negative errno.
+    /// A non-negative result, or a negative errno.
     pub result: i32,
 }
 
-/// Answer of [`Command::Status`].
+/// The reply to [`Command::Status`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Status {
-    /// Name of the file system.
     pub fsname: String,
-    /// Each MDT's name, whether it is up, and its coordinator's state.
     pub mdts: Vec<MdtStatus>,
-    /// Clients that have been seen, with their copytools.
+    /// The known clients and the state of their copytools.
     pub clients: Vec<ClientStatus>,
-    /// Files with a FID.
+    /// The number of files that have a FID.
     pub files: usize,
-    /// Calls that wait for an answer: blocked readers, calls to an MDT that is down.
+    /// The number of calls that await a reply: blocked readers, and calls to an MDT that is down.
     pub blocked_calls: usize,
-    /// Seconds of the wall clock.
+    /// The simulated wall clock, in seconds since the epoch.
     pub wall: i64,
-    /// Fault settings.
     pub faults: Faults,
 }
 
-/// One MDT.
+/// The state of one MDT.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct MdtStatus {
-    /// `testfs0-MDT0000`.
+    /// A name such as `testfs0-MDT0000`.
     pub name: String,
-    /// Whether it is up.
     pub up: bool,
-    /// `enabled`, `disabled` or `stopped`.
+    /// The coordinator's state: `enabled`, `disabled` or `stopped`.
     pub coordinator: String,
 }
 
-/// One client.
+/// The state of one client.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ClientStatus {
-    /// Its number.
     pub client: u32,
-    /// Its uuid.
     pub uuid: String,
-    /// Its mount point, where known.
+    /// The client's mount point, if known.
     pub mount: Option<String>,
     /// Whether a copytool is registered.
     pub registered: bool,
-    /// Lists that wait to be written into its pipe; the first of them may be blocked by a full pipe.
+    /// The number of action lists not yet written to the copytool's pipe. A full pipe may block the first
+    /// one.
     pub queued_lists: usize,
-    /// Whether the thread that writes is waiting for room in the pipe.
+    /// Whether the writer thread is blocked because the pipe is full.
     pub pipe_full: bool,
 }

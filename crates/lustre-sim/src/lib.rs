@@ -1,7 +1,8 @@
-//! The embedded Lustre: enough of a Lustre file system for its hierarchical storage management (HSM) to run without one.
+//! The embedded Lustre: a simulation of enough of Lustre to run its hierarchical storage management (HSM)
+//! without a real file system.
 //!
-//! [`mdt`] is the model: the HSM coordinator of one or several metadata targets as a pure state machine, without input,
-//! output or a clock of its own. Everything else is built around it.
+//! [`mdt`] is the model: the HSM coordinator of one or more metadata targets (MDTs), as a pure state machine
+//! without I/O or a clock. The other modules are built around it.
 
 pub mod client;
 pub mod control;

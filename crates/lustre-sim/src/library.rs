@@ -1,12 +1,12 @@
-//! Where programs find `liblustreapi.so.1`.
+//! Locates the embedded Lustre's `liblustreapi.so.1` and makes it available to programs.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The name programs are linked to.
+/// The soname that copytools link against.
 pub const SONAME: &str = "liblustreapi.so.1";
 
-/// The library beside this program's own file, as a build or an installation puts it.
+/// Finds the library relative to the running executable, in a build directory or an installation.
 pub fn find() -> io::Result<PathBuf> {
     let program = std::env::current_exe()?;
     let mut tried = Vec::new();
@@ -20,18 +20,21 @@ pub fn find() -> io::Result<PathBuf> {
             tried.push(path.display().to_string());
         }
     }
-    let text = format!("{SONAME} not found, looked for {} (build lustre-sim-liblustreapi)", tried.join(", "));
+    let text = format!(
+        "cannot find {SONAME} (tried {}); build the package lustre-sim-liblustreapi",
+        tried.join(", ")
+    );
     Err(io::Error::new(io::ErrorKind::NotFound, text))
 }
 
-/// Makes `dir`, with the library in it under the name that programs are linked to: for `LD_LIBRARY_PATH`.
+/// Creates `dir` with a symlink to the library under its soname, for use in `LD_LIBRARY_PATH`.
 pub fn make_dir(dir: &Path) -> io::Result<()> {
     let library = find()?;
     std::fs::create_dir_all(dir)?;
     replace_link(&library, &dir.join(SONAME))
 }
 
-/// Makes a symbolic link, whatever was there.
+/// Creates a symlink, replacing any existing file at `link`.
 pub(crate) fn replace_link(target: &Path, link: &Path) -> io::Result<()> {
     match std::fs::remove_file(link) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

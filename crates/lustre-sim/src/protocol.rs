@@ -1,9 +1,9 @@
-//! What processes say to the server of an embedded Lustre: one request, one answer, over a unix socket.
+//! The request and reply protocol between processes and the embedded Lustre's server, over a Unix socket.
 //!
-//! A request is a fixed header, a body and up to four descriptors. Most requests are ioctls: `op` is the ioctl's number,
-//! the first descriptor the one the ioctl was made on, the body the argument's bytes in their kernel layout. The rest are
-//! operations of the embedded Lustre's own, numbered from `1 << 32`. Nothing here allocates on the calling side except
-//! [`call_vec`], so that a copytool may unregister from a signal handler.
+//! A request has a fixed header, a body and up to four descriptors. Most requests are ioctls: `op` is the
+//! ioctl number, the first descriptor is the ioctl's target, and the body is the argument in its kernel
+//! layout. The other operations are specific to the embedded Lustre and are numbered from `1 << 32`. On the
+//! calling side only [`call_vec`] allocates, so a copytool can unregister from a signal handler.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -17,55 +17,56 @@ use rustix::net::{
     SendAncillaryMessage, SendFlags, SocketAddrUnix, SocketFlags, SocketType,
 };
 
-/// Version of this protocol; both ends must have the same.
+/// The protocol version, which must be equal on both ends.
 pub const VERSION: u32 = 1;
 /// First word of every message.
 pub const MAGIC: u32 = 0x4d49_534c;
 /// The socket, relative to the root of the embedded file system.
 pub const SOCKET: &str = ".lustre/lustre-sim.sock";
-/// The name of the file system, a file relative to its root.
+/// The file that contains the file system's name, relative to the root.
 pub const FSNAME_FILE: &str = ".lustre/fsname";
-/// Most bytes in the body of a request.
+/// The maximum size of a request body in bytes.
 pub const MAX_REQUEST: usize = 1 << 20;
-/// Most bytes in the body of an answer.
+/// The maximum size of a reply body in bytes.
 pub const MAX_REPLY: usize = 256 << 20;
-/// Most descriptors with a request.
+/// The maximum number of descriptors in a request.
 pub const MAX_FDS: usize = 4;
-/// Environment variable with the number of the client node this process belongs to; agents of different nodes are
-/// different agents even on one mount. Needed only where mounts are symbolic links.
+/// The environment variable that holds the number of this process's simulated client node. Copytools on
+/// different nodes are different agents, even if they use the same mount. It is needed only where mounts are
+/// symlinks.
 pub const CLIENT_VARIABLE: &str = "LUSTRE_SIM_CLIENT";
 
-/// A command as JSON: [`crate::control::Command`].
+/// Runs the [`crate::control::Command`] in the JSON body.
 pub const OP_CONTROL: u64 = 1 << 32;
-/// Tells the server of a volatile file (first descriptor); the body is the MDT's index as `i32`, -1 for the parent's.
-/// The answer's body is its FID.
+/// Registers a volatile file (the first descriptor). The body is the MDT index as an `i32`, or -1 for the
+/// parent directory's MDT. The reply is the file's FID.
 pub const OP_VOLATILE: u64 = (1 << 32) + 1;
-/// The uuid of the client mount of the first descriptor.
+/// Returns the UUID of the client mount that the first descriptor belongs to.
 pub const OP_CLIENT_UUID: u64 = (1 << 32) + 2;
-/// The layout (`lov_user_md`) of the file behind the first descriptor.
+/// Returns the layout (`lov_user_md`) of a file (the first descriptor).
 pub const OP_GET_LAYOUT: u64 = (1 << 32) + 3;
-/// Sets the layout of the file behind the first descriptor.
+/// Sets the layout of a file (the first descriptor).
 pub const OP_SET_LAYOUT: u64 = (1 << 32) + 4;
-/// Attributes by name in `.lustre/fid` (the argument of `IOC_MDC_GETFILEINFO_V2`): the body is the FID.
+/// Returns the attributes of the FID in the body, like `IOC_MDC_GETFILEINFO_V2` for a name in `.lustre/fid`.
 pub const OP_GETATTR: u64 = (1 << 32) + 5;
-/// The extended attribute `trusted.som` of the file behind the first descriptor.
+/// Returns the extended attribute `trusted.som` of a file (the first descriptor).
 pub const OP_GET_SOM: u64 = (1 << 32) + 16;
 
-const REQUEST_HEAD: usize = 32;
-const REPLY_HEAD: usize = 16;
+const REQUEST_HEADER_BYTES: usize = 32;
+const REPLY_HEADER_BYTES: usize = 16;
 
 /// A request as the server reads it.
 #[derive(Debug)]
 pub struct Request {
     /// An ioctl's number, or one of the `OP_` constants.
     pub op: u64,
-    /// The process that asks.
+    /// The calling process.
     pub pid: u32,
-    /// Number of the client node, 0 when it is to be told from the mount.
+    /// The client node's number, or 0 to derive the client from the mount.
     pub client: u32,
-    /// The argument.
+    /// The ioctl's or operation's argument.
     pub body: Vec<u8>,
-    /// Descriptors, the one of the ioctl first.
+    /// The attached descriptors. The first is the ioctl's target.
     pub fds: Vec<OwnedFd>,
 }
 
@@ -76,7 +77,7 @@ pub fn connect(root: &[u8]) -> io::Result<OwnedFd> {
     let mut name = [0u8; 108];
     let long = root.len() + 1 + SOCKET.len() >= name.len();
     if long {
-        // The address of a socket is short: go through a descriptor of the directory.
+        // The path does not fit in a socket address, so reach the directory through `/proc/self/fd`.
         let mut path = [0u8; 4200];
         let end = path.len() - 1;
         if root.len() >= end {
@@ -105,11 +106,11 @@ fn finish_connect(socket: OwnedFd, name: &mut [u8; 108], len: usize) -> io::Resu
 pub fn proc_fd(fd: BorrowedFd<'_>, out: &mut [u8]) -> usize {
     use std::io::Write;
     use std::os::fd::AsRawFd;
-    let room = out.len();
+    let capacity = out.len();
     let mut rest = &mut *out;
-    // A path of that form has at most 25 bytes; every caller has more room.
+    // This cannot fail: the path has at most 25 bytes, and every caller passes a larger buffer.
     let _ = write!(rest, "/proc/self/fd/{}", fd.as_raw_fd());
-    room - rest.len()
+    capacity - rest.len()
 }
 
 fn retry<T>(mut f: impl FnMut() -> rustix::io::Result<T>) -> io::Result<T> {
@@ -150,7 +151,7 @@ fn send_request(
     if body.len() > MAX_REQUEST || fds.len() > MAX_FDS {
         return Err(io::ErrorKind::InvalidInput.into());
     }
-    let mut head = [0u8; REQUEST_HEAD];
+    let mut head = [0u8; REQUEST_HEADER_BYTES];
     head[0..4].copy_from_slice(&MAGIC.to_ne_bytes());
     head[4..8].copy_from_slice(&VERSION.to_ne_bytes());
     head[8..16].copy_from_slice(&op.to_ne_bytes());
@@ -170,7 +171,7 @@ fn send_request(
 }
 
 fn recv_reply_head(socket: BorrowedFd<'_>) -> io::Result<(i32, usize)> {
-    let mut head = [0u8; REPLY_HEAD];
+    let mut head = [0u8; REPLY_HEADER_BYTES];
     recv_all(socket, &mut head)?;
     let word = |at: usize| u32::from_ne_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
     if word(0) != MAGIC || word(4) != VERSION {
@@ -183,10 +184,10 @@ fn recv_reply_head(socket: BorrowedFd<'_>) -> io::Result<(i32, usize)> {
     Ok((word(8) as i32, len))
 }
 
-/// Makes one request and reads the answer's body into `out`.
+/// Sends one request and reads the reply's body into `out`, without allocating.
 ///
-/// Returns the result (not negative, or a negative errno) and the length of the body. A body longer than `out` is an
-/// error. Does not allocate.
+/// Returns the result (a negative errno on failure) and the length of the body. A body longer than `out` is
+/// an error.
 pub fn call(
     root: &[u8],
     op: u64,
@@ -203,7 +204,7 @@ pub fn call(
     Ok((rc, len))
 }
 
-/// [`call`] for answers of any length.
+/// Like [`call`], but allocates a buffer for a reply of any length.
 pub fn call_vec(
     root: &[u8],
     op: u64,
@@ -219,9 +220,9 @@ pub fn call_vec(
     Ok((rc, out))
 }
 
-/// Reads the next request of a connection, or `None` at its end.
+/// Reads the next request from a connection. Returns `None` once the peer has closed it.
 pub fn read_request(socket: BorrowedFd<'_>) -> io::Result<Option<Request>> {
-    let mut head = [0u8; REQUEST_HEAD];
+    let mut head = [0u8; REQUEST_HEADER_BYTES];
     let mut fds = Vec::new();
     let mut have = 0;
     while have < head.len() {
@@ -246,7 +247,7 @@ pub fn read_request(socket: BorrowedFd<'_>) -> io::Result<Option<Request>> {
     if word(0) != MAGIC || word(4) != VERSION || len > MAX_REQUEST || word(28) as usize != fds.len() {
         return Err(io::Error::new(
             io::ErrorKind::InvalidData,
-            "not a request of this version of the embedded Lustre",
+            "the request is malformed or uses another version of the embedded Lustre's protocol",
         ));
     }
     let mut body = vec![0; len];
@@ -255,9 +256,9 @@ pub fn read_request(socket: BorrowedFd<'_>) -> io::Result<Option<Request>> {
     Ok(Some(Request { op, pid: word(16), client: word(20), body, fds }))
 }
 
-/// Writes an answer: a result that is not negative or a negative errno, and a body.
+/// Writes a reply with a result (a negative errno on failure) and a body.
 pub fn write_reply(socket: BorrowedFd<'_>, rc: i32, body: &[u8]) -> io::Result<()> {
-    let mut head = [0u8; REPLY_HEAD];
+    let mut head = [0u8; REPLY_HEADER_BYTES];
     head[0..4].copy_from_slice(&MAGIC.to_ne_bytes());
     head[4..8].copy_from_slice(&VERSION.to_ne_bytes());
     head[8..12].copy_from_slice(&rc.to_ne_bytes());
@@ -266,13 +267,13 @@ pub fn write_reply(socket: BorrowedFd<'_>, rc: i32, body: &[u8]) -> io::Result<(
     send_all(socket, body)
 }
 
-/// The number in [`CLIENT_VARIABLE`], or 0.
+/// Returns the number in [`CLIENT_VARIABLE`], or 0 if it is unset or invalid.
 pub fn client_from_environment() -> u32 {
     std::env::var(CLIENT_VARIABLE).ok().and_then(|v| v.parse().ok()).unwrap_or(0)
 }
 
-/// Finds the root of the embedded file system that holds `path`, which need not exist: the nearest directory above with a
-/// socket in it. `None` when there is none.
+/// Returns the root of the embedded file system that contains `path`, which does not have to exist. The root
+/// is the nearest ancestor that contains the server's socket.
 pub fn root_of(path: &Path) -> Option<PathBuf> {
     let mut start = path.to_path_buf();
     if !start.is_absolute() {
@@ -292,28 +293,30 @@ pub fn root_of(path: &Path) -> Option<PathBuf> {
     }
 }
 
-/// The bytes of a path for [`call`].
+/// Returns a path as the bytes that [`call`] takes.
 pub fn path_bytes(path: &Path) -> &[u8] {
     path.as_os_str().as_bytes()
 }
 
-/// Numbers of further ioctls that the embedded Lustre serves (Lustre `lustre_user.h`, `lustre_ioctl.h`).
+/// The numbers of other ioctls that the embedded Lustre serves (`lustre_user.h` and `lustre_ioctl.h` in
+/// Lustre).
 pub mod ioctl {
     const fn ioc(direction: u64, number: u64, size: u64) -> u64 {
         (direction << 30) | (size << 16) | ((b'f' as u64) << 8) | number
     }
-    /// `LL_IOC_PATH2FID`: the FID of the file behind the descriptor, a `struct lu_fid`.
+    /// `LL_IOC_PATH2FID`: returns the FID of an open file as a `struct lu_fid`.
     pub const PATH2FID: u64 = ioc(2, 173, 8);
     /// `OBD_IOC_GETMDNAME`: 128 bytes with the name of the client's metadata device, `FSNAME-clilmv-...`.
     pub const GETMDNAME: u64 = ioc(2, 131, 128);
-    /// `LL_IOC_GET_MDTIDX`: the MDT's index of the file behind the descriptor, an `int`.
+    /// `LL_IOC_GET_MDTIDX`: returns the MDT index of an open file as an `int`.
     pub const GET_MDTIDX: u64 = ioc(2, 175, 4);
     /// `IOC_OBD_STATFS`: `struct obd_ioctl_data` with a target's type and index. Only the result code is modelled.
     pub const OBD_STATFS: u64 = ioc(3, 164, 8);
-    /// `LL_IOC_GETOBDCOUNT`: the size of the client's table of OSTs, or of MDTs if the number given is not 0.
+    /// `LL_IOC_GETOBDCOUNT`: returns the size of the client's OST table, or of its MDT table if the argument
+    /// is not 0.
     pub const GETOBDCOUNT: u64 = ioc(2, 168, 8);
     /// `LL_IOC_DATA_VERSION`: `struct ioc_data_version`, two 64-bit words: version, flags.
     pub const DATA_VERSION: u64 = ioc(2, 218, 16);
-    /// `LL_IOC_HSM_DATA_VERSION`: sets the data version of the last archive.
+    /// `LL_IOC_HSM_DATA_VERSION`: sets the data version of the archived copy.
     pub const DATA_VERSION_SET: u64 = ioc(1, 254, 16);
 }

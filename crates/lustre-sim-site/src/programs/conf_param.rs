@@ -1,13 +1,15 @@
-//! Into which logs `lctl conf_param` writes what (`mgs_write_log_param` in `lustre/mgs/mgs_llog.c`).
+//! Determines the records that `lctl conf_param` writes, and their logs (`mgs_write_log_param` in
+//! `lustre/mgs/mgs_llog.c`).
 
 use rustix::io::Errno;
 
 use crate::mgs::{self, Mgs, Setting};
 
-/// Parameters that are set for all MDTs at once, and copied to the clients.
+/// Parameters that are set for all MDTs together and copied to the clients.
 pub const SQUASH: [&str; 2] = ["root_squash", "nosquash_nids"];
 
-/// The logs and settings for `DEVICE.KIND.NAME=VALUE`. A kind that is not known is ignored, as by the real one.
+/// Returns the logs and settings for `DEVICE.KIND.NAME=VALUE`. Like the real `lctl`, it ignores an unknown
+/// kind.
 pub fn settings(logs: &Mgs, operand: &str, delete: bool) -> Result<Vec<(String, Setting)>, Errno> {
     let (key, value) = operand.split_once('=').or(delete.then_some((operand, ""))).ok_or(Errno::INVAL)?;
     let (device, parameter) = key.split_once('.').ok_or(Errno::INVAL)?;
@@ -18,7 +20,8 @@ pub fn settings(logs: &Mgs, operand: &str, delete: bool) -> Result<Vec<(String, 
     if !logs.logs.contains_key(&client) {
         return Err(Errno::INVAL);
     }
-    // Into a log, for a device as that names it, and for this directory of parameters.
+    // Builds a setting for `log`. `device` is the name used in that log, and `directory` is the pattern of
+    // the parameter's directory.
     let setting = |log: &str, device: &str, directory: &str| {
         let record = format!("conf_param, device: {device}, parameter: {parameter}={value}");
         (log.to_owned(), Setting { pattern: format!("{directory}.{name}"), value: value.to_owned(), record })
@@ -62,7 +65,7 @@ pub fn settings(logs: &Mgs, operand: &str, delete: bool) -> Result<Vec<(String, 
     })
 }
 
-/// `mgs_write_log_quota`: into the logs of all targets.
+/// Returns a quota setting for the log of every target (`mgs_write_log_quota`).
 fn quota(logs: &Mgs, system: &str, pool: &str, value: &str) -> Result<Vec<(String, Setting)>, Errno> {
     let directory = match pool {
         _ if value != "none" && !value.contains(['u', 'g', 'p']) => return Err(Errno::INVAL),
@@ -79,7 +82,8 @@ fn quota(logs: &Mgs, system: &str, pool: &str, value: &str) -> Result<Vec<(Strin
     Ok(targets.map(|log| (log.clone(), setting.clone())).collect())
 }
 
-/// `mgs_write_log_sys`. It wants a number even to delete one, so that cannot be done.
+/// Returns a `sys.*` setting (`mgs_write_log_sys`). Numeric parameters cannot be deleted, because Lustre
+/// requires a number even for deletion.
 fn global(name: &str, value: &str) -> Result<Setting, Errno> {
     let numbered =
         |event| value.parse::<u32>().map(|it| format!("{event}, num: {it:#08x}")).or(Err(Errno::INVAL));

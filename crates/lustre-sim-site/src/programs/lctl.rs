@@ -16,10 +16,10 @@ use crate::site::Site;
 /// `llog_print` fetches this many records at a time (`jt_llog_print_iter`).
 const RECORDS_PER_BATCH: usize = 64;
 
-/// Printed last whenever the search for a device has failed.
+/// The last line that `lctl` prints after any failed device lookup.
 const NO_DEVICES: &str = "Reader error: 'No devices found' at 0";
 
-/// One call.
+/// One invocation of `lctl`.
 struct Lctl<'a> {
     site: Site,
     host: &'a str,
@@ -40,7 +40,7 @@ pub fn run(host: &Host, arguments: &[String]) -> Result {
         all => all,
     };
     let Some((command, rest)) = arguments.split_first() else {
-        return Err(Exit::unsupported("lctl: its prompt"));
+        return Err(Exit::unsupported("lctl: interactive mode"));
     };
     let options = |known| Options::parse(command, known, rest).map_err(|_| usage(command));
     match command.as_str() {
@@ -68,7 +68,7 @@ pub fn run(host: &Host, arguments: &[String]) -> Result {
     Ok(())
 }
 
-/// Prints how a command is used; the exit code is `CMD_HELP`.
+/// Prints a command's usage and returns the exit code `CMD_HELP`.
 fn usage(command: &str) -> Exit {
     match command {
         "del_ost" => println!(
@@ -88,7 +88,7 @@ fn no_parameter(command: &str, pattern: &str) -> Exit {
     Exit::errno(Errno::NOENT, format_args!("error: {command}: param_path '{}'", path_of(pattern)))
 }
 
-/// Goes on after a failure; the first one gives the exit code.
+/// Runs `run` on every operand, even after a failure. The first failure determines the exit code.
 fn each(operands: &[String], mut run: impl FnMut(&str) -> Result) -> Result {
     let failures: Vec<Exit> = operands.iter().filter_map(|operand| run(operand).err()).collect();
     let messages: Vec<&str> = failures.iter().map(|failure| failure.message.as_str()).collect();
@@ -96,12 +96,12 @@ fn each(operands: &[String], mut run: impl FnMut(&str) -> Result) -> Result {
 }
 
 impl Lctl<'_> {
-    /// The serial of the disk of the MGS that runs here.
+    /// Returns the disk serial of the MGS that runs on this host.
     fn mgs(&self) -> Result<String> {
         self.mgs_for("")
     }
 
-    /// The same for a command that adds a line of its own to the error.
+    /// Like [`Self::mgs`], for a command that adds `own_line` to the error message.
     fn mgs_for(&self, own_line: &str) -> Result<String> {
         let mount = self.site.mounts(self.host).iter().find(|mount| mount.is_mgs);
         mount.map(|mount| mount.mgs.clone()).ok_or_else(|| {
@@ -120,7 +120,7 @@ impl Lctl<'_> {
         Ok(())
     }
 
-    /// `get_param` and `list_param`.
+    /// Implements `get_param` and `list_param`.
     fn read(&self, command: &str, options: &Options) -> Result {
         if options.operands.is_empty() {
             return Err(usage(command));
@@ -168,7 +168,7 @@ impl Lctl<'_> {
                 self.set_permanently(&name, &value, delete)
             });
         }
-        // Every failure is printed, but the exit code is that of the last assignment.
+        // Every failure is printed, but only the last assignment determines the exit code.
         let mut result = Ok(());
         for operand in &options.operands {
             let (name, value) = split(operand)?;
@@ -212,7 +212,7 @@ impl Lctl<'_> {
             let file = format!("/sys/fs/lustre/{path}");
             if !parameter.is_writable {
                 return Err(Exit::errno(Errno::ACCESS, format_args!("error: set_param: opening '{file}'")));
-            } else if !parameter.takes(value) {
+            } else if !parameter.accepts(value) {
                 return Err(Exit::errno(
                     Errno::INVAL,
                     format_args!("error: set_param: setting {file}={value}"),
@@ -234,7 +234,7 @@ impl Lctl<'_> {
         let logs = self.site.disk(&mgs)?.mgs;
         let delete = options.has("d");
         let settings = conf_param::settings(&logs, operand, delete).map_err(failed)?;
-        // Quota goes into all logs, and `mgs_write_log_direct_all` ignores those that do not have it.
+        // Quota settings go into all logs, and `mgs_write_log_direct_all` ignores logs that lack the setting.
         let is_missing =
             settings.first().is_some_and(|(log, setting)| !logs.has_setting(log, &setting.pattern));
         if delete && is_missing && !operand.contains(".quota.") {
@@ -246,7 +246,8 @@ impl Lctl<'_> {
         Ok(())
     }
 
-    /// Writes to a log. All who follow that take a new value at once; one that is deleted stays where it is in force.
+    /// Writes a setting to a log. Every host that reads the log applies a new value immediately. Deleting a
+    /// setting does not change the value on running hosts.
     fn publish(&mut self, mgs: &str, log: &str, setting: &Setting, delete: bool) -> Result {
         if self.site.change_disk(mgs, |disk| disk.mgs.set(log, setting, delete))? {
             let readers = self
@@ -270,7 +271,7 @@ impl Lctl<'_> {
         let start = limit("start", 1);
         let end = limit("end", usize::MAX);
         let records = if options.has("raw") { logs.print_raw(log) } else { logs.print(log) };
-        // These versions take a batch without output for the end of the log (LU-16167).
+        // These versions treat a batch that prints nothing as the end of the log (LU-16167).
         let stops_early = matches!(self.site.version_numbers(self.host), [2, 15, 0..=3]);
         let mut next_batch = 0;
         for (index, line) in records.iter().filter(|(index, _)| (start..=end).contains(index)) {
@@ -284,7 +285,8 @@ impl Lctl<'_> {
         Ok(())
     }
 
-    /// Only the record of a parameter. Those who have read it keep its value.
+    /// Implements `llog_cancel`, for parameter records only. Hosts that have already applied the record keep
+    /// its value.
     fn cancel_record(&self, options: &Options) -> Result {
         let mixes_forms = self.site.version_numbers(self.host) >= [2, 13, 0];
         let (log, index) = match (options.operands.as_slice(), options.value("log_idx")) {
@@ -299,7 +301,8 @@ impl Lctl<'_> {
         Err(Exit::errno(Errno::NOENT, format_args!("llog_cancel: cancel catalog '{log}:{index}' failed")))
     }
 
-    /// Only while nothing but the MGS runs (`mgs_replace_nids` in `lustre/mgs/mgs_llog.c`).
+    /// Implements `replace_nids`, which is allowed only while nothing but the MGS is running
+    /// (`mgs_replace_nids` in `lustre/mgs/mgs_llog.c`).
     fn replace_nids(&self, arguments: &[String]) -> Result {
         let mgs = self.mgs()?;
         let [target, nids] = arguments else { return Err(usage("replace_nids")) };

@@ -1,4 +1,5 @@
-//! `lfs` on a client (`lustre/utils/lfs.c`): enough to see all targets, and to have files on an OST. A file is only its name.
+//! A minimal `lfs` on a client (`lustre/utils/lfs.c`), enough to list all targets and to place files on an
+//! OST. Files have a name but no content.
 
 use std::path::Path;
 
@@ -15,26 +16,26 @@ use crate::site::Site;
 struct Client {
     site: Site,
     point: String,
-    /// MDTs first.
+    /// Sorted by name, so the MDTs come first.
     targets: Vec<Target>,
 }
 
 /// A target as a client sees it.
 struct Target {
     name: String,
-    /// Its host and the serial of its disk, if it answers where the client looks for it.
+    /// The target's host and disk serial, if it runs at one of the NIDs in the client's log.
     found: Option<(String, String)>,
 }
 
 pub fn run(host: &Host, arguments: &[String]) -> Result {
     let Some((command, rest)) = arguments.split_first() else {
-        return Err(Exit::unsupported("lfs: its prompt"));
+        return Err(Exit::unsupported("lfs: interactive mode"));
     };
     // `lfs find` takes long options with one dash, as `find` does.
     let rest: Vec<_> =
         rest.iter().map(|word| if word == "-type" { "--type" } else { word }.to_owned()).collect();
     let options = Options::parse("lfs", "ost|obd|O= type= stripe-index|i=", &rest)?;
-    // A program that is not below the host's root names the mount point as it sees it.
+    // A caller that does not run inside the host's root passes the path with that root as a prefix.
     let root = host.root.to_string_lossy();
     let path = options.operands.first().map(|path| path.strip_prefix(&*root).unwrap_or(path));
     let client = Client::at(host, path)?;
@@ -55,7 +56,7 @@ pub fn run(host: &Host, arguments: &[String]) -> Result {
 }
 
 impl Client {
-    /// The one that has this path, or the first.
+    /// Returns the client mount that contains `path`, or the first client mount if no path is given.
     fn at(host: &Host, path: Option<&str>) -> Result<Self> {
         let site = host.site()?;
         let mut clients = site.mounts(&host.name).iter().filter(|mount| mount.serial.is_none());
@@ -130,7 +131,8 @@ impl Client {
         Ok(files)
     }
 
-    /// Makes the object of a file: on the OST that is asked for if that takes new ones, else on the first that does.
+    /// Creates a file's object on the requested OST if that OST accepts new objects, otherwise on the first
+    /// OST that does.
     fn place(&self, file: &str, wanted: Option<&str>) -> Result {
         let failed = |errno| Exit::errno(errno, format_args!("lfs: cannot create '{}{file}'", self.point));
         let Some(Target { name: mdt, found: Some((mds, _)) }) = self.targets.first() else {
@@ -157,7 +159,7 @@ impl Client {
 }
 
 impl Target {
-    /// By index, name or UUID.
+    /// Returns whether `text` is this target's index, name or UUID.
     fn is(&self, text: &str) -> bool {
         text.trim_end_matches("_UUID") == self.name || text.parse() == Ok(mgs::index(&self.name))
     }

@@ -7,25 +7,25 @@ use crate::nids::{canonical_node, split_nodes};
 use crate::options::Options;
 use crate::site::Site;
 
-const MKFS: &str = "mgs|G nomgs|N mdt|M ost|O fsname|L= index|i= mgsnode|mgsnid|m= failnode|failover|f= \
+const MKFS_OPTIONS: &str = "mgs|G nomgs|N mdt|M ost|O fsname|L= index|i= mgsnode|mgsnid|m= failnode|failover|f= \
     servicenode|s= param|p= network|t= mountfsoptions|o= comment|u= dryrun|print|n quiet|q verbose|v replace|R \
     skipmmp force-nohostid|U reformat|r backfstype|b= mkfsoptions|k= device-size|d= stripe-count-hint|c= \
     backfs-mount-opts|B=";
-const TUNEFS: &str = "mgs|G nomgs|N fsname|L= index|i= mgsnode|mgsnid|m= failnode|failover|f= \
+const TUNEFS_OPTIONS: &str = "mgs|G nomgs|N fsname|L= index|i= mgsnode|mgsnid|m= failnode|failover|f= \
     servicenode|s= param|p= network|t= mountfsoptions|o= comment|u= dryrun|print|n quiet|q verbose|v \
     skipmmp force-nohostid|U erase-param|E= erase-params|e writeconf|w";
 
-/// One call of either.
-struct Call<'a> {
+/// One invocation of `mkfs.lustre` or `tunefs.lustre`.
+struct Invocation<'a> {
     program: &'static str,
     host: &'a Host,
     options: Options,
-    /// The device as it was typed.
+    /// The device path as given on the command line.
     path: String,
 }
 
 pub fn mkfs(host: &Host, arguments: &[String]) -> Result {
-    let call = Call::new("mkfs.lustre", MKFS, host, arguments)?;
+    let call = Invocation::new("mkfs.lustre", MKFS_OPTIONS, host, arguments)?;
     if call.options.value("backfstype").is_some_and(|kind| kind != "ldiskfs") {
         return Err(Exit::unsupported("mkfs.lustre: --backfstype other than ldiskfs"));
     }
@@ -50,32 +50,32 @@ pub fn mkfs(host: &Host, arguments: &[String]) -> Result {
         );
     }
     let size = serial.as_ref().map_or(Ok(0), |serial| site.size(serial))?;
-    call.say(&format!("device size = {}MB", size >> 10));
+    call.print_unless_quiet(&format!("device size = {}MB", size >> 10));
     let Some(serial) = serial else { return Err(call.fatal(19, "mkfs failed 19")) };
-    call.say(&mke2fs(&data, &call.path, size));
+    call.print_unless_quiet(&mke2fs(&data, &call.path, size));
     let _claim = site.claim(&host.name, call.program, &serial)?;
     drop(site);
 
     let label = data.label();
     let labelled = Disk { kind: Some("ext4".to_owned()), label: label.clone(), ..Disk::default() };
     let whole = Disk { mountdata: Some(data), ..labelled.clone() };
-    host.pass(&serial, "before-format")?;
-    for (disk, what, point) in [
+    host.wait_at_hold_point(&serial, "before-format")?;
+    for (disk, event, point) in [
         (Disk::default(), "format-begun", "after-wipe"),
         (labelled, "labelled", "after-label"),
         (whole, "formatted", "after-mountdata"),
     ] {
         let site = host.site()?;
         disk.write(&site.disk_path(&serial))?;
-        site.note(&host.name, what, &serial, &label)?;
+        site.record_event(&host.name, event, &serial, &label)?;
         drop(site);
-        host.pass(&serial, point)?;
+        host.wait_at_hold_point(&serial, point)?;
     }
     Ok(())
 }
 
 pub fn tunefs(host: &Host, arguments: &[String]) -> Result {
-    let call = Call::new("tunefs.lustre", TUNEFS, host, arguments)?;
+    let call = Invocation::new("tunefs.lustre", TUNEFS_OPTIONS, host, arguments)?;
     let site = host.site()?;
     let serial = host.serial(&site, &call.path);
     let (Some(before), Some(serial)) = (call.find(&site, serial.as_deref())?, serial) else {
@@ -89,7 +89,7 @@ pub fn tunefs(host: &Host, arguments: &[String]) -> Result {
     }
     call.edit(&mut data)?;
     if call.options.given.iter().all(|(name, _)| ["dryrun", "quiet", "verbose"].contains(name)) {
-        call.say("exiting because there is no change.");
+        call.print_unless_quiet("exiting because there is no change.");
         return Ok(());
     }
     call.check(&data)?;
@@ -100,9 +100,9 @@ pub fn tunefs(host: &Host, arguments: &[String]) -> Result {
     call.refuse_mounted(&site, Some(&serial))?;
     let _claim = site.claim(&host.name, call.program, &serial)?;
     drop(site);
-    host.pass(&serial, "before-tunefs")?;
+    host.wait_at_hold_point(&serial, "before-tunefs")?;
     let site = host.site()?;
-    site.note(&host.name, "tuned", &serial, &data.label())?;
+    site.record_event(&host.name, "tuned", &serial, &data.label())?;
     Ok(site.change_disk(&serial, |disk| {
         if data.has(WRITECONF) {
             disk.label = data.label();
@@ -111,7 +111,7 @@ pub fn tunefs(host: &Host, arguments: &[String]) -> Result {
     })?)
 }
 
-impl<'a> Call<'a> {
+impl<'a> Invocation<'a> {
     fn new(program: &'static str, known: &'static str, host: &'a Host, arguments: &[String]) -> Result<Self> {
         let options = Options::parse(program, known, arguments).map_err(|Exit { code, message }| {
             Exit::new(code, format!("{message}\n{program}: exiting with {code} ({})", strerror(code)))
@@ -129,10 +129,10 @@ impl<'a> Call<'a> {
         Err(Exit::new(22, problem))
     }
 
-    /// `parse_opts`.
+    /// Applies the options to `data`, like `parse_opts`.
     fn edit(&self, data: &mut Mountdata) -> Result {
         if self.options.has("failnode") && self.options.has("servicenode") {
-            return Err(self.wrong("servicenode cannot use with --failnode"));
+            return Err(self.invalid_argument("servicenode cannot use with --failnode"));
         }
         for (name, value) in &self.options.given {
             match *name {
@@ -167,30 +167,33 @@ impl<'a> Call<'a> {
         Ok(())
     }
 
-    /// `--fsname` and `--index`.
+    /// Applies `--fsname` and `--index`.
     fn name(&self, data: &mut Mountdata) -> Result {
         let is_registered = !data.has(VIRGIN | WRITECONF);
         if let Some(name) = self.options.value("fsname") {
             if !(1..=8).contains(&name.len()) {
-                return Err(self.wrong("filesystem name must be 1-8 chars"));
+                return Err(self.invalid_argument("filesystem name must be 1-8 chars"));
             } else if let Some(bad) =
                 name.chars().find(|it| !it.is_ascii_alphanumeric() && !"-_".contains(*it))
             {
-                return Err(self.wrong(&format!("char '{bad}' not allowed in filesystem name")));
+                return Err(self.invalid_argument(&format!("char '{bad}' not allowed in filesystem name")));
             } else if is_registered {
-                return Err(self.wrong("cannot change the name of a registered target"));
+                return Err(self.invalid_argument("cannot change the name of a registered target"));
             }
             name.clone_into(&mut data.fsname);
         }
         if let Some(text) = self.options.value("index") {
             let index =
                 text.strip_prefix("0x").map_or_else(|| text.parse(), |hex| u16::from_str_radix(hex, 16));
-            let wrong =
-                |_| self.wrong(&format!("wrong index {text}. Target index must be decimal or hexadecimal."));
-            data.index = Some(index.map_err(wrong)?);
+            let invalid_argument = |_| {
+                self.invalid_argument(&format!(
+                    "wrong index {text}. Target index must be decimal or hexadecimal."
+                ))
+            };
+            data.index = Some(index.map_err(invalid_argument)?);
             data.flags &= !NEED_INDEX;
             if is_registered {
-                return Err(self.wrong("cannot change the index of a registered target"));
+                return Err(self.invalid_argument("cannot change the index of a registered target"));
             }
         }
         Ok(())
@@ -198,7 +201,7 @@ impl<'a> Call<'a> {
 
     fn add_node(&self, data: &mut Mountdata, key: &str, nids: &str) -> Result {
         if let Some(bad) = split_nodes(nids).flat_map(|node| node.split(',')).find(|nid| !nid.contains('@')) {
-            return Err(self.wrong(&format!("Cannot resolve hostname '{bad}'.")));
+            return Err(self.invalid_argument(&format!("Cannot resolve hostname '{bad}'.")));
         }
         let nids = split_nodes(nids).map(canonical_node).collect::<Vec<_>>().join(":");
         match data.parameters.iter_mut().find(|(name, _)| name == key) {
@@ -249,19 +252,20 @@ impl<'a> Call<'a> {
         self.options.has("dryrun")
     }
 
-    /// Only `CONFIGS/mountdata` counts: anything else is written over without a word (`ldiskfs_is_lustre`).
+    /// Reads existing Lustre data from the disk. Only `CONFIGS/mountdata` counts, so any other content is
+    /// silently overwritten (`ldiskfs_is_lustre`).
     fn find(&self, site: &Site, serial: Option<&str>) -> Result<Option<Mountdata>> {
         let found = serial.map(|serial| site.disk(serial)).transpose()?.and_then(|disk| disk.target());
-        self.say(&format!(
+        self.print_unless_quiet(&format!(
             "checking for existing Lustre data: {}found",
             if found.is_some() { "" } else { "not " }
         ));
         Ok(found)
     }
 
-    /// Only this host is looked at.
+    /// Fails if the disk is mounted on this host. Mounts on other hosts are not detected.
     fn refuse_mounted(&self, site: &Site, serial: Option<&str>) -> Result {
-        if serial.is_some_and(|serial| site.users(serial).contains(&self.host.name.as_str())) {
+        if serial.is_some_and(|serial| site.mounting_hosts(serial).contains(&self.host.name.as_str())) {
             return Err(Exit::new(
                 17,
                 format!("{}: is currently mounted, exiting without any change", self.path),
@@ -270,7 +274,7 @@ impl<'a> Call<'a> {
         Ok(())
     }
 
-    /// `print_ldd`.
+    /// Prints the mountdata, like `print_ldd`.
     fn show(&self, title: &str, target: &str, data: &Mountdata) {
         let names = [
             (MDT, "MDT "),
@@ -288,7 +292,7 @@ impl<'a> Call<'a> {
             data.parameters.iter().flat_map(|(key, value)| [" ", key, "=", value]).collect();
         let Mountdata { fsname, flags, mount_options, comment, .. } = data;
         let comment = if comment.is_empty() { String::new() } else { format!("Comment: {comment}\n") };
-        self.say(&format!(
+        self.print_unless_quiet(&format!(
             "\n   {title}:\nDevice:     {}\nTarget:     {target}\nIndex:      {index}\nLustre FS:  {fsname}\n\
              Mount type: ldiskfs\nFlags:      {flags:#x}\n              ({names})\n\
              Persistent mount opts: {mount_options}\nParameters:{parameters}\n{comment}",
@@ -296,13 +300,13 @@ impl<'a> Call<'a> {
         ));
     }
 
-    fn say(&self, text: &str) {
+    fn print_unless_quiet(&self, text: &str) {
         if !self.options.has("quiet") {
             println!("{text}");
         }
     }
 
-    fn wrong(&self, why: &str) -> Exit {
+    fn invalid_argument(&self, why: &str) -> Exit {
         self.exit(1, &format!("{}: {why}", self.program))
     }
 
@@ -315,7 +319,7 @@ impl<'a> Call<'a> {
     }
 }
 
-/// What is said of `mke2fs`, with the options of a small OST.
+/// Returns the output that describes the `mke2fs` command, with the options of a small OST.
 fn mke2fs(data: &Mountdata, path: &str, size: u64) -> String {
     let label = data.label();
     let mmp = if data.nodes("failover.node").is_empty() { "" } else { "mmp," };

@@ -1,4 +1,4 @@
-//! The programs of a host.
+//! The mock programs that are available on each host.
 
 mod conf_param;
 mod lctl;
@@ -10,12 +10,12 @@ mod system;
 use crate::exit::Result;
 use crate::host::Host;
 
-/// The file below its root by which a host says that it wants to shut down.
+/// The file, relative to a host's root, whose presence shows that a shutdown was requested.
 pub const SHUTDOWN: &str = "run/shutdown";
 
 type Program = fn(&Host, &[String]) -> Result;
 
-/// By their names.
+/// The name and entry point of each program.
 pub const ALL: [(&str, Program); 13] = [
     ("blkid", system::blkid),
     ("e2fsck", system::e2fsck),

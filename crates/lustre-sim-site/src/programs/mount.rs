@@ -12,8 +12,8 @@ use crate::nids::{canonical_node, split_nodes};
 use crate::options::Options;
 use crate::site::{Mount, Site};
 
-/// One call.
-struct Call<'a> {
+/// One invocation of `mount`.
+struct Invocation<'a> {
     host: &'a Host,
     source: String,
     point: String,
@@ -23,17 +23,17 @@ struct Call<'a> {
 pub fn mount(host: &Host, arguments: &[String]) -> Result {
     let given = Options::parse("mount", "types|t= options|o= no-mtab|n verbose|v", arguments)?;
     let ([source, point], None | Some("lustre")) = (given.operands.as_slice(), given.value("types")) else {
-        return Err(Exit::unsupported("mount: anything but -t lustre SOURCE DIRECTORY"));
+        return Err(Exit::unsupported("mount: any form other than -t lustre SOURCE DIRECTORY"));
     };
     let missing = || Exit::errno(Errno::NOENT, format_args!("warning: {point}: cannot resolve"));
     let options = given.given.iter().filter(|(name, _)| *name == "options");
-    let call = Call {
+    let call = Invocation {
         host,
         source: host.resolve(source).unwrap_or_else(|| source.clone()),
         point: host.resolve(point).ok_or_else(missing)?,
         options: options.flat_map(|(_, value)| value.split(',')).collect(),
     };
-    let Call { source, point, .. } = &call;
+    let Invocation { source, point, .. } = &call;
     if host.site()?.mounts(&host.name).iter().any(|it| it.source == *source && it.point == *point) {
         let problem = format!("mount.lustre: according to /etc/mtab {source} is already mounted on {point}");
         return Err(Exit::new(17, problem));
@@ -53,15 +53,15 @@ pub fn umount(host: &Host, arguments: &[String]) -> Result {
         let mounts = &mut site.machine(&host.name).mounts;
         let at = mounts.iter().rposition(|mount| mount.point == path || mount.source == path);
         let mount = mounts.remove(at.ok_or_else(|| Exit::new(32, format!("umount: {typed}: not mounted.")))?);
-        // Forgets the parameters of its devices.
+        // Applying no settings discards the parameter values of the removed devices.
         site.apply(&host.name, [])?;
-        note(&site, host, "unmounted", &mount)?;
+        record_event(&site, host, "unmounted", &mount)?;
         site.save(&host.name)?;
     }
     Ok(())
 }
 
-impl Call<'_> {
+impl Invocation<'_> {
     fn client(&self, nodes: &str, fsname: &str) -> Result {
         let mut site = self.host.site()?;
         let mgs_nodes: Vec<String> = split_nodes(nodes).map(canonical_node).collect();
@@ -70,9 +70,9 @@ impl Call<'_> {
         let first = format!("{fsname}-MDT0000");
         let root = logs.connections(&client_log(fsname)).find(|(target, _)| *target == first);
         let (_, nodes) = root.ok_or_else(|| self.failed(Errno::NOENT))?;
-        // A real client waits for it first.
+        // A real client waits for MDT0000 before it times out.
         site.find_target(&first, nodes).ok_or_else(|| self.failed(Errno::TIMEDOUT))?;
-        // By this programs know the root of a Lustre.
+        // Programs recognize the root of a Lustre file system by this directory.
         fs::create_dir_all(self.host.root.join(self.point.trim_start_matches('/')).join(".lustre"))?;
         let fsname = fsname.to_owned();
         let options = "checksum,flock,lazystatfs".to_owned();
@@ -99,24 +99,25 @@ impl Call<'_> {
             data.flags |= WRITECONF;
         }
         let _claim = site.claim(&host.name, "mount.lustre", &serial)?;
-        // Before the kernel is asked, whatever comes of that (`clear_update_ondisk`).
+        // The flag is cleared before the mount system call, so even a failed mount clears it
+        // (`clear_update_ondisk`).
         site.change_disk(&serial, |disk| disk.mountdata.iter_mut().for_each(|data| data.flags &= !UPDATE))?;
         drop(site);
 
-        host.pass(&serial, "before-registration")?;
+        host.wait_at_hold_point(&serial, "before-registration")?;
         if let Err(failure) = self.start(&serial, &data) {
             self.detach_loop()?;
             return Err(failure);
         }
-        host.pass(&serial, "after-registration")?;
-        // `label_lustre`: the target runs by now.
+        host.wait_at_hold_point(&serial, "after-registration")?;
+        // The label is updated only after the target has started (`label_lustre`).
         if !self.options.contains(&"nosvc") {
             host.site()?.change_disk(&serial, |disk| disk.label = data.name())?;
         }
         Ok(())
     }
 
-    /// The kernel's part.
+    /// Simulates the kernel's part of mounting a target.
     fn start(&self, serial: &str, data: &Mountdata) -> Result {
         let mut site = self.host.site()?;
         let host = self.host.name.as_str();
@@ -126,8 +127,8 @@ impl Call<'_> {
         if site.mounts(host).iter().any(runs) {
             return Err(self.failed(Errno::ALREADY));
         }
-        // Multiple mount protection comes with a partner.
-        if !site.users(serial).is_empty() && !data.nodes("failover.node").is_empty() {
+        // Multiple mount protection is enabled only on targets that have a failover partner.
+        if !site.mounting_hosts(serial).is_empty() && !data.nodes("failover.node").is_empty() {
             return Err(self.failed(Errno::BUSY));
         }
         let mgs_nodes = if is_mgs { vec![site.nids(host).join(",")] } else { data.nodes("mgsnode") };
@@ -135,7 +136,7 @@ impl Call<'_> {
         let mgs = match found {
             Some(mgs) if target.is_some() => self.register(&site, serial, data, &mgs).map(|()| mgs)?,
             Some(mgs) => mgs,
-            // What has nothing to tell the MGS starts without it (`server_register_target`).
+            // A target with no changes to register can start without the MGS (`server_register_target`).
             None => {
                 let known =
                     site.disk(serial)?.registered_with.filter(|_| !data.has(VIRGIN | WRITECONF | UPDATE));
@@ -160,12 +161,12 @@ impl Call<'_> {
         let name = data.name();
         let registered = site.change_disk(mgs, |disk| disk.mgs.register(data, site.nids(host)))?;
         if registered.map_err(|errno| self.failed(errno))? {
-            site.note(host, "registered", serial, &name)?;
+            site.record_event(host, "registered", serial, &name)?;
         }
         for (other, _) in
             site.all_mounts().filter(|(_, it)| it.mgs == mgs && it.target.as_ref() == Some(&name))
         {
-            site.note(host, "VIOLATION", serial, &format!("{name} runs on {other} too"))?;
+            site.record_event(host, "VIOLATION", serial, &format!("{name} runs on {other} too"))?;
         }
         Ok(site.change_disk(serial, |disk| disk.registered_with = Some(mgs.to_owned()))?)
     }
@@ -177,11 +178,12 @@ impl Call<'_> {
         site.machine(host).mounts.push(mount.clone());
         let logs = site.disk(&mount.mgs)?.mgs;
         site.apply(host, mount.logs().iter().flat_map(|log| logs.settings(log)))?;
-        note(site, self.host, "mounted", &mount)?;
+        record_event(site, self.host, "mounted", &mount)?;
         Ok(site.save(host)?)
     }
 
-    /// After a failure the real one runs `losetup -d` on a loop device, whoever has set that up.
+    /// Detaches the loop device after a failed mount. The real `mount.lustre` runs `losetup -d` even if it
+    /// did not set up the device.
     fn detach_loop(&self) -> Result {
         if let Some(name) = self.source.strip_prefix("/dev/").filter(|name| name.starts_with("loop")) {
             let mut site = self.host.site()?;
@@ -210,11 +212,11 @@ impl Call<'_> {
     }
 }
 
-fn note(site: &Site, host: &Host, what: &str, mount: &Mount) -> std::io::Result<()> {
+fn record_event(site: &Site, host: &Host, event: &str, mount: &Mount) -> std::io::Result<()> {
     let other = if mount.is_mgs { "MGS" } else { "client" };
-    site.note(
+    site.record_event(
         &host.name,
-        what,
+        event,
         mount.serial.as_deref().unwrap_or("-"),
         mount.target.as_deref().unwrap_or(other),
     )

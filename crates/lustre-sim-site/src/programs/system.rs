@@ -1,4 +1,4 @@
-//! What is used of util-linux, e2fsprogs, coreutils and systemd.
+//! Mocks of the util-linux, e2fsprogs, coreutils and systemd programs that run on a Lustre server.
 
 use std::fs;
 use std::path::Path;
@@ -16,7 +16,7 @@ const NO_FILE: &str = "No such file or directory";
 pub fn blkid(host: &Host, arguments: &[String]) -> Result {
     let options = Options::parse("blkid", "probe|p output|o=", arguments)?;
     let ([path], Some("export")) = (options.operands.as_slice(), options.value("output")) else {
-        return Err(Exit::unsupported("blkid: anything but -p -o export DEVICE"));
+        return Err(Exit::unsupported("blkid: any form other than -p -o export DEVICE"));
     };
     let site = host.site()?;
     let serial =
@@ -32,12 +32,14 @@ pub fn blkid(host: &Host, arguments: &[String]) -> Result {
 }
 
 pub fn e2label(host: &Host, arguments: &[String]) -> Result {
-    let [path] = arguments else { return Err(Exit::unsupported("e2label: anything but DEVICE")) };
+    let [path] = arguments else {
+        return Err(Exit::unsupported("e2label: any form other than e2label DEVICE"));
+    };
     println!("{}", open_ext4(host, &host.site()?, "e2label", 1, path)?.1);
     Ok(())
 }
 
-/// It never finds anything wrong.
+/// Mocks `e2fsck`, which never finds an error here.
 pub fn e2fsck(host: &Host, arguments: &[String]) -> Result {
     let options = Options::parse("e2fsck", "f n p y v", arguments)?;
     let [path] = options.operands.as_slice() else {
@@ -45,14 +47,14 @@ pub fn e2fsck(host: &Host, arguments: &[String]) -> Result {
     };
     let site = host.site()?;
     let (serial, label) = open_ext4(host, &site, "e2fsck", 8, path)?;
-    if !options.has("n") && site.users(&serial).contains(&host.name.as_str()) {
+    if !options.has("n") && site.mounting_hosts(&serial).contains(&host.name.as_str()) {
         println!("{path} is mounted.");
         return Err(Exit::new(8, "e2fsck: Cannot continue, aborting."));
     }
     let _claim = site.claim(&host.name, "e2fsck", &serial)?;
     let (space, files) = site.usage(&serial)?;
     drop(site);
-    host.pass(&serial, "before-check")?;
+    host.wait_at_hold_point(&serial, "before-check")?;
     let passes = [
         "inodes, blocks, and sizes",
         "directory structure",
@@ -60,16 +62,16 @@ pub fn e2fsck(host: &Host, arguments: &[String]) -> Result {
         "reference counts",
         "group summary information",
     ];
-    for (number, pass) in (1..).zip(passes).filter(|_| !options.has("p")) {
-        println!("Pass {number}: Checking {pass}");
+    for (number, wait_at_hold_point) in (1..).zip(passes).filter(|_| !options.has("p")) {
+        println!("Pass {number}: Checking {wait_at_hold_point}");
     }
     let used = space.used / 4;
     let blocks = space.total / 4;
     println!("{label}: {}/{} files (0.0% non-contiguous), {used}/{blocks} blocks", files.used, files.total);
-    Ok(host.site()?.note(&host.name, "checked", &serial, &label)?)
+    Ok(host.site()?.record_event(&host.name, "checked", &serial, &label)?)
 }
 
-/// Serial and label.
+/// Returns the serial and label of the ext4 disk at `path`.
 fn open_ext4(host: &Host, site: &Site, program: &str, code: i32, path: &str) -> Result<(String, String)> {
     let failed = |why| Exit::new(code, format!("{program}: {why} while trying to open {path}"));
     let serial = host.serial(site, path).ok_or_else(|| failed(NO_FILE))?;
@@ -80,7 +82,8 @@ fn open_ext4(host: &Host, site: &Site, program: &str, code: i32, path: &str) -> 
     Ok((serial, disk.label))
 }
 
-/// `findmnt -t lustre -ln -o SOURCE -T PATH`, as Lustre's resource agent calls it; without `-T` all mounts.
+/// Mocks `findmnt -t lustre -ln -o SOURCE -T PATH`, as Lustre's resource agent calls it. Without `-T`, lists
+/// all mounts.
 pub fn findmnt(host: &Host, arguments: &[String]) -> Result {
     let options = Options::parse("findmnt", "types|t= list|l noheadings|n output|o= target|T=", arguments)
         .map_err(|exit| Exit { code: 1, ..exit })?;
@@ -122,7 +125,8 @@ pub fn realpath(host: &Host, arguments: &[String]) -> Result {
     Ok(())
 }
 
-/// `poweroff` only asks, as the real one does: who plays the machine sees the file and shuts it down.
+/// Mocks `systemctl`. As on a real host, `poweroff` only requests the shutdown: it creates a file, and the
+/// test that simulates the host then shuts it down.
 pub fn systemctl(host: &Host, arguments: &[String]) -> Result {
     let options = Options::parse("systemctl", "no-block no-wall", arguments)?;
     let shutdown = host.root.join(SHUTDOWN);

@@ -1,4 +1,5 @@
-//! Serves an embedded Lustre, and asks of one what `lfs` and `lctl` ask of a real one.
+//! The `lustre-sim` program, which runs an embedded Lustre and controls it with commands similar to `lfs` and
+//! `lctl`.
 
 use std::io::Write;
 use std::os::unix::ffi::OsStringExt;
@@ -22,11 +23,11 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 type Failure = Box<dyn std::error::Error>;
 
-/// The embedded Lustre: a directory that HSM programs take for a Lustre file system.
+/// Run and control an embedded Lustre: a directory that behaves like a Lustre file system for HSM programs.
 #[derive(Parser)]
 #[command(name = "lustre-sim", version)]
 struct Arguments {
-    /// Any path in the file system, where the command names no file.
+    /// Any path in the file system; used by commands that take no file argument.
     #[arg(
         short = 'C',
         long,
@@ -42,16 +43,16 @@ struct Arguments {
 
 #[derive(clap::Args)]
 struct RequestArguments {
-    /// Archive id, 0 for the file's or the default one.
+    /// Archive id; 0 uses the file's archive or the default archive.
     #[arg(short, long, default_value_t = 0)]
     archive: u32,
-    /// Data for the copytool.
+    /// Data to pass to the copytool.
     #[arg(short = 'D', long, default_value = "")]
     data: std::ffi::OsString,
-    /// Even if it is not needed.
+    /// Submit the request even if the file's state makes it unnecessary.
     #[arg(short, long)]
     force: bool,
-    /// One request for each file, not one for all.
+    /// Submit one request per file instead of one request for all files.
     #[arg(long)]
     each: bool,
     /// Files, or FIDs in brackets.
@@ -63,70 +64,72 @@ struct RequestArguments {
 enum Verb {
     /// Serve a directory until SIGINT, SIGTERM or `shutdown`.
     Serve {
-        /// The directory that becomes the root.
+        /// The directory to use as the file system's root.
         #[arg(long)]
         root: PathBuf,
         /// Name of the file system.
         #[arg(long, default_value = "testfs0")]
         fsname: String,
-        /// How many MDTs.
+        /// Number of MDTs.
         #[arg(long, default_value_t = 2)]
         mdts: u32,
-        /// A further mount point.
+        /// An additional mount point; may be repeated.
         #[arg(long)]
         mount: Vec<PathBuf>,
-        /// A parameter to set whenever an MDT starts, `max_requests=3` or `mdt.testfs0-MDT0000.hsm.loop_period=1`.
+        /// A parameter to set whenever an MDT starts, such as `max_requests=3` or
+        /// `mdt.testfs0-MDT0000.hsm.loop_period=1`.
         #[arg(long, value_name = "NAME=VALUE")]
         param: Vec<String>,
         /// Behave like Lustre 2.12 to 2.16.
         #[arg(long)]
         old: bool,
-        /// Behave like Lustre 2.17.0: as the next version does, but for copytools that die.
+        /// Behave like Lustre 2.17.0, which differs from the default (2.17.57) only in how it handles a
+        /// copytool that dies.
         #[arg(long, conflicts_with = "old")]
         released: bool,
-        /// What the wall clock shows at the start, in seconds since 1970. The first cookie is one more.
+        /// Initial wall clock time in seconds since 1970. The first cookie is this value plus 1.
         #[arg(long)]
         wall: Option<i64>,
-        /// How many times faster than real time the clock runs.
+        /// Speed of the clock as a multiple of real time.
         #[arg(long, default_value_t = 1.0)]
         time_scale: f64,
-        /// A file to create once the file system can be used.
+        /// A file to create once the file system is ready.
         #[arg(long)]
         ready_file: Option<PathBuf>,
     },
-    /// Make a directory with liblustreapi.so.1, for LD_LIBRARY_PATH, and print it.
+    /// Create a directory with liblustreapi.so.1 for LD_LIBRARY_PATH, and print its path.
     LibDir {
-        /// Which, `.lustre/lib` of the file system if not given.
+        /// The directory to create; the default is `.lustre/lib` in the file system.
         dir: Option<PathBuf>,
     },
-    /// Make a directory with `lfs` and `lctl`, for PATH, and print it.
+    /// Create a directory with `lfs` and `lctl` for PATH, and print its path.
     BinDir {
-        /// Which, `.lustre/bin` of the file system if not given.
+        /// The directory to create; the default is `.lustre/bin` in the file system.
         dir: Option<PathBuf>,
     },
-    /// Ask for archiving.
+    /// Submit archive requests.
     Archive(RequestArguments),
-    /// Ask for restoring.
+    /// Submit restore requests.
     Restore(RequestArguments),
-    /// Ask for removal of the archived copies.
+    /// Submit requests to remove the archived copies of files.
     Remove(RequestArguments),
     /// Release files.
     Release(RequestArguments),
-    /// Cancel what is being done to files.
+    /// Cancel the current HSM requests of files.
     Cancel(RequestArguments),
-    /// Show HSM states as `lfs hsm_state`.
+    /// Show the HSM states of files, like `lfs hsm_state`.
     State {
-        /// Files.
+        /// The files to show.
         #[arg(required = true)]
         files: Vec<PathBuf>,
     },
-    /// Show current actions as `lfs hsm_action`.
+    /// Show the current HSM actions of files, like `lfs hsm_action`.
     Action {
-        /// Files.
+        /// The files to show.
         #[arg(required = true)]
         files: Vec<PathBuf>,
     },
-    /// Set or clear HSM flags as `lfs hsm_set` and `hsm_clear`.
+    /// Set or clear HSM flags, like `lfs hsm_set` and `lfs hsm_clear`.
     SetState {
         /// Flags to set: exists, dirty, archived, norelease, noarchive, lost, released.
         #[arg(long, value_delimiter = ',')]
@@ -137,11 +140,11 @@ enum Verb {
         /// New archive id.
         #[arg(long, default_value_t = 0)]
         archive: u32,
-        /// Files.
+        /// The files to change.
         #[arg(required = true)]
         files: Vec<PathBuf>,
     },
-    /// Make an existing, empty file a released one of that size.
+    /// Turn an existing empty file into a released file of the given size.
     Import {
         /// Archive id.
         #[arg(long, default_value_t = 1)]
@@ -149,119 +152,119 @@ enum Verb {
         /// Size in bytes.
         #[arg(long)]
         size: u64,
-        /// The file.
+        /// The file to import.
         file: PathBuf,
     },
-    /// Read a file as a process on a Lustre would, waiting for its restore, and print it.
+    /// Print a file's content, restoring the file first if it is released.
     Read {
-        /// The file.
+        /// The file to read.
         file: PathBuf,
     },
     /// Print the FIDs of files.
     Path2fid {
-        /// Files.
+        /// The files to look up.
         #[arg(required = true)]
         files: Vec<PathBuf>,
     },
-    /// Give a new file this FID.
+    /// Assign a FID to a file that has none yet.
     SetFid {
-        /// The FID.
+        /// The FID to assign.
         fid: Fid,
-        /// The file.
+        /// The file that gets the FID.
         file: PathBuf,
     },
-    /// Make a directory whose files are on an MDT.
+    /// Create a directory whose files are placed on the given MDT.
     Mkdir {
         /// Index of the MDT.
         #[arg(long, default_value_t = 0)]
         mdt: u32,
-        /// The directory.
+        /// The directory to create.
         dir: PathBuf,
     },
-    /// Print parameters as `lctl get_param`.
+    /// Print parameters, like `lctl get_param`.
     GetParam {
-        /// Without the names.
+        /// Print only the values.
         #[arg(short = 'n')]
         values_only: bool,
-        /// `mdt.*.hsm.actions` and the like.
+        /// Parameter patterns, such as `mdt.*.hsm.actions`.
         #[arg(required = true)]
         patterns: Vec<String>,
     },
-    /// Set parameters as `lctl set_param`.
+    /// Set parameters, like `lctl set_param`.
     SetParam {
-        /// `mdt.*.hsm.max_requests=10` and the like.
+        /// Assignments, such as `mdt.*.hsm.max_requests=10`.
         #[arg(required = true)]
         settings: Vec<String>,
     },
     /// Stop, start or restart an MDT.
     Mdt {
-        /// stop, start or restart.
-        #[arg(value_parser = ["stop", "start", "restart"])]
+        /// The action to perform.
+        #[arg(value_name = "ACTION", value_parser = ["stop", "start", "restart"])]
         what: String,
-        /// Its index.
+        /// Index of the MDT.
         index: u32,
     },
-    /// Write the last list of each copytool into its pipe once more.
+    /// Deliver each copytool's last action list again.
     Redeliver,
     /// Evict a client.
     Evict {
-        /// By this MDT only.
+        /// Evict the client from this MDT only.
         #[arg(long)]
         mdt: Option<u32>,
-        /// The uuid as in hsm.agents.
+        /// The client's UUID, as shown in hsm.agents.
         uuid: String,
     },
-    /// Unmount a client: its copytool gets a shutdown message.
+    /// Unmount a client; its copytool receives a shutdown message.
     Unmount {
-        /// The uuid as in hsm.agents.
+        /// The client's UUID, as shown in hsm.agents.
         uuid: String,
     },
-    /// Replace the fault settings; without options there are none.
+    /// Replace the fault injection settings; without options, disable all faults.
     Faults {
-        /// Deliver so many of the next lists twice.
+        /// Number of upcoming action lists to deliver twice.
         #[arg(long, default_value_t = 0)]
         deliver_twice: u32,
-        /// Lose so many of the next lists.
+        /// Number of upcoming action lists to drop.
         #[arg(long, default_value_t = 0)]
         fail_deliveries: u32,
-        /// Write every list so many milliseconds late.
+        /// Delay every action list by this many milliseconds.
         #[arg(long, default_value_t = 0)]
         delay_ms: u64,
     },
-    /// Set the clock forward.
+    /// Advance the simulated clock.
     Advance {
-        /// By so many seconds.
+        /// Number of seconds to advance.
         seconds: u64,
     },
-    /// Wait until something holds; fails after the timeout.
+    /// Wait for a condition, and fail if it does not hold before the timeout.
     Wait {
-        /// Give up after so many seconds.
+        /// Timeout in seconds.
         #[arg(long, default_value_t = 30.0)]
         timeout: f64,
         #[command(subcommand)]
         until: WaitFor,
     },
-    /// Print every request that ever was and how it ended.
+    /// Print the history and result of every request.
     Ledger {
-        /// As JSON.
+        /// Print JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Print the calls that were made.
+    /// Print the ioctls and other calls that the server has served.
     Calls {
-        /// As JSON.
+        /// Print JSON.
         #[arg(long)]
         json: bool,
     },
     /// Print the server's state as JSON.
     Status,
-    /// End the server.
+    /// Stop the server.
     Shutdown,
 }
 
 #[derive(Subcommand)]
 enum WaitFor {
-    /// All of these files have and lack these flags.
+    /// Wait until all the files have the given flags set and cleared.
     State {
         /// Flags that must be set.
         #[arg(long, value_delimiter = ',')]
@@ -269,27 +272,27 @@ enum WaitFor {
         /// Flags that must not be set.
         #[arg(long, value_delimiter = ',')]
         clear: Vec<String>,
-        /// Files.
+        /// The files to check.
         #[arg(required = true)]
         files: Vec<PathBuf>,
     },
-    /// Every request has ended, and there were at least so many.
+    /// Wait until every request has completed.
     Ended {
-        /// How many.
+        /// Minimum number of requests that must have been submitted.
         #[arg(default_value_t = 0)]
         at_least: usize,
     },
-    /// At least so many requests are started.
+    /// Wait until enough requests are started.
     Started {
-        /// How many.
+        /// Minimum number of started requests.
         at_least: usize,
     },
-    /// At least so many copytools are registered.
+    /// Wait until enough copytools are registered.
     Agents {
-        /// How many.
+        /// Minimum number of copytools.
         at_least: usize,
     },
-    /// No copytool is registered.
+    /// Wait until no copytool is registered.
     NoAgents,
 }
 
@@ -299,7 +302,7 @@ fn main() -> ExitCode {
     if let Some(tool) = Tool::called(&program) {
         let root = tools::root_here(&program);
         let mut io = Session { out: &mut std::io::stdout(), err: &mut std::io::stderr(), root };
-        // An output that nobody reads is no reason to say anything.
+        // If writing the output fails, for example on a closed pipe, exit without a message.
         return tool.run(&words.collect::<Vec<_>>(), &mut io).map_or(ExitCode::FAILURE, ExitCode::from);
     }
     let arguments = Arguments::parse();
@@ -476,14 +479,14 @@ fn run(arguments: Arguments) -> Result<ExitCode, Failure> {
 }
 
 fn serve(options: Options, ready_file: Option<&Path>) -> Result<(), Failure> {
-    // A thread waits for signals: anything may be done when one comes.
+    // Signals are received by a thread, so the reaction is not limited to async-signal-safe calls.
     let signals = lustre_sim::server::catch_stop_signals()?;
     let server = Server::start(options)?;
     if let Err(error) = library::make_dir(&server.root().join(".lustre/lib")) {
-        tracing::info!(%error, "no library directory");
+        tracing::info!(%error, "cannot create .lustre/lib with liblustreapi.so.1");
     }
     if let Err(error) = tools::make_dir(&server.root().join(".lustre/bin")) {
-        tracing::info!(%error, "no directory with lfs and lctl");
+        tracing::info!(%error, "cannot create .lustre/bin with lfs and lctl");
     }
     if let Some(path) = ready_file {
         std::fs::write(path, "")?;
@@ -498,7 +501,9 @@ fn serve(options: Options, ready_file: Option<&Path>) -> Result<(), Failure> {
 }
 
 fn split_setting(text: &str) -> Result<(String, String), Failure> {
-    let (name, value) = text.split_once('=').ok_or_else(|| format!("`{text}`: expected NAME=VALUE"))?;
+    let (name, value) = text
+        .split_once('=')
+        .ok_or_else(|| format!("invalid parameter setting `{text}`: expected NAME=VALUE"))?;
     Ok((name.to_owned(), value.to_owned()))
 }
 
@@ -513,13 +518,13 @@ fn flags(names: &[String]) -> Result<u32, Failure> {
             "norelease" => abi::HS_NORELEASE,
             "noarchive" => abi::HS_NOARCHIVE,
             "lost" => abi::HS_LOST,
-            other => return Err(format!("`{other}` is no HSM flag").into()),
+            other => return Err(format!("unknown HSM flag `{other}`").into()),
         };
     }
     Ok(out)
 }
 
-/// Does something with each file; like `lfs`, goes on after an error and ends with the last one.
+/// Calls `f` for each file. Like `lfs`, it continues after an error and returns the last error's exit code.
 fn for_each(
     files: &[PathBuf],
     mut f: impl FnMut(&Client, &Path) -> Result<(), ClientError>,
@@ -534,7 +539,7 @@ fn for_each(
     Ok(code)
 }
 
-/// The FID that a name like `[0x200000402:0x1:0x0]` is.
+/// Parses an argument such as `[0x200000402:0x1:0x0]` as a FID.
 fn as_fid(name: &Path) -> Option<Fid> {
     let text = name.to_str()?;
     if text.starts_with('[') { text.parse().ok() } else { None }
@@ -577,7 +582,7 @@ fn import(file: &Path, archive: u32, size: u64) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Drops the `name=` at the start of each parameter, as `lctl get_param -n`.
+/// Removes the `name=` prefix of each parameter, like `lctl get_param -n`.
 fn without_names(text: &str) -> String {
     let mut out = String::new();
     for line in text.split_inclusive('\n') {
@@ -602,7 +607,7 @@ fn print_ledger(out: &mut impl Write, ledger: &serde_json::Value) -> std::io::Re
         let errno = end["errno"].as_i64().map(|e| format!(" errno {e}")).unwrap_or_default();
         writeln!(
             out,
-            "MDT{:04x} {:#x} {} {} archive {}: {}{errno}, sent {} times, {} ends accepted",
+            "MDT{:04x} {:#x} {} {} archive {}: {}{errno}, sent {} times, {} completions accepted",
             entry["mdt"].as_u64().unwrap_or(0),
             entry["cookie"].as_u64().unwrap_or(0),
             text("fid"),
@@ -614,7 +619,7 @@ fn print_ledger(out: &mut impl Write, ledger: &serde_json::Value) -> std::io::Re
         )?;
     }
     for stray in ledger["strays"].as_array().unwrap_or(&empty) {
-        writeln!(out, "refused: {stray}")?;
+        writeln!(out, "rejected completion: {stray}")?;
     }
     Ok(())
 }

@@ -1,26 +1,25 @@
-//! Registered copytools, what `hsm/agents` prints.
+//! The registered copytools (agents), as listed in `hsm/agents`.
 
 use super::ClientId;
 
 /// A registered copytool.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Agent {
-    /// Its mount.
+    /// The client mount on which the copytool runs.
     pub client: ClientId,
-    /// Its uuid.
     pub uuid: String,
-    /// Archives it serves, all if empty.
+    /// The archive ids that the agent serves. Empty means all.
     pub archives: Vec<u32>,
-    /// Requests it has.
+    /// The number of requests that the agent is running.
     pub current: i64,
-    /// Requests that ended well.
+    /// The number of requests that succeeded.
     pub ok: i64,
-    /// Requests that ended with an error or timed out.
+    /// The number of requests that failed or timed out.
     pub errors: i64,
 }
 
 impl Agent {
-    /// Whether it serves an archive. Archive 0 only if it serves all.
+    /// Returns whether the agent serves an archive. Only an agent for all archives serves archive 0.
     pub fn serves(&self, archive_id: u32) -> bool {
         self.archives.is_empty() || self.archives.contains(&archive_id)
     }
@@ -33,12 +32,11 @@ pub(super) struct Agents {
 }
 
 impl Agents {
-    /// All of them.
     pub fn list(&self) -> &[Agent] {
         &self.list
     }
 
-    /// Adds one; false if the client has one already.
+    /// Adds an agent. Returns false if the client already has one.
     pub fn add(&mut self, client: ClientId, uuid: String, archives: Vec<u32>) -> bool {
         if self.list.iter().any(|agent| agent.client == client) {
             return false;
@@ -47,25 +45,24 @@ impl Agents {
         true
     }
 
-    /// Removes a client's; false if it has none.
+    /// Removes a client's agent. Returns false if the client has none.
     pub fn remove(&mut self, client: ClientId) -> bool {
         let before = self.list.len();
         self.list.retain(|agent| agent.client != client);
         self.list.len() < before
     }
 
-    /// Removes all.
     pub fn clear(&mut self) {
         self.list.clear();
     }
 
-    /// A client's.
+    /// Returns a client's agent.
     pub fn get_mut(&mut self, client: ClientId) -> Option<&mut Agent> {
         self.list.iter_mut().find(|agent| agent.client == client)
     }
 
-    /// The least loaded agent that serves an archive, the first of equals (`mdt_hsm_find_best_agent`). The search ends at
-    /// the first agent that is idle.
+    /// Returns the least loaded agent that serves an archive, preferring the earliest on a tie
+    /// (`mdt_hsm_find_best_agent`). The search stops at the first idle agent.
     pub fn best(&self, archive_id: u32) -> Option<ClientId> {
         let mut best: Option<&Agent> = None;
         for agent in self.list.iter().filter(|agent| agent.serves(archive_id)) {

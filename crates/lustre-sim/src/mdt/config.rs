@@ -1,17 +1,17 @@
-//! What an MDT or a file system is made with.
+//! The configuration of a simulated MDT or file system.
 
 use super::Params;
 
-/// One MDT.
+/// The configuration of one MDT.
 #[derive(Debug, Clone)]
 pub struct MdtConfig {
     /// Name of the file system, at most 8 characters.
     pub fsname: String,
-    /// Index of the MDT. Its FIDs' sequences begin at 0x200000400 + index * 0x40000000.
+    /// Index of the MDT. Its FID sequences start at 0x200000400 + index * 0x40000000.
     pub index: u32,
-    /// Parameters at start.
+    /// The parameters with which the MDT starts.
     pub params: Params,
-    /// Which Lustre it behaves like.
+    /// The Lustre version to imitate.
     pub behaviour: Behaviour,
 }
 
@@ -26,16 +26,16 @@ impl Default for MdtConfig {
     }
 }
 
-/// A file system of several MDTs.
+/// The configuration of a file system with one or more MDTs.
 #[derive(Debug, Clone)]
 pub struct FsConfig {
     /// Name of the file system, at most 8 characters.
     pub fsname: String,
-    /// How many MDTs, at least 1.
+    /// The number of MDTs, at least 1.
     pub mdts: u32,
-    /// Parameters of all of them at start.
+    /// The parameters with which every MDT starts.
     pub params: Params,
-    /// Which Lustre it behaves like.
+    /// The Lustre version to imitate.
     pub behaviour: Behaviour,
 }
 
@@ -50,25 +50,26 @@ impl Default for FsConfig {
     }
 }
 
-/// Where versions of Lustre differ.
+/// The behaviors that differ between Lustre versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Behaviour {
-    /// A CANCEL of a request that never started marks its record CANCELED when it is sent (up to 2.16). Since 2.17 only the
-    /// CANCEL itself is sent.
+    /// Sending a CANCEL for a request that never started marks the request's record CANCELED (up to 2.16).
+    /// Since 2.17, only the CANCEL is sent.
     pub cancel_marks_waiting: bool,
-    /// A reader's restore carries `HSM_REQ_BLOCKING` (since 2.17).
+    /// A restore triggered by a read carries `HSM_REQ_BLOCKING` (since 2.17).
     pub blocking_flag: bool,
-    /// A list carries the flags of its last item (since 2.17), otherwise of its first.
+    /// An action list carries the flags of its last item (since 2.17) instead of its first item.
     pub list_flags_of_last: bool,
-    /// An ARCHIVE that fails marks a file DIRTY that is archived and clean (since 2.17).
+    /// A failed ARCHIVE marks an archived, clean file DIRTY (since 2.17).
     pub failed_archive_dirties: bool,
-    /// Closing a mount root through which a copytool registered ends all registrations of that mount (llite/file.c,
-    /// `ll_hsm_agent_deregister`; LU-18238, after 2.17.0). Before, the MDTs learn of a dead copytool from a broken pipe.
+    /// Closing the mount root through which a copytool registered removes all registrations of that mount
+    /// (llite/file.c, `ll_hsm_agent_deregister`; LU-18238, after 2.17.0). Earlier MDTs detect a dead copytool
+    /// only by a broken pipe.
     pub close_deregisters: bool,
 }
 
 impl Behaviour {
-    /// What is to become 2.18: the 2.17.57 that the model was held against.
+    /// Lustre 2.17.57, the development version of 2.18, against which the model was validated.
     pub const NEXT: Behaviour = Behaviour { close_deregisters: true, ..Behaviour::V2_17 };
     /// Lustre 2.17.
     pub const V2_17: Behaviour = Behaviour {
@@ -78,7 +79,7 @@ impl Behaviour {
         failed_archive_dirties: true,
         close_deregisters: false,
     };
-    /// Lustre 2.12 to 2.16, as far as it differs here.
+    /// Lustre 2.12 to 2.16.
     pub const V2_16: Behaviour = Behaviour {
         cancel_marks_waiting: true,
         blocking_flag: false,

@@ -4,7 +4,7 @@ use lustreapi_sys::Fid;
 use serde::Serialize;
 
 use super::coordinator::Deferred;
-use super::ledger::Ending;
+use super::ledger::StatusDetails;
 use super::machine::Incoming;
 use super::request::first_cookie;
 use super::{
@@ -15,16 +15,16 @@ use super::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum CdtState {
-    /// Does nothing and refuses everything, after `shutdown`.
+    /// The state after `shutdown`. The coordinator does nothing and rejects all calls.
     Stopped,
-    /// Works.
+    /// The coordinator operates normally.
     Enabled,
-    /// Takes requests and progress but sends nothing.
+    /// The coordinator accepts requests and progress reports, but sends nothing to agents.
     Disabled,
 }
 
 impl CdtState {
-    /// The name that `hsm_control` shows.
+    /// Returns the name that `hsm_control` shows.
     pub const fn name(self) -> &'static str {
         match self {
             CdtState::Stopped => "stopped",
@@ -35,8 +35,8 @@ impl CdtState {
 }
 
 impl Mdt {
-    /// Starts the coordinator (`mdt_hsm_cdt_start`): takes up the restores that the log still asks for, those that were
-    /// started included, and goes on from the log's largest cookie.
+    /// Starts the coordinator (`mdt_hsm_cdt_start`). It resumes the log's unfinished restores, including
+    /// those already started, and continues numbering from the log's largest cookie.
     pub(super) fn start_coordinator(&mut self, now: Time) {
         self.state = CdtState::Enabled;
         self.thread.restart(now);
@@ -48,7 +48,7 @@ impl Mdt {
             if record.status == RecordStatus::Started {
                 record.status = RecordStatus::Waiting;
                 record.changed = now.wall;
-                self.ledger.status(record.entry, now, RecordStatus::Waiting, Ending::SILENT);
+                self.ledger.status(record.entry, now, RecordStatus::Waiting, StatusDetails::BY_MDT);
             }
             self.restores.insert(record.fid);
         }
@@ -57,8 +57,8 @@ impl Mdt {
         }
     }
 
-    /// Loses what is only in memory (`mdt_hsm_cdt_cleanup`).
-    fn forget_all(&mut self) {
+    /// Discards the coordinator's in-memory state (`mdt_hsm_cdt_cleanup`).
+    fn clear_in_memory_state(&mut self) {
         self.running.clear();
         self.agents.clear();
         self.restores.clear();
@@ -66,14 +66,14 @@ impl Mdt {
         self.thread.purge_deliveries.clear();
     }
 
-    /// The MDT goes down.
+    /// Stops the MDT.
     pub(super) fn stop(&mut self) {
         if !self.up {
             return;
         }
         self.up = false;
         self.state = CdtState::Stopped;
-        self.forget_all();
+        self.clear_in_memory_state();
         self.last_cookie = 0;
         for Deferred { id, client, shutdown, .. } in std::mem::take(&mut self.thread.deferred) {
             let value = if shutdown { "shutdown" } else { "purge" }.to_owned();
@@ -82,7 +82,7 @@ impl Mdt {
         }
     }
 
-    /// The MDT is up again, with the parameters that it was made with.
+    /// Starts the MDT again, with its configured parameters.
     pub(super) fn start(&mut self, now: Time, effects: &mut Vec<Effect>) {
         if self.up {
             return;
@@ -93,7 +93,8 @@ impl Mdt {
         self.replay(now, effects);
     }
 
-    /// Writes `hsm_control`. `None`: answered when the list under way has arrived.
+    /// Handles a write to `hsm_control`. Returns `None` if the reply is deferred until the delivery in flight
+    /// has finished.
     pub(super) fn control(
         &mut self,
         now: Time,
@@ -101,7 +102,7 @@ impl Mdt {
         value: &str,
         effects: &mut Vec<Effect>,
     ) -> Option<Result<(), Errno>> {
-        // `CDT_MAX_CMD_LEN`, the newline included.
+        // The limit is `CDT_MAX_CMD_LEN`, which includes the newline.
         if value.is_empty() || value.len() >= 10 {
             return Some(Err(Errno::INVAL));
         }
@@ -145,26 +146,26 @@ impl Mdt {
             self.thread.deferred.push(deferred);
             return None;
         }
-        self.carry_out(now, &deferred, effects);
+        self.execute_control(now, &deferred, effects);
         Some(Ok(()))
     }
 
-    /// The list under way has arrived or failed: what waited for that.
+    /// Runs the `hsm_control` commands that were deferred until the delivery in flight had finished.
     pub(super) fn deferred_controls(&mut self, now: Time, effects: &mut Vec<Effect>) {
         for deferred in std::mem::take(&mut self.thread.deferred) {
-            self.carry_out(now, &deferred, effects);
+            self.execute_control(now, &deferred, effects);
             let Deferred { id, client, .. } = deferred;
             effects.push(Effect::Reply { id, client, result: Ok(Answer::Done) });
         }
     }
 
-    fn carry_out(&mut self, now: Time, deferred: &Deferred, effects: &mut Vec<Effect>) {
+    fn execute_control(&mut self, now: Time, deferred: &Deferred, effects: &mut Vec<Effect>) {
         if deferred.shutdown {
             let locked = self.restores.clone();
             for fid in locked {
                 self.end_restore(fid, effects);
             }
-            self.forget_all();
+            self.clear_in_memory_state();
             self.state = CdtState::Stopped;
         } else if self.state != CdtState::Stopped {
             self.purge(now, effects);
@@ -172,8 +173,8 @@ impl Mdt {
         }
     }
 
-    /// Cancels everything (`hsm_cancel_all_actions`): CANCELs go out for what is in memory, which stays there until the
-    /// copytool ends it; every record that waits or runs becomes CANCELED.
+    /// Cancels all requests (`hsm_cancel_all_actions`). Sends a CANCEL for each active request, which stays
+    /// active until the copytool completes it. Every waiting or started record becomes CANCELED.
     fn purge(&mut self, now: Time, effects: &mut Vec<Effect>) {
         let running: Vec<(u64, Fid)> = self.running.iter().map(|r| (r.record.cookie, r.record.fid)).collect();
         for (cookie, fid) in running {
@@ -192,8 +193,8 @@ impl Mdt {
             if action == Action::Restore {
                 self.end_restore(fid, effects);
             }
-            let ending = Ending { errno: Some(Errno::CANCELED), by: None, bytes: 0 };
-            self.set_status(now, index, RecordStatus::Canceled, ending);
+            let details = StatusDetails { errno: Some(Errno::CANCELED), by: None, bytes: 0 };
+            self.set_status(now, index, RecordStatus::Canceled, details);
         }
     }
 }

@@ -1,33 +1,34 @@
-//! When the coordinator looks at its log.
+//! Schedules the coordinator's passes over its log.
 //!
-//! Its thread sleeps at most a second (`mdt_coordinator`). Then it makes a housekeeping pass over the whole log if
-//! `loop_period` is over, or a short one from where it was if something happened, or sleeps again. The end of the last
-//! request in memory wakes it at once; other events wait for the second to end.
+//! The coordinator thread sleeps for at most one second (`mdt_coordinator`). It then makes a housekeeping
+//! pass over the whole log if `loop_period` has elapsed. Otherwise, if an event has occurred, it makes a
+//! short pass from its last position. The completion of the last active request wakes the thread immediately;
+//! other events wait for the next tick.
 
 use super::pass::Sending;
 use super::time::SECOND;
 use super::{CallId, CdtState, ClientId, Effect, LogIndex, Mdt, Time};
 
-/// What the coordinator's thread knows.
+/// The state of the simulated coordinator thread.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Thread {
-    /// Something happened since the last pass.
+    /// Whether an event has occurred since the last pass.
     pub event: bool,
-    /// Look at once.
+    /// Whether the thread must run now instead of at the next tick.
     pub wake: bool,
-    /// When it wakes by itself (monotonic nanoseconds).
+    /// The time of the next periodic wakeup, in monotonic nanoseconds.
     pub next_tick: u64,
     /// Wall-clock seconds of the last housekeeping pass.
     pub last_housekeeping: i64,
-    /// Where a short pass begins: the last record that was taken up.
+    /// The last record that was added to an action list. A short pass starts after it.
     pub scanned: LogIndex,
-    /// The list under way. Nothing else is sent meanwhile.
+    /// The action list in flight. No other list is sent until its outcome is known.
     pub sending: Option<Sending>,
-    /// Lists sent so far.
+    /// The number of lists sent so far.
     pub deliveries: u64,
-    /// Cancels of a purge under way, which nobody waits for.
+    /// The deliveries in flight that carry a purge's cancels. The coordinator does not wait for them.
     pub purge_deliveries: Vec<(u64, ClientId)>,
-    /// Controls that wait for the list under way.
+    /// The `hsm_control` commands that wait for the list in flight.
     pub deferred: Vec<Deferred>,
     /// The time of the last event.
     pub now: Time,
@@ -44,7 +45,7 @@ pub(super) struct Deferred {
 }
 
 impl Thread {
-    /// Forgets everything but the numbers of deliveries, and begins to sleep.
+    /// Resets all state except the delivery counter, and schedules the next tick.
     pub fn restart(&mut self, now: Time) {
         *self =
             Thread { next_tick: now.mono + SECOND, deliveries: self.deliveries, now, ..Thread::default() };
@@ -56,7 +57,8 @@ impl Mdt {
         self.up && self.state == CdtState::Enabled && self.thread.sending.is_none()
     }
 
-    /// When [`super::Event::Tick`] should be given at the latest (monotonic nanoseconds). `None` while nothing is planned.
+    /// Returns the latest time at which [`super::Event::Tick`] must be delivered, in monotonic nanoseconds,
+    /// or `None` if no work is scheduled.
     pub fn next_deadline(&self) -> Option<u64> {
         if !self.awake() {
             return None;
@@ -75,34 +77,35 @@ impl Mdt {
         Some(self.thread.next_tick.saturating_add(seconds.saturating_mul(SECOND)))
     }
 
-    /// What the thread does when its second is over.
+    /// Runs the thread's periodic wakeup if it is due.
     pub(super) fn tick(&mut self, now: Time, effects: &mut Vec<Effect>) {
         let deadline = self.next_deadline();
         self.thread.now = now;
         if self.awake() && now.mono >= self.thread.next_tick {
             let missed = (now.mono - self.thread.next_tick) / SECOND;
             self.thread.next_tick += (missed + 1) * SECOND;
-            // In between, the thread has slept through moments at which it had nothing to do.
+            // Ticks before the deadline have no work to do, so they are skipped.
             if deadline.is_none_or(|deadline| now.mono >= deadline) {
-                self.turn(now, effects);
+                self.run_once(now, effects);
             }
         }
     }
 
-    /// What the thread does when it is woken.
+    /// Runs the thread if an event has woken it.
     pub(super) fn run_if_woken(&mut self, now: Time, effects: &mut Vec<Effect>) {
         while self.thread.wake && self.awake() {
-            self.turn(now, effects);
+            self.run_once(now, effects);
         }
     }
 
-    fn turn(&mut self, now: Time, effects: &mut Vec<Effect>) {
+    fn run_once(&mut self, now: Time, effects: &mut Vec<Effect>) {
         let period = i64::from(self.params.loop_period.max(1));
         let late = now.wall.saturating_sub(self.thread.last_housekeeping);
         let thread = &mut self.thread;
         thread.wake = false;
         if self.log.is_empty() && !thread.event {
-            // Housekeeping of nothing: only the time of the next one counts.
+            // The log is empty, so housekeeping only needs to update the time from which the next pass is
+            // scheduled.
             if thread.last_housekeeping == 0 {
                 thread.last_housekeeping = now.wall;
             } else if late >= period {
@@ -120,7 +123,7 @@ impl Mdt {
         self.pass(now, housekeeping, effects);
     }
 
-    /// The pass has ended: the thread sleeps again.
+    /// Puts the thread to sleep for one second after a pass.
     pub(super) fn pass_ended(&mut self, now: Time) {
         self.thread.next_tick = now.mono + SECOND;
     }

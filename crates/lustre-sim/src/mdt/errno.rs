@@ -10,51 +10,49 @@ use serde::Serialize;
 pub struct Errno(pub u16);
 
 impl Errno {
-    /// Not allowed, or the file's state does not allow it.
+    /// The caller lacks permission, or the file's state forbids the operation.
     pub const PERM: Errno = Errno(1);
     /// No such file, request or agent.
     pub const NOENT: Errno = Errno(2);
-    /// Input/output error.
     pub const IO: Errno = Errno(5);
     /// The coordinator is stopped (copytool registration).
     pub const NXIO: Errno = Errno(6);
-    /// The list is too long for one request.
+    /// The request has too many items or too much data.
     pub const TOO_BIG: Errno = Errno(7);
     /// The coordinator is stopped, or no agent serves the archive.
     pub const AGAIN: Errno = Errno(11);
-    /// The caller may not do this.
+    /// The caller lacks access to the file or parameter.
     pub const ACCES: Errno = Errno(13);
     /// The file is open, or changed while it was archived.
     pub const BUSY: Errno = Errno(16);
-    /// A copytool of this client is registered already.
+    /// The client already has a registered copytool.
     pub const EXIST: Errno = Errno(17);
-    /// The argument makes no sense.
+    /// An argument is invalid.
     pub const INVAL: Errno = Errno(22);
     /// A number is too large.
     pub const RANGE: Errno = Errno(34);
-    /// The connection to the agent is gone.
+    /// The agent's pipe has no reader.
     pub const PIPE: Errno = Errno(32);
-    /// It would wait for itself.
+    /// The MDT would wait for a lock that it holds itself.
     pub const DEADLK: Errno = Errno(35);
-    /// What was asked for is not supported.
+    /// The operation is not supported.
     pub const NOSYS: Errno = Errno(38);
-    /// The file's data is in the archive only.
+    /// The file is released, so its data is only in the archive.
     pub const NODATA: Errno = Errno(61);
-    /// Not what the protocol says.
+    /// The call violates the protocol.
     pub const PROTO: Errno = Errno(71);
-    /// No metadata target is there.
+    /// The client is not connected to an MDT.
     pub const NOTCONN: Errno = Errno(107);
-    /// It is so already.
+    /// The operation has already been done.
     pub const ALREADY: Errno = Errno(114);
-    /// The request was cancelled.
     pub const CANCELED: Errno = Errno(125);
 
-    /// The number as an ioctl's caller sees it: negative.
+    /// Returns the negated number, as the kernel returns it.
     pub fn negative(self) -> i32 {
         -i32::from(self.0)
     }
 
-    /// The symbol, where this model uses the number.
+    /// Returns the symbolic name, for the numbers that this model uses.
     pub fn name(self) -> Option<&'static str> {
         Some(match self {
             Errno::PERM => "EPERM",

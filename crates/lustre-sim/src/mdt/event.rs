@@ -1,4 +1,4 @@
-//! What goes into the model and what comes out of it.
+//! The model's inputs (events and calls) and outputs (effects and replies).
 
 use std::sync::Arc;
 
@@ -7,47 +7,44 @@ use serde::Serialize;
 
 use super::Errno;
 
-/// A client mount. One mount is one agent at most, on all MDTs.
+/// Identifies a client mount. A mount is at most one agent, on all MDTs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub struct ClientId(pub u32);
 
-/// Chosen by who calls, to find the reply again. Should not be reused while a reply is outstanding.
+/// An id that the caller chooses to match the reply to its call. It should not be reused while a reply is
+/// outstanding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub struct CallId(pub u64);
 
-/// One list sent to one agent. Unique for as long as the MDT exists, restarts included.
+/// Identifies one action list sent to one agent. It is unique over the MDT's lifetime, including restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub struct DeliveryId {
-    /// Which MDT sent it.
     pub mdt: u32,
-    /// Its number.
+    /// The sequence number of the delivery on that MDT.
     pub number: u64,
 }
 
-/// Who calls.
+/// The credentials of a caller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cred {
-    /// User id.
     pub uid: u32,
-    /// Group ids.
     pub gids: Vec<u32>,
-    /// Whether `CAP_SYS_ADMIN` is raised.
+    /// Whether the caller has `CAP_SYS_ADMIN`.
     pub admin: bool,
 }
 
 impl Cred {
-    /// The superuser.
     pub fn root() -> Self {
         Cred { uid: 0, gids: vec![0], admin: true }
     }
 
-    /// A user without privileges.
+    /// Returns the credentials of an unprivileged user.
     pub fn user(uid: u32, gid: u32) -> Self {
         Cred { uid, gids: vec![gid], admin: false }
     }
 }
 
-/// What a copytool is asked to do (`HSMA_*`).
+/// The action that a copytool must perform (`HSMA_*`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Action {
@@ -57,12 +54,12 @@ pub enum Action {
     Restore,
     /// Remove the copy in the archive.
     Remove,
-    /// Stop an earlier request of the same cookie.
+    /// Stop the earlier request that has the same cookie.
     Cancel,
 }
 
 impl Action {
-    /// `HSMA_*`, the number in an action list.
+    /// Returns the `HSMA_*` number used in action lists.
     pub const fn hsma(self) -> u32 {
         match self {
             Action::Archive => abi::HSMA_ARCHIVE,
@@ -72,7 +69,7 @@ impl Action {
         }
     }
 
-    /// `HUA_*`, the number in a user's request.
+    /// Returns the `HUA_*` number used in user requests.
     pub const fn hua(self) -> u32 {
         match self {
             Action::Archive => abi::HUA_ARCHIVE,
@@ -82,7 +79,7 @@ impl Action {
         }
     }
 
-    /// The action of a user's request. `HUA_RELEASE` is not one: see [`Call::Release`].
+    /// Converts a `HUA_*` number to an action. `HUA_RELEASE` is not an action; see [`Call::Release`].
     pub const fn from_hua(hua: u32) -> Option<Self> {
         Some(match hua {
             abi::HUA_ARCHIVE => Action::Archive,
@@ -93,7 +90,7 @@ impl Action {
         })
     }
 
-    /// The name that Lustre prints.
+    /// Returns the name that Lustre prints.
     pub const fn name(self) -> &'static str {
         match self {
             Action::Archive => "ARCHIVE",
@@ -107,298 +104,241 @@ impl Action {
 /// A byte range: offset and *length*.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Extent {
-    /// First byte.
     pub offset: u64,
-    /// Bytes, `u64::MAX` for all.
+    /// The length in bytes. `u64::MAX` means up to the end of the file.
     pub length: u64,
 }
 
 impl Extent {
     /// The whole file.
     pub const WHOLE: Extent = Extent { offset: 0, length: u64::MAX };
-    /// Nothing: what a keepalive reports.
+    /// The empty range, which a keepalive reports.
     pub const NONE: Extent = Extent { offset: 0, length: 0 };
 }
 
-/// What goes into one [`super::Mdt`].
+/// An input to one [`super::Mdt`].
 #[derive(Debug, Clone)]
 pub enum Event {
     /// A client has mounted.
     Connect {
-        /// Which.
         client: ClientId,
-        /// What `agents` and `active_requests` print for it.
+        /// The UUID that `agents` and `active_requests` show for the client.
         uuid: String,
     },
-    /// A client has unmounted, died or was evicted: its agent is unregistered, its blocked calls are forgotten, its open
-    /// files are closed. What it was running stays STARTED until it times out or another client ends it.
-    Disconnect {
-        /// Which.
-        client: ClientId,
-    },
-    /// A client calls. Answered by [`Effect::Reply`], at once or later. While the MDT is down, calls wait for it.
+    /// A client has unmounted, died or been evicted. Its agent is unregistered, its blocked calls fail and
+    /// its open files are closed. Its running requests stay STARTED until they time out or another client
+    /// completes them.
+    Disconnect { client: ClientId },
+    /// A call from a client. [`Effect::Reply`] follows, immediately or later. While the MDT is down, calls
+    /// are queued.
     Call {
-        /// Comes back with the reply.
+        /// Returned in the reply.
         id: CallId,
-        /// Who.
         client: ClientId,
-        /// With which rights.
         cred: Cred,
-        /// What.
         call: Call,
     },
-    /// What became of an [`Effect::Deliver`]. The coordinator does nothing else until it knows, as in Lustre. Unknown and
-    /// outdated deliveries are ignored.
-    Delivered {
-        /// Which.
-        delivery: DeliveryId,
-        /// How it went.
-        outcome: Outcome,
-    },
-    /// The MDT goes down: memory is lost, the log and the files stay.
+    /// The outcome of an [`Effect::Deliver`]. As in Lustre, the coordinator does nothing else until it has
+    /// the outcome. Unknown and outdated deliveries are ignored.
+    Delivered { delivery: DeliveryId, outcome: Outcome },
+    /// The MDT stops. In-memory state is lost, while the log and the files persist.
     Stop,
-    /// The MDT is up again. Starts the coordinator, replays the calls that waited. Nothing if it is up.
+    /// The MDT starts its coordinator and replays the queued calls. Ignored if the MDT is already up.
     Start,
-    /// Time has passed. Any other event does the same first.
+    /// Time has passed. Every other event also advances the time first.
     Tick,
 }
 
-/// How the delivery of a list went.
+/// The outcome of delivering an action list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// The client has it in its pipe.
+    /// The list was written to the copytool's pipe.
     Accepted,
-    /// The client's answer was lost: the MDT sends the same list again, with the same delivery id. Whether the first one
-    /// was read is up to who carries out the effect.
+    /// The client's reply was lost, so the MDT resends the list with the same delivery id. The code that
+    /// executes the effect decides whether the first copy reached the copytool.
     AnswerLost,
-    /// The client has no reader for it or is gone: `EPIPE` unregisters the agent, anything else is a passing failure. The
-    /// requests stay WAITING.
+    /// The client has no reader for the list, or has disconnected. `EPIPE` unregisters the agent, and any
+    /// other error is transient. The requests stay WAITING.
     Failed(Errno),
 }
 
-/// What a client asks for. In a [`super::FileSystem`] each goes to the MDT of its FID, unless said otherwise.
+/// A call from a client. A [`super::FileSystem`] routes each call to the MDT of its FID, unless the variant
+/// states otherwise.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Call {
-    /// Makes a file, opened once when volatile. Answered by [`Answer::Fid`].
+    /// Creates a file. A volatile file is also opened once. Returns [`Answer::Fid`].
     Create {
-        /// On which MDT.
+        /// The index of the MDT that holds the file.
         mdt: u32,
-        /// Its properties.
         file: NewFile,
     },
-    /// Removes the name. The file goes with its last close; with `remove_archive_on_last_unlink` a REMOVE is logged then.
-    Unlink {
-        /// The file.
-        fid: Fid,
-    },
+    /// Removes the file's name. The file is destroyed on its last close, which also logs a REMOVE if
+    /// `remove_archive_on_last_unlink` is set.
+    Unlink { fid: Fid },
     /// Opens a file (no data is read yet). An open file cannot be released.
-    Open {
-        /// The file.
-        fid: Fid,
-    },
-    /// Closes a file once. A volatile file disappears with it.
-    Close {
-        /// The file.
-        fid: Fid,
-    },
-    /// Reads or writes data, which a released file has to be restored for: answered when that has ended, with ENODATA if
-    /// it failed or if the policy is NonBlockingRestore. Files with data are answered at once.
-    Access {
-        /// The file.
-        fid: Fid,
-    },
-    /// Data was changed: the data version grows (or becomes the one given), and the file is DIRTY if a copy exists.
-    /// ENODATA when released: [`Call::Access`] first. Answered by [`Answer::DataVersion`].
+    Open { fid: Fid },
+    /// Closes one open of a file. Closing a volatile file destroys it.
+    Close { fid: Fid },
+    /// Accesses the file's data. For a released file, this starts a restore and replies when it completes,
+    /// with ENODATA if the restore failed or the policy is NonBlockingRestore. For other files it replies
+    /// immediately.
+    Access { fid: Fid },
+    /// Records a change of the file's data: the data version changes, and the file becomes DIRTY if an
+    /// archived copy exists. Fails with ENODATA on a released file, which needs [`Call::Access`] first.
+    /// Returns [`Answer::DataVersion`].
     Write {
-        /// The file.
         fid: Fid,
-        /// The new data version, or the next one.
+        /// The new data version, or `None` for the next number.
         version: Option<u64>,
     },
     /// `chown` and `chmod`.
     SetPermissions {
-        /// The file.
         fid: Fid,
-        /// Owner.
         uid: u32,
-        /// Group.
         gid: u32,
         /// Permission bits.
         mode: u32,
     },
-    /// Reads the data version. Answered by [`Answer::DataVersion`]; 0 when released.
-    DataVersion {
-        /// The file.
-        fid: Fid,
-    },
-    /// `lfs hsm_release`: EBUSY while open, EPERM unless archived, clean, and without NORELEASE and LOST.
-    Release {
-        /// The file.
-        fid: Fid,
-    },
-    /// `HSM_STATE_GET`. Answered by [`Answer::State`].
-    StateGet {
-        /// The file.
-        fid: Fid,
-    },
+    /// Returns [`Answer::DataVersion`] with the file's data version, which is 0 for a released file.
+    DataVersion { fid: Fid },
+    /// `lfs hsm_release`. Fails with EBUSY while the file is open, and with EPERM unless the file is
+    /// archived, clean, and has neither NORELEASE nor LOST.
+    Release { fid: Fid },
+    /// `HSM_STATE_GET`. Returns [`Answer::State`].
+    StateGet { fid: Fid },
     /// `HSM_STATE_SET`.
-    StateSet {
-        /// The file.
-        fid: Fid,
-        /// What to change.
-        set: StateSet,
-    },
-    /// `HSM_IMPORT`: an empty file becomes a released one whose data is in that archive.
+    StateSet { fid: Fid, set: StateSet },
+    /// `HSM_IMPORT`: turns an empty file into a released file whose data is in the given archive.
     Import {
-        /// The file.
         fid: Fid,
-        /// Where its data is; 0 keeps the file's.
+        /// The archive that holds the data, or 0 to keep the file's archive id.
         archive_id: u32,
-        /// Its new owner.
+        /// The file's new owner.
         uid: u32,
-        /// Its new group.
+        /// The file's new group.
         gid: u32,
     },
-    /// `HSM_DATA_VERSION`: sets the data version that the archived copy is taken to have. EINVAL for 0.
-    SetArchivedVersion {
-        /// The file.
-        fid: Fid,
-        /// The version.
-        version: u64,
-    },
-    /// `HSM_ACTION`. Answered by [`Answer::Action`].
-    CurrentAction {
-        /// The file.
-        fid: Fid,
-    },
-    /// `HSM_REQUEST` (not for release). A file system splits it by FID and asks all MDTs even when one refuses; the first
-    /// error is the answer. E2BIG when it needs 1706 bytes or more.
+    /// `HSM_DATA_VERSION`: sets the data version recorded for the archived copy. Fails with EINVAL for
+    /// version 0.
+    SetArchivedVersion { fid: Fid, version: u64 },
+    /// `HSM_ACTION`. Returns [`Answer::Action`].
+    CurrentAction { fid: Fid },
+    /// `HSM_REQUEST`, except for release. A file system splits the request by FID, sends every part even if
+    /// one MDT rejects its part, and returns the first error. Fails with E2BIG if the request takes 1706
+    /// bytes or more.
     Request(UserRequest),
-    /// `HSM_PROGRESS`, and what `HSM_COPY_START` and `HSM_COPY_END` send to the MDT. Routed by its FID.
+    /// `HSM_PROGRESS`, and the report that `HSM_COPY_START` and `HSM_COPY_END` send to the MDT. Routed by its
+    /// FID.
     Progress(Progress),
-    /// `HSM_COPY_START`: samples the data version of an archive's file and reports empty progress. Answered by
-    /// [`Answer::DataVersion`] (0 unless archiving). Only in a file system: the client does this, not the MDT.
+    /// `HSM_COPY_START`: reads the data version of a file to be archived, and reports empty progress. Returns
+    /// [`Answer::DataVersion`], which is 0 for other actions. Only a file system accepts this call, because
+    /// Lustre implements it on the client.
     CopyStart(CopyStart),
-    /// `HSM_COPY_END`: compares data versions and reports the end. Only in a file system.
+    /// `HSM_COPY_END`: compares the data versions and reports completion. Only a file system accepts this
+    /// call.
     CopyEnd(CopyEnd),
-    /// Registers the client as an agent for these archives, all when empty or when any id is 0. A file system registers
-    /// on all MDTs that are up, all or nothing; ENOTCONN when none is. To an MDT an agent is a mount: it refuses a second
-    /// one with EEXIST and keeps the first one's archives, which a file system takes for success (`mdc_iocontrol`).
+    /// Registers the client as an agent for these archives, or for all archives if the list is empty or
+    /// contains 0. A file system registers on all running MDTs or on none, and fails with ENOTCONN if no MDT
+    /// is up. An MDT allows one agent per mount: it rejects a second one with EEXIST and keeps the first
+    /// one's archives. A file system treats that error as success (`mdc_iocontrol`).
     Register {
-        /// Who receives the lists (`lk_uid`): a process by convention.
+        /// The id of the receiver of the action lists (`lk_uid`), by convention a process id.
         receiver: u32,
         /// Archive ids.
         archives: Vec<u32>,
     },
-    /// Takes the mount's registration back, on all MDTs in a file system, whoever made it. Never fails there.
+    /// Removes the mount's registration, regardless of which receiver made it. A file system does this on all
+    /// MDTs and never fails.
     Unregister {
-        /// Who receives no more lists. Others of the mount still would, but the MDTs send none. 0 is for all of them, and
-        /// each gets [`Effect::Shutdown`] (`libcfs_kkuc_group_rem`).
+        /// The receiver to remove. The mount's other receivers remain, but the MDTs no longer send lists to
+        /// the mount. 0 removes all receivers and sends each [`Effect::Shutdown`] (`libcfs_kkuc_group_rem`).
         receiver: u32,
     },
-    /// Reads `hsm/NAME` or `hsm_control`, with the newlines that the file has. Answered by [`Answer::Text`].
+    /// Reads `hsm/NAME` or `hsm_control`, including the file's newlines. Returns [`Answer::Text`].
     ParamGet {
-        /// On which MDT.
+        /// The MDT's index.
         mdt: u32,
-        /// `max_requests`, `actions`, `hsm_control`...
+        /// A name such as `max_requests`, `actions` or `hsm_control`.
         name: String,
     },
     /// Writes `hsm/NAME` or `hsm_control`.
     ParamSet {
-        /// On which MDT.
+        /// The MDT's index.
         mdt: u32,
-        /// Which.
+        /// A name such as `max_requests` or `hsm_control`.
         name: String,
-        /// What `lctl set_param` would write.
+        /// The text that `lctl set_param` would write.
         value: String,
     },
 }
 
-/// What an answered call returns.
+/// The result of a successful call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// It was done.
     Done,
-    /// A new file.
+    /// The FID of a new file.
     Fid(Fid),
-    /// A data version.
     DataVersion(u64),
-    /// `HSM_STATE_GET`.
+    /// The result of `HSM_STATE_GET`.
     State(HsmState),
-    /// `HSM_ACTION`.
+    /// The result of `HSM_ACTION`.
     Action(CurrentAction),
-    /// A parameter.
+    /// The value of a parameter.
     Text(String),
 }
 
-/// What comes out. To be carried out in order.
+/// An output of the model. Effects must be executed in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// The answer of a call.
-    Reply {
-        /// Of which.
-        id: CallId,
-        /// Whose.
-        client: ClientId,
-        /// The answer.
-        result: Result<Answer, Errno>,
-    },
-    /// Put this into the pipe of each of the client's receivers, whole, then tell with [`Event::Delivered`]. The MDT waits
-    /// for it.
+    /// The reply to a call.
+    Reply { id: CallId, client: ClientId, result: Result<Answer, Errno> },
+    /// Write the whole frame to the pipe of each of the client's receivers, then report the outcome with
+    /// [`Event::Delivered`]. The MDT waits for that event.
     Deliver {
-        /// To tell.
+        /// The id to pass to [`Event::Delivered`].
         delivery: DeliveryId,
         /// The agent.
         client: ClientId,
         /// A KUC frame: header and action list.
         frame: Arc<[u8]>,
     },
-    /// Put this into the pipes of all of the client's receivers and close them: the client is unmounted, or has ended all
-    /// registrations. Needs no answer. Only from a file system.
+    /// Write the frame to the pipes of all the client's receivers and close the pipes, because the client has
+    /// unmounted or removed all registrations. No reply is needed. Only a file system produces this effect.
     Shutdown {
         /// The agent.
         client: ClientId,
         /// A KUC frame without a message.
         frame: Arc<[u8]>,
     },
-    /// A restore ended: `fid` now has the data (and size) of `volatile`, and `volatile` has none.
+    /// A restore has completed: `fid` now has the data and size of `volatile`, and `volatile` is empty.
     SwapLayouts {
-        /// The file.
         fid: Fid,
         /// The copytool's volatile file.
         volatile: Fid,
     },
-    /// The file was released: its data is gone from Lustre, its size stays.
-    DropData {
-        /// The file.
-        fid: Fid,
-    },
-    /// The file is gone.
-    Destroyed {
-        /// The file.
-        fid: Fid,
-    },
+    /// The file was released: its data is removed from Lustre, but it keeps its size.
+    DropData { fid: Fid },
+    /// The file was destroyed.
+    Destroyed { fid: Fid },
 }
 
 /// Properties of a new file.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NewFile {
-    /// Owner.
     pub uid: u32,
-    /// Group.
     pub gid: u32,
-    /// Without a name: disappears when it is closed. A copytool restores into one.
+    /// Whether the file has no name and is destroyed on close. A copytool restores into such a file.
     pub volatile: bool,
-    /// The FID it shall have; otherwise the next of the client's sequence on that MDT.
+    /// The FID to use, or `None` for the next FID in the client's sequence on that MDT.
     pub fid: Option<Fid>,
 }
 
 /// HSM state of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
 pub struct HsmState {
-    /// `HS_*`.
+    /// `HS_*` flags.
     pub flags: u32,
-    /// Where the copy is, 0 if there never was one. Stays after a REMOVE.
+    /// The archive that holds the copy, or 0 if the file never had one. A REMOVE does not reset it.
     pub archive_id: u32,
 }
 
@@ -416,31 +356,30 @@ pub struct StateSet {
 /// `struct hsm_current_action`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CurrentAction {
-    /// What waits or runs, if anything does. Cancels do not count.
+    /// The waiting or running action, if any. Cancels are not reported.
     pub action: Option<Action>,
-    /// Whether it was handed to an agent.
+    /// Whether the action was sent to an agent.
     pub running: bool,
-    /// What it is about; the length becomes the bytes moved so far once it runs.
+    /// The action's byte range. Once the action runs, the length is the number of bytes copied so far.
     pub location: Extent,
 }
 
 /// `struct hsm_user_request`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UserRequest {
-    /// What to do with all of the items.
+    /// The action for all items.
     pub action: Action,
-    /// Archive, 0 for the file's or the default one.
+    /// The archive id, or 0 for the file's archive or the default archive.
     pub archive_id: u32,
-    /// `HSM_FORCE_ACTION` and the like.
+    /// Request flags, such as `HSM_FORCE_ACTION`.
     pub flags: u64,
-    /// The files.
     pub items: Vec<(Fid, Extent)>,
-    /// Given to the copytool with every item.
+    /// Opaque data that the copytool receives with every item.
     pub data: Vec<u8>,
 }
 
 impl UserRequest {
-    /// A request for whole files.
+    /// Creates a request for whole files.
     pub fn new(action: Action, files: impl IntoIterator<Item = Fid>, data: &[u8]) -> Self {
         let items = files.into_iter().map(|fid| (fid, Extent::WHOLE)).collect();
         UserRequest { action, archive_id: 0, flags: 0, items, data: data.to_vec() }
@@ -452,20 +391,21 @@ impl UserRequest {
 pub struct Progress {
     /// The file, or the volatile file of a restore.
     pub fid: Fid,
-    /// The request.
+    /// The id of the request.
     pub cookie: u64,
-    /// What was copied since the last report; nothing for a keepalive.
+    /// The range copied since the last report. Empty for a keepalive.
     pub extent: Extent,
     /// `HP_FLAG_COMPLETED`, `HP_FLAG_RETRY`.
     pub flags: u16,
     /// A positive errno, 0 for none.
     pub errval: u16,
-    /// Data version of the copy, at the end of an archive or restore.
+    /// The data version of the copy, set when an archive or restore completes.
     pub data_version: u64,
 }
 
 impl Progress {
-    /// A report of nothing: refreshes the request's timeout, and tells whether the MDT knows it.
+    /// Creates an empty report. It resets the request's timeout, and its result shows whether the MDT still
+    /// has the request.
     pub fn keepalive(fid: Fid, cookie: u64) -> Self {
         Progress { fid, cookie, extent: Extent::NONE, flags: 0, errval: 0, data_version: 0 }
     }
@@ -493,12 +433,12 @@ pub struct CopyEnd {
     pub fid: Fid,
     /// `hai_cookie`.
     pub cookie: u64,
-    /// `hai_extent`: what was copied.
+    /// `hai_extent`: the range that was copied.
     pub extent: Extent,
     /// `hc_flags`.
     pub flags: u16,
     /// `hc_errval`.
     pub errval: u16,
-    /// `hc_data_version`: what [`CopyStart`] answered.
+    /// `hc_data_version`: the version that [`CopyStart`] returned.
     pub data_version: u64,
 }

@@ -1,4 +1,4 @@
-//! The HSM part of a file, and which actions it allows.
+//! The HSM state of a file, and the actions that each state allows.
 
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{
@@ -7,41 +7,39 @@ use lustreapi_sys::abi::{
 
 use super::{Action, ClientId, Cred, HsmState};
 
-/// A file as the MDT knows it.
+/// The MDT's record of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct File {
-    /// Owner.
     pub uid: u32,
-    /// Group.
     pub gid: u32,
     /// Permission bits.
     pub mode: u32,
     /// Flags and archive id.
     pub hsm: HsmState,
-    /// Data version of the archived copy (`mh_arch_ver`). A release compares it with the file's.
+    /// The data version of the archived copy (`mh_arch_ver`). A release compares it with `data_version`.
     pub archived_version: u64,
-    /// Data version of the data in Lustre; 0 while there is none.
+    /// The version of the data stored in Lustre, or 0 while the file is released.
     pub data_version: u64,
     /// Whether the file has a name.
     pub linked: bool,
-    /// Whether it is volatile: without a name from the start.
+    /// Whether the file was created without a name.
     pub volatile: bool,
-    /// Who has it open, once per open.
+    /// The clients that have the file open, with one entry per open.
     pub opens: Vec<ClientId>,
 }
 
 impl File {
-    /// Whether any of these flags is set.
+    /// Returns whether any of `flags` is set.
     pub fn has(&self, flags: u32) -> bool {
         self.hsm.flags & flags != 0
     }
 
-    /// Whether the data is only in the archive.
+    /// Returns whether the data is only in the archive.
     pub fn released(&self) -> bool {
         self.has(HS_RELEASED)
     }
 
-    /// Whether a user may open the file for writing.
+    /// Returns whether a user may open the file for writing.
     pub(super) fn is_writable_by(&self, cred: &Cred) -> bool {
         let write_bit = if cred.uid == self.uid {
             libc::S_IWUSR
@@ -53,26 +51,27 @@ impl File {
         cred.admin || self.mode & write_bit != 0
     }
 
-    /// Whether release is allowed: archived and clean, not forbidden, not lost (mdt_open.c, `mdt_hsm_release_allow`).
+    /// Returns whether the file is archived, clean, and has neither NORELEASE nor LOST (mdt_open.c,
+    /// `mdt_hsm_release_allow`).
     pub(super) fn may_release(&self) -> bool {
         self.has(HS_ARCHIVED) && !self.has(HS_DIRTY | HS_NORELEASE | HS_LOST)
     }
 
-    /// Whether an action would change anything (mdt_hsm_cdt_client.c, `hsm_action_is_needed`).
+    /// Returns whether an action would change anything (mdt_hsm_cdt_client.c, `hsm_action_is_needed`).
     pub(super) fn needs(&self, action: Action, request_flags: u64) -> bool {
         if request_flags & HSM_FORCE_ACTION != 0 {
             return true;
         }
         match action {
             Action::Archive => self.has(HS_DIRTY) || !self.has(HS_ARCHIVED),
-            // A dirty file is refused later, with an error.
+            // A dirty file passes this check, so that `allows` rejects it with an error.
             Action::Restore => self.has(HS_RELEASED | HS_DIRTY),
             Action::Remove => self.has(HS_ARCHIVED | HS_EXISTS),
             Action::Cancel => true,
         }
     }
 
-    /// Whether an action is possible in the file's state (mdt_coordinator.c, `mdt_hsm_is_action_compat`).
+    /// Returns whether the file's state permits an action (mdt_coordinator.c, `mdt_hsm_is_action_compat`).
     pub(super) fn allows(&self, action: Action, archive_id: u32) -> bool {
         match action {
             Action::Archive => {
@@ -87,7 +86,7 @@ impl File {
         }
     }
 
-    /// Notes that data was written: a copy that exists is out of date (`mdt_add_dirty_flag`).
+    /// Marks an existing archived copy as outdated after a write (`mdt_add_dirty_flag`).
     pub(super) fn mark_dirty(&mut self) {
         if self.has(HS_EXISTS) && !self.has(HS_DIRTY | HS_RELEASED) {
             self.hsm.flags |= HS_DIRTY;
@@ -95,7 +94,7 @@ impl File {
     }
 }
 
-/// Gives out the FIDs of an MDT: each client has a sequence of its own, as in Lustre.
+/// Allocates the FIDs of one MDT. As in Lustre, each client has its own sequence.
 #[derive(Debug, Clone, Default)]
 pub(super) struct FidAllocator {
     sequences: std::collections::BTreeMap<ClientId, (u64, u32)>,
@@ -103,18 +102,18 @@ pub(super) struct FidAllocator {
 }
 
 impl FidAllocator {
-    /// The next FID of a client on the MDT whose sequences begin at `base`.
+    /// Returns the next FID for a client on the MDT whose sequences start at `base`.
     pub fn next(&mut self, base: u64, client: ClientId) -> Fid {
-        /// Objects of one sequence (`LUSTRE_DATA_SEQ_MAX_WIDTH`).
-        const WIDTH: u32 = 0x20000;
+        /// The number of objects in one sequence (`LUSTRE_DATA_SEQ_MAX_WIDTH`).
+        const OBJECTS_PER_SEQUENCE: u32 = 0x20000;
         let given = &mut self.given;
         let mut fresh = || {
             *given += 1;
-            // The first two sequences belong to the servers themselves.
+            // The first two sequences are reserved for the servers.
             (base + 1 + *given, 0)
         };
         let place = self.sequences.entry(client).or_insert_with(&mut fresh);
-        if place.1 == WIDTH {
+        if place.1 == OBJECTS_PER_SEQUENCE {
             *place = fresh();
         }
         place.1 += 1;

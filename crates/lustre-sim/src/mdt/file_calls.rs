@@ -1,4 +1,5 @@
-//! What clients do with files.
+//! The MDT's handlers for file operations: create, open, close, unlink, read, write, release and HSM state
+//! changes.
 
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{
@@ -18,11 +19,12 @@ use super::{
 const USER_FLAGS: u32 = HS_NORELEASE | HS_NOARCHIVE | HS_DIRTY;
 /// Permission bits of a new file.
 const NEW_FILE_MODE: u32 = 0o644;
-/// All flags there are.
+/// All valid HSM flags.
 const ALL_FLAGS: u32 = USER_FLAGS | HS_EXISTS | HS_LOST | HS_RELEASED | HS_ARCHIVED | HS_PCCRW | HS_PCCRO;
 
 impl Mdt {
-    /// EEXIST for a FID in use, EINVAL for one of another MDT.
+    /// Creates a file. Fails with EEXIST if the requested FID is in use, and with EINVAL if it belongs to
+    /// another MDT.
     pub(super) fn create(&mut self, client: ClientId, new: &NewFile) -> Result<Fid, Errno> {
         let base = first_sequence(self.config.index);
         let fid = match new.fid {
@@ -59,7 +61,7 @@ impl Mdt {
         Ok(())
     }
 
-    /// EINVAL if the client does not have it open.
+    /// Closes one open of a file. Fails with EINVAL if the client does not have the file open.
     pub(super) fn close(
         &mut self,
         now: Time,
@@ -74,7 +76,7 @@ impl Mdt {
         Ok(())
     }
 
-    /// Closes whatever a client has open.
+    /// Closes all files that a client has open.
     pub(super) fn close_all(&mut self, now: Time, client: ClientId, effects: &mut Vec<Effect>) {
         let opened: Vec<Fid> =
             self.files.iter().filter(|(_, file)| file.opens.contains(&client)).map(|(fid, _)| *fid).collect();
@@ -92,8 +94,9 @@ impl Mdt {
         Ok(())
     }
 
-    /// Destroys a file without a name that nobody has open, and asks for the removal of its copy if that is wanted
-    /// (`mdt_handle_last_unlink`): logged even while the coordinator is stopped, and found by housekeeping.
+    /// Destroys a file that has no name and is not open (`mdt_handle_last_unlink`). With
+    /// `remove_archive_on_last_unlink` it also logs a REMOVE, even while the coordinator is stopped. The next
+    /// housekeeping pass finds that record.
     fn destroy_if_unused(&mut self, now: Time, fid: Fid, effects: &mut Vec<Effect>) {
         let Some(file) = self.files.get(&fid).filter(|file| !file.linked && file.opens.is_empty()) else {
             return;
@@ -120,11 +123,11 @@ impl Mdt {
         }
         self.files.remove(&fid);
         effects.push(Effect::Destroyed { fid });
-        // Who reads without having opened would wait for ever.
+        // A reader that did not open the file would otherwise block forever.
         self.answer_blocked(fid, Err(Errno::NOENT), effects);
     }
 
-    /// Reads or writes data. `None`: a restore has to end first (`ll_layout_restore`).
+    /// Handles a data access. Returns `None` if the caller must wait for a restore (`ll_layout_restore`).
     pub(super) fn access(
         &mut self,
         now: Time,
@@ -163,8 +166,9 @@ impl Mdt {
         Ok(next)
     }
 
-    /// `ll_hsm_release`, `mdt_hsm_release`: EACCES without write permission, EBUSY while open, EPERM if the state does not
-    /// allow it or the data is not what was archived. Running requests are not looked at.
+    /// Releases a file (`ll_hsm_release`, `mdt_hsm_release`). Fails with EACCES without write permission,
+    /// EBUSY while the file is open, and EPERM if the state forbids it or the data differs from the archived
+    /// version. Running requests are not checked.
     pub(super) fn release(&mut self, cred: &Cred, fid: Fid, effects: &mut Vec<Effect>) -> Result<(), Errno> {
         if is_directory(fid) {
             return Err(Errno::PERM);
@@ -191,7 +195,8 @@ impl Mdt {
         Ok(())
     }
 
-    /// `mdt_hsm_state_set`: EINVAL for unknown or contradictory flags, EPERM for those of others than users.
+    /// Changes a file's HSM state (`mdt_hsm_state_set`). Fails with EINVAL for unknown or contradictory
+    /// flags, and with EPERM if an unprivileged caller changes flags outside `USER_FLAGS`.
     pub(super) fn state_set(&mut self, cred: &Cred, fid: Fid, change: StateSet) -> Result<(), Errno> {
         let file = self.find_mut(fid)?;
         let mask = change.set | change.clear;
@@ -201,13 +206,13 @@ impl Mdt {
         if mask & !u64::from(USER_FLAGS) != 0 && !cred.admin {
             return Err(Errno::PERM);
         }
-        // The mask fits: it was checked against all flags.
+        // The casts are lossless, because the masks were checked against `ALL_FLAGS`.
         let mut hsm = file.hsm;
         hsm.flags = (hsm.flags | change.set as u32) & !(change.clear as u32);
         let has = |flag: u32| hsm.flags & flag != 0;
         if let Some(archive_id) = change.archive_id {
             if !has(HS_EXISTS) {
-                // Lustre leaves everything as it was and reports success.
+                // Lustre changes nothing and reports success.
                 return Ok(());
             }
             hsm.archive_id = archive_id;

@@ -1,4 +1,4 @@
-//! Several MDTs as one client sees them.
+//! A file system of several MDTs, with the client-side logic that routes calls to them.
 
 mod param;
 
@@ -14,101 +14,85 @@ use super::{
     Event, File, FsConfig, LedgerEntry, Mdt, MdtConfig, Outcome, Progress, Time, UserRequest,
 };
 
-/// What goes into a [`FileSystem`].
+/// An input to a [`FileSystem`].
 #[derive(Debug, Clone)]
 pub enum FsEvent {
     /// A client mounts.
-    Mount {
-        /// Which.
-        client: ClientId,
-        /// Its uuid.
-        uuid: String,
-    },
-    /// A client unmounts: its copytool gets [`Effect::Shutdown`], its agent and open files are gone on all MDTs.
-    Unmount {
-        /// Which.
-        client: ClientId,
-    },
-    /// One MDT evicts a client (or all do): its open files there are gone, its blocked calls fail, what it runs stays as it
-    /// is. It connects again at once, and its kernel renews the registration of its copytool. For a client that is dead,
-    /// [`FsEvent::Unmount`] is what its eviction does.
+    Mount { client: ClientId, uuid: String },
+    /// A client unmounts. Its copytool gets [`Effect::Shutdown`], and all MDTs remove its agent and close its
+    /// files.
+    Unmount { client: ClientId },
+    /// One or all MDTs evict a client. Its files there are closed, its blocked calls fail, and its running
+    /// requests are unchanged. The client reconnects immediately, and its kernel registers the copytool
+    /// again. To simulate the eviction of a dead client, use [`FsEvent::Unmount`].
     Evict {
-        /// Which.
         client: ClientId,
-        /// By which MDT, or all.
+        /// The MDT that evicts the client, or `None` for all MDTs.
         mdt: Option<u32>,
     },
-    /// A client calls; see [`Call`] for what goes where. Ids below 2^63 are the caller's.
+    /// A call from a client, routed as described in [`Call`]. Callers must use ids below 2^63.
     Call {
-        /// Comes back with the reply.
+        /// Returned in the reply.
         id: CallId,
-        /// Who.
         client: ClientId,
-        /// With which rights.
         cred: Cred,
-        /// What.
         call: Call,
     },
-    /// What became of a delivery.
-    Delivered {
-        /// Which.
-        delivery: DeliveryId,
-        /// How it went.
-        outcome: Outcome,
-    },
-    /// A receiver of lists has closed its pipe.
+    /// The outcome of a delivery.
+    Delivered { delivery: DeliveryId, outcome: Outcome },
+    /// A receiver of action lists has closed its pipe.
     ReceiverGone {
-        /// On which client.
         client: ClientId,
-        /// Which.
+        /// The id with which the receiver registered.
         receiver: u32,
     },
     /// An MDT goes down.
     StopMdt(u32),
-    /// An MDT comes up again. Clients' registrations are renewed by their kernels: the pipe stays, user space sees nothing.
+    /// An MDT starts again. The clients' kernels renew their registrations and keep the pipes, so copytools
+    /// notice nothing.
     StartMdt(u32),
     /// Time has passed.
     Tick,
 }
 
-/// Calls of the file system itself have ids from here on.
-const OWN_CALLS: u64 = 1 << 63;
-/// The largest user request in bytes, all of it counted: a third of `MDS_MAXREQSIZE` (llite/dir.c). 52 files without data
-/// fit, 53 do not.
-const MAX_REQUEST: usize = 5 * 1024 / 3;
+/// The first call id that is reserved for the file system's internal calls.
+const FIRST_INTERNAL_CALL_ID: u64 = 1 << 63;
+/// The limit on the total size of a user request in bytes: a third of `MDS_MAXREQSIZE` (llite/dir.c). Without
+/// data, 52 files fit and 53 do not.
+const MAX_REQUEST_BYTES: usize = 5 * 1024 / 3;
 
-/// A call that several MDTs have to answer, one after the other.
+/// A call that is sent to several MDTs in sequence.
 #[derive(Debug, Clone)]
 struct Chain {
     id: CallId,
     client: ClientId,
     cred: Cred,
-    /// What is still to be asked.
+    /// The calls not yet sent, each with its MDT's index.
     steps: VecDeque<(usize, Call)>,
-    /// Who has been asked.
-    asked: Vec<usize>,
+    /// The indexes of the MDTs already called.
+    called: Vec<usize>,
     error: Option<Errno>,
     finish: Finish,
 }
 
-/// What to do with the answers.
+/// How the MDTs' replies are combined into the reply to the client.
 #[derive(Debug, Clone)]
 enum Finish {
-    /// The first error counts.
+    /// Return the first error.
     Request,
-    /// An error of one undoes the others.
+    /// If one MDT fails, undo the registration on the others.
     Register(Receiver),
-    /// Errors do not matter.
+    /// Ignore errors.
     Unregister,
-    /// An error of the client's own counts first; success returns the data version.
+    /// A client-side error takes precedence over the MDT's. On success, return the data version.
     CopyStart(Option<Errno>, u64),
-    /// An error of the client's own counts first.
+    /// A client-side error takes precedence over the MDT's.
     CopyEnd(Option<Errno>),
-    /// Nobody wants to know.
-    Nobody,
+    /// Send no reply, because the call is internal.
+    NoReply,
 }
 
-/// One that gets a mount's lists (`struct kkuc_reg`).
+/// A process that receives a mount's action lists (`struct kkuc_reg`).
 #[derive(Debug, Clone)]
 struct Receiver {
     id: u32,
@@ -120,9 +104,9 @@ struct Receiver {
 pub struct FileSystem {
     mdts: Vec<Mdt>,
     clients: BTreeMap<ClientId, String>,
-    /// Copytools as their clients' kernels know them, to register them again; the last one first.
+    /// The copytools that each client's kernel registers again after a reconnect, newest first.
     receivers: BTreeMap<ClientId, Vec<Receiver>>,
-    /// By the id of the call that an MDT has to answer.
+    /// Chains in progress, keyed by the id of their outstanding MDT call.
     chains: BTreeMap<u64, Chain>,
     calls: u64,
     last_call: CallId,
@@ -130,10 +114,10 @@ pub struct FileSystem {
 
 /// First sequence of MDT 0.
 const FIRST_SEQUENCE: u64 = 0x2_0000_0400;
-/// Sequences of one MDT.
+/// The number of FID sequences per MDT.
 pub(super) const SEQUENCES_PER_MDT: u64 = 0x4000_0000;
 
-/// First sequence of an MDT.
+/// Returns the first FID sequence of an MDT.
 pub(super) fn first_sequence(mdt: u32) -> u64 {
     FIRST_SEQUENCE + u64::from(mdt) * SEQUENCES_PER_MDT
 }
@@ -141,12 +125,13 @@ pub(super) fn first_sequence(mdt: u32) -> u64 {
 /// FID of the root directory, which is on MDT 0.
 pub const ROOT_FID: Fid = Fid::new(0x2_0000_0007, 1, 0);
 
-/// Sequence from which the directories of an MDT get their FIDs. The model knows nothing else about them.
+/// Returns the sequence of an MDT's directory FIDs. The model has no other data about directories.
 pub fn directory_sequence(mdt: u32) -> u64 {
     first_sequence(mdt) + 1
 }
 
-/// Index of the MDT that a FID's sequence belongs to, whether or not that exists; `None` for FIDs that are not files.
+/// Returns the index of the MDT that owns a FID's sequence, even if that MDT does not exist. Returns `None`
+/// for FIDs that are not files.
 pub fn mdt_index_of(fid: Fid) -> Option<u32> {
     if fid.seq == ROOT_FID.seq {
         return Some(0);
@@ -156,7 +141,7 @@ pub fn mdt_index_of(fid: Fid) -> Option<u32> {
 }
 
 impl FileSystem {
-    /// A file system whose MDTs have just been started for the first time, all in the same second.
+    /// Creates a file system whose MDTs all start for the first time at `now`.
     pub fn new(config: FsConfig, now: Time) -> Self {
         let mdt = |index| {
             let FsConfig { fsname, params, behaviour, .. } = config.clone();
@@ -167,12 +152,12 @@ impl FileSystem {
             clients: BTreeMap::new(),
             receivers: BTreeMap::new(),
             chains: BTreeMap::new(),
-            calls: OWN_CALLS,
-            last_call: CallId(OWN_CALLS),
+            calls: FIRST_INTERNAL_CALL_ID,
+            last_call: CallId(FIRST_INTERNAL_CALL_ID),
         }
     }
 
-    /// Takes one event and appends what is to be done. `now` never goes back (its monotonic part).
+    /// Handles one event and appends its effects. `now.mono` must never decrease.
     pub fn handle(&mut self, now: Time, event: FsEvent, effects: &mut Vec<Effect>) {
         let mut run = Run { now, effects };
         match event {
@@ -206,7 +191,7 @@ impl FileSystem {
             }
             FsEvent::Tick => {}
         }
-        // An event for one MDT is a moment for all.
+        // Every event advances the time on all MDTs.
         for index in 0..self.mdts.len() {
             self.feed(&mut run, index, Event::Tick);
         }
@@ -216,12 +201,12 @@ impl FileSystem {
         usize::try_from(mdt).ok().filter(|index| *index < self.mdts.len())
     }
 
-    /// The MDT of a FID: ENOENT for FIDs of none.
+    /// Returns the index of a FID's MDT, or ENOENT if the FID belongs to no existing MDT.
     fn route(&self, fid: Fid) -> Result<usize, Errno> {
         mdt_index_of(fid).and_then(|mdt| self.index(mdt)).ok_or(Errno::NOENT)
     }
 
-    /// Gives an event to an MDT, and carries chains on that it answers.
+    /// Passes an event to an MDT, and advances the chains that receive a reply from it.
     fn feed(&mut self, run: &mut Run<'_>, index: usize, event: Event) {
         let mut fresh = Vec::new();
         if let Some(mdt) = self.mdts.get_mut(index) {
@@ -231,7 +216,7 @@ impl FileSystem {
             match effect {
                 Effect::Reply { id, result, .. } if self.chains.contains_key(&id.0) => {
                     if let Some(chain) = self.chains.remove(&id.0) {
-                        self.answered(run, chain, result);
+                        self.handle_chain_reply(run, chain, result);
                     }
                 }
                 other => run.effects.push(other),
@@ -259,8 +244,8 @@ impl FileSystem {
         }
     }
 
-    /// What a client's kernel does when a connection comes back (`mdc_kuc_reregister`): each receiver is registered, and the
-    /// archives of the first one count.
+    /// Registers a client's receivers again after a reconnect, as its kernel does (`mdc_kuc_reregister`). The
+    /// MDT keeps the archives of the first receiver.
     fn register_again(&mut self, run: &mut Run<'_>, index: usize, client: ClientId) {
         let receivers = self.receivers.get(&client).into_iter().flatten();
         let steps = receivers
@@ -268,11 +253,11 @@ impl FileSystem {
                 (index, Call::Register { receiver: *id, archives: archives.clone() })
             })
             .collect();
-        let id = CallId(OWN_CALLS);
-        self.start(run, Chain::new(id, client, Cred::root(), steps, Finish::Nobody));
+        let id = CallId(FIRST_INTERNAL_CALL_ID);
+        self.start(run, Chain::new(id, client, Cred::root(), steps, Finish::NoReply));
     }
 
-    /// Ends all receivers of a client.
+    /// Removes all receivers of a client and sends them the shutdown message.
     fn shut_down(&mut self, run: &mut Run<'_>, client: ClientId) {
         let registered = self.receivers.remove(&client);
         if let Some(frame) = registered.and_then(|_| kuc::frame(KUC_TRANSPORT_GENERIC, KUC_MSG_SHUTDOWN, &[]))
@@ -314,23 +299,23 @@ impl FileSystem {
                 return self.start(run, chain(all(call), Finish::Unregister));
             }
             Call::CopyStart(copy) => {
-                let (progress, own, version) = self.copy_start(copy);
+                let (progress, client_error, version) = self.copy_start(copy);
                 match self.route(progress.fid) {
                     Ok(index) => {
                         let steps = [(index, Call::Progress(progress))].into();
-                        return self.start(run, chain(steps, Finish::CopyStart(own, version)));
+                        return self.start(run, chain(steps, Finish::CopyStart(client_error, version)));
                     }
-                    Err(errno) => Err(own.unwrap_or(errno)),
+                    Err(errno) => Err(client_error.unwrap_or(errno)),
                 }
             }
             Call::CopyEnd(copy) => {
-                let (progress, own) = self.copy_end(copy);
+                let (progress, client_error) = self.copy_end(copy);
                 match self.route(progress.fid) {
                     Ok(index) => {
                         let steps = [(index, Call::Progress(progress))].into();
-                        return self.start(run, chain(steps, Finish::CopyEnd(own)));
+                        return self.start(run, chain(steps, Finish::CopyEnd(client_error)));
                     }
-                    Err(errno) => Err(own.unwrap_or(errno)),
+                    Err(errno) => Err(client_error.unwrap_or(errno)),
                 }
             }
             Call::Create { mdt, .. } | Call::ParamGet { mdt, .. } | Call::ParamSet { mdt, .. } => {
@@ -357,13 +342,13 @@ impl FileSystem {
         }
     }
 
-    /// What each MDT is asked (llite/dir.c, lmv_obd.c).
+    /// Splits a request into one call per MDT (llite/dir.c, lmv_obd.c).
     fn split(&self, request: &UserRequest) -> Result<VecDeque<(usize, Call)>, Errno> {
         let size = 24 + request.items.len() * 32 + request.data.len();
-        if size >= MAX_REQUEST {
+        if size >= MAX_REQUEST_BYTES {
             return Err(Errno::TOO_BIG);
         }
-        // The first item decides when there is only one, or only one MDT.
+        // With a single item or a single MDT, the first item selects the MDT.
         if let ([(fid, _)], _) | ([(fid, _), ..], [_]) = (request.items.as_slice(), self.mdts.as_slice()) {
             return Ok([(self.route(*fid)?, Call::Request(request.clone()))].into());
         }
@@ -377,7 +362,8 @@ impl FileSystem {
         Ok(parts.into_iter().map(|(index, part)| (index, Call::Request(part))).collect())
     }
 
-    /// `ll_ioc_copy_start`: what is reported, the client's own error, and the data version.
+    /// Implements `ll_ioc_copy_start`. Returns the report for the MDT, the client-side error and the data
+    /// version.
     fn copy_start(&self, copy: CopyStart) -> (Progress, Option<Errno>, u64) {
         let CopyStart { action, fid, cookie, extent } = copy;
         let mut progress = Progress::keepalive(fid, cookie);
@@ -395,7 +381,8 @@ impl FileSystem {
         }
     }
 
-    /// `ll_ioc_copy_end`: what is reported, and the client's own error. EBUSY if the file changed while it was archived.
+    /// Implements `ll_ioc_copy_end`. Returns the report for the MDT and the client-side error, which is EBUSY
+    /// if the file changed while it was being archived.
     fn copy_end(&self, copy: CopyEnd) -> (Progress, Option<Errno>) {
         let CopyEnd { action, fid, cookie, extent, flags, errval, data_version } = copy;
         let flags = flags | HP_FLAG_COMPLETED;
@@ -420,7 +407,7 @@ impl FileSystem {
     fn start(&mut self, run: &mut Run<'_>, mut chain: Chain) {
         match chain.steps.pop_front() {
             Some((index, call)) => {
-                chain.asked.push(index);
+                chain.called.push(index);
                 self.calls += 1;
                 let id = CallId(self.calls);
                 let client = chain.client;
@@ -432,7 +419,7 @@ impl FileSystem {
         }
     }
 
-    fn answered(&mut self, run: &mut Run<'_>, mut chain: Chain, result: Result<Answer, Errno>) {
+    fn handle_chain_reply(&mut self, run: &mut Run<'_>, mut chain: Chain, result: Result<Answer, Errno>) {
         let is_agent = matches!(chain.finish, Finish::Register(_)) && result == Err(Errno::EXIST);
         if let Err(errno) = result
             && !is_agent
@@ -446,22 +433,27 @@ impl FileSystem {
     }
 
     fn finish(&mut self, run: &mut Run<'_>, chain: Chain) {
-        let Chain { id, client, cred, asked, error, finish, .. } = chain;
+        let Chain { id, client, cred, called, error, finish, .. } = chain;
         let result = match (finish, error) {
-            (Finish::Nobody, _) => return,
+            (Finish::NoReply, _) => return,
             (Finish::Unregister, _) => Ok(Answer::Done),
             (Finish::Register(_), Some(errno)) => {
-                // All or nothing: the last that was asked has refused, the others have not.
-                let steps = asked.iter().rev().skip(1);
+                // The last MDT called rejected the registration, so undo it on the earlier ones.
+                let steps = called.iter().rev().skip(1);
                 let steps = steps.map(|index| (*index, Call::Unregister { receiver: 0 })).collect();
-                self.start(run, Chain::new(CallId(OWN_CALLS), client, cred, steps, Finish::Nobody));
+                self.start(
+                    run,
+                    Chain::new(CallId(FIRST_INTERNAL_CALL_ID), client, cred, steps, Finish::NoReply),
+                );
                 Err(errno)
             }
             (Finish::Register(receiver), None) => {
                 self.receivers.entry(client).or_default().insert(0, receiver);
                 Ok(Answer::Done)
             }
-            (Finish::CopyStart(Some(own), _) | Finish::CopyEnd(Some(own)), _) => Err(own),
+            (Finish::CopyStart(Some(client_error), _) | Finish::CopyEnd(Some(client_error)), _) => {
+                Err(client_error)
+            }
             (Finish::CopyStart(None, version), None) => Ok(Answer::DataVersion(version)),
             (Finish::CopyEnd(None) | Finish::Request, None) => Ok(Answer::Done),
             (_, Some(errno)) => Err(errno),
@@ -469,8 +461,8 @@ impl FileSystem {
         run.effects.push(Effect::Reply { id, client, result });
     }
 
-    /// Calls and picks the answer out of the effects, if it comes at once. `None`: it comes later as a reply with the id
-    /// that [`FileSystem::last_call_id`] returns.
+    /// Makes a call and, if the reply is immediate, removes it from `effects` and returns it. On `None`, the
+    /// reply arrives later with the id that [`FileSystem::last_call_id`] returns.
     pub fn call(
         &mut self,
         now: Time,
@@ -492,37 +484,35 @@ impl FileSystem {
         }
     }
 
-    /// The id of the last [`FileSystem::call`].
+    /// Returns the id of the last [`FileSystem::call`].
     pub fn last_call_id(&self) -> CallId {
         self.last_call
     }
 
-    /// When [`FsEvent::Tick`] should be given at the latest (monotonic nanoseconds).
+    /// Returns the latest time at which [`FsEvent::Tick`] must be delivered, in monotonic nanoseconds.
     pub fn next_deadline(&self) -> Option<u64> {
         self.mdts.iter().filter_map(Mdt::next_deadline).min()
     }
 
-    /// Which Lustre it behaves like.
+    /// Returns the behavior of the imitated Lustre version.
     pub fn behaviour(&self) -> Behaviour {
         self.mdts.first().map_or_else(Behaviour::default, |mdt| mdt.config().behaviour)
     }
 
-    /// The MDTs.
     pub fn mdts(&self) -> &[Mdt] {
         &self.mdts
     }
 
-    /// The MDT of a FID.
+    /// Returns the MDT that owns a FID.
     pub fn mdt_of(&self, fid: Fid) -> Option<&Mdt> {
         self.mdts.get(self.route(fid).ok()?)
     }
 
-    /// A file.
     pub fn file(&self, fid: Fid) -> Option<&File> {
         self.mdt_of(fid)?.file(fid)
     }
 
-    /// All requests that ever were, MDT by MDT.
+    /// Returns the ledger entries of all requests ever submitted, grouped by MDT.
     pub fn ledger(&self) -> impl Iterator<Item = &LedgerEntry> {
         self.mdts.iter().flat_map(|mdt| &mdt.ledger().entries)
     }
@@ -530,11 +520,11 @@ impl FileSystem {
 
 impl Chain {
     fn new(id: CallId, client: ClientId, cred: Cred, steps: VecDeque<(usize, Call)>, finish: Finish) -> Self {
-        Chain { id, client, cred, steps, asked: Vec::new(), error: None, finish }
+        Chain { id, client, cred, steps, called: Vec::new(), error: None, finish }
     }
 }
 
-/// One event's time and effects.
+/// The time and the effect buffer of the event being handled.
 struct Run<'a> {
     now: Time,
     effects: &'a mut Vec<Effect>,
@@ -545,7 +535,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sequences_tell_the_mdt() {
+    fn fid_sequence_determines_the_mdt() {
         let cases = [
             (0x2_0000_0402, Some(0)),
             (0x2_3fff_ffff, Some(0)),

@@ -1,113 +1,111 @@
-//! What really happened to every request: the record that tests judge by.
+//! The ledger: the true history of every request, which tests check against.
 
 use lustreapi_sys::Fid;
 use serde::{Serialize, Serializer};
 
 use super::{Action, ClientId, Errno, LogIndex, Record, RecordStatus, Time};
 
-/// Everything that one MDT was ever asked and told. Survives its restarts, and the removal of records from its log.
+/// The history of one MDT's requests and reports. It survives restarts and the removal of records from the
+/// log.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Ledger {
     /// Every record ever logged, in order. Never removed.
     pub entries: Vec<LedgerEntry>,
-    /// Ends that the MDT refused.
+    /// The completions that the MDT rejected.
     pub strays: Vec<Stray>,
 }
 
-/// One request: a record of the log.
+/// The history of one request, which is one record of the log.
 #[derive(Debug, Clone, Serialize)]
 pub struct LedgerEntry {
     /// Index of the MDT.
     pub mdt: u32,
-    /// Its cookie; a cancel has its victim's.
+    /// The request's cookie. A cancel has the cookie of the request that it cancels.
     pub cookie: u64,
-    /// The file.
     #[serde(serialize_with = "as_text")]
     pub fid: Fid,
-    /// What was asked.
     pub action: Action,
-    /// The archive, 0 if unknown.
+    /// The archive id, or 0 if unknown.
     pub archive_id: u32,
     /// Flags of the request.
     pub flags: u64,
-    /// What the user passed along.
+    /// Opaque data that the user attached to the request.
     pub data: Vec<u8>,
-    /// Where the record was in the log.
+    /// The record's position in the log.
     pub index: LogIndex,
-    /// When it was asked.
+    /// When the request was submitted.
     pub created: Time,
-    /// Every list that carried it: to whom and when. More than one with resends, retries and restarts.
+    /// The time and recipient of every action list that carried the request. Resends, retries and restarts
+    /// add entries.
     pub sent: Vec<(Time, ClientId)>,
-    /// Times at which its record was set to STARTED.
+    /// How many times the record was set to STARTED.
     pub started: u32,
-    /// Accepted progress reports that did not end it, keepalives included.
+    /// The number of accepted progress reports, including keepalives but not completions.
     pub progress: u64,
-    /// When the last accepted report or end came, and from whom.
+    /// The time and sender of the last accepted progress report or completion.
     pub last_progress: Option<(Time, ClientId)>,
-    /// The longest time between two accepted reports, or between being sent and the first, in nanoseconds.
+    /// The longest gap before an accepted report, measured from the previous report or from sending, in
+    /// nanoseconds.
     pub longest_silence: u64,
-    /// Clients that reported progress or ends, in order of their first report.
+    /// The clients that reported progress or completion, in order of their first report.
     pub reporters: Vec<ClientId>,
-    /// Ends that were accepted. More than one only when a retry or a restart made it run again.
+    /// The number of accepted completions. It exceeds 1 only if a retry or restart ran the request again.
     pub accepted_ends: u32,
-    /// CANCELs that `hsm_control=purge` sent for it, which have no record of their own.
+    /// The number of CANCELs that `hsm_control=purge` sent for the request. They have no record of their own.
     pub purge_cancels: u32,
-    /// Its current status.
+    /// The record's current status.
     pub status: RecordStatus,
-    /// How it ended, if it has.
+    /// The result, once the request has completed.
     pub end: Option<End>,
     /// When the record was removed from the log.
     pub purged: Option<Time>,
 }
 
-/// How a request ended.
+/// The result of a completed request.
 #[derive(Debug, Clone, Serialize)]
 pub struct End {
-    /// When.
     pub at: Time,
     /// The record's final status.
     pub status: RecordStatus,
-    /// The error that the copytool or the MDT gave, none for success.
+    /// The error from the copytool or the MDT, or `None` on success.
     pub errno: Option<Errno>,
-    /// Who ended it; nobody when the MDT did (timeout, purge, cancel, impossible).
+    /// The client that completed the request, or `None` if the MDT did (timeout, purge, cancel or
+    /// incompatible file state).
     pub by: Option<ClientId>,
     /// Bytes reported as copied.
     pub bytes: u64,
 }
 
-/// An end that the MDT refused.
+/// A completion that the MDT rejected.
 #[derive(Debug, Clone, Serialize)]
 pub struct Stray {
-    /// When.
     pub at: Time,
-    /// From whom.
+    /// The client that reported the completion.
     pub by: ClientId,
-    /// For which cookie.
     pub cookie: u64,
-    /// With which FID.
     #[serde(serialize_with = "as_text")]
     pub fid: Fid,
-    /// The end's own error, 0 for success.
+    /// The errno in the completion, or 0 for success.
     pub errval: u16,
-    /// Why it was refused.
+    /// The error with which the MDT rejected the completion.
     pub refused: Errno,
 }
 
-/// How a status came about.
+/// The details that the ledger stores with a status change.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Ending {
+pub(super) struct StatusDetails {
     pub errno: Option<Errno>,
     pub by: Option<ClientId>,
     pub bytes: u64,
 }
 
-impl Ending {
-    /// The MDT did it, without an error.
-    pub const SILENT: Ending = Ending { errno: None, by: None, bytes: 0 };
+impl StatusDetails {
+    /// A change that the MDT made itself, without an error.
+    pub const BY_MDT: StatusDetails = StatusDetails { errno: None, by: None, bytes: 0 };
 }
 
 impl Ledger {
-    /// A record was logged; returns the number of its entry.
+    /// Adds an entry for a newly logged record and returns the entry's index.
     pub(super) fn logged(&mut self, mdt: u32, now: Time, record: &Record) -> usize {
         self.entries.push(LedgerEntry {
             mdt,
@@ -140,34 +138,34 @@ impl Ledger {
         }
     }
 
-    /// A list that carries the record was sent.
+    /// Records that an action list with this request was sent.
     pub(super) fn sent(&mut self, entry: usize, now: Time, client: ClientId) {
         self.with(entry, |entry| entry.sent.push((now, client)));
     }
 
-    /// A purge sent a CANCEL for the record.
+    /// Records that a purge sent a CANCEL for this request.
     pub(super) fn purge_sent(&mut self, entry: usize) {
         self.with(entry, |entry| entry.purge_cancels += 1);
     }
 
-    /// The record was removed from the log.
+    /// Records that the request was removed from the log.
     pub(super) fn purged(&mut self, entry: usize, now: Time) {
         self.with(entry, |entry| entry.purged = Some(now));
     }
 
-    /// The record's status was written.
-    pub(super) fn status(&mut self, entry: usize, now: Time, status: RecordStatus, ending: Ending) {
+    /// Records a status change.
+    pub(super) fn status(&mut self, entry: usize, now: Time, status: RecordStatus, details: StatusDetails) {
         self.with(entry, |entry| {
             entry.status = status;
             if status == RecordStatus::Started {
                 entry.started += 1;
             }
-            let Ending { errno, by, bytes } = ending;
+            let StatusDetails { errno, by, bytes } = details;
             entry.end = status.is_final().then_some(End { at: now, status, errno, by, bytes });
         });
     }
 
-    /// A report was accepted.
+    /// Records an accepted progress report or completion.
     pub(super) fn reported(&mut self, entry: usize, now: Time, client: ClientId, ended: bool) {
         self.with(entry, |entry| {
             let before = entry.last_progress.map(|(at, _)| at).max(entry.sent.last().map(|(at, _)| *at));

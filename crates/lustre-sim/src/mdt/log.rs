@@ -1,4 +1,4 @@
-//! The request log (`HSM_ACTIONS` llog), what `hsm/actions` prints.
+//! The request log (the `HSM_ACTIONS` llog), as listed in `hsm/actions`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,18 +14,18 @@ use super::{Action, Extent};
 pub enum RecordStatus {
     /// Not sent yet, or to be sent again.
     Waiting,
-    /// An agent has it.
+    /// Sent to an agent.
     Started,
-    /// Ended with an error, or found impossible.
+    /// Completed with an error, or incompatible with the file's state.
     Failed,
     /// Cancelled, timed out or purged.
     Canceled,
-    /// Ended well. Also a cancel that was carried out.
+    /// Completed successfully. A cancel that took effect also has this status.
     Succeed,
 }
 
 impl RecordStatus {
-    /// The name that Lustre prints.
+    /// Returns the name that Lustre prints.
     pub const fn name(self) -> &'static str {
         match self {
             RecordStatus::Waiting => "WAITING",
@@ -36,61 +36,58 @@ impl RecordStatus {
         }
     }
 
-    /// Whether nothing will happen to the record but its removal.
+    /// Returns whether the status can no longer change.
     pub const fn is_final(self) -> bool {
         !matches!(self, RecordStatus::Waiting | RecordStatus::Started)
     }
 }
 
-/// Place of a record: catalogue entry and index in it, both from 1, printed as `idx=1/7`.
+/// The position of a record: a catalog entry and an index within it. Both start at 1, and they are printed as
+/// `idx=1/7`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize)]
 pub struct LogIndex {
-    /// Catalogue entry.
     pub catalogue: u32,
-    /// Record in it.
     pub record: u32,
 }
 
 /// One request in the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// Where it is.
+    /// The record's position in the log.
     pub index: LogIndex,
-    /// Number of its entry in the ledger.
+    /// The index of the record's entry in the ledger.
     pub entry: usize,
-    /// What is asked.
     pub action: Action,
-    /// The file.
     pub fid: Fid,
-    /// The file, or the volatile file of a restore once that is bound and the record was written again.
+    /// The data FID. It equals `fid` until a restore's volatile file is bound to the request and the record
+    /// is written again.
     pub dfid: Fid,
-    /// Its cookie; a cancel has that of what it cancels.
+    /// The request's cookie. A cancel has the cookie of the request that it cancels.
     pub cookie: u64,
-    /// The archive, 0 if unknown.
+    /// The archive id, or 0 if unknown.
     pub archive_id: u32,
     /// Flags of the request.
     pub flags: u64,
-    /// Range.
     pub extent: Extent,
-    /// What the user passed along.
+    /// Opaque data that the user attached to the request.
     pub data: Arc<[u8]>,
-    /// Status.
     pub status: RecordStatus,
-    /// Wall-clock seconds of the last change. In memory also of the last progress.
+    /// The wall clock time of the last change, in seconds. Progress reports also update the in-memory copy.
     pub changed: i64,
 }
 
 impl Record {
-    /// `lrh_len`: 136 bytes and the data rounded up to 8, as a real Lustre prints.
+    /// Returns `lrh_len` as a real Lustre prints it: 136 bytes plus the data length rounded up to a multiple
+    /// of 8.
     pub fn lrh_len(&self) -> usize {
         136 + self.data.len().next_multiple_of(8)
     }
 }
 
-/// Records of one catalogue entry, after which the next begins (llog bitmap of an 8 KiB chunk).
+/// The number of records per catalog entry, which the llog bitmap of an 8 KiB chunk limits.
 const RECORDS_PER_ENTRY: u32 = 64767;
 
-/// The log.
+/// The request log of one MDT.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Log {
     records: BTreeMap<LogIndex, Record>,
@@ -98,7 +95,7 @@ pub(super) struct Log {
 }
 
 impl Log {
-    /// Appends a record and gives it its place.
+    /// Appends a record and returns the position assigned to it.
     pub fn append(&mut self, mut record: Record) -> LogIndex {
         if self.last.catalogue == 0 || self.last.record >= RECORDS_PER_ENTRY {
             self.last = LogIndex { catalogue: self.last.catalogue + 1, record: 0 };
@@ -109,38 +106,34 @@ impl Log {
         self.last
     }
 
-    /// All records in order.
+    /// Returns the records in log order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Record> {
         self.records.values()
     }
 
-    /// All records in order, to be changed.
+    /// Returns mutable references to the records in log order.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Record> {
         self.records.values_mut()
     }
 
-    /// The first record after `index`.
+    /// Returns the first record after `index`.
     pub fn after(&self, index: LogIndex) -> Option<&Record> {
         use std::ops::Bound::{Excluded, Unbounded};
         self.records.range((Excluded(index), Unbounded)).next().map(|(_, record)| record)
     }
 
-    /// A record by its place.
     pub fn get(&self, index: LogIndex) -> Option<&Record> {
         self.records.get(&index)
     }
 
-    /// A record by its place.
     pub fn get_mut(&mut self, index: LogIndex) -> Option<&mut Record> {
         self.records.get_mut(&index)
     }
 
-    /// Removes a record.
     pub fn remove(&mut self, index: LogIndex) -> Option<Record> {
         self.records.remove(&index)
     }
 
-    /// Whether there are no records.
     pub fn is_empty(&self) -> bool {
         self.records.is_empty()
     }

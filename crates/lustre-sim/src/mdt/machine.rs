@@ -1,4 +1,4 @@
-//! One MDT.
+//! The state and event dispatch of one MDT.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -14,7 +14,7 @@ use super::{
     Params, Record, Running, Time,
 };
 
-/// A call together with who made it.
+/// A call and its caller.
 #[derive(Debug, Clone)]
 pub(super) struct Incoming {
     pub id: CallId,
@@ -23,7 +23,7 @@ pub(super) struct Incoming {
     pub call: Call,
 }
 
-/// A call that waits for a restore to end.
+/// A call that waits for a restore to complete.
 #[derive(Debug, Clone)]
 pub(super) struct Blocked {
     pub id: CallId,
@@ -32,9 +32,10 @@ pub(super) struct Blocked {
     pub fid: Fid,
 }
 
-/// One metadata target: files, log, agents and coordinator.
+/// One metadata target: its files, log, agents and coordinator.
 ///
-/// Feed it events with the time; carry out the effects; call again at [`Mdt::next_deadline`] at the latest.
+/// The caller passes events with the current time, executes the effects, and calls again no later than
+/// [`Mdt::next_deadline`].
 #[derive(Debug, Clone)]
 pub struct Mdt {
     pub(super) config: MdtConfig,
@@ -43,25 +44,26 @@ pub struct Mdt {
     pub(super) state: CdtState,
     pub(super) files: BTreeMap<Fid, File>,
     pub(super) fids: FidAllocator,
-    /// The last data version given out.
+    /// The last data version assigned.
     pub(super) version: u64,
     pub(super) log: Log,
     pub(super) running: RunningSet,
     pub(super) agents: Agents,
-    /// Files of which a restore is registered: each holds an exclusive layout lock, which readers wait for.
+    /// The files with a registered restore. Each restore holds an exclusive layout lock that blocks readers.
     pub(super) restores: BTreeSet<Fid>,
     pub(super) blocked: Vec<Blocked>,
     pub(super) clients: BTreeMap<ClientId, String>,
     /// Calls that wait for the MDT to come up.
     pub(super) held: VecDeque<Incoming>,
-    /// `cdt_last_cookie`, 0 until it is known.
+    /// `cdt_last_cookie`, or 0 until it is initialized.
     pub(super) last_cookie: u64,
     pub(super) thread: Thread,
     pub(super) ledger: Ledger,
 }
 
 impl Mdt {
-    /// An MDT that has just been started for the first time: its first cookie is the wall clock's seconds and one.
+    /// Creates an MDT that starts for the first time. Its first cookie is the wall clock time in seconds plus
+    /// 1.
     pub fn new(config: MdtConfig, now: Time) -> Self {
         let params = config.params.clone();
         let mut mdt = Mdt {
@@ -87,7 +89,7 @@ impl Mdt {
         mdt
     }
 
-    /// Takes one event and appends what is to be done. `now` never goes back (its monotonic part).
+    /// Handles one event and appends its effects. `now.mono` must never decrease.
     pub fn handle(&mut self, now: Time, event: Event, effects: &mut Vec<Effect>) {
         self.tick(now, effects);
         match event {
@@ -121,7 +123,7 @@ impl Mdt {
         }
     }
 
-    /// Carries out a call. `None`: it is answered later.
+    /// Executes a call. Returns `None` if the reply comes later.
     fn answer(
         &mut self,
         now: Time,
@@ -196,7 +198,7 @@ impl Mdt {
         if self.agents.remove(client) { Ok(()) } else { Err(Errno::NOENT) }
     }
 
-    /// The client's export is gone (`mdt_export_cleanup`): its agent, its open files, its calls.
+    /// Removes a disconnected client's agent, open files and pending calls (`mdt_export_cleanup`).
     fn disconnect(&mut self, now: Time, client: ClientId, effects: &mut Vec<Effect>) {
         self.clients.remove(&client);
         self.agents.remove(client);
@@ -212,7 +214,7 @@ impl Mdt {
         self.agent_lost(now, client, effects);
     }
 
-    /// The calls that waited for the MDT, in their order.
+    /// Replays, in order, the calls that were pending while the MDT was down.
     pub(super) fn replay(&mut self, now: Time, effects: &mut Vec<Effect>) {
         for blocked in std::mem::take(&mut self.blocked) {
             if self.restores.contains(&blocked.fid) {
@@ -227,72 +229,67 @@ impl Mdt {
         }
     }
 
-    /// Its name: `testfs0-MDT0000`.
+    /// Returns the MDT's name, such as `testfs0-MDT0000`.
     pub fn name(&self) -> String {
         format!("{}-MDT{:04x}", self.config.fsname, self.config.index)
     }
 
-    /// What it was made with.
     pub fn config(&self) -> &MdtConfig {
         &self.config
     }
 
-    /// Whether it is up.
     pub fn is_up(&self) -> bool {
         self.up
     }
 
-    /// State of the coordinator.
     pub fn cdt_state(&self) -> CdtState {
         self.state
     }
 
-    /// Parameters.
     pub fn params(&self) -> &Params {
         &self.params
     }
 
-    /// Makes the present parameters those that the MDT starts with, as `lctl set_param -P` does.
+    /// Makes the current parameters persist across restarts, like `lctl set_param -P`.
     pub fn keep_params(&mut self) {
         self.config.params = self.params.clone();
     }
 
-    /// A file.
     pub fn file(&self, fid: Fid) -> Option<&File> {
         self.files.get(&fid)
     }
 
-    /// All files in order of their FIDs.
+    /// Returns all files in FID order.
     pub fn files(&self) -> impl Iterator<Item = (Fid, &File)> {
         self.files.iter().map(|(fid, file)| (*fid, file))
     }
 
-    /// The log in order.
+    /// Returns the log's records in order.
     pub fn records(&self) -> impl Iterator<Item = &Record> {
         self.log.iter()
     }
 
-    /// The requests in memory, in the order in which they were sent.
+    /// Returns the active requests in the order in which they were sent.
     pub fn running(&self) -> impl Iterator<Item = &Running> {
         self.running.iter()
     }
 
-    /// The agents in the order in which they registered.
+    /// Returns the agents in the order in which they registered.
     pub fn agents(&self) -> &[Agent] {
         self.agents.list()
     }
 
-    /// What really happened.
+    /// Returns the history of all requests.
     pub fn ledger(&self) -> &Ledger {
         &self.ledger
     }
 
-    /// Whether a restore of this file is registered: readers of it block.
+    /// Returns whether the file has a registered restore, which blocks its readers.
     pub fn restoring(&self, fid: Fid) -> bool {
         self.restores.contains(&fid)
     }
 
-    /// Whether the coordinator waits for the outcome of a delivery.
+    /// Returns whether the coordinator is waiting for the outcome of a delivery.
     pub fn sending(&self) -> bool {
         self.thread.sending.is_some()
     }

@@ -1,11 +1,12 @@
-//! The MDT's HSM coordinator, and the HSM part of its files, as a pure state machine.
+//! The MDT's HSM coordinator and the HSM state of its files, as a pure state machine.
 //!
-//! [`Mdt`] is one metadata target: its files' HSM states, the request log (what `hsm/actions` shows), the requests in
-//! memory (`hsm/active_requests`), the registered copytools (`hsm/agents`), the coordinator's passes over the log, and
-//! what happens to each of them on progress, ends, cancels, timeouts and restarts. [`FileSystem`] puts several of them
-//! together the way a client sees them: routed by FID, requests split, copytools registered everywhere or nowhere.
+//! [`Mdt`] is one metadata target. It holds its files' HSM states, the request log (`hsm/actions`), the
+//! active requests (`hsm/active_requests`) and the registered copytools (`hsm/agents`). It models the
+//! coordinator's passes over the log, progress reports, completions, cancels, timeouts and restarts.
+//! [`FileSystem`] combines several MDTs as a client sees them: it routes calls by FID, splits requests, and
+//! registers a copytool on all MDTs or on none.
 //!
-//! Events go in with the time, effects come out:
+//! The model takes events with the current time and produces effects:
 //!
 //! ```
 //! use lustre_sim::mdt::{Answer, Call, CallId, ClientId, Cred, FileSystem, FsConfig, FsEvent, NewFile, Time};
@@ -20,11 +21,11 @@
 //! assert!(matches!(reply, Some(Ok(Answer::Fid(_)))));
 //! ```
 //!
-//! Rules come from Lustre's sources (named where they are applied) and from what a real Lustre 2.17.57 printed.
-//! Where the model simplifies, it says so:
-//! - the layout lock of a restore is only what blocks readers; other lock conflicts do not exist here;
-//! - a request's owner and group are those given at creation; there are no directories, modes or quotas;
-//! - the request log never fails, and a new catalogue entry begins after 64767 records, as in Lustre.
+//! The rules come from Lustre's source, which is cited where each rule is applied, and from the output of a
+//! real Lustre 2.17.57. The model makes these simplifications:
+//! - The layout lock of a restore only blocks readers. There are no other lock conflicts.
+//! - A request's owner and group are the ones given at creation. There are no directories, modes or quotas.
+//! - Writing to the request log never fails. As in Lustre, a new catalog entry begins after 64767 records.
 
 mod agent;
 mod config;

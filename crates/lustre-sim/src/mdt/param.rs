@@ -1,4 +1,4 @@
-//! Parameters: `lctl get_param mdt.*.hsm.*`.
+//! The coordinator's parameters, `mdt.*.hsm.*`.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,39 +7,39 @@ use super::{Action, CallId, ClientId, Effect, Errno, Mdt, Time, print};
 /// Parameters of one MDT's coordinator, with Lustre's names and defaults.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Params {
-    /// Requests in memory beyond which nothing is sent. At least 1.
+    /// The maximum number of active requests. At least 1.
     pub max_requests: u64,
     /// Seconds between housekeeping passes. At least 1.
     pub loop_period: u32,
-    /// Seconds for which ended records stay in the log. At least 1.
+    /// Seconds for which completed records stay in the log. At least 1.
     pub grace_delay: u32,
     /// Seconds without progress after which a started request is cancelled. At least 1.
     pub active_request_timeout: u32,
-    /// Archive of files that name none. At least 1.
+    /// The archive used when neither the request nor the file has an archive id. At least 1.
     pub default_archive_id: u32,
-    /// Whether the last unlink of an archived file asks for the copy's removal.
+    /// Whether the last unlink of an archived file submits a REMOVE for its copy.
     pub remove_archive_on_last_unlink: bool,
-    /// Policy; the start of the coordinator sets it to its default.
+    /// Starting the coordinator resets the policy to its default.
     pub policy: Policy,
-    /// What a file's owner may request, as `1 << HSMA_*`; the start of the coordinator sets the masks to RESTORE.
+    /// The actions that a file's owner may request, as `1 << HSMA_*` bits. Starting the coordinator resets
+    /// all masks to RESTORE.
     pub user_request_mask: u64,
-    /// What a member of a file's group may request.
+    /// The actions that members of a file's group may request.
     pub group_request_mask: u64,
-    /// What others may request.
+    /// The actions that other users may request.
     pub other_request_mask: u64,
 }
 
-/// The file that a parameter is on a Lustre.
+/// The sysfs or debugfs file of a parameter on a real Lustre.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ParamFile {
-    /// `/sys/fs/lustre/mdt/testfs0-MDT0000/hsm/max_requests`.
+    /// A path such as `/sys/fs/lustre/mdt/testfs0-MDT0000/hsm/max_requests`.
     pub path: String,
-    /// Whether it can be set.
     pub writable: bool,
 }
 
 impl ParamFile {
-    /// The parameter's name: `mdt.testfs0-MDT0000.hsm.max_requests`.
+    /// Returns the parameter's name, such as `mdt.testfs0-MDT0000.hsm.max_requests`.
     pub fn name(&self) -> String {
         self.path.split_once("/lustre/").map_or(self.path.as_str(), |(_, name)| name).replace('/', ".")
     }
@@ -111,7 +111,8 @@ impl Policy {
         format!("{restore} {}\n", show(self.no_retry_action, "NoRetryAction"))
     }
 
-    /// `P1 P2` sets exactly these; with any `+P` or `-P` among them, the others are added too.
+    /// Applies a new value. `P1 P2` enables exactly these policies. If any token has the form `+P` or `-P`,
+    /// the current policies are kept and unsigned tokens are added.
     fn change(&mut self, value: &str) -> Result<(), Errno> {
         let mut wanted = Vec::new();
         for token in value.split(['\n', ' ']).filter(|token| !token.is_empty()) {
@@ -128,7 +129,7 @@ impl Policy {
         if wanted.iter().all(|(sign, _)| sign.is_none()) {
             *self = Policy { non_blocking_restore: false, no_retry_action: false };
         }
-        // Lustre adds first and removes then.
+        // Lustre applies additions before removals.
         for removing in [false, true] {
             for (sign, restore) in &wanted {
                 let flag = if *restore { &mut self.non_blocking_restore } else { &mut self.no_retry_action };
@@ -169,7 +170,7 @@ fn mask_of(value: &str) -> Result<u64, Errno> {
     Ok(mask)
 }
 
-/// A number as the kernel reads it: `0x` hexadecimal, `0` octal, otherwise decimal.
+/// Parses a number as the kernel does: hexadecimal after `0x`, octal after `0`, otherwise decimal.
 fn number(value: &str) -> Result<u64, Errno> {
     let value = value.strip_suffix('\n').unwrap_or(value);
     let value = value.strip_prefix('+').unwrap_or(value);
@@ -184,7 +185,7 @@ fn number(value: &str) -> Result<u64, Errno> {
     parsed.map_err(|_| Errno::INVAL)
 }
 
-/// A number of 32 bits that is not 0.
+/// Parses a non-zero 32-bit number.
 fn positive(value: &str) -> Result<u32, Errno> {
     match u32::try_from(number(value)?) {
         Ok(0) => Err(Errno::INVAL),
@@ -193,8 +194,8 @@ fn positive(value: &str) -> Result<u32, Errno> {
     }
 }
 
-/// A truth value as the kernel reads it.
-fn truth(value: &str) -> Result<bool, Errno> {
+/// Parses a boolean as the kernel does.
+fn parse_bool(value: &str) -> Result<bool, Errno> {
     let value = value.strip_suffix('\n').unwrap_or(value).to_ascii_lowercase();
     match value.as_bytes() {
         [b'1' | b'y' | b't', ..] | [b'o', b'n', ..] => Ok(true),
@@ -214,7 +215,7 @@ impl Params {
                 0 => return Err(Errno::INVAL),
                 max => self.max_requests = max,
             },
-            "remove_archive_on_last_unlink" => self.remove_archive_on_last_unlink = truth(value)?,
+            "remove_archive_on_last_unlink" => self.remove_archive_on_last_unlink = parse_bool(value)?,
             "policy" => self.policy.change(value)?,
             "user_request_mask" => self.user_request_mask = mask_of(value)?,
             "group_request_mask" => self.group_request_mask = mask_of(value)?,
@@ -226,7 +227,7 @@ impl Params {
     }
 }
 
-/// Whether `hsm/NAME` or `hsm_control` can be written.
+/// Returns whether `hsm/NAME` or `hsm_control` can be written.
 pub(super) fn writable(name: &str) -> bool {
     !matches!(
         name,
@@ -235,7 +236,7 @@ pub(super) fn writable(name: &str) -> bool {
 }
 
 impl Mdt {
-    /// `hsm/NAME` or `hsm_control` as the file reads, newlines included. `None` for names that do not exist.
+    /// Returns the content of `hsm/NAME` or `hsm_control`, including newlines, or `None` for an unknown name.
     pub fn param(&self, name: &str) -> Option<String> {
         let params = &self.params;
         let count = |action| {
@@ -266,8 +267,8 @@ impl Mdt {
         })
     }
 
-    /// Writes `hsm/NAME` or `hsm_control`. `None`: answered later. EACCES for what can only be read, ENOENT for what does
-    /// not exist, EINVAL and ERANGE for values that make no sense.
+    /// Writes `hsm/NAME` or `hsm_control`. Returns `None` if the reply comes later. Fails with EACCES for a
+    /// read-only parameter, ENOENT for an unknown one, and EINVAL or ERANGE for an invalid value.
     pub(super) fn param_set(
         &mut self,
         now: Time,
@@ -282,7 +283,8 @@ impl Mdt {
         Some(self.params.change(name, value))
     }
 
-    /// Makes a parameter one that the MDT starts with, as `lctl set_param -P` does. (The coordinator always starts enabled.)
+    /// Sets the value that a parameter has when the MDT starts, like `lctl set_param -P`. `hsm_control` is
+    /// ignored, because the coordinator always starts enabled.
     pub(super) fn keep_param(&mut self, name: &str, value: &str) -> Result<(), Errno> {
         if name == "hsm_control" { Ok(()) } else { self.config.params.change(name, value) }
     }

@@ -1,4 +1,5 @@
-//! One pass of the coordinator over its log, and the sending of what it found (mdt_coordinator.c, mdt_hsm_cdt_agent.c).
+//! One pass of the coordinator over its log, and the sending of the resulting action lists
+//! (mdt_coordinator.c, mdt_hsm_cdt_agent.c).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,26 +8,27 @@ use lustreapi_sys::abi::{HMT_ACTION_LIST, HS_EXISTS, HSMA_CANCEL, KUC_TRANSPORT_
 use lustreapi_sys::hal::{Item, ItemLength, LIST_HEADER, ListBuilder};
 use lustreapi_sys::kuc;
 
-use super::ledger::Ending;
+use super::ledger::StatusDetails;
 use super::running::Coverage;
 use super::{
     Action, CdtState, ClientId, DeliveryId, Effect, Errno, LogIndex, Mdt, Outcome, Record, RecordStatus,
     Running, Time,
 };
 
-/// The largest list (`LDLM_MAXREQSIZE`), bytes without the KUC header. One item may exceed it.
-const MAX_LIST: usize = 5 * 1024;
+/// The maximum size of an action list in bytes, without the KUC header (`LDLM_MAXREQSIZE`). A single item may
+/// exceed it.
+const MAX_LIST_BYTES: usize = 5 * 1024;
 
 /// Requests of one archive that are sent together.
 #[derive(Debug, Clone)]
 struct List {
     archive_id: u32,
-    /// Copies of the records; FAILED and SUCCEED are noted here before the log is written.
+    /// Copies of the records. FAILED and SUCCEED are set here first and written to the log later.
     records: Vec<Record>,
     used: usize,
 }
 
-/// A list that is on its way, and what the pass will send after it.
+/// The action list in flight, and the lists that the pass will send after it.
 #[derive(Debug, Clone)]
 pub(super) struct Sending {
     number: u64,
@@ -38,7 +40,6 @@ pub(super) struct Sending {
 }
 
 impl Sending {
-    /// To whom.
     pub fn client(&self) -> ClientId {
         self.client
     }
@@ -48,13 +49,13 @@ fn item_size(record: &Record) -> usize {
     ListBuilder::item_size(record.data.len(), ItemLength::Exact)
 }
 
-/// What the scan of a record decides about the rest of the scan.
+/// Whether the scan continues after a record.
 enum Scan {
-    GoOn,
+    Continue,
     Stop,
 }
 
-/// The lists of one pass while it scans.
+/// The action lists that a pass has collected so far.
 struct Scanned {
     housekeeping: bool,
     lists: Vec<List>,
@@ -63,7 +64,7 @@ struct Scanned {
 }
 
 impl Mdt {
-    /// Scans the log and begins to send.
+    /// Scans the log and starts sending the action lists.
     pub(super) fn pass(&mut self, now: Time, housekeeping: bool, effects: &mut Vec<Effect>) {
         let start = if housekeeping { LogIndex::default() } else { self.thread.scanned };
         let mut scanned = Scanned { housekeeping, lists: Vec::new(), actions: 0, one_restore: false };
@@ -96,31 +97,32 @@ impl Mdt {
         self.send_lists(now, scanned.lists.into(), start, effects);
     }
 
-    /// Takes a waiting record into a list if there is room (`mdt_cdt_waiting_cb`).
+    /// Adds a waiting record to an action list if the limits allow it (`mdt_cdt_waiting_cb`).
     fn scan_waiting(&mut self, at: LogIndex, scanned: &mut Scanned) -> Scan {
-        let skip = if scanned.housekeeping { Scan::GoOn } else { Scan::Stop };
+        let skip = if scanned.housekeeping { Scan::Continue } else { Scan::Stop };
         let max = usize::try_from(self.params.max_requests).unwrap_or(usize::MAX);
         let running = self.running.len();
-        let Some(record) = self.log.get(at) else { return Scan::GoOn };
+        let Some(record) = self.log.get(at) else { return Scan::Continue };
         if running >= max {
             return skip;
         }
         let full = scanned.actions + running >= max;
-        // One restore of a pass may take the place of others (LU-8324).
+        // One restore per pass may displace other requests (LU-8324).
         if full && (record.action != Action::Restore || scanned.one_restore) {
             return skip;
         }
         let size = item_size(record);
         let archive_id = record.archive_id;
         let lists = &mut scanned.lists;
-        let mut chosen = lists.iter().position(|l| l.archive_id == archive_id && l.used + size <= MAX_LIST);
+        let mut chosen =
+            lists.iter().position(|l| l.archive_id == archive_id && l.used + size <= MAX_LIST_BYTES);
         if full {
             chosen = chosen.or_else(|| lists.iter().rposition(|list| list.archive_id == archive_id));
             if let Some(list) = chosen.and_then(|index| lists.get_mut(index)) {
                 while let Some(displaced) = list.records.pop() {
                     list.used -= item_size(&displaced);
                     scanned.actions -= 1;
-                    if list.used + size <= MAX_LIST {
+                    if list.used + size <= MAX_LIST_BYTES {
                         break;
                     }
                 }
@@ -140,22 +142,24 @@ impl Mdt {
         lists[index].used += size;
         scanned.actions += 1;
         self.thread.scanned = self.thread.scanned.max(at);
-        Scan::GoOn
+        Scan::Continue
     }
 
-    /// Bytes of a list without items.
+    /// Returns the size of an empty action list in bytes.
     fn empty_list_size(&self) -> usize {
         LIST_HEADER + (self.config.fsname.len().min(LUSTRE_MAXFSNAME) + 1).next_multiple_of(8)
     }
 
-    /// Cancels a started record that has shown no progress for too long (`mdt_cdt_started_cb`).
+    /// Cancels a started record that has had no progress within `active_request_timeout`
+    /// (`mdt_cdt_started_cb`).
     fn scan_started(&mut self, now: Time, at: LogIndex, effects: &mut Vec<Effect>) {
         let timeout = i64::from(self.params.active_request_timeout);
         let Some(record) = self.log.get(at) else { return };
         let action = record.action;
         let fid = record.fid;
         let cookie = record.cookie;
-        // A cancel has its victim's cookie, and lives as long as that shows progress.
+        // A cancel shares the cookie of the cancelled request, so that request's progress also keeps the
+        // cancel from timing out.
         let last = self.running.get(cookie).map_or(record.changed, |running| running.record.changed);
         if now.wall <= last.saturating_add(timeout) {
             return;
@@ -172,7 +176,7 @@ impl Mdt {
             now,
             at,
             RecordStatus::Canceled,
-            Ending { errno: Some(Errno::CANCELED), by: None, bytes },
+            StatusDetails { errno: Some(Errno::CANCELED), by: None, bytes },
         );
         if action == Action::Restore {
             self.end_restore(fid, effects);
@@ -180,7 +184,7 @@ impl Mdt {
         self.thread.event = true;
     }
 
-    /// Sends lists until one is under way or none is left.
+    /// Processes lists until one is in flight or none is left.
     fn send_lists(
         &mut self,
         now: Time,
@@ -261,8 +265,8 @@ impl Mdt {
         Prepared::Send { client, frame, list }
     }
 
-    /// No agent serves all archives, but removes whose archive is unknown may go to each archive that is served
-    /// (`mdt_hsm_send_action_to_each_archive`).
+    /// Handles a list that no agent serves. A REMOVE with an unknown archive is logged again for each archive
+    /// that has an agent (`mdt_hsm_send_action_to_each_archive`).
     fn broadcast_removes(&mut self, now: Time, list: &mut List) -> Result<(), Errno> {
         if list.archive_id != 0 {
             return Err(Errno::AGAIN);
@@ -290,7 +294,8 @@ impl Mdt {
         if only_removes { Ok(()) } else { Err(Errno::AGAIN) }
     }
 
-    /// The message, with the records that are not FAILED, or with one as a cancel.
+    /// Builds the KUC frame from the records that are not FAILED. `as_action` overrides their action, to send
+    /// a cancel.
     fn frame(
         &self,
         archive_id: u32,
@@ -316,27 +321,32 @@ impl Mdt {
         kuc::frame(KUC_TRANSPORT_HSM, HMT_ACTION_LIST, &list.finish()).map(Arc::from)
     }
 
-    /// Puts the requests of a list into memory, and their victims' state right (`mdt_hsm_add_hsr`). Returns to whom the
-    /// list goes: to the victim's agent if there is a cancel in it.
+    /// Makes the requests of a list active and marks the requests that it cancels (`mdt_hsm_add_hsr`).
+    /// Returns the list's recipient. If the list contains a cancel, that is the agent of the cancelled
+    /// request.
     fn register_list(&mut self, now: Time, list: &List, agent: ClientId) -> Result<ClientId, Errno> {
         let mut client = agent;
         for record in list.records.iter().filter(|record| record.status != RecordStatus::Failed) {
             if record.action == Action::Cancel {
-                let Some(victim) = self.running.get_mut(record.cookie) else {
+                let Some(target) = self.running.get_mut(record.cookie) else {
                     if self.config.behaviour.cancel_marks_waiting {
                         self.cancel_on_disk(now, record.cookie);
                     }
                     continue;
                 };
-                if victim.cancel.is_some() {
+                if target.cancel.is_some() {
                     continue;
                 }
-                victim.cancel = Some(record.clone());
-                victim.record.status = RecordStatus::Canceled;
-                client = victim.client;
-                let bytes = victim.progress.total();
-                let written = victim.record.clone();
-                self.write_record(now, &written, Ending { errno: Some(Errno::CANCELED), by: None, bytes });
+                target.cancel = Some(record.clone());
+                target.record.status = RecordStatus::Canceled;
+                client = target.client;
+                let bytes = target.progress.total();
+                let written = target.record.clone();
+                self.write_record(
+                    now,
+                    &written,
+                    StatusDetails { errno: Some(Errno::CANCELED), by: None, bytes },
+                );
                 continue;
             }
             match self.files.get_mut(&record.fid) {
@@ -359,26 +369,27 @@ impl Mdt {
         Ok(client)
     }
 
-    /// Up to 2.16 a victim that is not in memory is marked in the log.
+    /// Marks a cancelled request that is not active as CANCELED in the log, as Lustre does up to 2.16.
     fn cancel_on_disk(&mut self, now: Time, cookie: u64) {
-        let victim = |record: &&Record| {
+        let target = |record: &&Record| {
             record.cookie == cookie && record.action != Action::Cancel && !record.status.is_final()
         };
-        let found = self.log.iter().find(victim).map(|record| record.index);
+        let found = self.log.iter().find(target).map(|record| record.index);
         if let Some(index) = found {
-            let ending = Ending { errno: Some(Errno::CANCELED), by: None, bytes: 0 };
-            self.set_status(now, index, RecordStatus::Canceled, ending);
+            let details = StatusDetails { errno: Some(Errno::CANCELED), by: None, bytes: 0 };
+            self.set_status(now, index, RecordStatus::Canceled, details);
         }
     }
 
-    /// Writes the records of a list that was sent, or could not be.
+    /// Updates the log for a list that was sent or could not be sent.
     fn finish(&mut self, now: Time, list: List, result: Result<(), Errno>) {
         for record in &list.records {
             if result.is_err() && record.action != Action::Cancel {
                 self.forget_running(record.cookie);
             }
             let Some(logged) = self.log.get(record.index) else { continue };
-            // Whoever was quicker than the agent's answer has written the record already.
+            // If the record is no longer WAITING, another event updated it before the delivery's outcome
+            // arrived.
             let untouched = logged.status == RecordStatus::Waiting;
             let status = match record.status {
                 RecordStatus::Waiting if result.is_ok() => RecordStatus::Started,
@@ -391,7 +402,7 @@ impl Mdt {
                 RecordStatus::Failed => Some(Errno::PERM),
                 _ => None,
             };
-            self.set_status(now, record.index, status, Ending { errno, by: None, bytes: 0 });
+            self.set_status(now, record.index, status, StatusDetails { errno, by: None, bytes: 0 });
             if let Some(running) = self.running.get_mut(record.cookie) {
                 let copy = match &mut running.cancel {
                     Some(cancel) if cancel.index == record.index => cancel,
@@ -405,7 +416,7 @@ impl Mdt {
         }
     }
 
-    /// The client has answered, or not.
+    /// Handles the outcome of a delivery.
     pub(super) fn delivered(
         &mut self,
         now: Time,
@@ -455,14 +466,14 @@ impl Mdt {
         self.send_lists(now, sending.rest, sending.started_at, effects);
     }
 
-    /// The client of the list under way is gone.
+    /// Fails the delivery in flight if its recipient is the disconnected client.
     pub(super) fn agent_lost(&mut self, now: Time, client: ClientId, effects: &mut Vec<Effect>) {
         if let Some(sending) = self.thread.sending.take_if(|sending| sending.client() == client) {
             self.sent(now, sending, Err(Errno::NOTCONN), effects);
         }
     }
 
-    /// Sends a CANCEL for a request in memory, which nobody waits for (`hsm_cancel_all_actions`).
+    /// Sends a CANCEL for an active request without waiting for the outcome (`hsm_cancel_all_actions`).
     pub(super) fn send_purge_cancel(&mut self, cookie: u64, effects: &mut Vec<Effect>) {
         let Some(running) = self.running.get(cookie) else { return };
         let record = &running.record;
@@ -487,7 +498,7 @@ impl Mdt {
         });
     }
 
-    /// Takes a request out of memory; the last one wakes the coordinator (`mdt_cdt_remove_request`).
+    /// Removes an active request. Removing the last one wakes the coordinator (`mdt_cdt_remove_request`).
     pub(super) fn forget_running(&mut self, cookie: u64) -> Option<Running> {
         let running = self.running.remove(cookie)?;
         if self.running.len() == 0 {
@@ -497,10 +508,10 @@ impl Mdt {
     }
 }
 
-/// What became of a list before it was sent.
+/// The result of preparing an action list.
 enum Prepared {
-    /// It needs no sending, or cannot be sent.
+    /// The list does not need to be sent, or cannot be sent.
     Ended(Result<(), Errno>),
-    /// To be sent.
+    /// The list is ready to be sent.
     Send { client: ClientId, frame: Arc<[u8]>, list: List },
 }

@@ -1,4 +1,4 @@
-//! The texts that `lctl` and `lfs` print, byte for byte.
+//! Formats output exactly as `lctl` and `lfs` print it.
 
 use std::fmt::Write;
 
@@ -8,17 +8,17 @@ use lustreapi_sys::abi::{
 
 use super::{Action, Agent, CurrentAction, HsmState, Record, Running};
 
-/// The first bytes of the data that are printed (`hai_dump_data_field` with a buffer of 12).
-const SHOWN_DATA: usize = 5;
+/// The number of data bytes that are printed (`hai_dump_data_field` with a 12-byte buffer).
+const PRINTED_DATA_BYTES: usize = 5;
 
 fn hex(data: &[u8]) -> String {
-    data.iter().take(SHOWN_DATA).fold(String::new(), |mut text, byte| {
+    data.iter().take(PRINTED_DATA_BYTES).fold(String::new(), |mut text, byte| {
         let _ = write!(text, "{byte:02X}");
         text
     })
 }
 
-/// From `fid=` to `gid=`, which two files have in common.
+/// Formats the fields from `fid=` to `gid=`, which `hsm/actions` and `hsm/active_requests` share.
 fn common(record: &Record) -> String {
     format!(
         "fid={} dfid={} compound/cookie=0x0/{:#x} action={} archive#={} flags={:#x} extent={:#x}-{:#x} gid=0x0",
@@ -33,7 +33,7 @@ fn common(record: &Record) -> String {
     )
 }
 
-/// A line of `hsm/actions`.
+/// Formats a line of `hsm/actions`.
 pub(super) fn action_line(record: &Record) -> String {
     format!(
         "lrh=[type=10680000 len={} idx={}/{}] {} datalen={} status={} data=[{}]\n",
@@ -47,7 +47,7 @@ pub(super) fn action_line(record: &Record) -> String {
     )
 }
 
-/// A line of `hsm/active_requests`.
+/// Formats a line of `hsm/active_requests`.
 pub(super) fn active_request_line(running: &Running) -> String {
     format!(
         "{} data=[{}] canceled={} uuid={} done={}\n",
@@ -59,7 +59,7 @@ pub(super) fn active_request_line(running: &Running) -> String {
     )
 }
 
-/// A line of `hsm/agents`.
+/// Formats a line of `hsm/agents`.
 pub(super) fn agent_line(agent: &Agent) -> String {
     let archives: Vec<String> = agent.archives.iter().map(u32::to_string).collect();
     let archives = if archives.is_empty() { "ANY".to_owned() } else { archives.join(",") };
@@ -67,14 +67,14 @@ pub(super) fn agent_line(agent: &Agent) -> String {
     format!("uuid={uuid} archive_id={archives} requests=[current:{current} ok:{ok} errors:{errors}]\n")
 }
 
-/// A parameter as `lctl get_param` prints it: on one line after `name=` if it is one line, otherwise from the next line
-/// on. `value` as [`super::Mdt::param`] gives it. Ends with a newline.
+/// Formats a value from [`super::Mdt::param`] like `lctl get_param`. A one-line value follows `name=`
+/// directly, and a longer one starts on the next line. The result ends with a newline.
 pub fn lctl_get_param(name: &str, value: &str) -> String {
     let value = value.strip_suffix('\n').unwrap_or(value);
     if value.contains('\n') { format!("{name}=\n{value}\n") } else { format!("{name}={value}\n") }
 }
 
-/// A file's state as `lfs hsm_state` prints it, without the newline.
+/// Formats a file's state like `lfs hsm_state`, without the newline.
 pub fn lfs_hsm_state(path: &str, state: HsmState) -> String {
     let mut text = format!("{path}: ({:#010x})", state.flags);
     let names = [
@@ -98,7 +98,7 @@ pub fn lfs_hsm_state(path: &str, state: HsmState) -> String {
     text
 }
 
-/// A file's current action as `lfs hsm_action` prints it, without the newline.
+/// Formats a file's current action like `lfs hsm_action`, without the newline.
 pub fn lfs_hsm_action(path: &str, current: CurrentAction) -> String {
     let Some(action) = current.action else { return format!("{path}: NOOP") };
     let name = action.name();

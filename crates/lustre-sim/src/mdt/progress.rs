@@ -1,19 +1,23 @@
-//! Progress and ends that copytools report (`mdt_hsm_update_request_state`, `hsm_cdt_request_completed`).
+//! Handles the progress reports and completions from copytools (`mdt_hsm_update_request_state`,
+//! `hsm_cdt_request_completed`).
 
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{
     HP_FLAG_COMPLETED, HP_FLAG_RETRY, HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_LOST, HS_RELEASED,
 };
 
-use super::ledger::Ending;
+use super::ledger::StatusDetails;
 use super::{
     Action, Answer, CdtState, ClientId, Cred, Effect, Errno, Mdt, Progress, Record, RecordStatus, Stray, Time,
 };
 
 impl Mdt {
-    /// `MDS_HSM_PROGRESS`. EPERM without privileges; EAGAIN while the coordinator is stopped; ENOENT for a cookie that is
-    /// not in memory; EINVAL for a foreign FID, for an error without an end, or for a range beyond what offsets can say;
-    /// ECANCELED for progress on a cancelled request.
+    /// Handles `MDS_HSM_PROGRESS`. It fails with:
+    /// - EPERM for an unprivileged caller;
+    /// - EAGAIN while the coordinator is stopped;
+    /// - ENOENT if no active request has the cookie;
+    /// - EINVAL for a FID of another file, an error without the completion flag, or a range that overflows;
+    /// - ECANCELED for progress on a cancelled request.
     pub(super) fn progress(
         &mut self,
         now: Time,
@@ -33,7 +37,8 @@ impl Mdt {
         result.unwrap_or_else(|Refused(errno)| Err(errno))
     }
 
-    /// The inner result is what an accepted report is answered.
+    /// Applies a report. The outer error means that it was rejected; the inner result is the reply to an
+    /// accepted report.
     fn update_request(
         &mut self,
         now: Time,
@@ -89,7 +94,8 @@ impl Mdt {
         Ok(if canceled { Err(Errno::CANCELED) } else { Ok(()) })
     }
 
-    /// Ends a request in memory. Returns what the copytool is told, which may be an error although the end counts.
+    /// Completes an active request. Returns the reply for the copytool, which can be an error even though the
+    /// completion took effect.
     fn complete(
         &mut self,
         now: Time,
@@ -100,14 +106,15 @@ impl Mdt {
         let Some(running) = self.running.get(report.cookie) else { return Err(Errno::NOENT) };
         let original = running.record.clone();
         let bytes = running.progress.total();
-        // The end of a cancelled request is the end of its cancel: the request's own record is CANCELED already.
+        // For a cancelled request, the completion applies to the cancel's record, because the request's own
+        // record is already CANCELED.
         let mut record = running.cancel.clone().unwrap_or_else(|| original.clone());
         let Completed { status, errval, result } = self.apply(report, &original, effects);
         let mut result = result;
         if !record.status.is_final() {
             record.status = status;
             let errno = (errval != 0).then_some(Errno(errval));
-            if !self.write_record(now, &record, Ending { errno, by: Some(client), bytes }) {
+            if !self.write_record(now, &record, StatusDetails { errno, by: Some(client), bytes }) {
                 result = result.and(Err(Errno::NOENT));
             }
         }
@@ -116,7 +123,7 @@ impl Mdt {
         result
     }
 
-    /// What the end of a request does to its file, and which status it gives.
+    /// Applies a completion to the file and determines the record's new status.
     fn apply(&mut self, report: Progress, request: &Record, effects: &mut Vec<Effect>) -> Completed {
         let policy = self.params.policy;
         let fid = request.fid;
@@ -126,7 +133,8 @@ impl Mdt {
         let mut status = RecordStatus::Succeed;
         if errval != 0 {
             status = match Errno(errval) {
-                // A copytool that does not know cancels answers so; it cannot be told from another error.
+                // A copytool without cancel support returns ENOSYS, which cannot be distinguished from other
+                // failures.
                 Errno::NOSYS => {
                     errval = Errno::CANCELED.0;
                     RecordStatus::Failed
@@ -166,7 +174,7 @@ impl Mdt {
                     errval = errno.0;
                 }
             }
-            // A restore that will be tried again keeps its lock: readers go on waiting.
+            // A restore that will be retried keeps its lock, so readers continue to wait.
             if status != RecordStatus::Waiting {
                 self.end_restore(fid, effects);
             }
@@ -174,10 +182,11 @@ impl Mdt {
         Completed { status, errval, result }
     }
 
-    /// Gives the file the volatile file's data (`hsm_swap_layouts`). ENOENT if that was closed.
+    /// Moves the volatile file's data to the file (`hsm_swap_layouts`). Fails with ENOENT if the volatile
+    /// file was closed.
     fn swap_layouts(&mut self, fid: Fid, volatile: Fid, effects: &mut Vec<Effect>) -> Result<(), Errno> {
         if fid == volatile {
-            // Nobody ever named a volatile file. A real MDT would wait for its own layout lock for ever.
+            // The copytool never reported a volatile file. A real MDT would deadlock on its own layout lock.
             return Err(Errno::DEADLK);
         }
         let version = {
@@ -191,7 +200,7 @@ impl Mdt {
         Ok(())
     }
 
-    /// Gives the layout lock back: readers look again (`cdt_restore_handle_del`).
+    /// Releases the layout lock of a restore and replies to the blocked readers (`cdt_restore_handle_del`).
     pub(super) fn end_restore(&mut self, fid: Fid, effects: &mut Vec<Effect>) {
         if !self.restores.remove(&fid) {
             return;
@@ -201,7 +210,7 @@ impl Mdt {
         self.answer_blocked(fid, result, effects);
     }
 
-    /// Answers all who wait for a file.
+    /// Replies to all calls that are blocked on a file.
     pub(super) fn answer_blocked(
         &mut self,
         fid: Fid,
@@ -220,13 +229,13 @@ impl Mdt {
     }
 }
 
-/// A report that changed nothing but the time of the last progress, and possibly counters.
+/// A rejected report. It may still have updated the time of the last progress and the agent's counters.
 struct Refused(Errno);
 
 struct Completed {
     status: RecordStatus,
     /// The report's error, or the MDT's own.
     errval: u16,
-    /// What the copytool is told.
+    /// The reply for the copytool.
     result: Result<(), Errno>,
 }

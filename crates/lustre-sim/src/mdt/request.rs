@@ -1,11 +1,11 @@
-//! Users' requests (mdt_hsm.c, mdt_hsm_cdt_client.c, mdt_hsm_cdt_actions.c).
+//! Handles HSM requests from users (mdt_hsm.c, mdt_hsm_cdt_client.c, mdt_hsm_cdt_actions.c).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use lustreapi_sys::Fid;
 
-use super::ledger::Ending;
+use super::ledger::StatusDetails;
 use super::{
     Action, CdtState, Cred, CurrentAction, Errno, Extent, File, LogIndex, Mdt, ROOT_FID, Record,
     RecordStatus, Time, UserRequest, directory_sequence, mdt_index_of,
@@ -15,18 +15,21 @@ pub(super) fn is_directory(fid: Fid) -> bool {
     fid == ROOT_FID || mdt_index_of(fid).is_some_and(|mdt| fid.seq == directory_sequence(mdt))
 }
 
-/// One file of a request on its way into the log.
-struct Wanted {
+/// One item of a user request, before it is logged.
+struct RequestItem {
     fid: Fid,
     extent: Extent,
-    /// What a cancel cancels, 0 if nothing was found.
+    /// For a cancel, the cookie of the request to cancel, or 0 if none was found.
     cookie: u64,
 }
 
 impl Mdt {
-    /// `MDS_HSM_REQUEST` (`mdt_hsm_request`). EAGAIN while the coordinator is stopped, ENOENT for a missing file, EPERM
-    /// where a mask or the file's state forbids it, EPROTO for a restore of a part, ENODATA for a restore that was taken
-    /// up under NonBlockingRestore. Items before the one that failed stay requested.
+    /// Handles `MDS_HSM_REQUEST` (`mdt_hsm_request`). Items before a failed item stay logged. It fails with:
+    /// - EAGAIN while the coordinator is stopped;
+    /// - ENOENT for a missing file;
+    /// - EPERM if a request mask or the file's state forbids the action;
+    /// - EPROTO for a restore of part of a file;
+    /// - ENODATA for a restore that was logged under the NonBlockingRestore policy.
     pub(super) fn request(&mut self, now: Time, cred: &Cred, request: UserRequest) -> Result<(), Errno> {
         if request.items.is_empty() {
             return Ok(());
@@ -36,14 +39,14 @@ impl Mdt {
         }
         let mut seen = BTreeSet::new();
         let unique = request.items.iter().filter(|(fid, _)| seen.insert(*fid));
-        let mut wanted: Vec<Wanted> =
-            unique.map(|(fid, extent)| Wanted { fid: *fid, extent: *extent, cookie: 0 }).collect();
+        let mut wanted: Vec<RequestItem> =
+            unique.map(|(fid, extent)| RequestItem { fid: *fid, extent: *extent, cookie: 0 }).collect();
         if wanted.iter().any(|item| mdt_index_of(item.fid).is_none() || item.fid.oid == 0) {
             return Err(Errno::INVAL);
         }
         let mut archive_id = request.archive_id;
         if request.action == Action::Cancel {
-            archive_id = self.find_victims(&mut wanted, archive_id);
+            archive_id = self.find_cancel_targets(&mut wanted, archive_id);
         }
         let data: Arc<[u8]> = request.data.as_slice().into();
         let result = self.record_all(now, cred, &request, archive_id, &data, &wanted);
@@ -53,9 +56,9 @@ impl Mdt {
         result
     }
 
-    /// Gives cancels the cookie of the last request of their file that waits or runs, and returns the archive id of the
-    /// first victim if none was given (`hsm_find_compatible_cb`).
-    fn find_victims(&self, wanted: &mut [Wanted], mut archive_id: u32) -> u32 {
+    /// Gives each cancel the cookie of its file's last waiting or started request (`hsm_find_compatible_cb`).
+    /// Returns `archive_id`, or if that is 0, the archive id of the first request found.
+    fn find_cancel_targets(&self, wanted: &mut [RequestItem], mut archive_id: u32) -> u32 {
         for record in self.log.iter().filter(|r| !r.status.is_final() && r.action != Action::Cancel) {
             for item in wanted.iter_mut().filter(|item| item.fid == record.fid) {
                 item.cookie = record.cookie;
@@ -67,7 +70,7 @@ impl Mdt {
         archive_id
     }
 
-    /// `mdt_hsm_register_hal`.
+    /// Checks and logs each item of a request (`mdt_hsm_register_hal`).
     fn record_all(
         &mut self,
         now: Time,
@@ -75,7 +78,7 @@ impl Mdt {
         request: &UserRequest,
         list_archive_id: u32,
         data: &Arc<[u8]>,
-        wanted: &[Wanted],
+        wanted: &[RequestItem],
     ) -> Result<(), Errno> {
         let action = request.action;
         for item in wanted {
@@ -84,9 +87,9 @@ impl Mdt {
             }
             let mut archive_id = list_archive_id;
             match self.files.get(&item.fid) {
-                // There is never anything to be done for a directory (`hsm_action_is_needed`).
+                // Directories never need an HSM action (`hsm_action_is_needed`).
                 None if is_directory(item.fid) => continue,
-                // The copy of a file that is gone may still be removed, by administrators.
+                // A privileged caller may still remove the archived copy of a deleted file.
                 None if cred.admin && matches!(action, Action::Remove | Action::Cancel) => {}
                 None => return Err(Errno::NOENT),
                 Some(file) => {
@@ -136,12 +139,12 @@ impl Mdt {
         Ok(())
     }
 
-    /// The archive of a file that has one, or the default.
+    /// Returns the file's archive id, or the default if it has none.
     pub(super) fn archive_of(&self, file: &File) -> u32 {
         if file.hsm.archive_id != 0 { file.hsm.archive_id } else { self.params.default_archive_id }
     }
 
-    /// `hsm_action_permission`.
+    /// Checks the caller against the request masks (`hsm_action_permission`).
     fn permission(&self, cred: &Cred, file: &File, action: Action) -> Result<(), Errno> {
         if cred.admin {
             return Ok(());
@@ -156,7 +159,7 @@ impl Mdt {
         if mask & (1 << action.hsma()) != 0 { Ok(()) } else { Err(Errno::PERM) }
     }
 
-    /// Logs a request as WAITING; all but cancels get the next cookie (`mdt_agent_record_add`).
+    /// Logs a request as WAITING. Every action except a cancel gets the next cookie (`mdt_agent_record_add`).
     pub(super) fn record_add(&mut self, now: Time, record: Record) {
         if self.last_cookie == 0 {
             let last = self.log.iter().rev().find(|record| record.action != Action::Cancel);
@@ -176,26 +179,32 @@ impl Mdt {
     }
 
     /// Writes a record's status.
-    pub(super) fn set_status(&mut self, now: Time, index: LogIndex, status: RecordStatus, ending: Ending) {
+    pub(super) fn set_status(
+        &mut self,
+        now: Time,
+        index: LogIndex,
+        status: RecordStatus,
+        details: StatusDetails,
+    ) {
         if let Some(record) = self.log.get_mut(index) {
             record.status = status;
             record.changed = now.wall;
-            self.ledger.status(record.entry, now, status, ending);
+            self.ledger.status(record.entry, now, status, details);
         }
     }
 
-    /// Writes a record as memory has it, a bound data FID included (`mdt_hsm_agent_modify_record`). False if the log has
-    /// it no more.
-    pub(super) fn write_record(&mut self, now: Time, copy: &Record, ending: Ending) -> bool {
+    /// Writes the status and data FID of an in-memory record back to the log (`mdt_hsm_agent_modify_record`).
+    /// Returns false if the record is no longer in the log.
+    pub(super) fn write_record(&mut self, now: Time, copy: &Record, details: StatusDetails) -> bool {
         let Some(record) = self.log.get_mut(copy.index) else { return false };
         record.status = copy.status;
         record.dfid = copy.dfid;
         record.changed = now.wall;
-        self.ledger.status(record.entry, now, copy.status, ending);
+        self.ledger.status(record.entry, now, copy.status, details);
         true
     }
 
-    /// `mdt_hsm_get_action`: the first record of the file that waits or runs.
+    /// Returns the file's first waiting or started request (`mdt_hsm_get_action`).
     pub(super) fn current_action(&self, fid: Fid) -> CurrentAction {
         let wanted = |record: &&Record| {
             record.fid == fid && !record.status.is_final() && record.action != Action::Cancel
@@ -213,7 +222,7 @@ impl Mdt {
     }
 }
 
-/// What the first cookie follows when the log holds none.
+/// Returns the initial value of the cookie counter for an empty log. The first cookie is this value plus 1.
 pub(super) fn first_cookie(now: Time) -> u64 {
     u64::try_from(now.wall).unwrap_or(0).max(1)
 }

@@ -1,56 +1,53 @@
-//! Requests in memory, what `hsm/active_requests` prints.
+//! The active requests, which the coordinator keeps in memory and lists in `hsm/active_requests`.
 
 use std::collections::BTreeMap;
 
 use super::{ClientId, Extent, Record};
 
-/// A request that was handed to an agent.
+/// A request that was sent to an agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Running {
-    /// Its record as the coordinator keeps it: the data FID of a restore is bound here first, and `changed` is the time of
-    /// the last progress.
+    /// The in-memory copy of the log record. A restore's data FID is set here first, and `changed` is the
+    /// time of the last progress report.
     pub record: Record,
-    /// Who has it.
+    /// The agent that runs the request.
     pub client: ClientId,
-    /// The uuid of who has it, kept when the agent is gone.
+    /// The agent's UUID, which remains available after the agent unregisters.
     pub uuid: String,
-    /// The cancel that was sent for it, if any.
+    /// The cancel that was sent for this request, if any.
     pub cancel: Option<Record>,
-    /// Bytes that progress has covered.
+    /// The byte ranges reported as copied.
     pub progress: Coverage,
 }
 
-/// Requests in memory, in the order in which they were handed out.
+/// The active requests, in the order in which they were sent.
 #[derive(Debug, Clone, Default)]
 pub(super) struct RunningSet {
-    /// By order number.
+    /// Keyed by insertion sequence number.
     ordered: BTreeMap<u64, Running>,
     by_cookie: BTreeMap<u64, u64>,
     next: u64,
 }
 
 impl RunningSet {
-    /// How many.
     pub fn len(&self) -> usize {
         self.ordered.len()
     }
 
-    /// In order.
+    /// Returns the requests in the order in which they were sent.
     pub fn iter(&self) -> impl Iterator<Item = &Running> {
         self.ordered.values()
     }
 
-    /// By cookie.
     pub fn get(&self, cookie: u64) -> Option<&Running> {
         self.ordered.get(self.by_cookie.get(&cookie)?)
     }
 
-    /// By cookie.
     pub fn get_mut(&mut self, cookie: u64) -> Option<&mut Running> {
         self.ordered.get_mut(self.by_cookie.get(&cookie)?)
     }
 
-    /// Adds one; false if its cookie is taken.
+    /// Adds a request. Returns false if its cookie is already in use.
     pub fn add(&mut self, running: Running) -> bool {
         let cookie = running.record.cookie;
         if self.by_cookie.contains_key(&cookie) {
@@ -62,29 +59,28 @@ impl RunningSet {
         true
     }
 
-    /// Takes one out.
     pub fn remove(&mut self, cookie: u64) -> Option<Running> {
         let number = self.by_cookie.remove(&cookie)?;
         self.ordered.remove(&number)
     }
 
-    /// Forgets all.
     pub fn clear(&mut self) {
         self.ordered.clear();
         self.by_cookie.clear();
     }
 }
 
-/// The bytes that progress reports have covered: overlapping and adjacent reports are merged (since 2.14).
+/// The byte ranges in a request's progress reports. Overlapping and adjacent ranges are merged, as in Lustre
+/// since 2.14.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Coverage {
-    /// First to last byte, both included.
+    /// Maps the first byte of each range to its last byte, inclusive.
     ranges: BTreeMap<u64, u64>,
     total: u64,
 }
 
 impl Coverage {
-    /// Adds a range; false if it is longer than offsets allow, as a whole-file extent past offset 0 is.
+    /// Adds a range. Returns false if its end overflows, as for a whole-file length with a non-zero offset.
     pub(super) fn add(&mut self, extent: Extent) -> bool {
         let mut first = extent.offset;
         let mut last = extent.offset.wrapping_add(extent.length).wrapping_sub(1);
@@ -105,7 +101,7 @@ impl Coverage {
         true
     }
 
-    /// How many bytes are covered.
+    /// Returns the number of bytes covered.
     pub fn total(&self) -> u64 {
         self.total
     }
@@ -141,7 +137,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn as_many_bytes_as_were_marked(ranges in prop::collection::vec((0u64..60, 1u64..20), 0..20)) {
+        fn total_equals_the_number_of_distinct_bytes(ranges in prop::collection::vec((0u64..60, 1u64..20), 0..20)) {
             let mut coverage = Coverage::default();
             let mut bytes = [false; 80];
             for (offset, length) in ranges {

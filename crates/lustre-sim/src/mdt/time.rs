@@ -1,22 +1,22 @@
-//! Time, as an argument.
+//! The time type that callers pass to the model, which has no clock of its own.
 
 use serde::Serialize;
 
-/// Both clocks of a machine, read at the same moment.
+/// A simultaneous reading of the monotonic clock and the wall clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize)]
 pub struct Time {
-    /// Monotonic nanoseconds since an arbitrary start. Never goes back.
+    /// Monotonic nanoseconds since an arbitrary start. Never decreases.
     pub mono: u64,
     /// Wall-clock seconds since the epoch, which Lustre uses for its timeouts, its log and its first cookie. May jump.
     pub wall: i64,
 }
 
-/// Nanoseconds of a second.
+/// One second in nanoseconds.
 pub(super) const SECOND: u64 = 1_000_000_000;
 
 impl Time {
-    /// The time `nanos` nanoseconds later, on both clocks. The wall clock shows whole seconds, counted as if it had just
-    /// begun one at `mono` 0.
+    /// Returns the time `nanos` nanoseconds later. The wall clock advances whenever `mono` crosses a whole
+    /// second.
     pub fn after(self, nanos: u64) -> Time {
         let mono = self.mono.saturating_add(nanos);
         let seconds = mono / SECOND - self.mono / SECOND;

@@ -1,4 +1,4 @@
-//! The write end of a copytool's pipe, and the thread that fills it as the kernel would.
+//! The write end of a copytool's pipe, and the thread that writes action lists to it as the kernel would.
 
 use std::collections::VecDeque;
 use std::os::fd::{AsFd, OwnedFd};
@@ -14,23 +14,24 @@ use crate::mdt::{self, DeliveryId, Outcome};
 
 /// A list that goes to every receiver of a mount (`libcfs_kkuc_group_put`).
 pub struct Broadcast {
-    /// What the MDT waits for.
+    /// The delivery whose outcome the MDT is waiting for.
     pub delivery: DeliveryId,
     outcome: Outcome,
-    /// Receivers that have not got it yet.
+    /// The number of receivers whose write has not finished.
     left: AtomicUsize,
     written: AtomicBool,
 }
 
 impl Broadcast {
-    /// For so many receivers. `outcome` is what the MDT hears if one of them gets it.
+    /// Creates a broadcast to `receivers` pipes. The MDT gets `outcome` if at least one write succeeds.
     pub fn new(delivery: DeliveryId, outcome: Outcome, receivers: usize) -> Arc<Self> {
         let left = AtomicUsize::new(receivers);
         let written = AtomicBool::new(false);
         Arc::new(Self { delivery, outcome, left, written })
     }
 
-    /// One of the receivers has got it, or is gone. Returns what the MDT is to hear after the last of them: one is enough.
+    /// Records the result of one receiver's write. After the last receiver, returns the outcome for the MDT,
+    /// which is a failure only if no write succeeded.
     pub fn settle(&self, written: bool) -> Option<Outcome> {
         self.written.fetch_or(written, Ordering::AcqRel);
         let last = self.left.fetch_sub(1, Ordering::AcqRel) == 1;
@@ -39,15 +40,15 @@ impl Broadcast {
     }
 }
 
-/// A frame on its way.
+/// A frame that is queued for a pipe.
 pub struct Frame {
-    /// What it is a part of; none for a copy that the MDT does not know of.
+    /// The broadcast that this frame belongs to, or `None` if the MDT is not waiting for the frame.
     pub broadcast: Option<Arc<Broadcast>>,
     /// KUC header and list.
     pub bytes: Arc<[u8]>,
-    /// How long to wait first.
+    /// The delay before the frame is written.
     pub delay: Duration,
-    /// Close the pipe behind it.
+    /// Whether to close the pipe after this frame.
     pub last: bool,
 }
 
@@ -64,13 +65,15 @@ pub struct AgentPipe {
     changed: Condvar,
 }
 
-/// What the pipe's thread reports: whether a frame was written. After one that was not, the pipe is closed.
+/// The callback through which the writer thread reports whether a frame was written. A failed write closes
+/// the pipe.
 pub type Report = Box<dyn Fn(Option<Arc<Broadcast>>, bool) + Send>;
 
 impl AgentPipe {
-    /// Starts the thread that writes into `pipe`. `report` is called from it after each frame.
+    /// Starts the thread that writes to `pipe`. The thread calls `report` after each frame.
     pub fn start(pipe: OwnedFd, report: Report) -> std::io::Result<Arc<Self>> {
-        // Nobody else has this description: the copytool closes its copy after registering.
+        // Non-blocking mode affects only the server, because the copytool closes its copy of the write end
+        // after registering.
         rustix::io::ioctl_fionbio(&pipe, true)?;
         let agent = Arc::new(Self { queue: Mutex::default(), changed: Condvar::new() });
         let thread = Arc::clone(&agent);
@@ -82,19 +85,18 @@ impl AgentPipe {
         self.queue.lock()
     }
 
-    /// Adds a frame.
     pub fn push(&self, frame: Frame) {
         self.lock().frames.push_back(frame);
         self.changed.notify_all();
     }
 
-    /// Closes the pipe, whatever is still to be written.
+    /// Closes the pipe and discards the queued frames.
     pub fn close(&self) {
         self.lock().closed = true;
         self.changed.notify_all();
     }
 
-    /// Frames that wait, and whether the thread waits for room.
+    /// Returns the number of queued frames, and whether the writer is blocked on a full pipe.
     pub fn backlog(&self) -> (usize, bool) {
         let queue = self.lock();
         (queue.frames.len(), queue.full)
@@ -136,16 +138,17 @@ impl AgentPipe {
             queue.full = false;
             queue.frames.drain(..).collect()
         };
-        // Reported without the lock: the reports take the server's.
+        // Report outside the queue's lock, because the callback takes the server's lock.
         for frame in left {
             report(frame.broadcast, false);
         }
     }
 
-    /// Writes everything, waiting for room. Fails when the reader or the registration is gone.
+    /// Writes all bytes, waiting while the pipe is full. Fails if the reader closes the pipe or the copytool
+    /// is unregistered.
     fn write(&self, pipe: &OwnedFd, mut bytes: &[u8]) -> Result<(), ()> {
-        /// How soon a registration's end is noticed while the pipe is full.
-        const LOOK: Timespec = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
+        /// How often a writer that is blocked on a full pipe checks whether the copytool was unregistered.
+        const CLOSE_CHECK_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
         while !bytes.is_empty() {
             match rustix::io::write(pipe, bytes) {
                 Ok(n) => bytes = &bytes[n..],
@@ -160,7 +163,7 @@ impl AgentPipe {
                     }
                     let end = pipe.as_fd();
                     let mut wait = [PollFd::new(&end, PollFlags::OUT)];
-                    let _ = poll(&mut wait, Some(&LOOK));
+                    let _ = poll(&mut wait, Some(&CLOSE_CHECK_INTERVAL));
                 }
                 Err(_) => return Err(()),
             }

@@ -1,4 +1,4 @@
-//! Ioctls: from the kernel's structures to the model's calls and back.
+//! Serves ioctls by converting between the kernel's structures and the model's calls.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
@@ -20,22 +20,22 @@ use crate::mdt::{
 };
 use crate::protocol::{self, Request};
 
-/// Longest request, in bytes, that Lustre takes (`MDS_MAXREQSIZE / 3`).
+/// Lustre's size limit for an HSM request, in bytes (`MDS_MAXREQSIZE / 3`).
 const MAX_HSM_REQUEST: usize = 5 * 1024 / 3;
 const ENOTTY: Errno = Errno(libc::ENOTTY as u16);
 const FAULT: Errno = Errno(libc::EFAULT as u16);
 
-/// A call's answer: a result of 0 or more and a body, or an error.
+/// The reply to a call: a non-negative result and a body, or an error.
 pub type Reply = Result<(i32, Vec<u8>), Errno>;
 
-/// One request being served.
+/// Serves the requests of one connection.
 pub struct Server<'a> {
     shared: &'a Shared,
     cred: &'a Cred,
     socket: BorrowedFd<'a>,
 }
 
-/// Reads words out of an argument.
+/// Reads the fields of an ioctl argument by byte offset.
 struct Argument<'a>(&'a [u8]);
 
 impl Argument<'_> {
@@ -80,12 +80,11 @@ fn action_of_hsma(hsma: u32) -> Result<Action, Errno> {
 }
 
 impl<'a> Server<'a> {
-    /// For the requests of one connection.
     pub fn new(shared: &'a Shared, cred: &'a Cred, socket: BorrowedFd<'a>) -> Self {
         Self { shared, cred, socket }
     }
 
-    /// Serves a request and notes it.
+    /// Serves a request and adds it to the call history.
     pub fn serve(&self, mut request: Request) -> Reply {
         let name = name(request.op, &request.body);
         let argument = Argument(&request.body);
@@ -150,7 +149,8 @@ impl<'a> Server<'a> {
             }
             num::HSM_ACTION => self.action(client, self.file(fd)?),
             num::HSM_IMPORT => self.import(client, fd, &body),
-            // Without the mount option `user_fid2path` (`ll_fid2path`, llite/file.c).
+            // Lustre requires privileges unless it is mounted with `user_fid2path` (`ll_fid2path`,
+            // llite/file.c).
             num::FID2PATH if !self.cred.admin => Err(Errno::PERM),
             num::FID2PATH => self.fid2path(&body, fd),
             num::FID2MDTIDX => {
@@ -183,7 +183,7 @@ impl<'a> Server<'a> {
                 Ok((0, out))
             }
             protocol::ioctl::GETOBDCOUNT => {
-                // Any number but 0 asks for MDTs; there are no OSTs.
+                // A non-zero argument selects the MDT table. The model has no OSTs.
                 let mdts = if body.u32(0)? == 0 { 0 } else { self.mdt_table_size() };
                 Ok((0, mdts.to_ne_bytes().to_vec()))
             }
@@ -245,13 +245,13 @@ impl<'a> Server<'a> {
         }
     }
 
-    /// Makes a call and waits for its answer, or until the caller is gone.
+    /// Makes a call and waits until the reply arrives or the caller disconnects.
     fn call(&self, client: ClientId, call: Call) -> Result<Answer, Errno> {
         let pending = self.shared.lock().begin_call(client, self.cred, call);
         self.finish(pending)
     }
 
-    /// Waits for an answer.
+    /// Waits until the reply to a pending call arrives or the caller disconnects.
     pub fn finish(&self, pending: Pending) -> Result<Answer, Errno> {
         let (id, receiver) = match pending {
             Pending::Now(answer) => return answer,
@@ -301,7 +301,8 @@ impl<'a> Server<'a> {
         }
     }
 
-    /// The FID of a regular file. ENOTTY for a directory, which has none of the ioctls of `ll_file_ioctl` (llite/file.c).
+    /// Returns the FID of a regular file. Fails with ENOTTY for a directory, which has none of the ioctls of
+    /// `ll_file_ioctl` (llite/file.c).
     fn file(&self, fd: BorrowedFd<'_>) -> Result<Fid, Errno> {
         if is_directory(fd)? {
             return Err(ENOTTY);
@@ -309,8 +310,9 @@ impl<'a> Server<'a> {
         self.shared.lock().fid_of(fd, None)
     }
 
-    /// The `struct hsm_current_action` of a file. Without a request the state is `HPS_WAITING`, not `HPS_NONE`:
-    /// `mdt_hsm_get_action` (mdt/mdt_hsm_cdt_client.c, 2.15.8) leaves the status at 0, which is `ARS_WAITING`.
+    /// Returns the `struct hsm_current_action` of a file. Without a request the state is `HPS_WAITING`, not
+    /// `HPS_NONE`: `mdt_hsm_get_action` (mdt/mdt_hsm_cdt_client.c, 2.15.8) leaves the status at 0, which is
+    /// `ARS_WAITING`.
     fn action(&self, client: ClientId, fid: Fid) -> Reply {
         let Answer::Action(current) = self.call(client, Call::CurrentAction { fid })? else {
             return Err(Errno::PROTO);
@@ -330,7 +332,7 @@ impl<'a> Server<'a> {
         let flags = body.u32(20)?;
         let receiver = body.u32(8)?;
         if flags & LK_FLG_STOP != 0 {
-            // The pipe goes first, so that a list that waits in it cannot hold up the answer.
+            // Close the pipe first, so that a blocked write to it cannot delay the reply.
             self.shared.lock().detach(client, Some(root), receiver);
             return self.done(client, Call::Unregister { receiver });
         }
@@ -345,12 +347,13 @@ impl<'a> Server<'a> {
                 archives.push(body.u32(24 + 4 * i)?);
             }
         } else {
-            // The old form: a mask of 32 archives.
+            // The legacy format is a bit mask of archives 1 to 32.
             let mask = body.u32(16)?;
             archives.extend((0..32).filter(|bit| mask & (1 << bit) != 0).map(|bit| bit + 1));
         }
         let pipe = pipe.ok_or(Errno(libc::EBADF as u16))?;
-        // What was closed a moment ago was closed before.
+        // First process recently closed descriptors, so that the exit of an earlier copytool is handled
+        // before this registration.
         self.shared.lock().sync();
         let number = self.shared.lock().attach(client, root, receiver, pipe).map_err(errno)?;
         let result = self.call(client, Call::Register { receiver, archives });
@@ -434,7 +437,7 @@ impl<'a> Server<'a> {
         }
         self.refresh(&items.iter().map(|(fid, _)| *fid).collect::<Vec<_>>());
         if hua == HUA_RELEASE {
-            // One by one; the first error is the answer.
+            // Release the files one at a time, and stop at the first error.
             for (fid, _) in items {
                 self.wait_for_close(fid)?;
                 self.call(client, Call::Release { fid })?;
@@ -448,13 +451,14 @@ impl<'a> Server<'a> {
         self.done(client, Call::Request(call))
     }
 
-    /// A file that is open cannot be released. The copytool that has just archived it closes it a moment after its end was
-    /// accepted, when the user may already know: that moment is waited for.
+    /// Waits briefly for a file to be closed, because an open file cannot be released. A copytool closes the
+    /// file just after its completion is accepted, and by then the user may already have requested the
+    /// release.
     fn wait_for_close(&self, fid: Fid) -> Result<(), Errno> {
-        const MOMENT: Duration = Duration::from_secs(1);
+        const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
         let start = Instant::now();
         while self.shared.lock().tree.is_open(fid) {
-            if start.elapsed() > MOMENT {
+            if start.elapsed() > CLOSE_TIMEOUT {
                 return Err(Errno::BUSY);
             }
             std::thread::sleep(Duration::from_millis(5));
@@ -490,20 +494,20 @@ impl<'a> Server<'a> {
         let fid = body.fid(0)?;
         let recno = body.u64(16)?;
         let link = body.u32(24)?;
-        let room = body.u32(28)? as usize;
-        // Anything in the file system will do for the descriptor.
+        let capacity = body.u32(28)? as usize;
+        // The descriptor may refer to any file in the file system.
         let _ = fd;
         let mut state = self.shared.lock();
         state.refresh(fid);
         let (path, more) = state.tree.path_of(fid, link as usize).ok_or(Errno::NOENT)?;
         let path = path.as_os_str().as_bytes();
-        if path.len() + 1 > room {
+        if path.len() + 1 > capacity {
             return Err(Errno(libc::EOVERFLOW as u16));
         }
         let mut out = fid_bytes(fid);
         out.extend_from_slice(&recno.to_ne_bytes());
         out.extend_from_slice(&if more { link + 1 } else { link }.to_ne_bytes());
-        out.extend_from_slice(&(room as u32).to_ne_bytes());
+        out.extend_from_slice(&(capacity as u32).to_ne_bytes());
         out.extend_from_slice(path);
         out.push(0);
         Ok((0, out))
@@ -525,7 +529,7 @@ impl<'a> Server<'a> {
     }
 }
 
-/// Whether the other end of a connection is closed.
+/// Returns whether the peer has closed the connection.
 fn hung_up(socket: BorrowedFd<'_>) -> bool {
     use rustix::event::{PollFd, PollFlags, Timespec, poll};
     let mut wait = [PollFd::new(&socket, PollFlags::RDHUP)];
@@ -540,7 +544,7 @@ fn words_and_extent(words: &[u32], extent: Extent) -> Vec<u8> {
     out
 }
 
-/// One stripe on one OST, as a small Lustre gives; no object for a released file.
+/// Returns a layout with one stripe on one OST, the default of a small Lustre. A released file has no object.
 fn default_layout(fid: Fid, released: bool) -> Vec<u8> {
     const V1: u32 = 0x0bd1_0bd0;
     const RAID0: u32 = 1;
@@ -561,12 +565,12 @@ fn default_layout(fid: Fid, released: bool) -> Vec<u8> {
     out
 }
 
-/// The kernel's `struct statx`, byte by byte.
+/// Returns the bytes of the kernel's `struct statx`.
 fn statx_bytes(statx: &rustix::fs::Statx) -> Vec<u8> {
     super::lease::bytes_of_statx(statx).to_vec()
 }
 
-/// The name of a call in the record of calls.
+/// Returns the name of a call for the call history.
 fn name(op: u64, body: &[u8]) -> String {
     let stop = || Argument(body).u32(20).is_ok_and(|flags| flags & LK_FLG_STOP != 0);
     match op {

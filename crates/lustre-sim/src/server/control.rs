@@ -1,4 +1,4 @@
-//! Commands of `lustre-sim`.
+//! Executes the control commands that `lustre-sim` sends.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::{Duration, Instant};
@@ -12,23 +12,25 @@ use super::tree::metadata_of;
 use crate::control::{ClientStatus, Command, MdtStatus, Status, Until};
 use crate::mdt::{Action, Answer, Call, ClientId, Errno, FsEvent, RecordStatus};
 
-/// What a command answers: JSON, or an error and what was wrong.
+/// The reply to a command: JSON, or an errno and a message.
 pub type Reply<T = Value> = Result<T, (Errno, String)>;
 
-fn wrong(error: Errno, text: impl Into<String>) -> (Errno, String) {
+fn command_error(error: Errno, text: impl Into<String>) -> (Errno, String) {
     (error, text.into())
 }
 
 fn parse_fid(text: &str) -> Result<Fid, (Errno, String)> {
-    text.parse().map_err(|e: lustreapi_sys::ParseFidError| wrong(Errno::INVAL, e.to_string()))
+    text.parse().map_err(|e: lustreapi_sys::ParseFidError| command_error(Errno::INVAL, e.to_string()))
 }
 
 fn client_of_uuid(state: &State, uuid: &str) -> Result<ClientId, (Errno, String)> {
     let found = state.clients.iter().find(|(_, client)| client.uuid == uuid);
-    found.map(|(id, _)| *id).ok_or_else(|| wrong(Errno::NOENT, format!("no client has the uuid `{uuid}`")))
+    found
+        .map(|(id, _)| *id)
+        .ok_or_else(|| command_error(Errno::NOENT, format!("no client has the UUID `{uuid}`")))
 }
 
-/// Carries out a command. `number` is the client number of who sent it.
+/// Executes a command. `number` is the sender's client node number.
 pub fn execute(
     shared: &Shared,
     server: &Server<'_>,
@@ -36,7 +38,10 @@ pub fn execute(
     number: u32,
     fds: &[OwnedFd],
 ) -> Reply<String> {
-    let target = || fds.first().ok_or_else(|| wrong(Errno(libc::EBADF as u16), "the command needs a file"));
+    let target = || {
+        fds.first()
+            .ok_or_else(|| command_error(Errno(libc::EBADF as u16), "the command requires a file descriptor"))
+    };
     let reply: Reply = match command {
         Command::Status => Ok(to_value(&status(&shared.lock()))?),
         Command::Ledger => {
@@ -44,12 +49,13 @@ pub fn execute(
             state.sync();
             let entries: Vec<_> = state.fs.ledger().collect();
             let strays: Vec<_> = state.fs.mdts().iter().flat_map(|mdt| &mdt.ledger().strays).collect();
-            // It is long, and tests ask for it again and again: no tree of values is made of it.
+            // The ledger is large and tests poll it, so serialize it directly without building a `Value`.
             return Ok(format!(r#"{{"entries":{},"strays":{}}}"#, to_text(&entries)?, to_text(&strays)?));
         }
         Command::Calls => {
             let mut state = shared.lock();
-            // What a call does can be seen a moment before the call is noted. One that waits for its answer did nothing yet.
+            // A call's effects become visible just before the call is recorded, so wait for calls in
+            // progress. Blocked calls have had no effect yet.
             while state.serving > state.blocked() {
                 shared.wait(&mut state, Duration::from_millis(50));
             }
@@ -59,7 +65,7 @@ pub fn execute(
             let mut state = shared.lock();
             state.feed(FsEvent::Tick);
             let text = state.fs.get_param(&pattern);
-            text.map(Value::String).map_err(|e| wrong(e, format!("param_path '{pattern}': {e}")))
+            text.map(Value::String).map_err(|e| command_error(e, format!("param_path '{pattern}': {e}")))
         }
         Command::SetParam { pattern, value, permanent: true } => {
             let mut state = shared.lock();
@@ -70,18 +76,21 @@ pub fn execute(
         Command::ParamFiles => Ok(to_value(&shared.lock().fs.param_files())?),
         Command::SetParam { pattern, value, permanent: false } => {
             let result = shared.lock().set_param(&pattern, &value);
-            result.map(|()| Value::Null).map_err(|e| wrong(e, format!("setting {pattern}={value}: {e}")))
+            result
+                .map(|()| Value::Null)
+                .map_err(|e| command_error(e, format!("cannot set {pattern}={value}: {e}")))
         }
         Command::StopMdt { index } => mdt_event(shared, index, FsEvent::StopMdt(index)),
         Command::StartMdt { index } => mdt_event(shared, index, FsEvent::StartMdt(index)),
         Command::DirectoryMdt { index } => {
-            let metadata = metadata_of(target()?.as_fd()).map_err(|e| wrong(Errno::IO, e.to_string()))?;
+            let metadata =
+                metadata_of(target()?.as_fd()).map_err(|e| command_error(Errno::IO, e.to_string()))?;
             let mut state = shared.lock();
             if index as usize >= state.fs.mdts().len() {
-                return Err(wrong(Errno::INVAL, format!("there is no MDT {index}")));
+                return Err(command_error(Errno::INVAL, format!("MDT {index} does not exist")));
             }
             if !metadata.is_dir() {
-                return Err(wrong(Errno(libc::ENOTDIR as u16), "not a directory"));
+                return Err(command_error(Errno(libc::ENOTDIR as u16), "not a directory"));
             }
             state.tree.set_directory_mdt(&metadata, index);
             Ok(Value::Null)
@@ -89,20 +98,20 @@ pub fn execute(
         Command::Adopt { fid } => {
             let wanted = fid.as_deref().map(parse_fid).transpose()?;
             let fid = shared.lock().fid_of(target()?.as_fd(), wanted);
-            fid.map(|fid| Value::String(fid.to_string())).map_err(|e| wrong(e, e.to_string()))
+            fid.map(|fid| Value::String(fid.to_string())).map_err(|e| command_error(e, e.to_string()))
         }
         Command::Access => {
             let fd = target()?.as_fd();
             let pending = {
                 let mut state = shared.lock();
                 let client = state.client_of(number, Some(fd));
-                let fid = state.fid_of(fd, None).map_err(|e| wrong(e, e.to_string()))?;
+                let fid = state.fid_of(fd, None).map_err(|e| command_error(e, e.to_string()))?;
                 state.begin_call(client, &crate::mdt::Cred::root(), Call::Access { fid })
             };
             match server.finish(pending) {
                 Ok(Answer::Done | Answer::DataVersion(_)) => Ok(Value::Null),
-                Ok(_) => Err(wrong(Errno::PROTO, "unexpected answer")),
-                Err(e) => Err(wrong(e, e.to_string())),
+                Ok(_) => Err(command_error(Errno::PROTO, "unexpected reply from the MDT")),
+                Err(e) => Err(command_error(e, e.to_string())),
             }
         }
         Command::Wait { until, timeout_ms } => wait(shared, &until, Duration::from_millis(timeout_ms)),
@@ -117,7 +126,7 @@ pub fn execute(
             let mut state = shared.lock();
             let client = client_of_uuid(&state, &uuid)?;
             state.feed(FsEvent::Unmount { client });
-            // It may be mounted again; whoever asks next finds it so.
+            // The next call through this mount creates a new client, as if it had been mounted again.
             state.clients.remove(&client);
             Ok(Value::Null)
         }
@@ -137,24 +146,24 @@ pub fn execute(
             state.feed(FsEvent::Tick);
             Ok(Value::Null)
         }
-        // Carried out by the connection's thread after the answer.
+        // The connection's thread stops the server.
         Command::Shutdown => Ok(Value::Null),
     };
     reply.map(|value| value.to_string())
 }
 
 fn to_text<T: serde::Serialize>(value: &T) -> Reply<String> {
-    serde_json::to_string(value).map_err(|e| wrong(Errno::IO, e.to_string()))
+    serde_json::to_string(value).map_err(|e| command_error(Errno::IO, e.to_string()))
 }
 
 fn to_value<T: serde::Serialize>(value: &T) -> Reply {
-    serde_json::to_value(value).map_err(|e| wrong(Errno::IO, e.to_string()))
+    serde_json::to_value(value).map_err(|e| command_error(Errno::IO, e.to_string()))
 }
 
 fn mdt_event(shared: &Shared, index: u32, event: FsEvent) -> Reply {
     let mut state = shared.lock();
     if index as usize >= state.fs.mdts().len() {
-        return Err(wrong(Errno::INVAL, format!("there is no MDT {index}")));
+        return Err(command_error(Errno::INVAL, format!("MDT {index} does not exist")));
     }
     state.feed(event);
     Ok(Value::Null)
@@ -205,7 +214,7 @@ fn wait(shared: &Shared, until: &Until, timeout: Duration) -> Reply {
         }
         let left = timeout.saturating_sub(start.elapsed());
         if left.is_zero() {
-            return Err(wrong(Errno(libc::ETIMEDOUT as u16), "timed out"));
+            return Err(command_error(Errno(libc::ETIMEDOUT as u16), "timed out"));
         }
         shared.wait(&mut state, left.min(Duration::from_millis(50)));
     }

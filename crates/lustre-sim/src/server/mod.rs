@@ -29,33 +29,33 @@ use crate::control::Command;
 use crate::mdt::{Behaviour, FileSystem, FsConfig, FsEvent, Params};
 use crate::protocol;
 
-/// How often files and registrations are looked at, at least.
-const LOOK: Duration = Duration::from_millis(50);
+/// The longest interval between checks for changed files and registrations.
+const SYNC_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What a server is started with.
+/// The configuration of a server.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// The directory that becomes the file system's root, made if need be.
+    /// The directory to use as the file system's root. It is created if necessary.
     pub root: PathBuf,
     /// Name of the file system: 1 to 8 characters.
     pub fsname: String,
-    /// How many MDTs.
+    /// The number of MDTs.
     pub mdts: u32,
-    /// Further mount points.
+    /// Additional mount points.
     pub mounts: Vec<PathBuf>,
-    /// Parameters to set at the start, and whenever an MDT starts: `max_requests` (on all MDTs) or a whole
-    /// `mdt.*.hsm.max_requests`, and values.
+    /// Names and values of parameters to set whenever an MDT starts. A name is either short, such as
+    /// `max_requests` for all MDTs, or a full pattern, such as `mdt.*.hsm.max_requests`.
     pub params: Vec<(String, String)>,
-    /// Which Lustre it behaves like.
+    /// The Lustre version to imitate.
     pub behaviour: Behaviour,
-    /// What the wall clock shows at the start, in seconds: the first cookie is one more.
+    /// The initial wall clock time in seconds. The first cookie is this value plus 1.
     pub wall: Option<i64>,
-    /// How many times faster than real time the clock runs.
+    /// The speed of the clock as a multiple of real time.
     pub rate: f64,
 }
 
 impl Options {
-    /// Two MDTs of `testfs0`, in real time.
+    /// Returns options for a file system `testfs0` with two MDTs that runs in real time.
     pub fn new(root: impl Into<PathBuf>) -> Self {
         Self {
             root: root.into(),
@@ -80,28 +80,35 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts a server: when this returns, its socket answers.
+    /// Starts a server. Its socket accepts connections when this returns.
     ///
-    /// Errors: a directory, socket or mount that cannot be made, another server on the same directory, a bad parameter.
+    /// Fails if a directory, socket or mount cannot be created, if another server uses the directory, or if a
+    /// parameter is invalid.
     pub fn start(options: Options) -> io::Result<Self> {
         let invalid = |text: String| io::Error::new(io::ErrorKind::InvalidInput, text);
         if options.fsname.is_empty() || options.fsname.len() > lustreapi_sys::abi::LUSTRE_MAXFSNAME {
             return Err(invalid(format!(
-                "the file system's name `{}` must have 1 to 8 characters",
+                "invalid file system name `{}`: it must have 1 to 8 characters",
                 options.fsname
             )));
         }
         if options.mdts == 0 || options.mdts > 256 {
-            return Err(invalid(format!("{} MDTs: there must be 1 to 256", options.mdts)));
+            return Err(invalid(format!("invalid number of MDTs {}: it must be 1 to 256", options.mdts)));
         }
         if !(options.rate.is_finite() && options.rate > 0.0) {
-            return Err(invalid(format!("a clock cannot run {} times as fast as real time", options.rate)));
+            return Err(invalid(format!(
+                "invalid time scale {}: it must be a finite number greater than 0",
+                options.rate
+            )));
         }
         ignore_lease_breaks();
         std::fs::create_dir_all(&options.root)?;
         let root = options.root.canonicalize()?;
         if protocol::connect(protocol::path_bytes(&root)).is_ok() {
-            return Err(io::Error::new(io::ErrorKind::AddrInUse, "a server runs on this directory already"));
+            return Err(io::Error::new(
+                io::ErrorKind::AddrInUse,
+                "another server is already running on this directory",
+            ));
         }
         let clock = Clock::new(options.wall, options.rate);
         let tree = Tree::new(&root, &options.fsname)?;
@@ -134,7 +141,7 @@ impl Server {
                 };
                 state
                     .set_param(&pattern, value)
-                    .map_err(|e| invalid(format!("parameter {pattern}={value}: {e}")))?;
+                    .map_err(|e| invalid(format!("cannot set parameter {pattern}={value}: {e}")))?;
             }
             state.fs.keep_params();
         }
@@ -159,12 +166,11 @@ impl Server {
         Ok(())
     }
 
-    /// The file system's root.
     pub fn root(&self) -> &Path {
         &self.root
     }
 
-    /// Waits until a command ends the server.
+    /// Blocks until the server is told to stop.
     pub fn wait(&self) {
         while !self.stopping.load(Ordering::Acquire) {
             let mut guard = self.shared.lock();
@@ -172,7 +178,7 @@ impl Server {
         }
     }
 
-    /// Ends the server from another thread, or a signal's.
+    /// Returns a flag that another thread can set to stop the server.
     pub fn stop_handle(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.stopping)
     }
@@ -181,7 +187,7 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         self.stopping.store(true, Ordering::Release);
-        // Wakes the accepting thread; what it answers does not matter.
+        // Connect only to wake the accept thread; the result does not matter.
         let _ = protocol::connect(protocol::path_bytes(&self.root));
         self.shared.notify();
         for thread in self.threads.drain(..) {
@@ -197,7 +203,8 @@ impl Drop for Server {
 
 pub use signals::{StopSignals, catch_stop_signals};
 
-/// A lease that is broken (see [`lease`]) sends SIGIO, which would end the process.
+/// Ignores SIGIO, which the kernel sends when a lease is broken (see [`lease`]) and which would kill the
+/// process.
 fn ignore_lease_breaks() {
     lease::ignore_sigio();
 }
@@ -208,7 +215,7 @@ fn listen(root: &Path) -> io::Result<UnixListener> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    // The address of a socket is short: go through a descriptor of its directory.
+    // The path may not fit in a socket address, so reach the directory through `/proc/self/fd`.
     let dir: OwnedFd = tree::open_dir(&root.join(".lustre"))?;
     let mut prefix = [0; 32];
     let len = protocol::proc_fd(dir.as_fd(), &mut prefix);
@@ -227,7 +234,7 @@ fn accept(listener: &UnixListener, shared: &Arc<Shared>, stopping: &Arc<AtomicBo
         let stream = match stream {
             Ok(stream) => stream,
             Err(error) => {
-                // Out of descriptors, most likely: others will end.
+                // The likely cause is a lack of descriptors. Wait for other connections to close.
                 tracing::warn!(%error, "cannot accept a connection");
                 std::thread::sleep(Duration::from_millis(20));
                 continue;
@@ -237,11 +244,11 @@ fn accept(listener: &UnixListener, shared: &Arc<Shared>, stopping: &Arc<AtomicBo
         let stopping = Arc::clone(stopping);
         let started = std::thread::Builder::new().name("call".into()).spawn(move || {
             if let Err(error) = serve(&stream, &shared, &stopping) {
-                tracing::debug!(%error, "a connection ended early");
+                tracing::debug!(%error, "connection closed with an error");
             }
         });
         if let Err(error) = started {
-            tracing::warn!(%error, "cannot serve a connection");
+            tracing::warn!(%error, "cannot start a thread for a connection");
         }
     }
 }
@@ -282,7 +289,8 @@ fn run_clock(shared: &Shared, stopping: &AtomicBool) {
         let mut state = shared.lock();
         state.sync();
         state.feed(FsEvent::Tick);
-        let pause = state.fs.next_deadline().map_or(LOOK, |at| state.clock.until(at).min(LOOK));
+        let pause =
+            state.fs.next_deadline().map_or(SYNC_INTERVAL, |at| state.clock.until(at).min(SYNC_INTERVAL));
         drop(state);
         std::thread::sleep(pause.max(Duration::from_millis(1)));
     }

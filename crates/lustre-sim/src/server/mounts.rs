@@ -1,4 +1,4 @@
-//! Further mount points of the embedded Lustre: bind mounts, or symbolic links for who may not mount.
+//! Additional mount points of the embedded Lustre: bind mounts, or symlinks if the server may not mount.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -7,24 +7,25 @@ use std::process::{Child, Command, Stdio};
 
 use rustix::fs::{AtFlags, StatxFlags};
 
-/// The mount that a descriptor was opened through.
+/// Returns the id of the mount through which a descriptor was opened.
 pub fn mount_id(fd: BorrowedFd<'_>) -> u64 {
     /// `STATX_MNT_ID`.
     const MNT_ID: StatxFlags = StatxFlags::from_bits_retain(0x1000);
     rustix::fs::statx(fd, c"", AtFlags::EMPTY_PATH, MNT_ID).map_or(0, |s| s.stx_mnt_id)
 }
 
-/// One further mount point, undone when dropped, or when the process dies.
+/// An additional mount point. It is removed on drop, and a bind mount is also removed if the process dies.
 #[derive(Debug)]
 pub struct Mount {
     dir: PathBuf,
     bound: bool,
-    /// A shell that waits for the end of its standard input and then unmounts: also after SIGKILL.
+    /// A shell that unmounts when its standard input is closed, which also happens if the server gets
+    /// SIGKILL.
     guard: Option<Child>,
 }
 
 impl Mount {
-    /// Shows `root` at `dir`. An existing `dir` must be an empty directory.
+    /// Makes `root` available at `dir`. If `dir` exists, it must be an empty directory.
     pub fn new(root: &Path, dir: &Path) -> io::Result<Self> {
         let run = |program: &str, arguments: &[&std::ffi::OsStr]| {
             Command::new(program).args(arguments).stderr(Stdio::null()).status().is_ok_and(|s| s.success())
@@ -48,16 +49,15 @@ impl Mount {
             _ => {}
         }
         std::os::unix::fs::symlink(root, dir)?;
-        tracing::info!(dir = %dir.display(), "cannot mount here: a symbolic link instead, set LUSTRE_SIM_CLIENT to tell clients apart");
+        tracing::info!(dir = %dir.display(), "cannot bind-mount, using a symlink instead; set LUSTRE_SIM_CLIENT to distinguish clients");
         Ok(Self { dir: dir.to_path_buf(), bound: false, guard: None })
     }
 
-    /// Where it is.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// Whether it is a mount and not a link.
+    /// Returns true for a bind mount and false for a symlink.
     pub fn bound(&self) -> bool {
         self.bound
     }
@@ -66,7 +66,7 @@ impl Mount {
 impl Drop for Mount {
     fn drop(&mut self) {
         if self.bound {
-            // The guard unmounts when its input ends.
+            // Closing the guard's standard input makes it unmount.
             if let Some(mut guard) = self.guard.take() {
                 drop(guard.stdin.take());
                 let _ = guard.wait();
@@ -77,7 +77,7 @@ impl Drop for Mount {
     }
 }
 
-/// The mount id of a directory.
+/// Returns the mount id of a directory.
 pub fn id_of_dir(dir: &Path) -> io::Result<u64> {
     let fd: OwnedFd = super::tree::open_dir(dir)?;
     Ok(mount_id(fd.as_fd()))

@@ -1,4 +1,4 @@
-//! Who is at the other end of a connection.
+//! Determines the credentials of a connection's peer.
 
 use std::os::fd::BorrowedFd;
 
@@ -7,9 +7,9 @@ use crate::mdt::Cred;
 /// `CAP_SYS_ADMIN`.
 const SYS_ADMIN: u32 = 21;
 
-/// The rights of the process that connected.
+/// Returns the credentials of the connected process.
 ///
-/// A server that runs without privileges is its user's own Lustre: that user's processes may do what root may.
+/// If the server runs without privileges, processes of the server's own user are treated as privileged.
 pub fn credentials(socket: BorrowedFd<'_>) -> Cred {
     let Ok(peer) = rustix::net::sockopt::socket_peercred(socket) else {
         return Cred::user(u32::MAX, u32::MAX);

@@ -1,4 +1,4 @@
-//! Signals that end a program.
+//! Catches the signals that stop a program.
 
 use std::io;
 use std::os::fd::{IntoRawFd, OwnedFd};
@@ -6,38 +6,39 @@ use std::sync::atomic::{AtomicI32, Ordering};
 
 use rustix::pipe::{PipeFlags, pipe_with};
 
-/// Where the handler tells of a signal.
-static TOLD: AtomicI32 = AtomicI32::new(-1);
+/// The write end of the pipe through which the handler reports a signal.
+static SIGNAL_PIPE_FD: AtomicI32 = AtomicI32::new(-1);
 
-/// SIGINT, SIGTERM and SIGHUP, which no longer end this program by themselves. Programs that it starts get them as usual.
+/// Receives SIGINT, SIGTERM and SIGHUP, which no longer terminate this process. Programs that it starts get
+/// the default behavior.
 #[derive(Debug)]
 pub struct StopSignals(OwnedFd);
 
-/// Catches the signals that end a program.
+/// Installs the handler for SIGINT, SIGTERM and SIGHUP.
 pub fn catch_stop_signals() -> io::Result<StopSignals> {
-    let (told, tell) = pipe_with(PipeFlags::CLOEXEC)?;
-    TOLD.store(tell.into_raw_fd(), Ordering::Release);
-    let handler: extern "C" fn(libc::c_int) = tell_of_signal;
+    let (read_end, write_end) = pipe_with(PipeFlags::CLOEXEC)?;
+    SIGNAL_PIPE_FD.store(write_end.into_raw_fd(), Ordering::Release);
+    let handler: extern "C" fn(libc::c_int) = handle_signal;
     for signal in [libc::SIGINT, libc::SIGTERM, libc::SIGHUP] {
-        // SAFETY: the handler does only what is allowed in one.
+        // SAFETY: the handler makes only async-signal-safe calls.
         if unsafe { libc::signal(signal, handler as libc::sighandler_t) } == libc::SIG_ERR {
             return Err(io::Error::last_os_error());
         }
     }
-    Ok(StopSignals(told))
+    Ok(StopSignals(read_end))
 }
 
-extern "C" fn tell_of_signal(_: libc::c_int) {
-    // SAFETY: errno belongs to this thread, the byte outlives the call, and the descriptor is never closed.
+extern "C" fn handle_signal(_: libc::c_int) {
+    // SAFETY: `errno` is thread-local, the byte outlives the call, and the descriptor is never closed.
     unsafe {
         let errno = *libc::__errno_location();
-        libc::write(TOLD.load(Ordering::Acquire), b"!".as_ptr().cast(), 1);
+        libc::write(SIGNAL_PIPE_FD.load(Ordering::Acquire), b"!".as_ptr().cast(), 1);
         *libc::__errno_location() = errno;
     }
 }
 
 impl StopSignals {
-    /// Waits for one of them.
+    /// Blocks until one of the signals arrives.
     pub fn wait(&self) {
         while rustix::io::read(&self.0, &mut [0; 1]) == Err(rustix::io::Errno::INTR) {}
     }

@@ -1,4 +1,4 @@
-//! The model, the files and the copytools' pipes together, behind one lock.
+//! The server's shared state, protected by one lock: the model, the files and the copytools' pipes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -13,48 +13,47 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::agent::{AgentPipe, Broadcast, Frame};
 use super::clock::Clock;
-use super::tree::{Look, Tree, metadata_of};
+use super::tree::{FileChange, Tree, metadata_of};
 use super::{lease, mounts};
 use crate::control::{CallRecord, Faults};
 use crate::mdt::{
     Answer, Call, CallId, ClientId, Cred, DeliveryId, Effect, Errno, FileSystem, FsEvent, NewFile, Outcome,
 };
 
-/// Calls that are kept for [`crate::control::Command::Calls`].
+/// The number of calls kept in the history for [`crate::control::Command::Calls`].
 const MAX_CALLS: usize = 200_000;
 
-/// How a client is told from others.
+/// The key that distinguishes a client from other clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Identity {
-    /// By its mount.
+    /// The id of the client's mount.
     Mount(u64),
-    /// By the number that its processes have in their environment.
+    /// The number in `LUSTRE_SIM_CLIENT` of the client's processes.
     Number(u32),
 }
 
 /// A client node.
 pub struct Client {
-    /// How it is known.
     pub identity: Identity,
-    /// Its uuid.
     pub uuid: String,
-    /// Its mount point, where known.
+    /// The client's mount point, if known.
     pub mount: Option<PathBuf>,
-    /// Those that registered through it, as its kernel knows them (`kkuc_groups`).
+    /// The copytools registered through this client, as its kernel lists them (`kkuc_groups`).
     receivers: Vec<Receiver>,
-    /// Marks of roots that end all registrations when they are closed.
+    /// The marks of the open mount roots. Closing one of these roots removes all of the client's
+    /// registrations.
     roots: Vec<u32>,
-    /// The last list it was sent.
+    /// The last action list sent to this client.
     last: Option<Arc<[u8]>>,
 }
 
 impl Client {
-    /// The pipes that lists are written into.
+    /// Returns the open pipes of the client's copytools.
     pub fn pipes(&self) -> impl Iterator<Item = &Arc<AgentPipe>> {
         self.receivers.iter().filter_map(|receiver| receiver.pipe.as_ref())
     }
 
-    /// Whether a copytool is registered.
+    /// Returns whether a copytool is registered.
     pub fn is_registered(&self) -> bool {
         self.pipes().next().is_some()
     }
@@ -64,27 +63,24 @@ impl Client {
 struct Receiver {
     /// `lk_uid`.
     id: u32,
-    /// Of this registration.
+    /// The server's unique number for this registration.
     number: u32,
-    /// None once it is broken: the entry stays.
+    /// `None` once the pipe is broken. The receiver itself stays in the list.
     pipe: Option<Arc<AgentPipe>>,
 }
 
-/// Everything that the lock protects.
+/// The server's mutable state.
 pub struct State {
-    /// The model.
     pub fs: FileSystem,
-    /// The directory.
+    /// The directory tree that holds the files.
     pub tree: Tree,
-    /// The clock.
     pub clock: Clock,
-    /// Clients by their number in the model.
+    /// The clients, keyed by their id in the model.
     pub clients: BTreeMap<ClientId, Client>,
-    /// Fault settings.
     pub faults: Faults,
-    /// Calls made so far.
+    /// The history of served calls, oldest first.
     pub calls: VecDeque<CallRecord>,
-    /// How many are being served and are not among them yet.
+    /// The number of calls in progress, which are not in `calls` yet.
     pub serving: usize,
     /// Calls that wait for their reply.
     waiting: BTreeMap<CallId, Sender<Result<Answer, Errno>>>,
@@ -94,22 +90,22 @@ pub struct State {
     shared: Weak<Shared>,
 }
 
-/// The state and what is signalled when it changes.
+/// The locked state, and the condition variable that signals changes to it.
 pub struct Shared {
     state: Mutex<State>,
     changed: Condvar,
 }
 
-/// An answer that may come later.
+/// The reply to a call, which may not be available yet.
 pub enum Pending {
-    /// It is there.
+    /// The reply was immediate.
     Now(Result<Answer, Errno>),
-    /// It will be.
+    /// The reply will arrive on this channel.
     Later(CallId, mpsc::Receiver<Result<Answer, Errno>>),
 }
 
 impl Shared {
-    /// Puts a file system and a directory together.
+    /// Creates the state from the model, its directory tree and a clock.
     pub fn new(fs: FileSystem, tree: Tree, clock: Clock) -> io::Result<Arc<Self>> {
         let root_fd = super::tree::open_dir(tree.root())?;
         Ok(Arc::new_cyclic(|shared| Shared {
@@ -131,24 +127,25 @@ impl Shared {
         }))
     }
 
-    /// The state, for as long as the guard lives. Waiters look again afterwards if [`Shared::notify`] is called.
+    /// Locks the state. After a change, call [`Shared::notify`] to wake the waiting threads.
     pub fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock()
     }
 
-    /// Tells waiters that the state has changed.
+    /// Wakes the threads that wait for a state change.
     pub fn notify(&self) {
         self.changed.notify_all();
     }
 
-    /// Waits for a change, or the time.
+    /// Waits for a state change or until the timeout.
     pub fn wait(&self, guard: &mut MutexGuard<'_, State>, timeout: Duration) {
         self.changed.wait_for(guard, timeout);
     }
 }
 
 impl State {
-    /// The client that a descriptor belongs to, mounted at the first question.
+    /// Returns the client with this number or, for number 0, the client of `fd`'s mount. A new client is
+    /// mounted on first use.
     pub fn client_of(&mut self, number: u32, fd: Option<BorrowedFd<'_>>) -> ClientId {
         let identity = match (number, fd) {
             (0, Some(fd)) => Identity::Mount(mounts::mount_id(fd)),
@@ -180,22 +177,21 @@ impl State {
         id
     }
 
-    /// Gives the model an event and carries out what it wants.
+    /// Passes an event to the model and executes the effects.
     pub fn feed(&mut self, event: FsEvent) {
         let mut effects = Vec::new();
         self.fs.handle(self.clock.now(), event, &mut effects);
-        self.carry_out(effects);
+        self.execute_effects(effects);
     }
 
-    /// Sets a parameter.
     pub fn set_param(&mut self, pattern: &str, value: &str) -> Result<(), Errno> {
         let mut effects = Vec::new();
         let result = self.fs.set_param(self.clock.now(), pattern, value, &mut effects);
-        self.carry_out(effects);
+        self.execute_effects(effects);
         result
     }
 
-    /// Makes a call that may block.
+    /// Starts a call whose reply may come later.
     pub fn begin_call(&mut self, client: ClientId, cred: &Cred, call: Call) -> Pending {
         self.next_call += 1;
         let id = CallId(self.next_call);
@@ -208,18 +204,18 @@ impl State {
         }
     }
 
-    /// Gives up waiting for a call's answer.
+    /// Stops waiting for a call's reply.
     pub fn abandon(&mut self, id: CallId) {
         self.waiting.remove(&id);
     }
 
-    /// How many calls wait for an answer.
+    /// Returns the number of calls that await a reply.
     pub fn blocked(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Makes a call of the server's own; one that blocks is not waited for.
-    fn own_call(&mut self, client: ClientId, call: Call) -> Option<Result<Answer, Errno>> {
+    /// Makes an internal call as root. Returns `None` instead of waiting if the call blocks.
+    fn internal_call(&mut self, client: ClientId, call: Call) -> Option<Result<Answer, Errno>> {
         match self.begin_call(client, &Cred::root(), call) {
             Pending::Now(answer) => Some(answer),
             Pending::Later(id, _) => {
@@ -229,12 +225,12 @@ impl State {
         }
     }
 
-    fn carry_out(&mut self, effects: Vec<Effect>) {
+    fn execute_effects(&mut self, effects: Vec<Effect>) {
         for effect in effects {
             match effect {
                 Effect::Reply { id, result, .. } => {
                     if let Some(sender) = self.waiting.remove(&id) {
-                        // Whoever asked may have gone away.
+                        // The caller may have disconnected.
                         let _ = sender.send(result);
                     }
                 }
@@ -248,12 +244,12 @@ impl State {
                 }
                 Effect::SwapLayouts { fid, volatile } => {
                     if let Err(error) = self.tree.swap(fid, volatile) {
-                        tracing::error!(%fid, %volatile, %error, "cannot give the restored data to the file");
+                        tracing::error!(%fid, %volatile, %error, "cannot move the restored data from the volatile file to the file");
                     }
                 }
                 Effect::DropData { fid } => {
                     if let Err(error) = self.tree.drop_data(fid) {
-                        tracing::error!(%fid, %error, "cannot release");
+                        tracing::error!(%fid, %error, "cannot remove the data of a released file");
                     }
                 }
                 Effect::Destroyed { fid } => self.tree.remove(fid),
@@ -271,8 +267,9 @@ impl State {
         };
         let pipes: Vec<_> = receiving.pipes().cloned().collect();
         if pipes.is_empty() {
-            // Where all that is left are broken pipes, nobody gets it and the MDT hears of success: the first MDT to find the
-            // pipe broken forgets the copytool, the others lose what they send (`libcfs_kkuc_group_put`).
+            // If only broken pipes remain, the list is lost but the MDT sees success. The first MDT that
+            // finds the pipe broken unregisters the copytool, and the other MDTs lose the lists that they
+            // send (`libcfs_kkuc_group_put`).
             let lost = !receiving.receivers.is_empty();
             let outcome = if lost { Outcome::Accepted } else { Outcome::Failed(Errno::AGAIN) };
             return self.report_later(delivery, outcome);
@@ -296,7 +293,8 @@ impl State {
         }
     }
 
-    /// Reports from another thread: the model is not entered while its effects are carried out.
+    /// Reports a delivery's outcome from another thread, so that the model is not re-entered while its
+    /// effects are being executed.
     fn report_later(&self, delivery: DeliveryId, outcome: Outcome) {
         let shared = self.shared.clone();
         std::thread::spawn(move || {
@@ -320,11 +318,11 @@ impl State {
         count
     }
 
-    /// Takes a copytool's pipe, and returns the number of its registration. To be done before the model registers it, which
-    /// may send lists at once.
+    /// Attaches a copytool's pipe and returns the number of the registration. Call this before registering
+    /// with the model, which may send lists immediately.
     ///
-    /// EEXIST if a copytool has registered through the same open root already, where closing it matters
-    /// (`copy_and_ct_start`).
+    /// On Lustre versions where closing the root unregisters, fails with EEXIST if a copytool has already
+    /// registered through the same open root (`copy_and_ct_start`).
     pub fn attach(
         &mut self,
         client: ClientId,
@@ -343,14 +341,15 @@ impl State {
             let Some(shared) = shared.upgrade() else { return };
             let mut state = shared.lock();
             if !written {
-                state.broken(client, number);
+                state.mark_pipe_broken(client, number);
             }
             let Some((broadcast, outcome)) =
                 broadcast.and_then(|broadcast| broadcast.settle(written).map(|outcome| (broadcast, outcome)))
             else {
                 return;
             };
-            // A broken pipe is the end of its own registration, not of one that came after.
+            // A broken pipe must not unregister a copytool that registered later, so replace EPIPE with a
+            // transient error.
             let current = state.clients.get(&client).is_some_and(Client::is_registered);
             let outcome = match outcome {
                 Outcome::Failed(Errno::PIPE) if current => Outcome::Failed(Errno::NOTCONN),
@@ -369,7 +368,7 @@ impl State {
         Ok(number)
     }
 
-    /// The model has refused a registration.
+    /// Undoes [`State::attach`] after the model has rejected the registration.
     pub fn refused(&mut self, client: ClientId, root: BorrowedFd<'_>, number: u32) {
         self.unmark(client, root);
         let Some(client) = self.clients.get_mut(&client) else { return };
@@ -379,8 +378,8 @@ impl State {
         close_all(refused);
     }
 
-    /// A receiver is gone. Its entry stays.
-    fn broken(&mut self, client: ClientId, number: u32) {
+    /// Marks a receiver's pipe as broken. The receiver stays in the client's list.
+    fn mark_pipe_broken(&mut self, client: ClientId, number: u32) {
         let Some(mount) = self.clients.get_mut(&client) else { return };
         let Some(receiver) = mount.receivers.iter_mut().find(|receiver| receiver.number == number) else {
             return;
@@ -390,7 +389,7 @@ impl State {
         self.feed(FsEvent::ReceiverGone { client, receiver });
     }
 
-    /// Ends what one receiver registered, or all if it is 0.
+    /// Removes the registrations of receiver `id`, or of all receivers if `id` is 0.
     pub fn detach(&mut self, client: ClientId, root: Option<BorrowedFd<'_>>, id: u32) {
         if let Some(root) = root {
             self.unmark(client, root);
@@ -402,7 +401,7 @@ impl State {
         close_all(ended);
     }
 
-    /// The marks that this very root has.
+    /// Returns the marks that belong to the open file description `root`.
     fn roots_of(&self, client: ClientId, root: BorrowedFd<'_>) -> Vec<u32> {
         let marks = self.clients.get(&client).map(|client| client.roots.clone()).unwrap_or_default();
         let own =
@@ -410,7 +409,7 @@ impl State {
         marks.into_iter().filter(own).collect()
     }
 
-    /// Closing this root ends nothing any more.
+    /// Removes the marks of `root`, so that closing it no longer removes any registration.
     fn unmark(&mut self, client: ClientId, root: BorrowedFd<'_>) {
         let own = self.roots_of(client, root);
         if let Some(client) = self.clients.get_mut(&client) {
@@ -419,8 +418,8 @@ impl State {
         lease::unmark(root);
     }
 
-    /// Looks at everything that can change without anybody telling: mount roots that were closed, files that were
-    /// written or unlinked, volatile files that nobody has open.
+    /// Polls for changes that are not reported to the server: closed mount roots, written or unlinked files,
+    /// and closed volatile files.
     pub fn sync(&mut self) {
         let mut closed = Vec::new();
         for (id, client) in &mut self.clients {
@@ -431,8 +430,11 @@ impl State {
             }
         }
         for client in closed {
-            tracing::info!(client = client.0, "a mount root through which a copytool registered was closed");
-            self.own_call(client, Call::Unregister { receiver: 0 });
+            tracing::info!(
+                client = client.0,
+                "copytool closed its mount root; removing the mount's registrations"
+            );
+            self.internal_call(client, Call::Unregister { receiver: 0 });
         }
         for (fid, volatile) in self.tree.fids() {
             self.refresh(fid);
@@ -444,25 +446,26 @@ impl State {
 
     fn close_volatile(&mut self, fid: Fid) {
         let opener = self.fs.file(fid).and_then(|file| file.opens.first().copied()).unwrap_or(ClientId(1));
-        self.own_call(opener, Call::Close { fid });
+        self.internal_call(opener, Call::Close { fid });
         self.tree.remove(fid);
     }
 
-    /// Tells the model what happened to a file since it was last looked at.
+    /// Passes the changes to a file since its last check on to the model.
     pub fn refresh(&mut self, fid: Fid) {
         self.refresh_permissions(fid);
-        match self.tree.look(fid) {
-            Look::Same => {}
-            Look::Changed => {
-                let written = self.own_call(ClientId(1), Call::Write { fid, version: None });
+        match self.tree.check_for_change(fid) {
+            FileChange::Same => {}
+            FileChange::Changed => {
+                let written = self.internal_call(ClientId(1), Call::Write { fid, version: None });
                 if let Some(Err(error)) = written {
-                    tracing::warn!(%fid, ?error, "data was written that a real Lustre would not have let be written");
+                    tracing::warn!(%fid, ?error, "file was written in a state in which a real Lustre would not allow it");
                 }
             }
-            Look::Unlinked => {
+            FileChange::Unlinked => {
                 if self.tree.known(fid).is_some() {
-                    self.own_call(ClientId(1), Call::Unlink { fid });
-                    // Open files stay until their last close, which cannot be seen: here they are gone at once.
+                    self.internal_call(ClientId(1), Call::Unlink { fid });
+                    // Lustre keeps an open file until its last close. The server cannot observe that close,
+                    // so it removes the file immediately.
                     self.tree.remove(fid);
                 }
             }
@@ -476,15 +479,15 @@ impl State {
         let gid = stat.stx_gid;
         let mode = u32::from(stat.stx_mode) & 0o777;
         if (file.uid, file.gid, file.mode) != (uid, gid, mode) {
-            self.own_call(ClientId(1), Call::SetPermissions { fid, uid, gid, mode });
+            self.internal_call(ClientId(1), Call::SetPermissions { fid, uid, gid, mode });
         }
     }
 
-    /// The FID of the file behind a descriptor. A file gets one at the first question.
+    /// Returns the FID of an open file. A file without a FID gets `wanted` or the next free FID.
     pub fn fid_of(&mut self, fd: BorrowedFd<'_>, wanted: Option<Fid>) -> Result<Fid, Errno> {
         let metadata = metadata_of(fd).map_err(errno)?;
         if metadata.is_dir() {
-            // A directory is where what is in it will be.
+            // A directory is on the same MDT as the files created in it.
             let inside = self.tree.relative_path(fd).unwrap_or_default().join("file");
             let mdt = self.tree.mdt_of_path(&inside);
             return Ok(self.tree.directory_fid(&metadata, mdt));
@@ -507,7 +510,7 @@ impl State {
         self.create(ClientId(1), mdt, file, path, fd)
     }
 
-    /// Makes a file known to the model.
+    /// Adds a file to the model and to the directory tree.
     pub fn create(
         &mut self,
         client: ClientId,
@@ -517,7 +520,7 @@ impl State {
         fd: BorrowedFd<'_>,
     ) -> Result<Fid, Errno> {
         let volatile = file.volatile;
-        match self.own_call(client, Call::Create { mdt, file }) {
+        match self.internal_call(client, Call::Create { mdt, file }) {
             Some(Ok(Answer::Fid(fid))) => {
                 self.tree.insert(fid, path, fd, volatile).map_err(|error| {
                     tracing::error!(%fid, %error, "cannot link the file into .lustre/fid");
@@ -531,7 +534,7 @@ impl State {
         }
     }
 
-    /// Notes a call that was served.
+    /// Adds a served call to the history.
     pub fn record(&mut self, record: CallRecord) {
         self.serving -= 1;
         if self.calls.len() == MAX_CALLS {
@@ -548,12 +551,12 @@ fn close_all(receivers: Vec<Receiver>) {
     receivers.into_iter().filter_map(|receiver| receiver.pipe).for_each(|pipe| pipe.close());
 }
 
-/// An I/O error's number.
+/// Returns the errno of an I/O error, or EIO if it has none.
 pub fn errno(error: io::Error) -> Errno {
     Errno(error.raw_os_error().and_then(|n| u16::try_from(n).ok()).unwrap_or(Errno::IO.0))
 }
 
-/// A uuid for a client: the same for the same directory and number.
+/// Derives a client's UUID deterministically from the root directory and the client id.
 fn uuid(root: &std::path::Path, client: ClientId) -> String {
     use std::hash::{DefaultHasher, Hash, Hasher};
     let word = |salt: u32| {

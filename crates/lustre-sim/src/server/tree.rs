@@ -1,4 +1,5 @@
-//! The directory behind the embedded Lustre: which inode has which FID, and what happens to its data.
+//! The directory tree that backs the embedded Lustre. It maps inodes to FIDs and applies releases and
+//! restores to file data.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -14,10 +15,10 @@ use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags, Timespec, Timestamps};
 use crate::mdt::{ROOT_FID, directory_sequence};
 use crate::protocol;
 
-/// Directories below the root that are looked into for the path of a FID.
+/// The maximum directory depth searched for the path of a FID.
 const MAX_DEPTH: usize = 64;
 
-/// What tells whether data was changed since it was last looked at.
+/// The size and modification time of a file, which are compared to detect writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sample {
     size: u64,
@@ -32,44 +33,44 @@ impl Sample {
 
 /// A file with a FID.
 #[derive(Debug)]
-pub struct Known {
+pub struct TrackedFile {
     inode: (u64, u64),
-    /// Created without a name.
+    /// Whether the file was created without a name.
     pub volatile: bool,
-    /// When its data was last looked at.
+    /// The size and modification time at the last check.
     pub sample: Sample,
-    /// Where it was last seen, relative to the root.
+    /// The file's last known path, relative to the root.
     path: PathBuf,
-    /// The layout that was set.
+    /// The layout that a client has set, if any.
     pub layout: Option<Vec<u8>>,
-    /// Its size when it was released, until it is restored. An imported file has none.
+    /// The file's size at its release, kept until it is restored. `None` for an imported file.
     size_at_release: Option<u64>,
 }
 
-/// What a file's inode says now.
+/// The result of comparing a file with its last check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Look {
-    /// As before.
+pub enum FileChange {
+    /// The file is unchanged.
     Same,
-    /// Its data was changed.
+    /// The file's data was modified.
     Changed,
-    /// Its last name is gone.
+    /// The file's last name was removed.
     Unlinked,
 }
 
-/// The directory.
+/// The backing directory tree and its FID mappings.
 pub struct Tree {
     root: PathBuf,
-    /// The directories under which the file system is seen, the root first.
+    /// The file system's mount points, starting with the root.
     mounts: Vec<PathBuf>,
-    files: BTreeMap<Fid, Known>,
+    files: BTreeMap<Fid, TrackedFile>,
     by_inode: BTreeMap<(u64, u64), Fid>,
     directories: BTreeMap<(u64, u64), Fid>,
     directory_mdts: BTreeMap<(u64, u64), u32>,
 }
 
 impl Tree {
-    /// Prepares `root`, which must exist: makes `.lustre`, drops what an earlier server left there.
+    /// Prepares `root`, which must exist. Creates `.lustre` and removes the FID links of an earlier server.
     pub fn new(root: &Path, fsname: &str) -> io::Result<Self> {
         let root = root.canonicalize()?;
         let fid_dir = root.join(".lustre/fid");
@@ -77,7 +78,7 @@ impl Tree {
             fs::remove_dir_all(&fid_dir)?;
         }
         fs::create_dir_all(&fid_dir)?;
-        // On Lustre only root may enter it (`mdd_obf_setup`, mdd/mdd_device.c).
+        // On Lustre, only root may enter `.lustre/fid` (`mdd_obf_setup`, mdd/mdd_device.c).
         fs::set_permissions(&fid_dir, fs::Permissions::from_mode(0o700))?;
         fs::write(root.join(protocol::FSNAME_FILE), format!("{fsname}\n"))?;
         Ok(Self {
@@ -90,42 +91,38 @@ impl Tree {
         })
     }
 
-    /// The root directory.
     pub fn root(&self) -> &Path {
         &self.root
     }
 
-    /// Another directory under which the file system is seen.
+    /// Adds a mount point of the file system.
     pub fn add_mount(&mut self, dir: PathBuf) {
         self.mounts.push(dir);
     }
 
-    /// All FIDs of files, with whether they are volatile.
+    /// Returns the FID of every file, and whether the file is volatile.
     pub fn fids(&self) -> Vec<(Fid, bool)> {
         self.files.iter().map(|(fid, known)| (*fid, known.volatile)).collect()
     }
 
-    /// How many files have a FID.
     pub fn len(&self) -> usize {
         self.files.len()
     }
 
-    /// A file with a FID.
-    pub fn known(&self, fid: Fid) -> Option<&Known> {
+    pub fn known(&self, fid: Fid) -> Option<&TrackedFile> {
         self.files.get(&fid)
     }
 
-    /// A file with a FID, to be changed.
-    pub fn known_mut(&mut self, fid: Fid) -> Option<&mut Known> {
+    pub fn known_mut(&mut self, fid: Fid) -> Option<&mut TrackedFile> {
         self.files.get_mut(&fid)
     }
 
-    /// The FID of the file behind a descriptor, if it has one.
+    /// Returns the FID of the inode in `metadata`, if it has one.
     pub fn fid_of(&self, metadata: &fs::Metadata) -> Option<Fid> {
         self.by_inode.get(&(metadata.dev(), metadata.ino())).copied()
     }
 
-    /// The FID of a directory, given at the first question.
+    /// Returns the FID of a directory, assigning one on first use.
     pub fn directory_fid(&mut self, metadata: &fs::Metadata, mdt: u32) -> Fid {
         let key = (metadata.dev(), metadata.ino());
         if fs::metadata(&self.root).is_ok_and(|root| (root.dev(), root.ino()) == key) {
@@ -135,7 +132,7 @@ impl Tree {
         *self.directories.entry(key).or_insert(next)
     }
 
-    /// Where a descriptor's file is, relative to the root.
+    /// Returns the path of an open file, relative to the root.
     pub fn relative_path(&self, fd: BorrowedFd<'_>) -> Option<PathBuf> {
         let mut name = [0; 32];
         let len = protocol::proc_fd(fd, &mut name);
@@ -143,7 +140,7 @@ impl Tree {
         self.mounts.iter().rev().find_map(|mount| link.strip_prefix(mount).ok().map(Path::to_path_buf))
     }
 
-    /// The MDT on which a new file at this path is.
+    /// Returns the index of the MDT on which a new file at `path` is placed.
     pub fn mdt_of_path(&self, path: &Path) -> u32 {
         let mut dir = path.parent();
         while let Some(at) = dir {
@@ -157,12 +154,12 @@ impl Tree {
         0
     }
 
-    /// New files below this directory are on that MDT.
+    /// Places new files below this directory on MDT `mdt`.
     pub fn set_directory_mdt(&mut self, metadata: &fs::Metadata, mdt: u32) {
         self.directory_mdts.insert((metadata.dev(), metadata.ino()), mdt);
     }
 
-    /// The path of a file in `.lustre/fid`.
+    /// Returns the path of a file in `.lustre/fid`.
     pub fn by_fid(&self, fid: Fid) -> PathBuf {
         self.root.join(".lustre/fid").join(fid.file_name())
     }
@@ -190,7 +187,7 @@ impl Tree {
         self.by_inode.insert(inode, fid);
         self.files.insert(
             fid,
-            Known {
+            TrackedFile {
                 inode,
                 volatile,
                 sample: Sample::of(&metadata),
@@ -202,7 +199,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Forgets a file and takes it out of `.lustre/fid`.
+    /// Removes a file's FID mapping and its link in `.lustre/fid`.
     pub fn remove(&mut self, fid: Fid) {
         if let Some(known) = self.files.remove(&fid) {
             self.by_inode.remove(&known.inode);
@@ -214,23 +211,23 @@ impl Tree {
         }
     }
 
-    /// Compares a file with what was last seen.
-    pub fn look(&mut self, fid: Fid) -> Look {
+    /// Compares a file with its state at the last check.
+    pub fn check_for_change(&mut self, fid: Fid) -> FileChange {
         let path = self.by_fid(fid);
-        let Some(known) = self.files.get_mut(&fid) else { return Look::Unlinked };
-        let Ok(metadata) = fs::symlink_metadata(path) else { return Look::Unlinked };
+        let Some(known) = self.files.get_mut(&fid) else { return FileChange::Unlinked };
+        let Ok(metadata) = fs::symlink_metadata(path) else { return FileChange::Unlinked };
         if metadata.nlink() <= 1 && !known.volatile {
-            return Look::Unlinked;
+            return FileChange::Unlinked;
         }
         let sample = Sample::of(&metadata);
         if sample == known.sample {
-            return Look::Same;
+            return FileChange::Same;
         }
         known.sample = sample;
-        Look::Changed
+        FileChange::Changed
     }
 
-    /// Whether another process than this has the file open.
+    /// Returns whether another process has the file open.
     pub fn is_open(&self, fid: Fid) -> bool {
         // A write lease is granted only to the sole opener.
         let path = self.by_fid(fid);
@@ -246,8 +243,9 @@ impl Tree {
         Ok((file, metadata))
     }
 
-    /// Puts a file's times back and remembers how it looks now.
-    fn settle(&mut self, fid: Fid, file: &File, times: &fs::Metadata) -> io::Result<()> {
+    /// Restores a file's timestamps and takes a new sample, so that the server's own change is not detected
+    /// as a write.
+    fn restore_times(&mut self, fid: Fid, file: &File, times: &fs::Metadata) -> io::Result<()> {
         set_times(file.as_fd(), (times.atime(), times.atime_nsec()), (times.mtime(), times.mtime_nsec()))?;
         self.resample(fid, &file.metadata()?);
         Ok(())
@@ -259,7 +257,7 @@ impl Tree {
         }
     }
 
-    /// Frees a file's blocks and leaves its size and times: it was released.
+    /// Frees the blocks of a released file, keeping its size and timestamps.
     pub fn drop_data(&mut self, fid: Fid) -> io::Result<()> {
         let (file, metadata) = self.open_rw(fid)?;
         file.set_len(0)?;
@@ -267,11 +265,12 @@ impl Tree {
         if let Some(known) = self.files.get_mut(&fid) {
             known.size_at_release = Some(metadata.len());
         }
-        self.settle(fid, &file, &metadata)
+        self.restore_times(fid, &file, &metadata)
     }
 
-    /// The value of `trusted.som` (`struct lustre_som_attrs`). The size is STRICT from a release until a restore or a truncate
-    /// (Lustre `mdt_hsm_release`, `mdt_lsom_update`). Lustre's STALE after a restore is reported as LAZY.
+    /// Returns the value of `trusted.som` (`struct lustre_som_attrs`). The size is STRICT from a release
+    /// until a restore or a truncate (Lustre `mdt_hsm_release`, `mdt_lsom_update`). Lustre's STALE after a
+    /// restore is reported as LAZY.
     pub(super) fn size_on_mdt(&mut self, fid: Fid) -> io::Result<Vec<u8>> {
         const SOM_FL_STRICT: u64 = 1;
         const SOM_FL_LAZY: u64 = 4;
@@ -282,7 +281,7 @@ impl Tree {
         Ok([flags, metadata.len(), metadata.blocks()].map(u64::to_le_bytes).concat())
     }
 
-    /// Gives a file the data of a volatile file, which then has none. The file's times stay.
+    /// Moves the data of a volatile file to the file `fid`, which keeps its timestamps.
     pub fn swap(&mut self, fid: Fid, volatile: Fid) -> io::Result<()> {
         let (mut to, metadata) = self.open_rw(fid)?;
         let (mut from, _) = self.open_rw(volatile)?;
@@ -292,7 +291,7 @@ impl Tree {
         if let Some(known) = self.files.get_mut(&fid) {
             known.size_at_release = None;
         }
-        self.settle(fid, &to, &metadata)?;
+        self.restore_times(fid, &to, &metadata)?;
         self.resample(volatile, &from.metadata()?);
         let layout = self.files.get_mut(&volatile).and_then(|known| known.layout.take());
         if let (Some(layout), Some(known)) = (layout, self.files.get_mut(&fid)) {
@@ -314,7 +313,8 @@ impl Tree {
         Ok(())
     }
 
-    /// A file's path number `link`, relative to the root, and whether there are more.
+    /// Returns the path of a file's hard link number `link`, relative to the root, and whether more links
+    /// follow.
     pub fn path_of(&mut self, fid: Fid, link: usize) -> Option<(PathBuf, bool)> {
         if fid == ROOT_FID {
             return Some((PathBuf::new(), false));
@@ -342,7 +342,7 @@ impl Tree {
         Some((path, link + 1 < found.len()))
     }
 
-    /// `struct statx` of a file, for `llapi_hsm_action_begin`.
+    /// Returns the `struct statx` of a file, for `llapi_hsm_action_begin`.
     pub fn statx(&self, fid: Fid) -> io::Result<rustix::fs::Statx> {
         let flags = StatxFlags::BASIC_STATS | StatxFlags::BTIME;
         Ok(rustix::fs::statx(rustix::fs::CWD, self.by_fid(fid), AtFlags::SYMLINK_NOFOLLOW, flags)?)
@@ -366,7 +366,6 @@ fn find_inode(root: &Path, dir: &Path, inode: (u64, u64), depth: usize, found: &
     }
 }
 
-/// Metadata of an open file.
 pub fn metadata_of(fd: BorrowedFd<'_>) -> io::Result<fs::Metadata> {
     let copy: OwnedFd = fd.try_clone_to_owned()?;
     File::from(copy).metadata()
@@ -379,7 +378,6 @@ pub fn set_times(fd: BorrowedFd<'_>, atime: (i64, i64), mtime: (i64, i64)) -> io
     Ok(rustix::fs::futimens(fd, &times)?)
 }
 
-/// Opens a directory.
 pub fn open_dir(path: &Path) -> io::Result<OwnedFd> {
     Ok(rustix::fs::open(path, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?)
 }

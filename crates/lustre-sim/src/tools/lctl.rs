@@ -1,10 +1,10 @@
-//! `lctl`: the parameters of the MDTs.
+//! The `lctl` commands that read, set and list the MDTs' parameters.
 
 use std::io;
 
 use clap::Parser;
 
-use super::{Call, Command, End, Session, reason, strerror};
+use super::{Call, Command, Outcome, Session, reason, strerror};
 use crate::client::Client;
 use crate::mdt::{ParamFile, param_matches};
 
@@ -42,17 +42,21 @@ struct ListOptions {
     params: Vec<String>,
 }
 
-/// The embedded Lustre and its parameters.
+/// A client of the embedded Lustre and the list of its parameters.
 struct Params {
     client: Client,
     files: Vec<ParamFile>,
 }
 
 impl Params {
-    /// `None` after a complaint.
+    /// Fetches the parameter list. On failure, prints an error and returns `None`.
     fn find(io: &mut Session<'_>) -> io::Result<Option<Self>> {
         let Some(root) = &io.root else {
-            writeln!(io.err, "lctl: no embedded Lustre here: go into one, or name it in LUSTRE_SIM_ROOT")?;
+            writeln!(
+                io.err,
+                "lctl: cannot find an embedded Lustre; change to a directory in one, or set \
+                 LUSTRE_SIM_ROOT"
+            )?;
             return Ok(None);
         };
         let found = Client::of(root).and_then(|client| {
@@ -65,7 +69,8 @@ impl Params {
         }
     }
 
-    /// The parameters that a pattern of `operation` names. An error code after a complaint, if there are none.
+    /// Returns the parameters that match `pattern`. If nothing matches, prints an error for `operation` and
+    /// returns the exit code.
     fn matching(
         &self,
         operation: &str,
@@ -87,17 +92,19 @@ impl Params {
     }
 }
 
-/// The first components of a name, if a shorter pattern matches them.
+/// Returns the leading components of `name` if `pattern` has fewer components and matches them.
 fn directory<'a>(pattern: &str, name: &'a str) -> Option<&'a str> {
     let depth = pattern.split('.').count();
     let end = name.match_indices('.').nth(depth - 1)?.0;
     param_matches(pattern, &name[..end]).then_some(&name[..end])
 }
 
-fn get(call: &Call<'_>, io: &mut Session<'_>) -> io::Result<End> {
+fn get(call: &Call<'_>, io: &mut Session<'_>) -> io::Result<Outcome> {
     let options = call.options::<GetOptions>("lctl", io)?;
-    let Some(options) = options.filter(|options| !options.params.is_empty()) else { return Ok(End::Usage) };
-    let Some(params) = Params::find(io)? else { return Ok(End::Code(libc::ENOENT as u8)) };
+    let Some(options) = options.filter(|options| !options.params.is_empty()) else {
+        return Ok(Outcome::Usage);
+    };
+    let Some(params) = Params::find(io)? else { return Ok(Outcome::Code(libc::ENOENT as u8)) };
     let mut code = 0;
     for pattern in &options.params {
         let files = match params.matching("get_param", pattern, io)? {
@@ -123,19 +130,22 @@ fn get(call: &Call<'_>, io: &mut Session<'_>) -> io::Result<End> {
             }
         }
     }
-    Ok(End::Code(code))
+    Ok(Outcome::Code(code))
 }
 
-/// The value in what [`crate::mdt::lctl_get_param`] prints for a name; nothing for an empty one.
+/// Extracts the value from the output of [`crate::mdt::lctl_get_param`]. An empty value gives an empty
+/// string.
 fn value<'a>(name: &str, text: &'a str) -> &'a str {
     let value = text.strip_prefix(name).and_then(|rest| rest.strip_prefix('=')).unwrap_or(text);
     value.strip_prefix('\n').unwrap_or(value)
 }
 
-fn set(call: &Call<'_>, io: &mut Session<'_>) -> io::Result<End> {
+fn set(call: &Call<'_>, io: &mut Session<'_>) -> io::Result<Outcome> {
     let options = call.options::<SetOptions>("lctl", io)?;
-    let Some(options) = options.filter(|options| !options.params.is_empty()) else { return Ok(End::Usage) };
-    let Some(params) = Params::find(io)? else { return Ok(End::Code(libc::ENOENT as u8)) };
+    let Some(options) = options.filter(|options| !options.params.is_empty()) else {
+        return Ok(Outcome::Usage);
+    };
+    let Some(params) = Params::find(io)? else { return Ok(Outcome::Code(libc::ENOENT as u8)) };
     let mut code = 0;
     let mut words = options.params.iter();
     while let Some(word) = words.next() {
@@ -144,10 +154,10 @@ fn set(call: &Call<'_>, io: &mut Session<'_>) -> io::Result<End> {
         let Some((pattern, value)) = setting.filter(|(_, value)| !value.is_empty()) else {
             let name = word.trim_end_matches('=');
             writeln!(io.err, "error: set_param: setting {name}: {}", strerror(libc::EINVAL))?;
-            return Ok(End::Code(libc::EINVAL as u8));
+            return Ok(Outcome::Code(libc::EINVAL as u8));
         };
         if options.permanent {
-            // The MGS notes it for whatever there is, without a word.
+            // Like a real MGS, store the setting without checking it and print nothing.
             let _ = params.client.set_param_permanently(pattern, value);
             continue;
         }
@@ -175,13 +185,15 @@ fn set(call: &Call<'_>, io: &mut Session<'_>) -> io::Result<End> {
             writeln!(io.err, "error: set_param: setting '{shown}'='{value}': {}", strerror(code.into()))?;
         }
     }
-    Ok(End::Code(code))
+    Ok(Outcome::Code(code))
 }
 
-fn list(call: &Call<'_>, io: &mut Session<'_>) -> io::Result<End> {
+fn list(call: &Call<'_>, io: &mut Session<'_>) -> io::Result<Outcome> {
     let options = call.options::<ListOptions>("lctl", io)?;
-    let Some(options) = options.filter(|options| !options.params.is_empty()) else { return Ok(End::Usage) };
-    let Some(params) = Params::find(io)? else { return Ok(End::Code(libc::ENOENT as u8)) };
+    let Some(options) = options.filter(|options| !options.params.is_empty()) else {
+        return Ok(Outcome::Usage);
+    };
+    let Some(params) = Params::find(io)? else { return Ok(Outcome::Code(libc::ENOENT as u8)) };
     let mut code = 0;
     for pattern in &options.params {
         let files = match params.matching("list_param", pattern, io)? {
@@ -208,5 +220,5 @@ fn list(call: &Call<'_>, io: &mut Session<'_>) -> io::Result<End> {
             writeln!(io.out, "{}{}", file.name(), mark(if file.writable { "=" } else { "" }))?;
         }
     }
-    Ok(End::Code(code))
+    Ok(Outcome::Code(code))
 }

@@ -1,4 +1,4 @@
-//! `lfs`: requests, states and FIDs of files.
+//! The `lfs` commands for HSM requests, HSM states and FIDs.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use clap::Parser;
 use lustreapi_sys::{Fid, abi};
 
-use super::{Call, Command, End, Session, reason, strerror};
+use super::{Call, Command, Outcome, Session, reason, strerror};
 use crate::client::{Client, ClientError};
 use crate::mdt::{Action, CurrentAction, Extent, HsmState, lfs_hsm_action, lfs_hsm_state};
 
@@ -72,21 +72,21 @@ struct RequestOptions {
     files: Vec<PathBuf>,
 }
 
-/// A number as C's `atoi` reads it: 0 for what is none.
+/// Parses a number like C's `atoi`, returning 0 for invalid text.
 fn atoi(text: &str) -> u32 {
     let digits = text.trim_start().trim_start_matches('+');
     let end = digits.find(|c: char| !c.is_ascii_digit()).unwrap_or(digits.len());
     digits[..end].parse().unwrap_or(0)
 }
 
-fn request(call: &Call<'_>, io: &mut Session<'_>, hua: u32) -> io::Result<End> {
-    let Some(options) = call.options::<RequestOptions>("lfs", io)? else { return Ok(End::Usage) };
+fn request(call: &Call<'_>, io: &mut Session<'_>, hua: u32) -> io::Result<Outcome> {
+    let Some(options) = call.options::<RequestOptions>("lfs", io)? else { return Ok(Outcome::Usage) };
     if options.help || (options.files.is_empty() && options.filelist.is_none()) {
-        return Ok(End::Usage);
+        return Ok(Outcome::Usage);
     }
     if options.archive.is_some() && !matches!(hua, abi::HUA_ARCHIVE | abi::HUA_REMOVE) {
         writeln!(io.err, "error: -a is supported only when archiving or removing")?;
-        return Ok(End::Usage);
+        return Ok(Outcome::Usage);
     }
     let mut names = options.files;
     if let Some(list) = &options.filelist {
@@ -95,7 +95,7 @@ fn request(call: &Call<'_>, io: &mut Session<'_>, hua: u32) -> io::Result<End> {
             Err(error) => {
                 let errno = error.raw_os_error().unwrap_or(libc::EIO);
                 writeln!(io.err, "Cannot read the file list {}: {}", list.display(), strerror(errno))?;
-                return Ok(End::Code(errno as u8));
+                return Ok(Outcome::Code(errno as u8));
             }
         }
     }
@@ -111,14 +111,14 @@ fn request(call: &Call<'_>, io: &mut Session<'_>, hua: u32) -> io::Result<End> {
             Err(end) => return Ok(end),
         }
     }
-    let Some(some_file) = options.mntpath.as_ref().or(names.first()) else { return Ok(End::Code(0)) };
+    let Some(some_file) = options.mntpath.as_ref().or(names.first()) else { return Ok(Outcome::Code(0)) };
     let archive_id = options.archive.as_deref().map_or(0, atoi);
     let sent = Client::of(some_file)
         .and_then(|client| client.request_fids(hua, archive_id, 0, &fids, &options.data.into_vec()));
-    let Err(error) = sent else { return Ok(End::Code(0)) };
+    let Err(error) = sent else { return Ok(Outcome::Code(0)) };
     let (code, text) = reason(&error);
     writeln!(io.err, "Cannot send HSM request (use of {}): {text}", some_file.display())?;
-    Ok(End::Code(code))
+    Ok(Outcome::Code(code))
 }
 
 fn read_list(path: &Path) -> io::Result<Vec<PathBuf>> {
@@ -126,50 +126,51 @@ fn read_list(path: &Path) -> io::Result<Vec<PathBuf>> {
     lines.map(|line| line.map(|line| PathBuf::from(OsString::from_vec(line)))).collect()
 }
 
-fn parse_fid(name: &Path, io: &mut Session<'_>) -> io::Result<Result<Fid, End>> {
+fn parse_fid(name: &Path, io: &mut Session<'_>) -> io::Result<Result<Fid, Outcome>> {
     if let Some(Ok(fid)) = name.to_str().map(str::parse) {
         return Ok(Ok(fid));
     }
     writeln!(io.err, "hsm: '{}' is not a valid FID", name.display())?;
-    Ok(Err(End::Code(libc::EINVAL as u8)))
+    Ok(Err(Outcome::Code(libc::EINVAL as u8)))
 }
 
-/// The FID of a file that may be requested: a regular one, on the same file system as those before.
-fn prepare(name: &Path, device: &mut Option<u64>, io: &mut Session<'_>) -> io::Result<Result<Fid, End>> {
+/// Returns the FID of a request's file, which must be a regular file on the same file system as the previous
+/// files.
+fn prepare(name: &Path, device: &mut Option<u64>, io: &mut Session<'_>) -> io::Result<Result<Fid, Outcome>> {
     let metadata = match fs::symlink_metadata(name) {
         Ok(metadata) => metadata,
         Err(error) => {
             let errno = error.raw_os_error().unwrap_or(libc::EIO);
             writeln!(io.err, "Cannot stat {}: {}", name.display(), strerror(errno))?;
-            return Ok(Err(End::Code(errno as u8)));
+            return Ok(Err(Outcome::Code(errno as u8)));
         }
     };
     if !metadata.is_file() {
         writeln!(io.err, "error: \"{}\" is not a regular file", name.display())?;
-        return Ok(Err(End::Usage));
+        return Ok(Err(Outcome::Usage));
     }
     if *device.get_or_insert(metadata.dev()) != metadata.dev() {
         writeln!(io.err, "All files should be on the same filesystem: {}", name.display())?;
-        return Ok(Err(End::Code(libc::EINVAL as u8)));
+        return Ok(Err(Outcome::Code(libc::EINVAL as u8)));
     }
     match Client::of(name).and_then(|client| client.fid(name)) {
         Ok(fid) => Ok(Ok(fid)),
         Err(error) => {
             let (code, text) = reason(&error);
             writeln!(io.err, "Cannot read FID of {}: {text}", name.display())?;
-            Ok(Err(End::Code(code)))
+            Ok(Err(Outcome::Code(code)))
         }
     }
 }
 
-/// Does something with each file, links followed, and goes on after an error; the first one is the exit code. `f` returns
-/// what is printed.
+/// Calls `f` for each file, following symlinks, and prints the text that it returns. Continues after an
+/// error; the first error determines the exit code.
 fn each(
     files: &[impl AsRef<Path>],
     io: &mut Session<'_>,
-    complaint: impl Fn(&Path) -> String,
+    error_context: impl Fn(&Path) -> String,
     f: impl Fn(&Client, &Path) -> Result<Option<String>, ClientError>,
-) -> io::Result<End> {
+) -> io::Result<Outcome> {
     let mut code = 0;
     for typed in files.iter().map(AsRef::as_ref) {
         let file = typed.canonicalize().unwrap_or_else(|_| typed.to_path_buf());
@@ -178,31 +179,32 @@ fn each(
             Ok(None) => {}
             Err(error) => {
                 let (errno, text) = reason(&error);
-                writeln!(io.err, "{}: {text}", complaint(typed))?;
+                writeln!(io.err, "{}: {text}", error_context(typed))?;
                 code = if code == 0 { errno } else { code };
             }
         }
     }
-    Ok(End::Code(code))
+    Ok(Outcome::Code(code))
 }
 
-fn state(call: &Call<'_>, io: &mut Session<'_>) -> io::Result<End> {
+fn state(call: &Call<'_>, io: &mut Session<'_>) -> io::Result<Outcome> {
     if call.arguments.is_empty() {
-        return Ok(End::Usage);
+        return Ok(Outcome::Usage);
     }
-    let complaint = |file: &Path| format!("lfs hsm_state: get HSM state for '{}' failed", file.display());
-    each(call.arguments, io, complaint, |client, file| {
+    let error_context = |file: &Path| format!("lfs hsm_state: get HSM state for '{}' failed", file.display());
+    each(call.arguments, io, error_context, |client, file| {
         let state = client.state(file)?;
         Ok(Some(lfs_hsm_state("", HsmState { flags: state.flags, archive_id: state.archive_id })))
     })
 }
 
-fn action(call: &Call<'_>, io: &mut Session<'_>) -> io::Result<End> {
+fn action(call: &Call<'_>, io: &mut Session<'_>) -> io::Result<Outcome> {
     if call.arguments.is_empty() {
-        return Ok(End::Usage);
+        return Ok(Outcome::Usage);
     }
-    let complaint = |file: &Path| format!("lfs hsm_action: get hsm action for '{}' failed", file.display());
-    each(call.arguments, io, complaint, |client, file| {
+    let error_context =
+        |file: &Path| format!("lfs hsm_action: get hsm action for '{}' failed", file.display());
+    each(call.arguments, io, error_context, |client, file| {
         let (state, hua, offset, length) = client.action(file)?;
         let current = CurrentAction {
             action: Action::from_hua(hua),
@@ -235,8 +237,8 @@ struct FlagOptions {
     files: Vec<PathBuf>,
 }
 
-fn change_flags(call: &Call<'_>, io: &mut Session<'_>, set: bool) -> io::Result<End> {
-    let Some(options) = call.options::<FlagOptions>("lfs", io)? else { return Ok(End::Usage) };
+fn change_flags(call: &Call<'_>, io: &mut Session<'_>, set: bool) -> io::Result<Outcome> {
+    let Some(options) = call.options::<FlagOptions>("lfs", io)? else { return Ok(Outcome::Usage) };
     let flags = [
         (options.norelease, abi::HS_NORELEASE),
         (options.noarchive, abi::HS_NOARCHIVE),
@@ -247,11 +249,11 @@ fn change_flags(call: &Call<'_>, io: &mut Session<'_>, set: bool) -> io::Result<
     ];
     let mask = flags.iter().filter(|(on, _)| *on).fold(0, |mask, (_, flag)| mask | u64::from(*flag));
     if options.help || mask == 0 {
-        return Ok(End::Usage);
+        return Ok(Outcome::Usage);
     }
     let name = call.name;
-    let complaint = |file: &Path| format!("lfs {name}: change hsm flags for '{}' failed", file.display());
-    each(&options.files, io, complaint, |client, file| {
+    let error_context = |file: &Path| format!("lfs {name}: change hsm flags for '{}' failed", file.display());
+    each(&options.files, io, error_context, |client, file| {
         if set {
             client.set_state(file, mask, 0, options.archive_id)?;
         } else {
@@ -261,7 +263,7 @@ fn change_flags(call: &Call<'_>, io: &mut Session<'_>, set: bool) -> io::Result<
     })
 }
 
-fn path2fid(call: &Call<'_>, io: &mut Session<'_>) -> io::Result<End> {
+fn path2fid(call: &Call<'_>, io: &mut Session<'_>) -> io::Result<Outcome> {
     let mut code = 0;
     for file in call.arguments.iter().map(Path::new) {
         match Client::of(file).and_then(|client| client.fid(file)) {
@@ -276,18 +278,19 @@ fn path2fid(call: &Call<'_>, io: &mut Session<'_>) -> io::Result<End> {
     }
     if call.arguments.is_empty() {
         writeln!(io.err, "lfs path2fid: FILE... must be specified")?;
-        return Ok(End::Usage);
+        return Ok(Outcome::Usage);
     }
-    Ok(End::Code(code))
+    Ok(Outcome::Code(code))
 }
 
-fn fid2path(call: &Call<'_>, io: &mut Session<'_>) -> io::Result<End> {
+fn fid2path(call: &Call<'_>, io: &mut Session<'_>) -> io::Result<Outcome> {
     let Some((place, fids)) = call.arguments.split_first().filter(|(_, fids)| !fids.is_empty()) else {
         writeln!(io.err, "Usage: lfs fid2path FSNAME|ROOT FID...")?;
-        return Ok(End::Usage);
+        return Ok(Outcome::Usage);
     };
     let typed = Path::new(place);
-    // By name, paths are printed below the mount point; by mount point, whole.
+    // With a file system name, print paths relative to the mount point. With a mount point, print absolute
+    // paths.
     let found = if typed.is_absolute() {
         Client::of(typed).map(|client| (client, Some(typed.components().collect::<PathBuf>())))
     } else {
@@ -301,7 +304,7 @@ fn fid2path(call: &Call<'_>, io: &mut Session<'_>) -> io::Result<End> {
         Err(_) => {
             let text = strerror(libc::ENODEV);
             writeln!(io.err, "lfs fid2path: cannot resolve mount point for '{}': {text}", typed.display())?;
-            return Ok(End::Code(libc::ENODEV as u8));
+            return Ok(Outcome::Code(libc::ENODEV as u8));
         }
     };
     let mut code = 0;
@@ -326,5 +329,5 @@ fn fid2path(call: &Call<'_>, io: &mut Session<'_>) -> io::Result<End> {
             }
         }
     }
-    Ok(End::Code(code))
+    Ok(Outcome::Code(code))
 }

@@ -1,7 +1,8 @@
-//! `lfs` and `lctl` for an embedded Lustre: what an HSM administrator types, answered as Lustre's own answer.
+//! Imitations of the HSM commands of `lfs` and `lctl` for an embedded Lustre.
 //!
-//! Options, messages and exit codes follow `lustre/utils/lfs.c`, `lustre/utils/lustre_param.c` and `lib/libcfs/parser.c` of
-//! Lustre 2.17. What is not here is refused by name, so that nobody takes the embedded Lustre for a real one.
+//! Options, messages and exit codes follow `lustre/utils/lfs.c`, `lustre/utils/lustre_param.c` and
+//! `lib/libcfs/parser.c` of Lustre 2.17. Unsupported commands fail with a message that names the embedded
+//! Lustre, so that users do not mistake it for a real one.
 
 mod lctl;
 mod lfs;
@@ -14,35 +15,34 @@ use crate::client::ClientError;
 use crate::protocol;
 
 /// Exit code after a usage text (`CMD_HELP`).
-const USAGE: u8 = 4;
+const USAGE_EXIT_CODE: u8 = 4;
 
-/// Where a command writes, and where it is.
+/// The output streams and the default file system of a command.
 pub struct Session<'a> {
-    /// Standard output.
     pub out: &'a mut dyn Write,
-    /// Standard error.
     pub err: &'a mut dyn Write,
-    /// A path in the file system that commands without a file are about.
+    /// A path in the file system that commands without a file argument operate on.
     pub root: Option<PathBuf>,
 }
 
-/// How a command ended: with an exit code, or because it was typed wrongly.
-enum End {
+/// The result of a command: an exit code, or a usage error.
+enum Outcome {
     Code(u8),
     Usage,
 }
 
-/// A command's arguments (without its name) and streams, to its end.
-type Run = fn(&Call<'_>, &mut Session<'_>) -> io::Result<End>;
+/// The function that implements a command.
+type Run = fn(&Call<'_>, &mut Session<'_>) -> io::Result<Outcome>;
 
-/// One command as it was typed.
+/// The name and arguments of one command invocation.
 struct Call<'a> {
     name: &'a str,
     arguments: &'a [OsString],
 }
 
 impl Call<'_> {
-    /// Options as `getopt_long` takes them: anywhere, shortened, the last of several. `None` after a complaint.
+    /// Parses options like `getopt_long`: they may appear anywhere and be abbreviated, and the last
+    /// occurrence wins. On an invalid option, prints an error and returns `None`.
     fn options<T: clap::Parser>(&self, program: &str, io: &mut Session<'_>) -> io::Result<Option<T>> {
         use clap::error::{ContextKind, ContextValue};
         let error = match T::try_parse_from(self.arguments) {
@@ -57,14 +57,14 @@ impl Call<'_> {
     }
 }
 
-/// A command, with the usage that is printed when it is typed wrongly.
+/// A subcommand, with the usage text that is printed after a usage error.
 struct Command {
     name: &'static str,
     usage: &'static str,
     run: Run,
 }
 
-/// One of Lustre's programs.
+/// An imitated Lustre program: `lfs` or `lctl`.
 pub struct Tool {
     name: &'static str,
     commands: &'static [Command],
@@ -74,19 +74,19 @@ const TOOLS: [Tool; 2] =
     [Tool { name: "lfs", commands: lfs::COMMANDS }, Tool { name: "lctl", commands: lctl::COMMANDS }];
 
 impl Tool {
-    /// The program that goes by this name, a path or not.
+    /// Returns the tool that matches the file name of `program`.
     pub fn called(program: &OsStr) -> Option<&'static Tool> {
         let name = Path::new(program).file_name()?;
         TOOLS.iter().find(|tool| name == tool.name)
     }
 
-    /// Runs a command line, without the program's name. Returns the exit code.
+    /// Runs a command line, given without the program's name, and returns the exit code.
     ///
-    /// Errors: the output cannot be written.
+    /// Fails only if the output cannot be written.
     pub fn run(&self, arguments: &[OsString], io: &mut Session<'_>) -> io::Result<u8> {
         let Some((first, mut rest)) = arguments.split_first() else {
             self.list(io.err)?;
-            return Ok(USAGE);
+            return Ok(USAGE_EXIT_CODE);
         };
         let mut typed = first.to_string_lossy().into_owned();
         match typed.as_str() {
@@ -102,7 +102,7 @@ impl Tool {
                 }
                 return Ok(0);
             }
-            // `lfs hsm state` is `lfs hsm_state`.
+            // `lfs hsm state` is an alias of `lfs hsm_state`.
             "hsm" => {
                 if let Some((second, after)) = rest.split_first() {
                     typed = format!("hsm_{}", second.to_string_lossy());
@@ -120,10 +120,10 @@ impl Tool {
             return Ok(1);
         };
         match (command.run)(&Call { name: command.name, arguments: rest }, io)? {
-            End::Code(code) => Ok(code),
-            End::Usage => {
+            Outcome::Code(code) => Ok(code),
+            Outcome::Usage => {
                 writeln!(io.out, "usage: {}", command.usage)?;
-                Ok(USAGE)
+                Ok(USAGE_EXIT_CODE)
             }
         }
     }
@@ -133,20 +133,21 @@ impl Tool {
     }
 
     fn list(&self, out: &mut dyn Write) -> io::Result<()> {
-        writeln!(out, "{} of the embedded Lustre has:", self.name)?;
+        writeln!(out, "{} of the embedded Lustre supports these commands:", self.name)?;
         self.commands.iter().try_for_each(|command| writeln!(out, "  {}", command.usage))
     }
 }
 
-/// Makes `dir` with the programs in it, for `PATH`: links to this one, which goes by its name.
+/// Creates `dir` with `lfs` and `lctl`, for use in `PATH`. Both are symlinks to this executable, which
+/// dispatches on its name.
 pub fn make_dir(dir: &Path) -> io::Result<()> {
     let program = std::env::current_exe()?;
     std::fs::create_dir_all(dir)?;
     TOOLS.iter().try_for_each(|tool| crate::library::replace_link(&program, &dir.join(tool.name)))
 }
 
-/// The file system that commands without a file are about: `LUSTRE_SIM_ROOT`, or where we are, or the one whose
-/// `.lustre/bin` the program was found in.
+/// Returns the file system for commands without a file argument. Tries `LUSTRE_SIM_ROOT`, then the current
+/// directory, then the file system whose `.lustre/bin` contains the program or is in `PATH`.
 pub fn root_here(program: &OsStr) -> Option<PathBuf> {
     if let Some(root) = std::env::var_os("LUSTRE_SIM_ROOT") {
         return Some(root.into());
@@ -158,13 +159,13 @@ pub fn root_here(program: &OsStr) -> Option<PathBuf> {
     places.into_iter().find_map(|place| protocol::root_of(&place))
 }
 
-/// What the C library says of an error number.
+/// Returns the C library's description of an errno.
 fn strerror(errno: i32) -> String {
     let text = io::Error::from_raw_os_error(errno).to_string();
     text.split(" (os error").next().unwrap_or_default().to_owned()
 }
 
-/// The error number of a failure, and what the C library says of it.
+/// Returns the errno of an error and its description.
 fn reason(error: &ClientError) -> (u8, String) {
     let errno = error.errno().unwrap_or(libc::EIO);
     (u8::try_from(errno).unwrap_or(1), strerror(errno))

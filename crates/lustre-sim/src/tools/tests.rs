@@ -5,9 +5,9 @@ use std::ffi::{OsStr, OsString};
 use super::{Session, Tool};
 use crate::server::{Options, Server};
 
-/// Types command lines one after the other into one file system with the files `a` and `b`, and compares exit codes and
-/// all that is printed. `{}` is the root.
-fn type_in(lines: &[(&str, u8, &str)]) {
+/// Runs command lines in order on one file system with the files `a` and `b`, and checks their exit codes and
+/// output. `{}` stands for the root.
+fn check_commands(lines: &[(&str, u8, &str)]) {
     let dir = tempfile::tempdir().unwrap();
     let mut options = Options::new(dir.path());
     options.mdts = 1;
@@ -32,7 +32,7 @@ fn type_in(lines: &[(&str, u8, &str)]) {
 }
 
 #[test]
-fn programs_go_by_their_names() {
+fn the_program_name_selects_the_tool() {
     for (program, tool) in
         [("lfs", Some("lfs")), ("/usr/bin/lctl", Some("lctl")), ("lustre-sim", None), ("", None)]
     {
@@ -42,7 +42,7 @@ fn programs_go_by_their_names() {
 
 #[test]
 fn requests() {
-    type_in(&[
+    check_commands(&[
         ("lfs hsm_archive --arch=1 --data tag=x {}/a {}/b", 0, ""),
         (
             "lfs hsm_action {}/a {}/b",
@@ -78,7 +78,7 @@ fn requests() {
 
 #[test]
 fn states() {
-    type_in(&[
+    check_commands(&[
         ("lfs hsm_state {}/a", 0, "{}/a: (0x00000000)\n"),
         ("lfs hsm_set --exists --archived -i 2 {}/a", 0, ""),
         ("lfs hsm_state {}/a", 0, "{}/a: (0x00000009) exists archived, archive_id:2\n"),
@@ -100,7 +100,7 @@ fn states() {
 
 #[test]
 fn fids() {
-    type_in(&[
+    check_commands(&[
         ("lfs path2fid {}/b", 0, "[0x200000402:0x1:0x0]\n"),
         ("lfs path2fid {}/a {}/b", 0, "{}/a: [0x200000402:0x2:0x0]\n{}/b: [0x200000402:0x1:0x0]\n"),
         ("lfs fid2path {}/ [0x200000402:0x1:0x0]", 0, "{}/b\n"),
@@ -123,7 +123,7 @@ fn fids() {
 fn parameters() {
     let none = "No such file or directory\n";
     let ours = "lctl: the embedded Lustre has only mdt.*.hsm.* and mdt.*.hsm_control\n";
-    type_in(&[
+    check_commands(&[
         ("lctl get_param mdt.*.hsm_control", 0, "mdt.testfs0-MDT0000.hsm_control=enabled\n"),
         ("lctl get_param -n mdt/*/hsm/agents mdt.*.hsm.max_requests", 0, "3\n"),
         (
@@ -158,8 +158,8 @@ fn parameters() {
 }
 
 #[test]
-fn what_is_not_there_is_refused_by_name() {
-    type_in(&[
+fn unsupported_commands_are_rejected_and_help_lists_the_others() {
+    check_commands(&[
         (
             "lfs df",
             1,
@@ -168,8 +168,8 @@ fn what_is_not_there_is_refused_by_name() {
         (
             "lctl --list-commands",
             0,
-            "lctl of the embedded Lustre has:\n  get_param [-n | -N] PARAM...\n  \
-             set_param [-n] [-P] PARAM=VALUE...\n  list_param [-F] PARAM...\n",
+            "lctl of the embedded Lustre supports these commands:\n  get_param [-n | -N] \
+                 PARAM...\n  set_param [-n] [-P] PARAM=VALUE...\n  list_param [-F] PARAM...\n",
         ),
         ("lctl help set_param", 0, "usage: set_param [-n] [-P] PARAM=VALUE...\n"),
     ]);

@@ -1,4 +1,4 @@
-//! The embedded Lustre: the MDT model, and the server with its library and copytool.
+//! Tests of the embedded Lustre: the MDT model, and the server with its library and copytool.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod mdt_ends;

@@ -1,4 +1,4 @@
-//! What becomes of progress and ends that copytools report.
+//! Tests how the MDT handles the progress reports and completions from copytools.
 
 use crate::mdt_world::{CLIENT, Item, World};
 use lustre_sim::mdt::{
@@ -10,7 +10,7 @@ use lustreapi_sys::abi::{HP_FLAG_COMPLETED, HP_FLAG_RETRY, HS_ARCHIVED, HS_DIRTY
 
 const COPY: u32 = HS_EXISTS | HS_ARCHIVED;
 
-/// A file of which an archive runs.
+/// Creates a file and starts archiving it.
 fn archiving(world: &mut World) -> (Fid, Item) {
     let fid = world.create();
     world.request(Action::Archive, &[fid], b"").unwrap();
@@ -18,7 +18,7 @@ fn archiving(world: &mut World) -> (Fid, Item) {
     (fid, world.read_list().items.remove(0))
 }
 
-/// A released file of which a restore runs.
+/// Creates a released file and starts restoring it.
 fn restoring(world: &mut World) -> (Fid, Item) {
     let fid = world.released();
     world.request(Action::Restore, &[fid], b"").unwrap();
@@ -37,7 +37,7 @@ fn done(world: &World, cookie: u64) -> u64 {
 }
 
 #[test]
-fn progress_is_refused_where_it_makes_no_sense() {
+fn invalid_progress_reports_are_rejected() {
     let mut world = ready();
     let (fid, item) = archiving(&mut world);
     let foreign = Fid::new(0x2_0000_0402, 0x999, 0);
@@ -59,7 +59,7 @@ fn progress_is_refused_where_it_makes_no_sense() {
     }
     let user = Call::Progress(report(fid, item.cookie, 0, 0));
     assert_eq!(world.call_as(CLIENT, &Cred::user(0, 0), user), Err(Errno::PERM));
-    // Routed by FID: that of another MDT's file, or of none.
+    // Reports are routed by FID, so a FID on another MDT does not find the request.
     let mut two = World::new(FsConfig::default(), 0);
     two.register(&[]);
     let (fid, item) = archiving(&mut two);
@@ -69,7 +69,7 @@ fn progress_is_refused_where_it_makes_no_sense() {
 }
 
 #[test]
-fn overlapping_reports_count_once_and_keepalives_count_nothing() {
+fn overlapping_reports_count_once_and_keepalives_add_no_bytes() {
     let mut world = ready();
     let (fid, item) = archiving(&mut world);
     let steps = [
@@ -89,7 +89,7 @@ fn overlapping_reports_count_once_and_keepalives_count_nothing() {
 }
 
 #[test]
-fn an_archive_that_ends_well_makes_an_archived_file() {
+fn a_successful_archive_marks_the_file_archived() {
     let mut world = ready();
     let (fid, item) = archiving(&mut world);
     assert_eq!(world.state(fid), HsmState { flags: HS_EXISTS, archive_id: 1 });
@@ -110,7 +110,7 @@ fn a_file_that_changed_while_it_was_archived_is_busy() {
     let (fid, item) = archiving(&mut world);
     let version = world.copy_start(Action::Archive, &item).unwrap();
     world.ok(Call::Write { fid, version: None });
-    // RETRY is dropped, whatever the policy.
+    // The client clears the RETRY flag, even if the policy allows retries.
     world.set("hsm.policy", "-NRA");
     let result = world.copy_end(Action::Archive, fid, item.cookie, version, None, HP_FLAG_RETRY);
     assert_eq!(result, Err(Errno::BUSY));
@@ -142,10 +142,10 @@ fn a_failed_duplicate_archive_makes_the_file_dirty() {
     }
 }
 
-/// The same rule takes no notice of RELEASED: the file then is released and dirty, and no restore is allowed any more
-/// (`hsm_cdt_request_completed`, `mdt_hsm_is_action_compat`).
+/// The rule of LU-19829 ignores RELEASED. The file becomes both released and dirty, and can no longer be
+/// restored (`hsm_cdt_request_completed`, `mdt_hsm_is_action_compat`).
 #[test]
-fn a_failed_duplicate_archive_of_a_released_file_locks_its_data_away() {
+fn a_failed_duplicate_archive_makes_a_released_file_unrestorable() {
     let mut world = ready();
     let fid = world.create();
     world.request(Action::Archive, &[fid], b"").unwrap();
@@ -161,14 +161,14 @@ fn a_failed_duplicate_archive_of_a_released_file_locks_its_data_away() {
 }
 
 #[test]
-fn errors_fail_a_request_unless_retry_is_asked_and_allowed() {
+fn errors_fail_a_request_unless_retry_is_requested_and_allowed() {
     let cases = [
         ("", 0, Errno::IO, RecordStatus::Failed),
         ("", HP_FLAG_RETRY, Errno::IO, RecordStatus::Failed),
         ("-NRA", 0, Errno::IO, RecordStatus::Failed),
         ("-NRA", HP_FLAG_RETRY, Errno::IO, RecordStatus::Waiting),
         ("-NRA", HP_FLAG_RETRY, Errno::NOSYS, RecordStatus::Failed),
-        // An end with ECANCELED that nobody asked for counts as done, though nothing was.
+        // A completion with ECANCELED counts as success even without a cancel, although nothing was copied.
         ("-NRA", HP_FLAG_RETRY, Errno::CANCELED, RecordStatus::Succeed),
     ];
     for (policy, flags, errno, want) in cases {
@@ -185,14 +185,14 @@ fn errors_fail_a_request_unless_retry_is_asked_and_allowed() {
         assert_eq!(world.fs.mdts()[0].agents()[0].errors, 1);
         world.accepting = true;
         world.wait(12_000);
-        // Tried again under the same cookie.
+        // A retried request is sent again with the same cookie.
         let again = usize::from(want == RecordStatus::Waiting);
-        assert_eq!(world.lists() + world.on_the_way.len(), again);
+        assert_eq!(world.lists() + world.in_flight.len(), again);
     }
 }
 
 #[test]
-fn a_restore_swaps_the_layouts_and_answers_its_readers() {
+fn a_restore_swaps_the_layouts_and_unblocks_its_readers() {
     let mut world = ready();
     let (fid, item) = restoring(&mut world);
     let readers = [(); 2].map(|()| world.begin(CLIENT, &Cred::root(), Call::Access { fid }));
@@ -209,7 +209,8 @@ fn a_restore_swaps_the_layouts_and_answers_its_readers() {
     world.ok(Call::Release { fid });
 }
 
-/// Facts: "the first progress under the volatile FID binds ... a second mover's volatile then gets EINVAL for ever".
+/// As in Lustre, the first progress report with a volatile FID binds the restore to that file. Reports with
+/// any other volatile file then always get EINVAL.
 #[test]
 fn a_restore_belongs_to_the_first_volatile_file_that_reports() {
     let mut world = ready();
@@ -225,7 +226,7 @@ fn a_restore_belongs_to_the_first_volatile_file_that_reports() {
     assert_eq!(world.keepalive(second, item.cookie), Err(Errno::INVAL));
     assert_eq!(world.copy_end(Action::Restore, second, item.cookie, 0, None, 0), Err(Errno::INVAL));
     world.keepalive(fid, item.cookie).unwrap();
-    // Any client may end it, with an error too, under the file's FID.
+    // Any client may complete the restore using the file's own FID, including with an error.
     let other = ClientId(7);
     world.event(FsEvent::Mount { client: other, uuid: "seven".to_owned() });
     let flags = HP_FLAG_COMPLETED;
@@ -291,25 +292,25 @@ fn a_restore_that_succeeds_without_a_volatile_file_is_an_error() {
 }
 
 #[test]
-fn a_remove_takes_the_copy_but_not_the_archive_id() {
+fn a_remove_clears_the_archived_flags_but_keeps_the_archive_id() {
     let mut world = ready();
     let fid = world.archived();
     world.request(Action::Remove, &[fid], b"").unwrap();
     world.wait(1_000);
     let item = world.read_list().items.remove(0);
-    // The facts' pitfall: released between being sent and being removed, the only copy is lost.
+    // A known Lustre hazard: if the file is released while its REMOVE is running, the only copy is lost.
     world.ok(Call::Release { fid });
     world.work(&item).unwrap();
     assert_eq!(world.state(fid), HsmState { flags: 4, archive_id: 1 });
 }
 
 #[test]
-fn ends_of_files_that_are_gone_count() {
+fn archiving_a_deleted_file_fails_the_request() {
     let mut world = ready();
     let (fid, item) = archiving(&mut world);
     let version = world.copy_start(Action::Archive, &item).unwrap();
     world.ok(Call::Unlink { fid });
-    // The client finds no file and reports that.
+    // The client cannot find the file and reports ENOENT to the MDT.
     assert_eq!(world.copy_end(Action::Archive, fid, item.cookie, version, None, 0), Err(Errno::NOENT));
     assert_eq!(world.statuses(), [RecordStatus::Failed]);
     let (fid, item) = archiving(&mut world);
@@ -319,9 +320,10 @@ fn ends_of_files_that_are_gone_count() {
     assert_eq!(world.statuses(), [RecordStatus::Failed; 2]);
 }
 
-/// "A completion is matched by cookie to the original, whichever of the two the copytool is acking."
+/// The MDT matches a completion to the original request by its cookie, whether the copytool acknowledges the
+/// request or its cancel.
 #[test]
-fn the_acknowledgement_of_a_cancel_ends_the_request() {
+fn acknowledging_a_cancel_completes_the_request() {
     let cases = [
         (Some(Errno::CANCELED), RecordStatus::Succeed),
         (Some(Errno::NOSYS), RecordStatus::Failed),
@@ -340,13 +342,13 @@ fn the_acknowledgement_of_a_cancel_ends_the_request() {
         assert_eq!(world.keepalive(fid, item.cookie), Err(Errno::CANCELED));
         world.copy_end(Action::Cancel, fid, item.cookie, 0, errno, 0).unwrap();
         assert_eq!(world.statuses(), [RecordStatus::Canceled, want], "{errno:?}");
-        // The copy that goes on has nobody to report to, whatever it has achieved.
+        // The request no longer exists, so the completion of the copy is rejected even though it succeeded.
         assert_eq!(world.copy_end(Action::Archive, fid, item.cookie, version, None, 0), Err(Errno::NOENT));
     }
 }
 
 #[test]
-fn a_copy_that_ends_well_in_spite_of_its_cancel_counts() {
+fn a_copy_that_succeeds_despite_a_cancel_archives_the_file() {
     let mut world = ready();
     let (fid, item) = archiving(&mut world);
     let version = world.copy_start(Action::Archive, &item).unwrap();
@@ -363,7 +365,7 @@ fn a_copy_that_ends_well_in_spite_of_its_cancel_counts() {
 }
 
 #[test]
-fn a_cancel_of_what_waits_is_sent_after_it() {
+fn cancelling_a_waiting_request_marks_it_only_up_to_lustre_2_16() {
     let cases = [(Behaviour::V2_17, RecordStatus::Waiting), (Behaviour::V2_16, RecordStatus::Canceled)];
     for (behaviour, victim) in cases {
         let mut world = World::new(FsConfig { mdts: 1, behaviour, ..FsConfig::default() }, 0);
@@ -374,22 +376,24 @@ fn a_cancel_of_what_waits_is_sent_after_it() {
         world.ok(Call::Request(lustre_sim::mdt::UserRequest { archive_id, ..request.clone() }));
         world.request(Action::Cancel, &[fid], b"").unwrap();
         world.wait(2_000);
-        // Nobody serves archive 2, so neither can be sent.
+        // No agent serves archive 2, so neither the request nor its cancel can be sent.
         assert_eq!((world.lists(), world.statuses()), (0, vec![RecordStatus::Waiting; 2]));
-        // A cancel that names another archive reaches an agent; its victim was never sent.
+        // A cancel with another archive id reaches an agent, although the request that it cancels was never
+        // sent.
         let cancel = lustre_sim::mdt::UserRequest { action: Action::Cancel, archive_id: 1, ..request };
         world.ok(Call::Request(cancel));
         world.wait(12_000);
         assert_eq!(world.read_list().oids(), [-i64::from(fid.oid)]);
         assert_eq!(world.statuses(), [victim, RecordStatus::Waiting, RecordStatus::Started]);
-        // "Ending an unknown cancel with ECANCELED gets ENOENT when the victim is not in the MDT's memory."
+        // Completing a cancel with ECANCELED fails with ENOENT if the cancelled request is not active on the
+        // MDT.
         let end = world.copy_end(Action::Cancel, fid, world.ledger()[0].cookie, 0, Some(Errno::CANCELED), 0);
         assert_eq!(end, Err(Errno::NOENT));
     }
 }
 
 #[test]
-fn cancels_go_to_the_agent_that_runs_the_victim() {
+fn cancels_go_to_the_agent_that_runs_the_request() {
     let mut world = World::single();
     world.set("hsm.max_requests", "10");
     let other = ClientId(2);
@@ -402,7 +406,7 @@ fn cancels_go_to_the_agent_that_runs_the_victim() {
     world.wait(1_000);
     let theirs = world.pipes[&other].len();
     assert_eq!(theirs, 1);
-    // Another request in the same list follows the cancel.
+    // Other requests in the same list go to the same agent as the cancel.
     let third = world.create();
     world.request(Action::Cancel, &[fid], b"").unwrap();
     world.request(Action::Archive, &[third], b"").unwrap();

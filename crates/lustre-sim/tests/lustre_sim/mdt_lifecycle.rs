@@ -1,4 +1,4 @@
-//! Timeouts, restarts, evictions, `hsm_control` and parameters.
+//! Tests of timeouts, restarts, evictions, `hsm_control` and parameters.
 
 use crate::mdt_world::{CLIENT, EPOCH, Item, World};
 use lustre_sim::mdt::{
@@ -20,7 +20,7 @@ fn sent(world: &mut World, action: Action, fid: Fid) -> Item {
 }
 
 #[test]
-fn requests_without_progress_are_cancelled_and_their_readers_answered() {
+fn requests_without_progress_time_out_and_their_readers_fail() {
     let mut world = ready();
     let released = world.released();
     world.set("hsm.active_request_timeout", "100");
@@ -28,7 +28,7 @@ fn requests_without_progress_are_cancelled_and_their_readers_answered() {
     let restore = sent(&mut world, Action::Restore, released);
     let reader = world.begin(CLIENT, &Cred::root(), Call::Access { fid: released });
     let archive = sent(&mut world, Action::Archive, plain);
-    // A keepalive every minute is enough, whoever sends it.
+    // One keepalive per minute, from any client, prevents the timeout.
     for _ in 0..10 {
         world.wait(60_000);
         world.keepalive(plain, archive.cookie).unwrap();
@@ -38,37 +38,37 @@ fn requests_without_progress_are_cancelled_and_their_readers_answered() {
     let entry = world.ledger()[1].clone();
     let end = entry.end.unwrap();
     assert_eq!((end.status, end.errno, end.by), (RecordStatus::Canceled, Some(Errno::CANCELED), None));
-    // Found by the housekeeping pass after the timeout, not before.
+    // The first housekeeping pass after the timeout cancels the request.
     let after = end.at.wall - entry.sent[0].0.wall;
     assert!((101..=112).contains(&after), "cancelled after {after} s");
     assert_eq!(world.fs.mdts()[0].agents()[0].errors, 1);
     assert_eq!(world.fs.mdts()[0].running().count(), 1);
     assert!(world.ledger()[2].longest_silence <= 61_000_000_000);
-    // Never sent again.
+    // A request that timed out is not sent again.
     assert_eq!(world.lists(), 0);
     world.work(&archive).unwrap();
 }
 
 #[test]
-fn a_cancel_that_nobody_acknowledges_lives_until_the_timeout() {
+fn an_unacknowledged_cancel_stays_until_the_timeout() {
     let mut world = ready();
     world.set("hsm.active_request_timeout", "100");
     let fid = world.create();
     let archive = sent(&mut world, Action::Archive, fid);
     sent(&mut world, Action::Cancel, fid);
-    world.to(50_000);
+    world.advance_to(50_000);
     assert_eq!(world.statuses(), [RecordStatus::Canceled, RecordStatus::Started]);
-    world.to(130_000);
+    world.advance_to(130_000);
     assert!(world.fs.mdts()[0].running().next().is_none());
     assert_eq!(world.ledger()[1].status, RecordStatus::Canceled);
     assert_eq!(world.keepalive(fid, archive.cookie), Err(Errno::NOENT));
 }
 
-/// What times out is the cancel, whose action is not RESTORE (`mdt_cdt_started_cb`): the victim leaves memory, its layout
-/// lock stays. On a real Lustre only `shutdown` helped ("If a mover dies after a cancel, `purge` alone does not clear the
-/// request").
+/// The record that times out is the cancel, whose action is not RESTORE (`mdt_cdt_started_cb`). The restore
+/// is removed from memory, but its layout lock stays. On a real Lustre, `purge` did not clear such a request
+/// after its mover had died; only `shutdown` did.
 #[test]
-fn readers_of_a_cancelled_restore_that_nobody_ends_wait_until_the_coordinator_stops() {
+fn readers_of_an_abandoned_cancelled_restore_block_until_the_coordinator_stops() {
     let mut world = ready();
     world.set("hsm.active_request_timeout", "100");
     let fid = world.released();
@@ -83,10 +83,11 @@ fn readers_of_a_cancelled_restore_that_nobody_ends_wait_until_the_coordinator_st
     assert_eq!(world.replies[&reader], Err(Errno::NODATA));
 }
 
-/// Facts 2.2: "MDT restart: RESTOREs that were STARTED go back to WAITING and are RE-SENT (same cookie, same FID);
-/// ARCHIVE/REMOVE stay STARTED in the llog but are unknown in memory: every progress/end returns -ENOENT".
+/// After an MDT restart, STARTED restores return to WAITING and are resent with the same cookie and FID.
+/// Archives and removes stay STARTED in the log but are no longer in memory, so every progress report or
+/// completion returns ENOENT.
 #[test]
-fn a_restart_forgets_all_but_restores() {
+fn a_restart_loses_all_active_requests_except_restores() {
     let mut world = ready();
     world.set("hsm.active_request_timeout", "100");
     let released = world.released();
@@ -99,23 +100,23 @@ fn a_restart_forgets_all_but_restores() {
     let late = world.create();
     world.event(FsEvent::StopMdt(0));
     assert!(!world.fs.mdts()[0].is_up());
-    // Calls wait for the MDT.
+    // Calls block while the MDT is down.
     let waiting = world.begin(
         CLIENT,
         &Cred::root(),
         Call::Progress(lustre_sim::mdt::Progress::keepalive(plain, archive.cookie)),
     );
-    let asking = Call::Request(lustre_sim::mdt::UserRequest::new(Action::Archive, [late], b""));
-    let asking = world.begin(CLIENT, &Cred::root(), asking);
+    let request_call = Call::Request(lustre_sim::mdt::UserRequest::new(Action::Archive, [late], b""));
+    let request_call = world.begin(CLIENT, &Cred::root(), request_call);
     world.wait(5_000);
-    assert!(!world.replies.contains_key(&waiting) && !world.replies.contains_key(&asking));
+    assert!(!world.replies.contains_key(&waiting) && !world.replies.contains_key(&request_call));
     world.event(FsEvent::StartMdt(0));
     assert_eq!(world.replies[&waiting], Err(Errno::NOENT));
-    assert_eq!(world.replies[&asking], Ok(Answer::Done));
+    assert_eq!(world.replies[&request_call], Ok(Answer::Done));
     use RecordStatus::{Started, Succeed, Waiting};
     assert_eq!(world.statuses(), [Succeed, Started, Waiting, Waiting]);
     assert_eq!(world.keepalive(released, restore.cookie), Err(Errno::NOENT));
-    // The kernel has registered the copytool again, and parameters are those of the start.
+    // The kernel has registered the copytool again, and the parameters have their startup values.
     assert_eq!(world.fs.mdts()[0].agents().len(), 1);
     assert_eq!(world.fs.mdts()[0].params(), &Params::default());
     assert!(!world.replies.contains_key(&reader));
@@ -123,7 +124,7 @@ fn a_restart_forgets_all_but_restores() {
     let list = world.read_list();
     assert_eq!(list.oids(), [i64::from(released.oid), i64::from(late.oid)]);
     let again = list.items[0].clone();
-    // The binding was only in memory.
+    // The binding to the volatile file was only in memory, so it is lost.
     assert_eq!((again.cookie, again.dfid), (restore.cookie, released));
     world.work(&again).unwrap();
     assert!(world.replies[&reader].is_ok());
@@ -146,12 +147,16 @@ fn a_restart_with_an_empty_log_begins_new_cookies_from_the_clock() {
     world.event(FsEvent::StopMdt(0));
     world.event(FsEvent::StartMdt(0));
     world.request(Action::Remove, &[fid], b"").unwrap();
-    assert_eq!(world.ledger()[1].cookie, u64::try_from(EPOCH).unwrap() + 2, "goes on from the log");
-    world.work_off(2);
-    world.to(100_000);
+    assert_eq!(
+        world.ledger()[1].cookie,
+        u64::try_from(EPOCH).unwrap() + 2,
+        "cookies continue from the log's largest cookie"
+    );
+    world.process_lists(2);
+    world.advance_to(100_000);
     assert!(world.statuses().is_empty());
     world.event(FsEvent::StopMdt(0));
-    // A clock that was set back: cookies come again.
+    // If the clock was set back, cookies are reused.
     let mut effects = Vec::new();
     let now = Time { mono: world.now().mono, wall: EPOCH };
     world.fs.handle(now, FsEvent::StartMdt(0), &mut effects);
@@ -161,7 +166,7 @@ fn a_restart_with_an_empty_log_begins_new_cookies_from_the_clock() {
 }
 
 #[test]
-fn a_list_on_its_way_when_the_mdt_dies_is_sent_again() {
+fn a_list_in_flight_when_the_mdt_stops_is_sent_again() {
     let mut world = ready();
     let fid = world.create();
     world.accepting = false;
@@ -189,19 +194,19 @@ fn registration_is_all_or_nothing() {
     assert_eq!(world.call(register.clone()), Err(Errno::NXIO));
     assert_eq!(agents(&world), [0, 0, 0]);
     world.fs.set_param(world.now(), "mdt.*MDT0001.hsm_control", "enabled", &mut Vec::new()).unwrap();
-    // An MDT that is down is registered with later, by the kernel.
+    // The kernel registers with a stopped MDT when that MDT starts.
     world.event(FsEvent::StopMdt(2));
     assert_eq!(world.call(register.clone()), Ok(Answer::Done));
     assert_eq!(agents(&world), [1, 1, 0]);
     world.event(FsEvent::StartMdt(2));
     assert_eq!(agents(&world), [1, 1, 1]);
-    assert!(world.fs.mdts()[2].agents()[0].archives.is_empty(), "0 among the ids means all");
-    // Who registers a second time through a mount hears of success, and the first one's archives stay.
+    assert!(world.fs.mdts()[2].agents()[0].archives.is_empty(), "archive id 0 means all archives");
+    // A second registration on a mount succeeds, but the MDT keeps the archives of the first.
     let again = Call::Register { receiver: 2, archives: vec![7] };
     assert_eq!(world.call(again), Ok(Answer::Done));
     assert_eq!(agents(&world), [1, 1, 1]);
     assert!(world.fs.mdts()[0].agents()[0].archives.is_empty());
-    // Until an MDT restarts: then the last one's count.
+    // After an MDT restart, the archives of the last registration apply.
     world.event(FsEvent::StopMdt(0));
     world.event(FsEvent::StartMdt(0));
     assert_eq!(world.fs.mdts()[0].agents()[0].archives, [7]);
@@ -214,7 +219,7 @@ fn registration_is_all_or_nothing() {
 }
 
 #[test]
-fn an_evicted_client_is_an_agent_again_and_a_dead_one_is_not() {
+fn an_evicted_client_registers_again_and_an_unmounted_one_does_not() {
     let mut world = ready();
     let released = world.released();
     let fid = world.create();
@@ -226,28 +231,29 @@ fn an_evicted_client_is_an_agent_again_and_a_dead_one_is_not() {
     assert_eq!(world.replies[&reader], Err(Errno::IO));
     assert!(world.fs.file(volatile).is_none());
     let agent = &world.fs.mdts()[0].agents()[0];
-    assert_eq!((agent.client, agent.current, agent.ok), (CLIENT, 0, 0), "counted from the start again");
-    // What it ran goes on.
+    assert_eq!((agent.client, agent.current, agent.ok), (CLIENT, 0, 0), "the agent's counters restart at 0");
+    // The evicted client's request is still active.
     world.work(&item).unwrap();
-    // Death: anybody may end what it ran.
+    // After a client dies, any other client may complete its requests.
     let other = sent(&mut world, Action::Remove, fid);
     world.others.clear();
     world.event(FsEvent::Unmount { client: CLIENT });
     assert!(matches!(world.others[0], Effect::Shutdown { client: CLIENT, .. }));
     assert!(world.fs.mdts()[0].agents().is_empty());
-    let heir = ClientId(2);
-    world.event(FsEvent::Mount { client: heir, uuid: "heir".to_owned() });
+    let successor = ClientId(2);
+    world.event(FsEvent::Mount { client: successor, uuid: "heir".to_owned() });
     let text = world.fs.get_param("mdt.*.hsm.active_requests").unwrap();
     assert!(text.contains(&format!("uuid={} ", crate::mdt_world::UUID)), "{text}");
     let progress =
         lustre_sim::mdt::Progress { flags: 1, ..lustre_sim::mdt::Progress::keepalive(fid, other.cookie) };
-    assert_eq!(world.call_as(heir, &Cred::root(), Call::Progress(progress)), Ok(Answer::Done));
+    assert_eq!(world.call_as(successor, &Cred::root(), Call::Progress(progress)), Ok(Answer::Done));
 }
 
-/// Facts 2.5: "purge: CANCELs to all running requests, all records CANCELED, restore locks freed"; and 2.7: "`purge` alone
-/// does not clear the request; `purge`, then `shutdown`, then `enabled` does (seen)".
+/// `purge` sends CANCELs for all running requests, marks all records CANCELED and frees the restore locks. As
+/// observed on a real Lustre, it does not clear the active requests; that takes `purge`, `shutdown` and
+/// `enabled`.
 #[test]
-fn a_purge_cancels_records_but_not_memory() {
+fn a_purge_cancels_log_records_but_keeps_active_requests() {
     let mut world = ready();
     let released = world.released();
     let plain = world.create();
@@ -259,13 +265,13 @@ fn a_purge_cancels_records_but_not_memory() {
     world.set("hsm_control", "purge");
     assert_eq!(world.replies[&reader], Err(Errno::NODATA));
     assert!(world.statuses()[1..].iter().all(|status| *status == RecordStatus::Canceled));
-    // A list for each, with the request's own archive and data.
+    // Each cancel is sent in a separate list, with the request's own archive id and data.
     let lists = [world.read_list(), world.read_list()];
     assert_eq!(lists.map(|list| list.oids()), [vec![-i64::from(plain.oid)], vec![-i64::from(released.oid)]]);
     assert_eq!(world.lists(), 0);
     assert_eq!(world.fs.mdts()[0].running().count(), 2);
     assert_eq!(world.fs.get_param("mdt.*.hsm_control").unwrap(), "mdt.testfs0-MDT0000.hsm_control=enabled\n");
-    // Not even progress tells: there is no cancel record.
+    // A purge creates no cancel record, so progress reports do not return ECANCELED.
     assert_eq!(world.keepalive(plain, archive.cookie), Ok(()));
     world.work(&archive).unwrap();
     assert_eq!(world.ledger()[1].status, RecordStatus::Succeed);
@@ -281,7 +287,7 @@ fn a_purge_cancels_records_but_not_memory() {
 }
 
 #[test]
-fn a_shutdown_waits_for_the_list_on_its_way() {
+fn a_shutdown_waits_for_the_list_in_flight() {
     let mut world = ready();
     let fid = world.create();
     world.accepting = false;
@@ -296,11 +302,15 @@ fn a_shutdown_waits_for_the_list_on_its_way() {
     assert_eq!(world.statuses(), [RecordStatus::Started]);
     assert_eq!(world.fs.mdts()[0].cdt_state().name(), "stopped");
     world.set("hsm_control", "enabled");
-    assert_eq!(world.statuses(), [RecordStatus::Started], "an archive is lost until it times out");
+    assert_eq!(
+        world.statuses(),
+        [RecordStatus::Started],
+        "the lost archive request stays STARTED until it times out"
+    );
 }
 
 #[test]
-fn parameters_that_are_kept_outlive_a_restart() {
+fn permanent_parameters_survive_a_restart() {
     let mut world = World::single();
     let set = |world: &mut World, max| {
         world.fs.set_param(world.now(), "mdt.*.hsm.max_requests", max, &mut Vec::new()).unwrap();
@@ -375,12 +385,12 @@ fn agents_are_printed_as_a_real_lustre_does() {
 }
 
 #[test]
-fn an_idle_file_system_plans_nothing() {
+fn an_idle_file_system_has_no_deadline() {
     let mut world = ready();
-    world.to(3_000);
+    world.advance_to(3_000);
     assert_eq!(world.fs.next_deadline(), None);
-    world.to(1_000_000);
-    // The phase of housekeeping is kept without waking for it.
+    world.advance_to(1_000_000);
+    // The housekeeping schedule is preserved although the idle coordinator never woke up.
     let fid = world.create();
     let start = world.ms;
     world.request(Action::Archive, &[fid], b"").unwrap();
@@ -390,7 +400,7 @@ fn an_idle_file_system_plans_nothing() {
 }
 
 #[test]
-fn the_ledger_is_data() {
+fn the_ledger_serializes_to_json() {
     let mut world = ready();
     world.archived();
     let json = serde_json::to_value(world.fs.mdts()[0].ledger()).unwrap();

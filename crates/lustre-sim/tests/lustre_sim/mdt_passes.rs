@@ -1,4 +1,4 @@
-//! What the coordinator sends, to whom and when.
+//! Tests which requests the coordinator sends, to which agent and when.
 
 use crate::mdt_world::{CLIENT, EPOCH, List, World};
 use lustre_sim::mdt::{
@@ -13,7 +13,7 @@ fn archive_to(archive_id: u32, fid: Fid, data: &[u8]) -> Call {
     Call::Request(UserRequest { archive_id, ..UserRequest::new(Action::Archive, [fid], data) })
 }
 
-/// A second client with a copytool for these archives.
+/// Mounts a second client and registers a copytool for these archives.
 fn with_other(world: &mut World, archives: &[u32]) {
     world.event(FsEvent::Mount { client: OTHER, uuid: "other".to_owned() });
     world.call_as(OTHER, &Cred::root(), Call::Register { receiver: 2, archives: archives.to_vec() }).unwrap();
@@ -23,9 +23,9 @@ fn lists_of(world: &mut World, client: ClientId) -> Vec<List> {
     world.pipes.remove(&client).unwrap_or_default().iter().map(|frame| List::parse(frame)).collect()
 }
 
-/// The lists that a real Lustre put into lhsmtool_posix's pipe, byte for byte.
+/// Compares the frames byte for byte with those that a real Lustre wrote to lhsmtool_posix's pipe.
 #[test]
-fn frames_are_those_of_a_real_lustre() {
+fn frames_match_a_real_lustre() {
     let path = format!("{}/tests/data/real/frames.txt", env!("CARGO_MANIFEST_DIR"));
     let text = std::fs::read_to_string(path).unwrap();
     let real: Vec<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();
@@ -60,29 +60,29 @@ fn nothing_is_sent_beyond_max_requests() {
     world.register(&[]);
     let files: Vec<Fid> = (0..5).map(|_| world.create()).collect();
     world.request(Action::Archive, &files, b"").unwrap();
-    world.to(1_000);
+    world.advance_to(1_000);
     let list = world.read_list();
     assert_eq!(list.items.len(), 3);
-    // Cancels wait behind it as well.
+    // `max_requests` also blocks cancels.
     world.request(Action::Cancel, &files[..1], b"").unwrap();
-    world.to(25_000);
+    world.advance_to(25_000);
     assert_eq!(world.lists(), 0);
     world.work(&list.items[0]).unwrap();
-    assert_eq!(world.lists(), 0, "a free slot is used when the second is over");
+    assert_eq!(world.lists(), 0, "a free slot is not used before the next tick");
     world.wait(1_000);
     assert_eq!(world.read_list().items.len(), 1);
     world.set("hsm.max_requests", "10");
-    world.to(40_000);
+    world.advance_to(40_000);
     assert_eq!(world.read_list().oids().len(), 2);
 }
 
-/// LU-8324: "if there was room at the start of the pass, one RESTORE may displace others".
+/// If a slot was free at the start of the pass, one RESTORE may displace other requests (LU-8324).
 #[test]
 fn one_restore_of_a_pass_takes_the_place_of_an_archive() {
     let mut world = World::single();
     world.register(&[]);
     let released = [world.released(), world.released()];
-    world.to(15_000);
+    world.advance_to(15_000);
     let files: Vec<Fid> = (0..3).map(|_| world.create()).collect();
     world.request(Action::Archive, &files, b"").unwrap();
     world.request(Action::Restore, &released, b"").unwrap();
@@ -90,7 +90,7 @@ fn one_restore_of_a_pass_takes_the_place_of_an_archive() {
     let sent = world.read_list();
     let oid = |fid: Fid| i64::from(fid.oid);
     assert_eq!(sent.oids(), [oid(files[0]), oid(files[1]), oid(released[0])]);
-    // The displaced archive was passed by: short passes do not see it, housekeeping does.
+    // The scan position is now past the displaced archive, so only a housekeeping pass finds it.
     for item in &sent.items {
         world.work(item).unwrap();
     }
@@ -111,14 +111,15 @@ fn lists_hold_one_archive_each_and_at_most_five_kibibytes() {
     for fid in &files[140..] {
         world.ok(archive_to(2, *fid, &[b'd'; 900]));
     }
-    world.to(1_000);
+    world.advance_to(1_000);
     let mut lists = Vec::new();
     while world.lists() > 0 {
         let bytes = world.pipes[&CLIENT][0].len() - 8;
         let list = world.read_list();
         lists.push((list.archive_id, list.items.len(), bytes));
     }
-    // 40 bytes and 72 an item: (5120 - 40) / 72 = 70. With data 976 an item: 5.
+    // A list has a 40-byte header, and an item takes 72 bytes: (5120 - 40) / 72 = 70 items. With the data, an
+    // item takes 976 bytes, so 5 fit.
     assert_eq!(lists, [(1, 70, 5080), (1, 70, 5080), (2, 5, 4920), (2, 5, 4920)]);
 }
 
@@ -134,11 +135,11 @@ fn the_least_loaded_agent_of_the_archive_gets_the_list() {
         world.wait(1_000);
         (lists_of(world, CLIENT).len(), lists_of(world, OTHER).len())
     };
-    assert_eq!(send(&mut world, 1), (1, 0), "the first of two idle ones");
-    assert_eq!(send(&mut world, 1), (0, 1), "the idle one");
-    assert_eq!(send(&mut world, 2), (1, 0), "the only one that serves the archive");
-    assert_eq!(send(&mut world, 1), (0, 1), "the one with fewer");
-    assert_eq!(send(&mut world, 3), (0, 0), "nobody");
+    assert_eq!(send(&mut world, 1), (1, 0), "the first of two idle agents gets the list");
+    assert_eq!(send(&mut world, 1), (0, 1), "the idle agent gets the list");
+    assert_eq!(send(&mut world, 2), (1, 0), "the only agent that serves the archive gets the list");
+    assert_eq!(send(&mut world, 1), (0, 1), "the agent with fewer requests gets the list");
+    assert_eq!(send(&mut world, 3), (0, 0), "no agent serves archive 3");
     assert_eq!(world.statuses().last(), Some(&RecordStatus::Waiting));
     let agents = world.fs.get_param("mdt.*.hsm.agents").unwrap();
     let lines: Vec<&str> = agents.lines().collect();
@@ -150,9 +151,9 @@ fn the_least_loaded_agent_of_the_archive_gets_the_list() {
     assert_eq!(lines[2], "uuid=other archive_id=1 requests=[current:2 ok:0 errors:0]");
 }
 
-/// sanity-hsm 29d: a remove by FID of a file that is gone has no archive id.
+/// sanity-hsm 29d: a remove by FID of a deleted file has no archive id.
 #[test]
-fn a_remove_without_an_archive_goes_to_an_agent_of_all_or_to_each_archive() {
+fn a_remove_without_an_archive_id_goes_to_a_catch_all_agent_or_to_each_archive() {
     let gone = Fid::new(0x2_0000_0402, 77, 0);
     let mut world = World::single();
     world.register(&[]);
@@ -168,7 +169,7 @@ fn a_remove_without_an_archive_goes_to_an_agent_of_all_or_to_each_archive() {
     world.request(Action::Remove, &[gone], b"x").unwrap();
     world.wait(1_000);
     assert_eq!(world.statuses(), [RecordStatus::Succeed, RecordStatus::Waiting, RecordStatus::Waiting]);
-    world.to(25_000);
+    world.advance_to(25_000);
     let lists = lists_of(&mut world, CLIENT);
     let sent: Vec<_> =
         lists.iter().map(|list| (list.archive_id, list.items[0].cookie, list.oids())).collect();
@@ -189,14 +190,14 @@ fn requests_are_checked_again_when_they_are_sent() {
     world.request(Action::Restore, &[released], b"").unwrap();
     let reader = world.begin(CLIENT, &Cred::root(), Call::Access { fid: released });
     world.ok(Call::Unlink { fid: gone });
-    // Somebody decides that the archive has lost the file.
+    // Mark the archived copy as lost (`HS_LOST`).
     let lost = lustre_sim::mdt::StateSet { set: 0x40, ..Default::default() };
     world.ok(Call::StateSet { fid: released, set: lost });
     world.set("hsm.max_requests", "10");
     world.register(&[]);
     world.wait(1_000);
     let list = world.read_list();
-    // Two ARCHIVEs of one file at once: nothing prevents them (LU-13651).
+    // Lustre allows two concurrent ARCHIVEs of one file (LU-13651).
     assert_eq!(list.oids(), [i64::from(copied.oid), i64::from(copied.oid)]);
     use RecordStatus::{Failed, Started, Succeed};
     assert_eq!(world.statuses(), [Succeed, Failed, Started, Started, Failed]);
@@ -205,17 +206,17 @@ fn requests_are_checked_again_when_they_are_sent() {
 }
 
 #[test]
-fn the_same_list_may_arrive_twice_and_ends_count_once() {
+fn a_list_delivered_twice_completes_only_once() {
     let mut world = World::single();
     world.register(&[]);
     let fid = world.create();
     world.accepting = false;
     world.request(Action::Archive, &[fid], b"").unwrap();
-    world.to(1_000);
+    world.advance_to(1_000);
     world.outcome(Outcome::AnswerLost, true);
-    assert_eq!(world.on_the_way.len(), 1);
+    assert_eq!(world.in_flight.len(), 1);
     let early = world.read_list();
-    // A report may come before the MDT knows that the list has arrived.
+    // A report may arrive before the MDT has the outcome of the delivery.
     assert_eq!(world.keepalive(fid, early.items[0].cookie), Ok(()));
     assert_eq!(world.statuses(), [RecordStatus::Waiting]);
     world.work(&early.items[0]).unwrap();
@@ -227,32 +228,32 @@ fn the_same_list_may_arrive_twice_and_ends_count_once() {
     assert_eq!(world.work(&late.items[0]), Err(Errno::NOENT));
     let entry = &world.ledger()[0];
     assert_eq!((entry.accepted_ends, entry.sent.len()), (1, 2));
-    // The refused start of a copy is no end; nobody got as far as that.
+    // The duplicate was rejected at COPY_START, so no completion was reported.
     assert_eq!(world.fs.mdts()[0].ledger().strays.len(), 0);
-    // What is not known is ignored.
+    // The outcome of an unknown delivery is ignored.
     let delivery = lustre_sim::mdt::DeliveryId { mdt: 0, number: 1 };
     world.event(FsEvent::Delivered { delivery, outcome: Outcome::Failed(Errno::PIPE) });
     assert_eq!(world.fs.mdts()[0].agents().len(), 1);
 }
 
 #[test]
-fn a_list_that_cannot_be_delivered_is_sent_again_to_whoever_is_there() {
+fn an_undeliverable_list_is_resent_to_an_available_agent() {
     let mut world = World::single();
     world.register(&[]);
     let fid = world.create();
     world.accepting = false;
     world.request(Action::Archive, &[fid], b"").unwrap();
-    world.to(1_000);
+    world.advance_to(1_000);
     world.outcome(Outcome::Failed(Errno::IO), false);
     assert_eq!(world.statuses(), [RecordStatus::Waiting]);
     assert_eq!((world.fs.mdts()[0].running().count(), world.fs.mdts()[0].agents().len()), (0, 1));
-    // Nobody is told: housekeeping tries again. EPIPE unregisters the agent.
-    world.to(11_000);
+    // The failure does not wake the coordinator, so housekeeping retries. EPIPE unregisters the agent.
+    world.advance_to(11_000);
     world.outcome(Outcome::Failed(Errno::PIPE), false);
     assert_eq!(world.fs.mdts()[0].agents().len(), 0);
     world.accepting = true;
     with_other(&mut world, &[]);
-    world.to(12_000);
+    world.advance_to(12_000);
     assert_eq!(lists_of(&mut world, OTHER).len(), 1);
     assert_eq!(world.statuses(), [RecordStatus::Started]);
 }
@@ -268,16 +269,16 @@ fn the_coordinator_waits_for_each_agent() {
     world.ok(archive_to(1, a, b""));
     world.ok(archive_to(2, b, b""));
     world.accepting = false;
-    world.to(30_000);
-    assert_eq!(world.on_the_way.len(), 1, "a dead agent that is not evicted blocks all others");
+    world.advance_to(30_000);
+    assert_eq!(world.in_flight.len(), 1, "a dead agent that is not evicted blocks all others");
     assert_eq!(world.fs.next_deadline(), None);
     world.event(FsEvent::Unmount { client: CLIENT });
-    assert_eq!(world.on_the_way.len(), 2);
-    assert_eq!(world.on_the_way[1].1, OTHER);
+    assert_eq!(world.in_flight.len(), 2);
+    assert_eq!(world.in_flight[1].1, OTHER);
 }
 
 #[test]
-fn flags_of_a_list_are_those_of_its_last_item() {
+fn a_list_carries_the_flags_of_its_last_item() {
     let mut world = World::single();
     world.register(&[]);
     let released = [world.released(), world.released()];
@@ -294,17 +295,17 @@ fn flags_of_a_list_are_those_of_its_last_item() {
 }
 
 #[test]
-fn records_that_have_ended_stay_for_grace_delay() {
+fn completed_records_stay_for_grace_delay() {
     let mut world = World::single();
     world.register(&[]);
     world.archived();
     world.set("hsm.grace_delay", "20");
-    world.to(20_000);
+    world.advance_to(20_000);
     assert_eq!(world.statuses().len(), 1);
-    world.to(32_000);
+    world.advance_to(32_000);
     assert_eq!(world.statuses().len(), 0);
     assert!(world.ledger()[0].purged.is_some());
-    // Numbers go on, as does the cookie.
+    // Record indexes and cookies continue after the log has been emptied.
     let fid = world.create();
     world.request(Action::Archive, &[fid], b"").unwrap();
     let record = world.fs.mdts()[0].records().next().unwrap();

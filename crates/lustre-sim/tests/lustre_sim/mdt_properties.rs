@@ -1,4 +1,4 @@
-//! What holds in any order of events.
+//! Property test of the invariants that hold for any order of events.
 
 use std::collections::BTreeSet;
 
@@ -23,9 +23,10 @@ enum Step {
     Unlink(u8),
     Register(bool, Vec<u32>),
     Unregister(bool),
-    /// The oldest list on the way: accepted, answer lost, failed, broken pipe; whether it arrived.
+    /// Reports the outcome of the oldest list in flight (accepted, reply lost, failed or broken pipe), and
+    /// whether the list arrived.
     Deliver(u8, bool),
-    /// Ends the item of that number: how, and with which error.
+    /// Completes the item with this number, with an errno and the retry flag.
     End(u8, u16, bool),
     Keepalive(u8, bool),
     Evict(bool),
@@ -123,7 +124,7 @@ impl Run {
                 world.begin(who(*other), &root, Call::Unregister { receiver: 2 });
             }
             Step::Deliver(how, arrived) => {
-                if !world.on_the_way.is_empty() {
+                if !world.in_flight.is_empty() {
                     match how {
                         0 => world.outcome(Outcome::AnswerLost, *arrived),
                         1 => world.outcome(Outcome::Failed(Errno::IO), *arrived),
@@ -153,7 +154,7 @@ impl Run {
             }
             Step::Control("policy") => world.set("hsm.policy", "-NRA"),
             Step::Control(value) => {
-                // A purge of what is stopped is refused.
+                // A stopped coordinator rejects a purge, so ignore errors.
                 let _ = world.try_set("hsm_control", value);
             }
         }
@@ -225,18 +226,21 @@ impl Run {
         for (id, fid) in &self.readers {
             let blocked = !self.world.replies.contains_key(id);
             let mdt = self.world.fs.mdt_of(*fid).unwrap();
-            assert!(!blocked || mdt.restoring(*fid), "a reader of {fid} waits for nothing");
+            assert!(
+                !blocked || mdt.restoring(*fid),
+                "a reader of {fid} is blocked without a registered restore"
+            );
             assert!(!blocked || mdt.file(*fid).is_some_and(|file| file.released()));
         }
     }
 
-    /// Faults end; everything has to come to rest.
+    /// Stops injecting faults and checks that all requests eventually complete.
     fn settle(&mut self) {
-        for (delivery, ..) in std::mem::take(&mut self.world.on_the_way) {
+        for (delivery, ..) in std::mem::take(&mut self.world.in_flight) {
             self.world.event(FsEvent::Delivered { delivery, outcome: Outcome::Failed(Errno::IO) });
         }
         self.world.accepting = true;
-        while let Some((delivery, ..)) = self.world.on_the_way.pop_front() {
+        while let Some((delivery, ..)) = self.world.in_flight.pop_front() {
             self.world.event(FsEvent::Delivered { delivery, outcome: Outcome::Failed(Errno::IO) });
         }
         self.world.set("hsm_control", "enabled");
@@ -254,11 +258,13 @@ impl Run {
                 }
             }
         }
-        // What an earlier agent was given times out; then what waited behind it is sent, and cancels time out as well.
+        // Requests sent to earlier agents time out first. The requests behind them are then sent, and cancels
+        // also time out.
         self.time_out();
         self.check();
         for mdt in self.world.fs.mdts() {
-            // A purge leaves in memory what nobody ends, as a real Lustre does; that keeps others waiting.
+            // As on a real Lustre, purged requests stay active until a copytool completes them, and they
+            // block other requests.
             for running in mdt.running() {
                 let entry = &mdt.ledger().entries[running.record.entry];
                 assert_eq!((entry.status, entry.accepted_ends), (RecordStatus::Canceled, 0));
@@ -267,15 +273,15 @@ impl Run {
             let rest = mdt.records().all(|record| record.status.is_final());
             assert!(full || rest, "{}", mdt.param("actions").unwrap());
         }
-        // The layout lock of a restore that was cancelled, and that nobody ended, is never given back: the record that times
-        // out is the cancel's. Only a stop of the coordinator frees such readers.
+        // If no copytool completes a cancelled restore, its layout lock is never released, because the record
+        // that times out is the cancel's. Only stopping the coordinator unblocks its readers.
         for (_, fid) in self.readers.iter().filter(|(id, _)| !self.world.replies.contains_key(id)) {
             let abandoned = self.world.fs.ledger().any(|entry| {
                 let Some(end) = &entry.end else { return false };
                 entry.fid == *fid && entry.action == Action::Restore && end.status == RecordStatus::Canceled
             });
             let full = self.world.fs.mdt_of(*fid).is_some_and(|mdt| mdt.running().count() == 3);
-            assert!(abandoned || full, "a reader of {fid} was never answered");
+            assert!(abandoned || full, "a reader of {fid} never got a reply");
         }
         self.world.set("hsm_control", "shutdown");
         assert!(self.readers.iter().all(|(id, _)| self.world.replies.contains_key(id)));
@@ -294,7 +300,7 @@ impl Run {
         }
     }
 
-    /// Works off what comes, for several timeouts.
+    /// Completes all delivered requests while several timeouts pass.
     fn time_out(&mut self) {
         for _ in 0..3 {
             for _ in 0..20 {
@@ -313,7 +319,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, rng_seed: RngSeed::Fixed(2_017), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_order_of_events_keeps_the_books(steps in prop::collection::vec(step(), 0..120)) {
+    fn invariants_hold_for_any_order_of_events(steps in prop::collection::vec(step(), 0..120)) {
         let mut run = Run::new();
         for step in &steps {
             run.apply(step);

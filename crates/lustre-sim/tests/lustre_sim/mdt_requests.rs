@@ -1,4 +1,4 @@
-//! What the MDT takes up, refuses and ignores when it is asked for something.
+//! Tests which user requests the MDT accepts, rejects and ignores.
 
 use crate::mdt_world::{CLIENT, World};
 use lustre_sim::mdt::{
@@ -10,7 +10,7 @@ use lustreapi_sys::abi::{
     HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_LOST, HS_NOARCHIVE, HS_NORELEASE, HS_RELEASED, HSM_FORCE_ACTION,
 };
 
-/// A file in a state, whatever allows it.
+/// Creates a file and sets its HSM flags and archive id directly.
 fn file_with(world: &mut World, flags: u32, archive_id: u32) -> Fid {
     let fid = world.create();
     let set = StateSet { set: flags.into(), clear: 0, archive_id: (archive_id != 0).then_some(archive_id) };
@@ -51,7 +51,7 @@ fn needed_and_possible_actions_are_logged_and_others_are_not() {
 }
 
 #[test]
-fn force_asks_for_what_is_not_needed_but_not_for_what_is_impossible() {
+fn force_does_not_allow_actions_that_the_file_state_forbids() {
     let mut world = World::single();
     let clean = file_with(&mut world, HS_EXISTS | HS_ARCHIVED, 0);
     let plain = file_with(&mut world, 0, 0);
@@ -68,7 +68,7 @@ fn force_asks_for_what_is_not_needed_but_not_for_what_is_impossible() {
 }
 
 #[test]
-fn the_archive_is_the_requests_the_files_or_the_default() {
+fn the_archive_id_comes_from_the_request_then_the_file_then_the_default() {
     let cases = [(0, 0, Ok(7)), (0, 4, Ok(4)), (3, 0, Ok(3)), (4, 4, Ok(4)), (3, 4, Err(Errno::PERM))];
     for (asked, of_file, want) in cases {
         let mut world = World::single();
@@ -78,11 +78,16 @@ fn the_archive_is_the_requests_the_files_or_the_default() {
         let request = UserRequest { archive_id: asked, ..UserRequest::new(Action::Archive, [fid], b"") };
         let result = world.call(Call::Request(request));
         let archive = world.fs.mdts()[0].records().next().map(|record| record.archive_id);
-        assert_eq!(result.map(|_| archive.unwrap()), want, "asked {asked}, file {of_file}");
+        assert_eq!(
+            result.map(|_| archive.unwrap()),
+            want,
+            "requested archive {asked}, file's archive {of_file}"
+        );
     }
 }
 
-/// Facts: "`lfs hsm_archive` with 100 files in one call gives E2BIG, 50 work (seen)"; the limit is a third of 5 KiB.
+/// On a real Lustre, `lfs hsm_archive` works with 50 files in one call and fails with E2BIG with 100. The
+/// limit is a third of 5 KiB.
 #[test]
 fn long_requests_are_refused_as_a_whole() {
     let mut world = World::single();
@@ -106,7 +111,7 @@ fn duplicates_are_dropped_within_a_request_only() {
     let b = world.create();
     world.request(Action::Archive, &[a, b, a, a], b"").unwrap();
     assert_eq!(world.statuses().len(), 2);
-    // Since 2.14 another ARCHIVE of the same file is another record (LU-13651).
+    // Since 2.14, a second ARCHIVE of the same file gets its own record (LU-13651).
     world.request(Action::Archive, &[a], b"").unwrap();
     assert_eq!(world.statuses().len(), 3);
 }
@@ -134,7 +139,7 @@ fn part_of_a_file_cannot_be_restored() {
 }
 
 #[test]
-fn what_users_may_request_depends_on_masks() {
+fn request_masks_limit_unprivileged_users() {
     let owner = Cred::user(1000, 500);
     let member = Cred::user(1001, 500);
     let other = Cred::user(1002, 501);
@@ -168,7 +173,7 @@ fn what_users_may_request_depends_on_masks() {
 }
 
 #[test]
-fn only_administrators_remove_and_cancel_what_has_no_file() {
+fn only_privileged_callers_may_remove_or_cancel_for_a_deleted_file() {
     let gone = Fid::new(0x2_0000_0402, 99, 0);
     let mut world = World::single();
     world.set("hsm.other_request_mask", "ARCHIVE RESTORE REMOVE CANCEL");
@@ -188,38 +193,38 @@ fn only_administrators_remove_and_cancel_what_has_no_file() {
 }
 
 #[test]
-fn a_stopped_coordinator_refuses_and_a_disabled_one_does_not() {
+fn a_stopped_coordinator_rejects_requests_and_a_disabled_one_queues_them() {
     let mut world = World::single();
     let fid = world.create();
     world.set("hsm_control", "disabled");
     assert_eq!(world.request(Action::Archive, &[fid], b""), Ok(()));
     assert_eq!(world.call(Call::Register { receiver: 1, archives: vec![] }), Ok(Answer::Done));
-    world.to(5_000);
+    world.advance_to(5_000);
     assert_eq!((world.lists(), world.statuses()), (0, vec![RecordStatus::Waiting]));
     world.set("hsm_control", "shutdown");
     assert_eq!(world.request(Action::Archive, &[fid], b""), Err(Errno::AGAIN));
     assert_eq!(world.call(Call::Register { receiver: 1, archives: vec![] }), Err(Errno::NXIO));
     assert_eq!(world.keepalive(fid, 1), Err(Errno::AGAIN));
     world.set("hsm_control", "enabled");
-    // The agent has to register again: a stop forgets it.
+    // Stopping the coordinator removed the agent, so it has to register again.
     world.register(&[]);
-    world.to(10_000);
+    world.advance_to(10_000);
     assert_eq!(world.lists(), 1);
 }
 
 #[test]
-fn items_before_the_one_that_is_refused_stay_requested_but_wake_nobody() {
+fn items_before_a_rejected_item_stay_logged_until_housekeeping() {
     let mut world = World::single();
     world.register(&[]);
-    world.to(3_000);
+    world.advance_to(3_000);
     let good = world.create();
     let bad = file_with(&mut world, HS_NOARCHIVE, 0);
     let after = world.create();
     assert_eq!(world.request(Action::Archive, &[good, bad, after], b""), Err(Errno::PERM));
     assert_eq!(world.statuses(), [RecordStatus::Waiting]);
-    world.to(9_000);
+    world.advance_to(9_000);
     assert_eq!(world.lists(), 0);
-    world.to(13_000);
+    world.advance_to(13_000);
     assert_eq!(world.read_list().oids(), [i64::from(good.oid)]);
 }
 
@@ -251,7 +256,7 @@ fn two_mdts_started_in_the_same_second_give_the_same_cookies() {
 }
 
 #[test]
-fn all_mdts_are_asked_even_when_one_refuses() {
+fn all_mdts_get_their_items_even_if_one_rejects_its_part() {
     let mut world = World::new(FsConfig::default(), 0);
     let refused = world.create_on(0);
     world.ok(Call::StateSet {
@@ -266,7 +271,7 @@ fn all_mdts_are_asked_even_when_one_refuses() {
 }
 
 #[test]
-fn release_wants_a_clean_archived_file_that_nobody_has_open() {
+fn release_requires_a_clean_archived_file_that_is_not_open() {
     const COPY: u32 = HS_EXISTS | HS_ARCHIVED;
     let cases = [
         (0, Err(Errno::PERM)),
@@ -275,7 +280,7 @@ fn release_wants_a_clean_archived_file_that_nobody_has_open() {
         (COPY | HS_NORELEASE, Err(Errno::PERM)),
         (COPY | HS_LOST, Err(Errno::PERM)),
         (COPY | HS_RELEASED, Ok(Answer::Done)),
-        // The data was never archived in this version.
+        // The flags allow the release, but this data version was never archived.
         (COPY, Err(Errno::PERM)),
     ];
     for (flags, want) in cases {
@@ -294,7 +299,7 @@ fn release_wants_a_clean_archived_file_that_nobody_has_open() {
     assert_eq!(world.call(Call::Release { fid }), Ok(Answer::Done));
     assert_eq!(world.state(fid), HsmState { flags: COPY | HS_RELEASED, archive_id: 1 });
     assert_eq!(world.call(Call::Write { fid, version: None }), Err(Errno::NODATA));
-    // A write to an archived file makes it dirty, to another it does not.
+    // A write makes an archived file dirty, but not a file that was never archived.
     let fid = world.archived();
     world.ok(Call::Write { fid, version: None });
     assert_eq!(world.state(fid).flags, COPY | HS_DIRTY);
@@ -305,7 +310,7 @@ fn release_wants_a_clean_archived_file_that_nobody_has_open() {
 }
 
 #[test]
-fn state_set_keeps_masks_and_sense() {
+fn state_set_checks_permissions_and_flag_combinations() {
     let root = Cred::root();
     let owner = Cred::user(1000, 1000);
     let other = Cred::user(1001, 1001);
@@ -350,7 +355,7 @@ fn an_imported_file_is_restored_by_its_first_reader() {
     world.ok(Call::Import { fid, archive_id: 2, uid: 1000, gid: 1000 });
     assert_eq!(world.state(fid), HsmState { flags: 13, archive_id: 2 });
     let reader = world.begin(CLIENT, &Cred::user(1000, 1000), Call::Access { fid });
-    world.to(2_000);
+    world.advance_to(2_000);
     let list = world.read_list();
     assert_eq!((list.archive_id, list.flags, list.oids()), (2, 4, vec![i64::from(fid.oid)]));
     world.work(&list.items[0]).unwrap();
@@ -374,14 +379,18 @@ fn readers_do_not_block_under_non_blocking_restore() {
     world.wait(1_500);
     let list = world.read_list();
     assert_eq!(list.oids(), [i64::from(fid.oid)]);
-    assert_eq!(world.call(Call::Access { fid }), Err(Errno::NODATA), "the restore that runs is not repeated");
+    assert_eq!(
+        world.call(Call::Access { fid }),
+        Err(Errno::NODATA),
+        "a second read does not repeat the running restore"
+    );
     world.work(&list.items[0]).unwrap();
     assert_eq!(world.call(Call::Access { fid }), Ok(Answer::Done));
     assert_eq!(world.statuses().len(), 2);
 }
 
 #[test]
-fn the_last_unlink_asks_for_removal_if_wanted() {
+fn the_last_unlink_logs_a_remove_if_configured() {
     let mut world = World::single();
     world.register(&[1]);
     let kept = world.archived();
@@ -400,7 +409,7 @@ fn the_last_unlink_asks_for_removal_if_wanted() {
     world.ok(Call::Close { fid: open });
     assert_eq!(last(&world), (Action::Remove, open, 1));
     assert_eq!(world.statuses().len(), 5);
-    // No event: housekeeping finds them.
+    // These records do not wake the coordinator, so housekeeping finds them.
     world.wait(11_000);
     let list = world.read_list();
     assert_eq!(list.items.len(), 2);

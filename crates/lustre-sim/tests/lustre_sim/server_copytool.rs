@@ -1,4 +1,4 @@
-//! Our copytool on an embedded Lustre, without any coordinator between.
+//! Tests the mock copytool directly on an embedded Lustre, without the coordinatool daemon.
 
 use crate::server::{Sim, end};
 use lustre_sim::control::{Command, Faults, Until};
@@ -38,7 +38,7 @@ fn archives_releases_restores_and_removes() {
     let _copytool = sim.copytool(&[]);
     round_trip(&sim, "f");
     let ledger = sim.client.ledger().unwrap();
-    assert_eq!(ledger["entries"][1]["flags"], 4, "a reader waits for this restore");
+    assert_eq!(ledger["entries"][1]["flags"], 4, "a restore triggered by a read has HSM_REQ_BLOCKING");
     assert_eq!(ledger["strays"].as_array().unwrap().len(), 0);
 }
 
@@ -64,15 +64,15 @@ fn works_with_a_pool_of_threads_and_no_progress() {
 }
 
 #[test]
-fn a_daemon_unregisters_when_it_is_told_to_end() {
+fn a_daemonized_copytool_unregisters_on_sigterm() {
     let sim = Sim::start(&[]);
     let _starter = sim.copytool(&["--daemon"]);
     round_trip(&sim, "f");
     let pid = sim.client.calls().unwrap().iter().find(|c| c.name == "CT_START").unwrap().pid;
-    // SAFETY: the daemon that registered.
+    // SAFETY: `kill` takes no pointers, and `pid` is the daemon that registered.
     unsafe { libc::kill(pid as i32, libc::SIGTERM) };
     sim.wait(Until::NoAgents);
-    // Calls of its threads are noted when they end, in any order.
+    // Calls are recorded when they finish, so the calls of different threads may appear in any order.
     sim.wait(Until::Calls { name: "CT_STOP".into(), at_least: 1 });
     assert!(sim.calls(pid).iter().any(|call| call == "CT_STOP"));
 }
@@ -86,7 +86,7 @@ fn requests_keep_their_data_and_archive_ids() {
     let _copytool = sim.copytool(&["-A", "2"]);
     sim.wait_state(&files[0], HS_ARCHIVED, 0);
     assert_eq!(sim.client.state(&files[0]).unwrap().archive_id, 2);
-    assert_eq!(sim.flags(&files[1]) & HS_ARCHIVED, 0, "nobody serves archive 3");
+    assert_eq!(sim.flags(&files[1]) & HS_ARCHIVED, 0, "no copytool serves archive 3");
     let fid = sim.client.fid(&files[0]).unwrap();
     let journal = sim.journal();
     assert_eq!(journal.len(), 1);
@@ -104,7 +104,8 @@ fn a_file_that_changes_while_it_is_archived_is_busy() {
     sim.request(HUA_ARCHIVE, &file, b"").unwrap();
     sim.wait(Until::Calls { name: "PROGRESS".into(), at_least: 1 });
     std::fs::write(&file, b"after, and longer").unwrap();
-    // The copytool's delay ends when its request is cancelled, but here the end shall be its own: another takes over.
+    // Only a cancel would end the copytool's delay. This test needs a normal completion, so kill the copytool
+    // and report the completion directly.
     drop(_copytool);
     sim.wait(Until::NoAgents);
     let pid = std::process::id();
@@ -116,7 +117,7 @@ fn a_file_that_changes_while_it_is_archived_is_busy() {
     assert_eq!(sim.ends(), [end("ARCHIVE", "FAILED", Some(libc::EBUSY.into()))]);
 }
 
-/// `HSM_COPY_END` of an archive, by hand.
+/// Sends `HSM_COPY_END` for an archive request, without a copytool.
 fn copy_end(
     sim: &Sim,
     fid: lustreapi_sys::Fid,
@@ -181,12 +182,16 @@ fn a_cancel_stops_the_copy_at_its_next_progress() {
     assert_eq!(sim.flags(&file) & HS_ARCHIVED, 0);
     let refused =
         sim.client.calls().unwrap().into_iter().any(|c| c.name == "PROGRESS" && c.result == -libc::ECANCELED);
-    assert!(refused, "the copy learns of it from its progress");
-    assert_eq!(std::fs::read_dir(sim.archive_dir()).unwrap().count(), 0, "nothing half-copied stays");
+    assert!(refused, "a progress report returns ECANCELED");
+    assert_eq!(
+        std::fs::read_dir(sim.archive_dir()).unwrap().count(),
+        0,
+        "no partial copy remains in the archive"
+    );
 }
 
 #[test]
-fn an_acknowledged_cancel_makes_the_copys_own_end_a_stranger() {
+fn the_completion_of_a_copy_is_rejected_after_its_cancel_was_acknowledged() {
     let sim = Sim::start(&[]);
     let _copytool = sim.copytool(&["--delay-ms", "5000", "--no-progress", "--ack-cancel"]);
     let file = sim.file("f", b"data");
@@ -200,7 +205,7 @@ fn an_acknowledged_cancel_makes_the_copys_own_end_a_stranger() {
 }
 
 #[test]
-fn a_killed_copytool_is_no_agent_any_more() {
+fn a_killed_copytool_is_unregistered() {
     let sim = Sim::start(&[]);
     let mut copytool = sim.copytool(&["--delay-ms", "600000"]);
     let file = sim.file("f", b"data");
@@ -210,7 +215,7 @@ fn a_killed_copytool_is_no_agent_any_more() {
     sim.wait(Until::NoAgents);
     let actions = sim.client.get_param("mdt.testfs0-MDT0000.hsm.actions").unwrap();
     assert!(actions.contains("status=STARTED"), "{actions}");
-    // Nothing is sent again; the MDT gives up after its timeout.
+    // The request is not resent. The MDT cancels it after the timeout.
     let _second = sim.copytool(&[]);
     sim.client.command(&Command::Advance { seconds: 3700 }, &[]).unwrap();
     sim.wait_ended(1);
@@ -233,13 +238,13 @@ fn the_registration_belongs_to_the_mounts_descriptor_not_to_the_process() {
         sim.client.status().unwrap().clients.iter().any(|c| c.registered),
         "the child still has the mount open"
     );
-    // SAFETY: the child that carries out the action.
+    // SAFETY: `kill` takes no pointers, and `child` is the process that runs the action.
     unsafe { libc::kill(child as i32, libc::SIGKILL) };
     sim.wait(Until::NoAgents);
 }
 
-/// Starts one more copytool on the first mount, to which it makes no new agent.
-fn one_more(sim: &Sim, options: &[&str]) -> crate::server::Process {
+/// Starts another copytool on the first mount. This does not add an agent on the MDTs.
+fn start_additional_copytool(sim: &Sim, options: &[&str]) -> crate::server::Process {
     let registered = sim.client.calls().unwrap().iter().filter(|call| call.name == "CT_START").count();
     let mut command = sim.command(crate::server::programs().join("lustre-sim-copytool"));
     command.args(options).arg("--hsm-root").arg(sim.archive_dir()).arg(sim.client.root());
@@ -254,13 +259,13 @@ fn agents(sim: &Sim, mdt: u32) -> String {
 
 /// lmv/lmv_obd.c `lmv_hsm_ct_register` and `lmv_hsm_ct_unregister`, mdc/mdc_request.c `mdc_iocontrol`.
 #[test]
-fn a_second_copytool_of_a_mount_gets_every_list_and_leaves_for_both() {
+fn a_second_copytool_on_a_mount_gets_every_list_and_unregisters_both() {
     let sim = Sim::start(&["--released", "--mount", "{dir}/second"]);
     let first = sim.copytool(&["--archive", "1"]);
-    let second = one_more(&sim, &[]);
+    let second = start_additional_copytool(&sim, &[]);
     assert!(agents(&sim, 0).contains("archive_id=1 "), "{}", agents(&sim, 0));
     let file = sim.file("f", b"data");
-    // Two that write one copy may spoil it for each other: how the request ends is open.
+    // Both copytools write the same archive file and may interfere, so the request may succeed or fail.
     sim.request(HUA_ARCHIVE, &file, b"").unwrap();
     sim.wait_ended(1);
     let begun =
@@ -269,36 +274,36 @@ fn a_second_copytool_of_a_mount_gets_every_list_and_leaves_for_both() {
     assert!(begun(&first) && begun(&second));
     second.signal(libc::SIGTERM);
     sim.wait(Until::Calls { name: "CT_STOP".into(), at_least: 1 });
-    assert_eq!(agents(&sim, 1).matches("uuid=").count(), 0, "the MDTs have forgotten both");
+    assert_eq!(agents(&sim, 1).matches("uuid=").count(), 0, "both copytools are unregistered from the MDTs");
     let _other = sim.copytool_on(&sim.dir.path().join("second"), 1, &[]);
     sim.archive(&sim.file("g", b"more"));
 }
 
-/// Up to 2.17.0 nothing happens when a copytool dies: the next list finds its pipe broken.
+/// Up to 2.17.0, the MDT does not notice a dead copytool until the next list hits its broken pipe.
 #[test]
 fn a_copytool_that_died_stays_registered_until_a_list_comes() {
     let sim = Sim::start(&["--released"]);
     drop(sim.copytool(&["--archive", "1"]));
     sim.client.command(&Command::Sync, &[]).unwrap();
     assert_eq!(agents(&sim, 0).matches("uuid=").count(), 1);
-    let _next = one_more(&sim, &["--archive", "2"]);
+    let _next = start_additional_copytool(&sim, &["--archive", "2"]);
     assert!(agents(&sim, 0).contains("archive_id=1 "), "{}", agents(&sim, 0));
 }
 
 /// llite/file.c `ll_hsm_agent_deregister` (LU-18238).
 #[test]
-fn closing_a_root_that_registered_ends_all_registrations_of_the_mount() {
+fn closing_a_registered_root_removes_all_registrations_of_the_mount() {
     let sim = Sim::start(&[]);
     let mut first = sim.copytool(&[]);
-    let mut second = one_more(&sim, &[]);
+    let mut second = start_additional_copytool(&sim, &[]);
     first.kill();
     sim.wait(Until::NoAgents);
     assert_eq!(agents(&sim, 0).matches("uuid=").count(), 0);
-    assert!(second.0.wait().is_ok(), "it is told that the file system goes away, and ends");
+    assert!(second.0.wait().is_ok(), "the second copytool gets the shutdown message and exits");
 }
 
 #[test]
-fn client_numbers_tell_clients_of_one_mount_apart() {
+fn client_numbers_distinguish_clients_on_one_mount() {
     let sim = Sim::start(&[]);
     let _first = sim.copytool(&[]);
     let mut command = sim.command(crate::server::programs().join("lustre-sim-copytool"));
@@ -309,7 +314,7 @@ fn client_numbers_tell_clients_of_one_mount_apart() {
 }
 
 #[test]
-fn files_below_a_directory_of_another_mdt_are_that_mdts() {
+fn files_are_placed_on_the_mdt_of_their_directory() {
     let sim = Sim::start(&[]);
     let _copytool = sim.copytool(&[]);
     sim.client.mkdir(&sim.path("d1"), 1).unwrap();
@@ -352,7 +357,10 @@ fn a_restore_survives_a_restart_of_its_mdt_and_an_archive_is_forgotten() {
     assert_eq!(std::fs::read(&r).unwrap(), b"restore me");
     let ends = sim.ends();
     assert_eq!(ends[2], end("RESTORE", "SUCCEED", None));
-    assert_eq!(ends[1].1, "STARTED", "the MDT does not know the archive any more");
+    assert_eq!(
+        ends[1].1, "STARTED",
+        "the archive request stays STARTED because the MDT lost it in the restart"
+    );
 }
 
 #[test]
@@ -399,7 +407,7 @@ fn lost_lists_are_sent_again() {
 }
 
 #[test]
-fn unmounting_tells_the_copytool() {
+fn unmounting_makes_the_copytool_exit() {
     let sim = Sim::start(&[]);
     let mut copytool = sim.copytool(&[]);
     let uuid = sim.client.status().unwrap().clients[0].uuid.clone();
@@ -408,7 +416,7 @@ fn unmounting_tells_the_copytool() {
 }
 
 #[test]
-fn unlinked_files_are_gone() {
+fn a_file_is_destroyed_with_its_last_link() {
     let sim = Sim::start(&[]);
     let file = sim.file("f", b"data");
     let fid = sim.client.fid(&file).unwrap();
@@ -416,7 +424,11 @@ fn unlinked_files_are_gone() {
     assert!(link.exists());
     std::fs::hard_link(&file, sim.path("other")).unwrap();
     std::fs::remove_file(&file).unwrap();
-    assert_eq!(sim.client.fid(&sim.path("other")).unwrap(), fid, "another name keeps it");
+    assert_eq!(
+        sim.client.fid(&sim.path("other")).unwrap(),
+        fid,
+        "the file keeps its FID while another link exists"
+    );
     std::fs::remove_file(sim.path("other")).unwrap();
     sim.client.command(&Command::Sync, &[]).unwrap();
     assert!(!link.exists());
@@ -425,7 +437,7 @@ fn unlinked_files_are_gone() {
 }
 
 #[test]
-fn a_restore_of_a_file_that_is_gone_may_be_dropped_without_an_end() {
+fn a_restore_of_a_deleted_file_may_be_dropped_without_completion() {
     let sim = Sim::start(&["--param", "max_requests=1"]);
     let mut copytool = sim.copytool(&[]);
     let file = sim.file("f", b"data");
@@ -438,9 +450,9 @@ fn a_restore_of_a_file_that_is_gone_may_be_dropped_without_an_end() {
     let _copytool = sim.copytool(&["--early-return-on-missing"]);
     std::fs::remove_file(&file).unwrap();
     sim.client.command(&Command::Sync, &[]).unwrap();
-    // Whether the list was on its way or was never sent: no end is made by the copytool.
+    // The copytool reports no completion, whether or not the list was sent.
     let ends = |sim: &Sim| sim.client.calls().unwrap().iter().filter(|c| c.name == "COPY_END").count();
-    assert_eq!(ends(&sim), 1, "the archive's only");
+    assert_eq!(ends(&sim), 1, "only the archive request was completed");
 }
 
 #[test]
@@ -464,9 +476,9 @@ fn volatile_files_leave_nothing_behind() {
     assert_eq!(names(".lustre/fid"), ["0x200000402:0x1:0x0"]);
 }
 
-/// A full pipe holds up the MDT's thread, as the kernel's `kernel_write` does, and unregistering sets it free.
+/// A full pipe blocks the MDT's thread, as `kernel_write` does in Lustre. Unregistering unblocks it.
 #[test]
-fn a_pipe_that_nobody_reads_blocks_its_writer_only() {
+fn a_full_pipe_blocks_only_its_writer() {
     use std::os::fd::AsFd;
     let sim = Sim::start(&["--param", "max_requests=1000"]);
     let root = std::fs::File::open(sim.client.root()).unwrap();
@@ -489,7 +501,7 @@ fn a_pipe_that_nobody_reads_blocks_its_writer_only() {
         std::thread::yield_now();
     }
     let file = &files[0];
-    assert!(sim.client.state(file).is_ok(), "others are served meanwhile");
+    assert!(sim.client.state(file).is_ok(), "other calls are served while the pipe is full");
     drop(read);
     assert_eq!(register(lustreapi_sys::abi::LK_FLG_STOP, root.as_fd()), 0);
     sim.wait(Until::NoAgents);

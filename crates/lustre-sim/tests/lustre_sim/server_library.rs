@@ -1,4 +1,5 @@
-//! `liblustreapi.so.1` as programs see it: its symbols, its messages, ioctls that programs make themselves.
+//! Tests `liblustreapi.so.1` from a program's side: its symbols, its messages, and ioctls that programs issue
+//! directly.
 
 use std::ffi::CString;
 use std::fs::Permissions;
@@ -10,7 +11,7 @@ use crate::server::Sim;
 use lustreapi_sys::Fid;
 
 #[test]
-fn every_symbol_that_copytools_import_is_there() {
+fn the_library_exports_every_symbol_that_copytools_import() {
     let library = crate::server::programs().join("liblustreapi.so");
     let path = CString::new(library.to_str().unwrap()).unwrap();
     // SAFETY: loads our own library, whose symbols stay local to the handle.
@@ -20,14 +21,14 @@ fn every_symbol_that_copytools_import_is_there() {
     let missing: Vec<&str> = names
         .filter(|name| {
             let name = CString::new(*name).unwrap();
-            // SAFETY: a valid handle and a C string.
+            // SAFETY: the handle is valid, and `name` is a C string.
             unsafe { libc::dlsym(handle, name.as_ptr()) }.is_null()
         })
         .collect();
     assert_eq!(missing, Vec::<&str>::new());
 }
 
-/// A program with ioctls of its own, started with the library preloaded as the daemon is.
+/// Runs a program that issues ioctls directly, with the library preloaded as it is for the daemon.
 #[test]
 fn plain_ioctls_reach_the_embedded_lustre_and_others_the_kernel() {
     let sim = Sim::start(&[]);
@@ -119,10 +120,10 @@ fn run(sim: &Sim, arguments: &[&str]) -> (i32, String, String) {
     (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
 }
 
-/// Printed as `lfs` and `lctl` of a real Lustre print (real-lustre sessions: `a1: (0x00000009) exists archived,
-/// archive_id:1`, `mdt.testfs0-MDT0000.hsm.active_requests=` when there is nothing).
+/// The expected text comes from sessions with a real Lustre, such as `a1: (0x00000009) exists archived,
+/// archive_id:1`, and `mdt.testfs0-MDT0000.hsm.active_requests=` for an empty value.
 #[test]
-fn the_command_line_prints_what_lfs_and_lctl_print() {
+fn command_line_output_matches_lfs_and_lctl() {
     let sim = Sim::start(&[]);
     sim.file("a1", b"data");
     let ok = |arguments: &[&str]| {
@@ -156,10 +157,10 @@ fn the_command_line_prints_what_lfs_and_lctl_print() {
     assert_eq!(ok(&["get-param", "-n", "mdt.testfs0-MDT0000.hsm.max_requests"]), "7\n");
     let (code, _, _) = run(&sim, &["wait", "--timeout", "0.1", "started", "5"]);
     assert_eq!(code, libc::ETIMEDOUT);
-    assert!(ok(&["ledger"]).contains("ARCHIVE archive 1: SUCCEED"), "the ledger knows");
+    assert!(ok(&["ledger"]).contains("ARCHIVE archive 1: SUCCEED"), "the ledger lists the archive request");
 }
 
-/// Seen on a real Lustre: one request for 50 files works, for 100 it is E2BIG.
+/// On a real Lustre, a request for 50 files works, and a request for 100 fails with E2BIG.
 #[test]
 fn a_request_for_too_many_files_is_refused() {
     let sim = Sim::start(&[]);
@@ -171,7 +172,7 @@ fn a_request_for_too_many_files_is_refused() {
 }
 
 #[test]
-fn a_stopped_server_leaves_its_mounts_and_another_may_follow() {
+fn a_stopped_server_removes_its_mounts_and_another_can_start() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = lustre_sim::server::Options::new(dir.path().join("fs"));
     options.mounts = vec![dir.path().join("two")];

@@ -1,4 +1,5 @@
-//! What a real lhsmtool_posix got and did on a real Lustre (`data/lhsmtool_posix.txt`), on the embedded one.
+//! Compares the embedded Lustre with the recorded lists and ioctls of a real lhsmtool_posix on a real Lustre
+//! (`data/lhsmtool_posix.txt`).
 
 use std::io::Read;
 use std::os::fd::{AsFd, OwnedFd};
@@ -8,7 +9,7 @@ use lustre_sim::protocol;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_RELEASED, HUA_ARCHIVE, HUA_RELEASE, HUA_REMOVE, HUA_RESTORE};
 use lustreapi_sys::{Fid, ioctl as num};
 
-/// The first cookie of the session is one more than this second.
+/// The initial wall clock time. The recorded session's first cookie is this value plus 1.
 const WALL: &str = "1795216596";
 const RECORDED: &str = include_str!("../data/lhsmtool_posix.txt");
 
@@ -21,12 +22,12 @@ fn frames() -> Vec<Vec<u8>> {
     lines("frame ").map(|hex| hex.as_bytes().chunks(2).map(byte).collect()).collect()
 }
 
-fn calls(what: &str) -> Vec<String> {
-    let line = lines("calls ").find_map(|line| line.strip_prefix(what)).unwrap();
+fn calls(step: &str) -> Vec<String> {
+    let line = lines("calls ").find_map(|line| line.strip_prefix(step)).unwrap();
     line.split_whitespace().map(str::to_owned).collect()
 }
 
-/// The two files of the session under their FIDs.
+/// Creates the two files of the recorded session with their original FIDs.
 fn files(sim: &Sim) -> [std::path::PathBuf; 2] {
     std::fs::create_dir(sim.path("q")).unwrap();
     let files = [sim.file("q/k1", b"k1\n"), sim.file("q/k2", b"k2\n")];
@@ -35,14 +36,15 @@ fn files(sim: &Sim) -> [std::path::PathBuf; 2] {
     files
 }
 
-/// A copytool made by hand: registers, reads its pipe raw, ends what it gets.
-struct Raw<'a> {
+/// A minimal copytool without liblustreapi. It registers, reads raw frames from its pipe and completes their
+/// items.
+struct RawCopytool<'a> {
     sim: &'a Sim,
     root: std::fs::File,
     pipe: std::fs::File,
 }
 
-impl<'a> Raw<'a> {
+impl<'a> RawCopytool<'a> {
     fn register(sim: &'a Sim, archive: u32) -> Self {
         let root = std::fs::File::open(sim.client.root()).unwrap();
         let (read, write): (OwnedFd, OwnedFd) =
@@ -62,7 +64,8 @@ impl<'a> Raw<'a> {
         bytes
     }
 
-    /// `HSM_COPY_START` or `_END` of an item of a frame; returns the structure as it came back.
+    /// Sends `HSM_COPY_START` or `HSM_COPY_END` for an item of a frame, and returns the structure from the
+    /// reply.
     fn copy(&self, number: u64, version: &[u8], item: &[u8], dfid: Option<&[u8]>) -> Vec<u8> {
         let mut body = vec![0u8; 88];
         body[..8].copy_from_slice(version);
@@ -74,14 +77,14 @@ impl<'a> Raw<'a> {
     }
 }
 
-/// Byte for byte what a real Lustre 2.17.57 wrote into the pipe.
+/// Compares the lists byte for byte with those that a real Lustre 2.17.57 wrote to the pipe.
 #[test]
 fn lists_in_the_pipe_are_the_real_ones_byte_for_byte() {
     let sim = Sim::start(&["--wall", WALL]);
     let [k1, k2] = files(&sim);
     let recorded = frames();
     assert_eq!(recorded.len(), 3);
-    let mut raw = Raw::register(&sim, 1);
+    let mut raw = RawCopytool::register(&sim, 1);
     sim.client.request(HUA_ARCHIVE, 0, 0, &[&k1, &k2], b"tag=foo").unwrap();
     let first = raw.frame(recorded[0].len());
     assert_eq!(first, recorded[0]);
@@ -115,8 +118,8 @@ fn lists_in_the_pipe_are_the_real_ones_byte_for_byte() {
     assert_eq!(raw.frame(recorded[2].len()), recorded[2]);
 }
 
-/// The ioctls of a real lhsmtool_posix, in its order: [`calls`]. `FID2PATH` before and after the copy are that program's
-/// own, for its messages; ours does without.
+/// Compares the ioctls and their order with those of a real lhsmtool_posix ([`calls`]). That program also
+/// calls `FID2PATH` before and after the copy for its log messages, which the mock copytool does not.
 #[test]
 fn the_library_makes_the_same_ioctls_in_the_same_order() {
     let sim = Sim::start(&["--wall", WALL]);
@@ -131,9 +134,10 @@ fn the_library_makes_the_same_ioctls_in_the_same_order() {
         new
     };
     assert_eq!(new_calls(&sim), calls("register"));
-    let own = |what: &str, restore_own: usize| {
-        // The program's own calls: the first, and in an archive the one before the end.
-        let mut list = calls(what);
+    let own = |step: &str, restore_own: usize| {
+        // Remove the calls that lhsmtool_posix makes itself: the first one and, for an archive, the one
+        // before the completion.
+        let mut list = calls(step);
         list.remove(0);
         if restore_own > 0 {
             list.remove(list.len() - 2);

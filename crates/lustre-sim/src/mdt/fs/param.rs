@@ -5,8 +5,8 @@ use crate::mdt::param::{DEBUGFS, ParamFile, SYSFS, writable};
 use crate::mdt::{Answer, Call, ClientId, Cred, Effect, Errno, Mdt, Time, lctl_get_param};
 
 impl FileSystem {
-    /// The parameters of all MDTs in the order of `lctl get_param`: MDT, name below the MDT, name for
-    /// [`Mdt::param`].
+    /// Returns the parameters of all MDTs in the order of `lctl get_param`. Each has the MDT's index, the
+    /// full name, and the short name for [`Mdt::param`].
     fn param_names(&self) -> Vec<(usize, String, &'static str)> {
         let below = |index: usize, names: &[&'static str]| {
             let mdt = self.mdts[index].name();
@@ -22,7 +22,7 @@ impl FileSystem {
         all
     }
 
-    /// The files behind the parameters of all MDTs, in the order of `lctl get_param`.
+    /// Returns the parameter files of all MDTs, in the order of `lctl get_param`.
     pub fn param_files(&self) -> Vec<ParamFile> {
         let file = |(_, name, short): (usize, String, &'static str)| {
             let root = if DEBUGFS.contains(&short) { "/sys/kernel/debug" } else { "/sys/fs" };
@@ -31,20 +31,21 @@ impl FileSystem {
         self.param_names().into_iter().map(file).collect()
     }
 
-    /// Makes a value one that all MDTs start with, as `lctl set_param -P PATTERN=VALUE` does. What matches nothing, or makes
-    /// no sense, is without effect, as on a Lustre.
+    /// Sets the value with which the matching MDTs start, like `lctl set_param -P PATTERN=VALUE`. As on a
+    /// real Lustre, an unmatched pattern or an invalid value is silently ignored.
     pub fn keep_param(&mut self, pattern: &str, value: &str) {
         for (index, _, name) in self.param_names().into_iter().filter(|(_, path, _)| matches(pattern, path)) {
             let _ = self.mdts[index].keep_param(name, value);
         }
     }
 
-    /// Makes the present parameters of all MDTs those that they start with, as `lctl set_param -P` does.
+    /// Makes the current parameters of all MDTs persist across restarts, like `lctl set_param -P`.
     pub fn keep_params(&mut self) {
         self.mdts.iter_mut().for_each(Mdt::keep_params);
     }
 
-    /// What `lctl get_param PATTERN` prints, in its order. `*` stands for anything but a dot. ENOENT if nothing matches.
+    /// Returns the output of `lctl get_param PATTERN`. `*` matches any characters except a dot. Fails with
+    /// ENOENT if nothing matches.
     pub fn get_param(&self, pattern: &str) -> Result<String, Errno> {
         let mut text = String::new();
         for (index, path, name) in
@@ -57,8 +58,8 @@ impl FileSystem {
         if text.is_empty() { Err(Errno::NOENT) } else { Ok(text) }
     }
 
-    /// What `lctl set_param PATTERN=VALUE` does. ENOENT if nothing matches; the first error of several. A `purge` or
-    /// `shutdown` that has to wait for a list under way is carried out later.
+    /// Sets parameters like `lctl set_param PATTERN=VALUE`. Returns the first error, or ENOENT if nothing
+    /// matches. A `purge` or `shutdown` is deferred while an action list is in flight.
     pub fn set_param(
         &mut self,
         now: Time,
@@ -83,7 +84,7 @@ impl FileSystem {
     }
 }
 
-/// Whether a parameter's name matches a pattern, component by component.
+/// Returns whether a parameter's name matches a pattern, component by component.
 pub fn matches(pattern: &str, name: &str) -> bool {
     let mut patterns = pattern.split('.');
     let mut names = name.split('.');

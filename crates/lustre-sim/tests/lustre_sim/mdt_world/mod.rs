@@ -1,4 +1,5 @@
-//! A file system on virtual time, and copytools as tests want them: what the shells around the model do, in a few lines.
+//! A test driver for the MDT model: a file system on virtual time, with helpers that act as its clients and
+//! copytools.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,14 +12,14 @@ use lustreapi_sys::Fid;
 use lustreapi_sys::hal::ActionList;
 use lustreapi_sys::kuc::{Frame, next_frame};
 
-/// The uuid of the client on the real Lustre.
+/// The UUID of the client in the recorded real Lustre sessions.
 pub const UUID: &str = "2acc20bf-3866-45cf-b6e2-5a48cd83123a";
-/// A client without anything special.
+/// The default client.
 pub const CLIENT: ClientId = ClientId(1);
-/// Wall-clock seconds of which the tests count milliseconds.
+/// The wall clock time, in seconds, from which the tests count milliseconds.
 pub const EPOCH: i64 = 1_795_216_000;
 
-/// A list as a copytool read it.
+/// An action list as a copytool reads it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct List {
     pub archive_id: u32,
@@ -52,7 +53,7 @@ impl List {
         List { archive_id: list.archive_id, flags: list.flags, items: items.collect() }
     }
 
-    /// The object ids of its files, with `-` before those to cancel.
+    /// Returns the object ids of the list's files, negated for cancels.
     pub fn oids(&self) -> Vec<i64> {
         let sign = |item: &Item| if item.action == Action::Cancel.hsma() { -1 } else { 1 };
         self.items.iter().map(|item| sign(item) * i64::from(item.fid.oid)).collect()
@@ -64,25 +65,25 @@ pub struct World {
     /// Milliseconds since [`EPOCH`].
     pub ms: u64,
     start: u64,
-    /// Whether lists are accepted at once.
+    /// Whether deliveries succeed immediately instead of being added to `in_flight`.
     pub accepting: bool,
-    /// Lists that wait for the test to say how it went.
-    pub on_the_way: VecDeque<(DeliveryId, ClientId, Vec<u8>)>,
+    /// Deliveries whose outcome the test has not reported yet.
+    pub in_flight: VecDeque<(DeliveryId, ClientId, Vec<u8>)>,
     pub pipes: BTreeMap<ClientId, VecDeque<Vec<u8>>>,
     pub replies: BTreeMap<CallId, Result<Answer, Errno>>,
-    /// Everything but replies and lists.
+    /// All effects other than replies and deliveries.
     pub others: Vec<Effect>,
 }
 
 impl World {
-    /// A file system whose MDTs start at that time, with one client.
+    /// Creates a file system with one client, whose MDTs start at time `ms`.
     pub fn new(config: FsConfig, ms: u64) -> World {
         let mut world = World {
             fs: FileSystem::new(config, time(ms, ms)),
             ms,
             start: ms,
             accepting: true,
-            on_the_way: VecDeque::new(),
+            in_flight: VecDeque::new(),
             pipes: BTreeMap::new(),
             replies: BTreeMap::new(),
             others: Vec::new(),
@@ -91,7 +92,7 @@ impl World {
         world
     }
 
-    /// One MDT with default parameters.
+    /// Creates a file system with one MDT and default parameters.
     pub fn single() -> World {
         World::new(FsConfig { mdts: 1, ..FsConfig::default() }, 0)
     }
@@ -110,32 +111,32 @@ impl World {
         for effect in effects {
             match effect {
                 Effect::Reply { id, result, .. } => {
-                    assert!(self.replies.insert(id, result).is_none(), "{id:?} was answered twice");
+                    assert!(self.replies.insert(id, result).is_none(), "{id:?} got two replies");
                 }
                 Effect::Deliver { delivery, client, frame } if self.accepting => {
                     self.pipes.entry(client).or_default().push_back(frame.to_vec());
                     self.event(FsEvent::Delivered { delivery, outcome: Outcome::Accepted });
                 }
                 Effect::Deliver { delivery, client, frame } => {
-                    self.on_the_way.push_back((delivery, client, frame.to_vec()));
+                    self.in_flight.push_back((delivery, client, frame.to_vec()));
                 }
                 other => self.others.push(other),
             }
         }
     }
 
-    /// Tells how the oldest list on the way went, and puts it into the pipe if it arrived.
+    /// Reports the outcome of the oldest delivery in flight, and adds the list to the pipe if it `arrived`.
     pub fn outcome(&mut self, outcome: Outcome, arrived: bool) {
-        let (delivery, client, frame) = self.on_the_way.pop_front().expect("a list is on the way");
+        let (delivery, client, frame) = self.in_flight.pop_front().expect("a list is in flight");
         if arrived {
             self.pipes.entry(client).or_default().push_back(frame);
         }
         self.event(FsEvent::Delivered { delivery, outcome });
     }
 
-    /// Lets time pass up to that moment, with all deadlines met in time.
-    pub fn to(&mut self, ms: u64) {
-        assert!(ms >= self.ms, "time does not go back");
+    /// Advances the time to `ms`, with a tick at every deadline on the way.
+    pub fn advance_to(&mut self, ms: u64) {
+        assert!(ms >= self.ms, "cannot move the time backwards");
         while let Some(deadline) = self.fs.next_deadline() {
             let at = self.start + deadline.div_ceil(1_000_000);
             if at > ms {
@@ -150,17 +151,17 @@ impl World {
         self.event(FsEvent::Tick);
     }
 
-    /// When MDT0000 wakes next. Without events it does that for housekeeping.
+    /// Returns when MDT0000 wakes next. Without events, that is its next housekeeping pass.
     pub fn next_wake(&self) -> u64 {
-        let deadline = self.fs.mdts()[0].next_deadline().expect("something to do");
+        let deadline = self.fs.mdts()[0].next_deadline().expect("MDT0000 has a deadline");
         self.start + deadline / 1_000_000
     }
 
     pub fn wait(&mut self, ms: u64) {
-        self.to(self.ms + ms);
+        self.advance_to(self.ms + ms);
     }
 
-    /// A call that is answered later.
+    /// Starts a call and returns the id under which its reply will appear in `replies`.
     pub fn begin(&mut self, client: ClientId, cred: &Cred, call: Call) -> CallId {
         let mut effects = Vec::new();
         let answer = self.fs.call(self.now(), client, cred, call, &mut effects);
@@ -174,14 +175,14 @@ impl World {
 
     pub fn call_as(&mut self, client: ClientId, cred: &Cred, call: Call) -> Result<Answer, Errno> {
         let id = self.begin(client, cred, call.clone());
-        self.replies.remove(&id).unwrap_or_else(|| panic!("{call:?} was not answered at once"))
+        self.replies.remove(&id).unwrap_or_else(|| panic!("{call:?} got no immediate reply"))
     }
 
     pub fn call(&mut self, call: Call) -> Result<Answer, Errno> {
         self.call_as(CLIENT, &Cred::root(), call)
     }
 
-    /// A call that succeeds.
+    /// Makes a call that must succeed.
     pub fn ok(&mut self, call: Call) -> Answer {
         self.call(call.clone()).unwrap_or_else(|errno| panic!("{call:?}: {errno:?}"))
     }
@@ -220,13 +221,13 @@ impl World {
         }
     }
 
-    /// What the client's copytool reads next.
+    /// Reads the next action list from the default client's pipe.
     pub fn read_list(&mut self) -> List {
         let frame = self.pipes.entry(CLIENT).or_default().pop_front();
         List::parse(&frame.expect("a list is in the pipe"))
     }
 
-    /// How many lists are in the client's pipe.
+    /// Returns the number of lists in the default client's pipe.
     pub fn lists(&self) -> usize {
         self.pipes.get(&CLIENT).map_or(0, VecDeque::len)
     }
@@ -240,7 +241,7 @@ impl World {
         self.progress(fid, cookie, 0, 0)
     }
 
-    /// `HSM_COPY_START`; returns the data version.
+    /// Sends `HSM_COPY_START` and returns the data version.
     pub fn copy_start(&mut self, action: Action, item: &Item) -> Result<u64, Errno> {
         let fid = item.fid;
         let cookie = item.cookie;
@@ -251,7 +252,7 @@ impl World {
         }
     }
 
-    /// `HSM_COPY_END` of an item whose data is in `fid`.
+    /// Sends `HSM_COPY_END` for an item whose data is in `fid`.
     pub fn copy_end(
         &mut self,
         action: Action,
@@ -266,7 +267,8 @@ impl World {
         self.call(Call::CopyEnd(copy)).map(|_| ())
     }
 
-    /// Ends an item at once, as a copytool without data would: archives, removes, restores into a volatile file.
+    /// Completes an item immediately, like a copytool that copies no data. A restore uses a new volatile
+    /// file.
     pub fn work(&mut self, item: &Item) -> Result<(), Errno> {
         let action = [Action::Archive, Action::Restore, Action::Remove, Action::Cancel]
             .into_iter()
@@ -293,8 +295,8 @@ impl World {
         result
     }
 
-    /// Reads and works off all lists there are and come, for at most so many seconds.
-    pub fn work_off(&mut self, seconds: u64) {
+    /// Completes the items of all arriving lists, except cancels, for `seconds` seconds.
+    pub fn process_lists(&mut self, seconds: u64) {
         for _ in 0..seconds {
             while self.lists() > 0 {
                 for item in self.read_list().items {
@@ -307,11 +309,11 @@ impl World {
         }
     }
 
-    /// An archived file. Needs a registered copytool that is idle.
+    /// Creates and archives a file. Requires a registered, idle copytool.
     pub fn archived(&mut self) -> Fid {
         let fid = self.create();
         self.request(Action::Archive, &[fid], b"").unwrap();
-        self.work_off(2);
+        self.process_lists(2);
         assert_eq!(self.state(fid).flags, 9);
         fid
     }
@@ -333,7 +335,7 @@ impl World {
         result
     }
 
-    /// The statuses of the log's records, in order.
+    /// Returns the statuses of MDT 0's log records, in order.
     pub fn statuses(&self) -> Vec<RecordStatus> {
         self.fs.mdts()[0].records().map(|record| record.status).collect()
     }
@@ -343,7 +345,7 @@ impl World {
     }
 }
 
-/// The time at `ms` of a machine that was started at `start`.
+/// Returns the time at `ms` on a machine that was started at `start`.
 fn time(start: u64, ms: u64) -> Time {
     Time { mono: (ms - start) * 1_000_000, wall: EPOCH + i64::try_from(ms / 1000).unwrap() }
 }

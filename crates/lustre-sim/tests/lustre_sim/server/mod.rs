@@ -1,4 +1,4 @@
-//! Starts an embedded Lustre and copytools as processes of their own.
+//! Starts an embedded Lustre and copytools as separate processes.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -10,15 +10,15 @@ use lustre_sim::control::Until;
 use lustreapi_sys::abi;
 use serde_json::Value;
 
-/// Nothing here takes that long; a test that waits so long has failed.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+/// A test fails if a wait takes longer than this.
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Builds the library and the copytool, which are not part of this package, and returns where they are.
+/// Builds the library and the copytool, which belong to other packages, and returns their directory.
 pub fn programs() -> &'static Path {
     static DIR: OnceLock<PathBuf> = OnceLock::new();
     DIR.get_or_init(|| {
         let dir = Path::new(env!("CARGO_BIN_EXE_lustre-sim")).parent().unwrap();
-        // tests/run.sh has built them, and other tests use them at this moment.
+        // tests/run.sh has already built them, and other tests may be using them right now.
         if std::env::var_os("COORDINATOOL_TEST_BUILT").is_some() {
             return dir.to_path_buf();
         }
@@ -29,7 +29,7 @@ pub fn programs() -> &'static Path {
         if dir.ends_with("release") {
             cargo.arg("--release");
         }
-        assert!(cargo.status().unwrap().success(), "the library and the copytool do not build");
+        assert!(cargo.status().unwrap().success(), "cannot build the library and the copytool");
         dir.to_path_buf()
     })
 }
@@ -40,11 +40,11 @@ pub struct Process(pub Child);
 impl Process {
     /// Sends a signal.
     pub fn signal(&self, signal: i32) {
-        // SAFETY: a child that was not waited for.
+        // SAFETY: `kill` takes no pointers. The child has not been reaped, so its pid is still valid.
         unsafe { libc::kill(self.0.id() as i32, signal) };
     }
 
-    /// Kills it and waits for its end.
+    /// Kills the process and waits for it to exit.
     pub fn kill(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -65,7 +65,7 @@ pub struct Sim {
 }
 
 impl Sim {
-    /// Starts a server with a short loop period and these further options.
+    /// Starts a server with a short loop period and the given extra options.
     pub fn start(options: &[&str]) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().join("fs");
@@ -85,8 +85,8 @@ impl Sim {
             {
                 break client;
             }
-            assert!(server.0.try_wait().unwrap().is_none(), "the server has ended");
-            assert!(start.elapsed() < PATIENCE, "the server does not answer");
+            assert!(server.0.try_wait().unwrap().is_none(), "the server exited during startup");
+            assert!(start.elapsed() < WAIT_TIMEOUT, "the server did not become ready in time");
             std::thread::sleep(Duration::from_millis(10));
         };
         Self { dir, client, _server: server }
@@ -100,21 +100,21 @@ impl Sim {
         self.dir.path().join("archive")
     }
 
-    /// Makes a file.
+    /// Creates a file.
     pub fn file(&self, name: &str, content: &[u8]) -> PathBuf {
         let path = self.path(name);
         std::fs::write(&path, content).unwrap();
         path
     }
 
-    /// A command that finds this embedded Lustre's library.
+    /// Returns a command that loads this embedded Lustre's library.
     pub fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = Command::new(program);
         command.env("LD_LIBRARY_PATH", self.path(".lustre/lib"));
         command
     }
 
-    /// Starts the copytool on a mount point and waits until it is registered as the agent number `agents`.
+    /// Starts the copytool on a mount point and waits until `agents` agents are registered.
     pub fn copytool_on(&self, mount: &Path, agents: usize, options: &[&str]) -> Process {
         let mut command = self.command(programs().join("lustre-sim-copytool"));
         command
@@ -129,7 +129,8 @@ impl Sim {
             .unwrap();
         command.args(options).arg(mount).stderr(log);
         if mount.is_symlink() {
-            // Who may not mount has symbolic links for further mounts, which look like one client.
+            // Without permission to mount, additional mounts are symlinks, which would all look like one
+            // client.
             command.env(lustre_sim::protocol::CLIENT_VARIABLE, agents.to_string());
         }
         let process = Process(command.spawn().unwrap());
@@ -143,7 +144,7 @@ impl Sim {
 
     #[track_caller]
     pub fn wait(&self, until: Until) {
-        if let Err(error) = self.client.wait(until.clone(), PATIENCE) {
+        if let Err(error) = self.client.wait(until.clone(), WAIT_TIMEOUT) {
             let log = std::fs::read_to_string(self.dir.path().join("copytool.log")).unwrap_or_default();
             let actions = self.client.get_param("mdt.*.hsm.actions").unwrap_or_default();
             panic!("{until:?}: {error}\n{actions}\n{log}");
@@ -154,7 +155,7 @@ impl Sim {
         self.client.request(hua, 0, 0, &[file], data)
     }
 
-    /// Archives a file and waits for it.
+    /// Archives a file and waits for completion.
     #[track_caller]
     pub fn archive(&self, file: &Path) {
         self.request(abi::HUA_ARCHIVE, file, b"").unwrap();
@@ -186,7 +187,7 @@ impl Sim {
         self.client.state(file).unwrap().flags
     }
 
-    /// Entries of the ledger: action, status and errno of the end.
+    /// Returns the action, status and completion errno of each ledger entry.
     pub fn ends(&self) -> Vec<(String, String, Option<i64>)> {
         let ledger = self.client.ledger().unwrap();
         let text = |v: &Value| v.as_str().unwrap_or_default().to_owned();
@@ -194,7 +195,8 @@ impl Sim {
         entries.map(|e| (text(&e["action"]), text(&e["status"]), e["end"]["errno"].as_i64())).collect()
     }
 
-    /// The names of the calls so far that are ioctls of a copytool, of one request or of none.
+    /// Returns the names of the ioctls that process `pid` has made, without the embedded Lustre's own
+    /// operations.
     pub fn calls(&self, pid: u32) -> Vec<String> {
         let own = ["CREATE_VOLATILE", "GET_LAYOUT", "SET_LAYOUT", "CLIENT_UUID"];
         let calls = self.client.calls().unwrap().into_iter();
@@ -207,7 +209,7 @@ impl Sim {
     }
 }
 
-/// An end in the ledger.
+/// Builds an expected entry for comparison with [`Sim::ends`].
 pub fn end(action: &str, status: &str, errno: Option<i64>) -> (String, String, Option<i64>) {
     (action.to_owned(), status.to_owned(), errno)
 }
