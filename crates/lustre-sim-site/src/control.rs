@@ -87,15 +87,8 @@ pub fn run() -> Result {
             for one in attachments {
                 let known =
                     |(host, device): &(&str, &str)| site.hosts.contains_key(*host) && name(device).is_ok();
-                let wrong = || {
-                    Exit::new(
-                        2,
-                        format!(
-                            "cannot attach the disk to {one}: expected HOST:NAME, where HOST is a host of the \
-                     site"
-                        ),
-                    )
-                };
+                let wrong =
+                    || Exit::new(2, format!("cannot attach to {one}: expected HOST:NAME with a known host"));
                 let (host, device) = one.split_once(':').filter(known).ok_or_else(wrong)?;
                 attach(&mut site, host, device, &serial)?;
             }

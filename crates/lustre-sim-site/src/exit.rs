@@ -5,6 +5,14 @@ use std::process::ExitCode;
 
 use rustix::io::Errno;
 
+// Lustre's programs use errno values as exit codes.
+pub const ENOENT: i32 = Errno::NOENT.raw_os_error();
+pub const EEXIST: i32 = Errno::EXIST.raw_os_error();
+pub const ENODEV: i32 = Errno::NODEV.raw_os_error();
+pub const EINVAL: i32 = Errno::INVAL.raw_os_error();
+/// The exit code for an error in the mock itself (`sysexits.h`).
+pub const EX_SOFTWARE: i32 = 70;
+
 /// A non-zero exit code and the message to print on standard error.
 #[derive(Debug)]
 pub struct Exit {
@@ -40,7 +48,7 @@ impl Exit {
 /// An I/O error on the site's own files exits with `EX_SOFTWARE`.
 impl From<io::Error> for Exit {
     fn from(error: io::Error) -> Self {
-        Self::new(70, format!("lustre-sim-site: {error}"))
+        Self::new(EX_SOFTWARE, format!("lustre-sim-site: {error}"))
     }
 }
 

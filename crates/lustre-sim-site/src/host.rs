@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
-use crate::exit::{Exit, Result};
+use crate::exit::{EX_SOFTWARE, Exit, Result};
 use crate::site::{STATE, Site};
 
 /// The limit on symlinks followed in one path, as in Linux.
@@ -32,7 +32,7 @@ impl Host {
         });
         host.ok_or_else(|| {
             Exit::new(
-                70,
+                EX_SOFTWARE,
                 format!("{called}: cannot determine the mock host; add SITE/hosts/HOST/bin to PATH"),
             )
         })
@@ -66,13 +66,13 @@ impl Host {
 
 /// Resolves `.` and `..` lexically and makes the path relative to the root.
 fn normalize(path: &Path) -> PathBuf {
-    let mut normalize = PathBuf::new();
+    let mut normalized = PathBuf::new();
     for component in path.components() {
         match component {
-            Component::Normal(name) => normalize.push(name),
-            Component::ParentDir => drop(normalize.pop()),
+            Component::Normal(name) => normalized.push(name),
+            Component::ParentDir => drop(normalized.pop()),
             _ => {}
         }
     }
-    normalize
+    normalized
 }

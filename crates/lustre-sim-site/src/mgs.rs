@@ -229,7 +229,9 @@ impl Mgs {
             let records = records.into_iter().map(|record| (record, is_raw || !section.cancelled));
             for (record, is_shown) in [marker(START)].into_iter().chain(records).chain([marker(END)]) {
                 index += 1;
-                printed.extend(is_shown.then(|| (index, format!("- {{ index: {index}, event: {record} }}"))));
+                if is_shown {
+                    printed.push((index, format!("- {{ index: {index}, event: {record} }}")));
+                }
             }
         }
         printed

@@ -1,7 +1,7 @@
 //! Parses options like `getopt_long`. Their order is preserved because it determines the order of a target's
 //! parameters.
 
-use crate::exit::{Exit, Result};
+use crate::exit::{EINVAL, Exit, Result};
 
 /// A parsed command line.
 #[derive(Debug, Default)]
@@ -21,7 +21,7 @@ impl Options {
             let found = found.map(|(names, has_value)| (names.split('|').next().unwrap_or(names), has_value));
             found.ok_or_else(|| {
                 Exit::new(
-                    22,
+                    EINVAL,
                     format!(
                         "{program}: unrecognized option '{}{name}'",
                         if name.len() > 1 { "--" } else { "-" }
@@ -34,7 +34,7 @@ impl Options {
         while let Some(argument) = rest.next() {
             let mut value = |attached: Option<&str>| {
                 let missing =
-                    || Exit::new(22, format!("{program}: option '{argument}' requires an argument"));
+                    || Exit::new(EINVAL, format!("{program}: option '{argument}' requires an argument"));
                 attached.map(str::to_owned).or_else(|| rest.next()).ok_or_else(missing)
             };
             if argument == "--" {

@@ -1,7 +1,7 @@
 //! `mkfs.lustre` and `tunefs.lustre`, for ldiskfs (`lustre/utils/mkfs_lustre.c`).
 
 use crate::disk::{Disk, MDT, MGS, Mountdata, NEED_INDEX, NO_PRIMNODE, OST, UPDATE, VIRGIN, WRITECONF};
-use crate::exit::{Exit, Result, strerror};
+use crate::exit::{EEXIST, EINVAL, ENODEV, ENOENT, Exit, Result, strerror};
 use crate::host::Host;
 use crate::nids::{canonical_node, split_nodes};
 use crate::options::Options;
@@ -34,7 +34,7 @@ pub fn mkfs(host: &Host, arguments: &[String]) -> Result {
     call.check(&data)?;
     if host.resolve(&call.path).is_none() {
         eprintln!("mkfs.lustre: {} apparently does not exist", call.path);
-        return Err(call.fatal(2, "unable to prepare backend (2)"));
+        return Err(call.fatal(ENOENT, "unable to prepare backend (2)"));
     }
     call.complete(&mut data);
     if call.is_dry_run() {
@@ -51,7 +51,7 @@ pub fn mkfs(host: &Host, arguments: &[String]) -> Result {
     }
     let size = serial.as_ref().map_or(Ok(0), |serial| site.size(serial))?;
     call.print_unless_quiet(&format!("device size = {}MB", size >> 10));
-    let Some(serial) = serial else { return Err(call.fatal(19, "mkfs failed 19")) };
+    let Some(serial) = serial else { return Err(call.fatal(ENODEV, "mkfs failed 19")) };
     call.print_unless_quiet(&mke2fs(&data, &call.path, size));
     let _claim = site.claim(&host.name, call.program, &serial)?;
     drop(site);
@@ -79,7 +79,9 @@ pub fn tunefs(host: &Host, arguments: &[String]) -> Result {
     let site = host.site()?;
     let serial = host.serial(&site, &call.path);
     let (Some(before), Some(serial)) = (call.find(&site, serial.as_deref())?, serial) else {
-        return Err(call.fatal(19, &format!("Device {} has not been formatted with mkfs.lustre", call.path)));
+        return Err(
+            call.fatal(ENODEV, &format!("Device {} has not been formatted with mkfs.lustre", call.path))
+        );
     };
     call.show("Read previous values", &before.name(), &before);
     let mut data = before.clone();
@@ -126,7 +128,7 @@ impl<'a> Invocation<'a> {
                 all.join(" ")
             ),
         };
-        Err(Exit::new(22, problem))
+        Err(Exit::new(EINVAL, problem))
     }
 
     /// Applies the options to `data`, like `parse_opts`.
@@ -153,8 +155,9 @@ impl<'a> Invocation<'a> {
                     let split = value.split_once('=').unwrap_or((value, ""));
                     let (key, value) = if *name == "network" { (*name, value.as_str()) } else { split };
                     data.parameters.retain(|(present, _)| present != key);
-                    data.parameters
-                        .extend((*name != "erase-param").then(|| (key.to_owned(), value.to_owned())));
+                    if *name != "erase-param" {
+                        data.parameters.push((key.to_owned(), value.to_owned()));
+                    }
                     data.flags |= UPDATE;
                 }
                 _ => {}
@@ -185,12 +188,12 @@ impl<'a> Invocation<'a> {
         if let Some(text) = self.options.value("index") {
             let index =
                 text.strip_prefix("0x").map_or_else(|| text.parse(), |hex| u16::from_str_radix(hex, 16));
-            let invalid_argument = |_| {
+            let invalid_index = |_| {
                 self.invalid_argument(&format!(
                     "wrong index {text}. Target index must be decimal or hexadecimal."
                 ))
             };
-            data.index = Some(index.map_err(invalid_argument)?);
+            data.index = Some(index.map_err(invalid_index)?);
             data.flags &= !NEED_INDEX;
             if is_registered {
                 return Err(self.invalid_argument("cannot change the index of a registered target"));
@@ -223,7 +226,7 @@ impl<'a> Invocation<'a> {
             (lacks_mgs, "Must specify --mgsnode"),
             (data.has(MDT | OST) && data.fsname.is_empty(), "Must specify --fsname for MDT/OST device"),
         ];
-        problems.iter().find(|(is, _)| *is).map_or(Ok(()), |(_, problem)| Err(self.fatal(22, problem)))
+        problems.iter().find(|(is, _)| *is).map_or(Ok(()), |(_, problem)| Err(self.fatal(EINVAL, problem)))
     }
 
     /// Adds the defaults, and prints the result.
@@ -267,7 +270,7 @@ impl<'a> Invocation<'a> {
     fn refuse_mounted(&self, site: &Site, serial: Option<&str>) -> Result {
         if serial.is_some_and(|serial| site.mounting_hosts(serial).contains(&self.host.name.as_str())) {
             return Err(Exit::new(
-                17,
+                EEXIST,
                 format!("{}: is currently mounted, exiting without any change", self.path),
             ));
         }

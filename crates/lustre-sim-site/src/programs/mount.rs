@@ -5,7 +5,7 @@ use std::fs;
 use rustix::io::Errno;
 
 use crate::disk::{MDT, MGS, Mountdata, NEED_INDEX, OST, UPDATE, VIRGIN, WRITECONF};
-use crate::exit::{Exit, Result};
+use crate::exit::{EEXIST, EINVAL, ENODEV, Exit, Result};
 use crate::host::Host;
 use crate::mgs::client_log;
 use crate::nids::{canonical_node, split_nodes};
@@ -36,7 +36,7 @@ pub fn mount(host: &Host, arguments: &[String]) -> Result {
     let Invocation { source, point, .. } = &call;
     if host.site()?.mounts(&host.name).iter().any(|it| it.source == *source && it.point == *point) {
         let problem = format!("mount.lustre: according to /etc/mtab {source} is already mounted on {point}");
-        return Err(Exit::new(17, problem));
+        return Err(Exit::new(EEXIST, problem));
     }
     match source.split_once(":/") {
         Some((nodes, fsname)) => call.client(nodes, fsname),
@@ -87,13 +87,13 @@ impl Invocation<'_> {
             serial.as_ref().map(|serial| site.disk(serial)).transpose()?.and_then(|disk| disk.target());
         let (Some(serial), Some(mut data)) = (serial, data) else {
             let problem = "has not been formatted with mkfs.lustre or the backend filesystem type is not supported by this tool";
-            return Err(Exit::new(19, format!("mount.lustre: {} {problem}", self.source)));
+            return Err(Exit::new(ENODEV, format!("mount.lustre: {} {problem}", self.source)));
         };
         if data.has(NEED_INDEX) {
             let problem = "has no index assigned (probably formatted with old mkfs)";
-            return Err(Exit::new(22, format!("mount.lustre: {} {problem}", self.source)));
+            return Err(Exit::new(EINVAL, format!("mount.lustre: {} {problem}", self.source)));
         } else if !data.has(MGS) && data.nodes("mgsnode").is_empty() {
-            return Err(Exit::new(22, "mount.lustre: missing option mgsnode=<nid>"));
+            return Err(Exit::new(EINVAL, "mount.lustre: missing option mgsnode=<nid>"));
         }
         if self.options.contains(&"writeconf") {
             data.flags |= WRITECONF;

@@ -62,8 +62,8 @@ pub fn e2fsck(host: &Host, arguments: &[String]) -> Result {
         "reference counts",
         "group summary information",
     ];
-    for (number, wait_at_hold_point) in (1..).zip(passes).filter(|_| !options.has("p")) {
-        println!("Pass {number}: Checking {wait_at_hold_point}");
+    for (number, pass) in (1..).zip(passes).filter(|_| !options.has("p")) {
+        println!("Pass {number}: Checking {pass}");
     }
     let used = space.used / 4;
     let blocks = space.total / 4;

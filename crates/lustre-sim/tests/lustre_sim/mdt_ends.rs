@@ -46,8 +46,8 @@ fn invalid_progress_reports_are_rejected() {
         (report(fid, item.cookie, 0, 0), Ok(())),
         (report(fid, item.cookie + 1, 0, 0), Err(Errno::NOENT)),
         (report(foreign, item.cookie, 0, 0), Err(Errno::INVAL)),
-        (report(fid, item.cookie, 5, 0), Err(Errno::INVAL)),
-        (report(fid, item.cookie, 5, HP_FLAG_RETRY), Err(Errno::INVAL)),
+        (report(fid, item.cookie, Errno::IO.0, 0), Err(Errno::INVAL)),
+        (report(fid, item.cookie, Errno::IO.0, HP_FLAG_RETRY), Err(Errno::INVAL)),
         (
             Progress { extent: Extent { offset: 2, length: u64::MAX }, ..report(fid, item.cookie, 0, 0) },
             Err(Errno::INVAL),

@@ -48,7 +48,7 @@ fn step() -> impl Strategy<Value = Step> {
         3 => (any::<bool>(), prop::collection::vec(0u32..3, 0..3)).prop_map(|(who, ids)| Step::Register(who, ids)),
         1 => any::<bool>().prop_map(Step::Unregister),
         10 => (0u8..8, any::<bool>()).prop_map(|(how, arrived)| Step::Deliver(how, arrived)),
-        10 => (any::<u8>(), prop_oneof![4 => Just(0u16), 1 => Just(5), 1 => Just(125), 1 => Just(38)], any::<bool>())
+        10 => (any::<u8>(), prop_oneof![4 => Just(0u16), 1 => Just(Errno::IO.0), 1 => Just(Errno::CANCELED.0), 1 => Just(Errno::NOSYS.0)], any::<bool>())
             .prop_map(|(item, errno, retry)| Step::End(item, errno, retry)),
         3 => (any::<u8>(), any::<bool>()).prop_map(|(item, volatile)| Step::Keepalive(item, volatile)),
         1 => any::<bool>().prop_map(Step::Evict),
