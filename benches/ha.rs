@@ -1,23 +1,27 @@
-//! Benchmarks of high availability: `cargo bench --bench ha`. `-- --quick` only checks, in a few seconds, that what is measured
-//! works; nothing here fails because something is slow. `docs/ha-performance.md` says what the figures mean.
+//! HA benchmarks: `cargo bench --bench ha`.
+//!
+//! `-- --quick` only checks, in a few seconds, that the measured features work. No benchmark fails for being
+//! slow. `docs/reference/ha-performance.md` explains the results.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-#[path = "ha/dark.rs"]
-mod dark;
+#[path = "ha/black_hole.rs"]
+mod black_hole;
 #[path = "ha/failover.rs"]
 mod failover;
-#[path = "ha/figures.rs"]
-mod figures;
 #[path = "ha/fleet.rs"]
 mod fleet;
-#[path = "ha/machine.rs"]
+#[path = "common/machine.rs"]
 mod machine;
 #[path = "ha/manager.rs"]
 mod manager;
+#[path = "ha/metrics.rs"]
+mod metrics;
 #[path = "ha/scale.rs"]
 mod scale;
 #[path = "ha/sockets.rs"]
 mod sockets;
+#[path = "common/statistics.rs"]
+mod statistics;
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -26,70 +30,70 @@ use clap::Parser;
 use scale::Scale;
 
 #[derive(Debug, Parser)]
-#[command(about = "Measures failover and scale")]
+#[command(about = "Measure HA failover time and scalability")]
 struct Options {
-    /// Only check that everything works
+    /// Only check that the benchmarks work
     #[arg(long)]
     quick: bool,
-    /// How often each thing is measured
+    /// Number of runs per measurement
     #[arg(long, default_value_t = 3)]
     runs: usize,
-    /// Agents of the scale benchmark
+    /// Number of agents in the scale benchmark
     #[arg(long, default_value_t = 1000)]
     agents: usize,
-    /// Seconds measured in each run of the scale benchmark
+    /// Duration of each run of the scale benchmark, in seconds
     #[arg(long, default_value_t = 30)]
     seconds: u64,
-    /// More settings of the cluster of the scale benchmark: KEY=VALUE (repeatable)
+    /// Additional cluster setting for the scale benchmark (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = setting)]
     set: Vec<(String, String)>,
-    /// What to measure: failover, grace, silent, starts, plain, tls, etcd, beats (default: all)
+    /// Benchmarks to run: failover, grace, silent, starts, plain, tls, etcd, beats (default: all)
     names: Vec<String>,
-    /// From cargo
+    /// Passed by `cargo bench`; ignored
     #[arg(long, hide = true)]
     bench: bool,
 }
 
 fn setting(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or("KEY=VALUE is expected")?;
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
     Ok((key.to_owned(), value.to_owned()))
 }
 
 fn main() -> ExitCode {
     let options = Options::parse();
-    listeners_for(options.agents);
+    raise_file_limit(options.agents);
     println!("{}\n", machine::describe());
     let wanted = |name: &str| options.names.is_empty() || options.names.iter().any(|one| one == name);
     let begun = Instant::now();
-    let mut figures = Vec::new();
-    let mut wrong = Vec::new();
-    let mut part = |name: &str, measure: &dyn Fn() -> (Vec<figures::Figure>, Vec<String>)| {
+    let mut metrics = Vec::new();
+    let mut errors = Vec::new();
+    let mut part = |name: &str, measure: &dyn Fn() -> (Vec<metrics::Metric>, Vec<String>)| {
         if !wanted(name) {
             return;
         }
         println!("{name}:");
         let (more, bad) = measure();
-        for figure in &more {
-            println!("  {figure}");
+        for metric in &more {
+            println!("  {metric}");
         }
         println!();
-        figures.extend(more);
-        wrong.extend(bad);
+        metrics.extend(more);
+        errors.extend(bad);
     };
     let runs = if options.quick { 1 } else { options.runs };
     if options.quick {
-        // They mostly wait, and may do so at the same time.
+        // These benchmarks mostly wait, so they can run in parallel.
         part("failover", &|| {
             std::thread::scope(|scope| {
                 let silent = scope.spawn(|| failover::silent(1));
                 let starts = scope.spawn(|| failover::parallel_starts(1, true));
-                let (mut figures, mut wrong) = failover::declared_dead(1, true);
+                let (mut metrics, mut errors) = failover::declared_dead(1, true);
                 for part in [silent, starts] {
-                    let (more, bad) = part.join().expect("it says what is wrong");
-                    figures.extend(more);
-                    wrong.extend(bad);
+                    let (more, bad) = part.join().expect("a benchmark thread panicked");
+                    metrics.extend(more);
+                    errors.extend(bad);
                 }
-                (figures, wrong)
+                (metrics, errors)
             })
         });
     } else {
@@ -112,22 +116,22 @@ fn main() -> ExitCode {
     part("tls", &|| scale::measure(Scale { tls: true, ..scale }));
     part("etcd", &|| scale::measure(Scale { etcd: true, ..scale }));
     if !options.quick {
-        // What a heartbeat costs: the same with a third of them.
+        // Measure the cost of heartbeats by repeating the run with a third as many.
         part("beats", &|| scale::measure(Scale { heartbeat: Duration::from_secs(3), runs: 1, ..scale }));
     }
-    println!("all figures (median, least to most):");
-    figures.iter().for_each(|figure| println!("  {figure}"));
+    println!("all results (median, minimum to maximum):");
+    metrics.iter().for_each(|metric| println!("  {metric}"));
     println!("took {:.0} s, load {}", begun.elapsed().as_secs_f64(), machine::load());
-    wrong.iter().for_each(|wrong| eprintln!("WRONG: {wrong}"));
-    if wrong.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    errors.iter().for_each(|errors| eprintln!("FAILED: {errors}"));
+    if errors.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Each agent of a fleet needs two descriptors in this process.
-fn listeners_for(agents: usize) {
+/// Raises the limit on open files, because each simulated agent needs two descriptors in this process.
+fn raise_file_limit(agents: usize) {
     use rustix::process::{Resource, getrlimit, setrlimit};
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     let _ = setrlimit(Resource::Nofile, limit);
     let enough = limit.maximum.is_none_or(|most| most > agents as u64 * 2 + 100);
-    assert!(enough, "too few open files are allowed for {agents} agents: {limit:?}");
+    assert!(enough, "the limit on open files is too low for {agents} agents: {limit:?}");
 }

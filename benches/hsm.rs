@@ -1,14 +1,15 @@
-//! Benchmarks of the HSM coordinator: `cargo bench --bench hsm`. `-- --quick` only checks, with few requests, that what is
-//! measured works and that each request is given out once; nothing here fails because something is slow.
-//! `docs/performance.md` says what the figures mean.
+//! HSM coordinator benchmarks: `cargo bench --bench hsm`.
+//!
+//! `-- --quick` only checks, with few requests, that the measured features work and that each request is
+//! dispatched once. No benchmark fails for being slow. `docs/reference/performance.md` explains the results.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-#[path = "hsm/asking.rs"]
-mod asking;
 #[path = "hsm/baselines.rs"]
 mod baselines;
 #[path = "hsm/bench.rs"]
 mod bench;
+#[path = "hsm/bulk.rs"]
+mod bulk;
 #[path = "hsm/document.rs"]
 mod document;
 #[path = "hsm/drain.rs"]
@@ -22,7 +23,7 @@ mod latency;
 #[path = "hsm/load.rs"]
 mod load;
 #[allow(dead_code)]
-#[path = "ha/machine.rs"]
+#[path = "common/machine.rs"]
 mod machine;
 #[path = "hsm/messages.rs"]
 mod messages;
@@ -36,6 +37,8 @@ mod scale;
 mod server;
 #[path = "hsm/site.rs"]
 mod site;
+#[path = "common/statistics.rs"]
+mod statistics;
 #[path = "hsm/table.rs"]
 mod table;
 
@@ -46,40 +49,40 @@ use bench::Bench;
 use clap::Parser;
 
 #[derive(Debug, Parser)]
-#[command(about = "Measures the HSM coordinator")]
+#[command(about = "Measure the performance of the HSM coordinator")]
 struct Options {
-    /// Only check that everything works
+    /// Only check that the benchmarks work
     #[arg(long)]
     quick: bool,
-    /// How often each thing is measured
+    /// Number of runs per measurement
     #[arg(long, default_value_t = 3)]
     runs: usize,
-    /// Requests in most rows
+    /// Number of requests in most benchmarks
     #[arg(long, default_value_t = 1_000_000)]
     requests: u32,
-    /// Where to make files: the embedded store and fdatasync depend on the disk
+    /// Directory for temporary files; its disk affects the embedded store and fdatasync results
     #[arg(long, value_name = "DIR")]
     directory: Option<std::path::PathBuf>,
-    /// Only with this store (repeatable)
+    /// Measure only this store (repeatable)
     #[arg(long = "store")]
     stores: Vec<server::Store>,
-    /// Put the rows that matter most into this document, between the lines that say so
+    /// Write the main results into this document, between its marker lines
     #[arg(long, value_name = "FILE")]
     document: Option<std::path::PathBuf>,
-    /// Rows to measure (default: all)
+    /// Benchmarks to run (default: all)
     names: Vec<String>,
-    /// From cargo
+    /// Passed by `cargo bench`; ignored
     #[arg(long, hide = true)]
     bench: bool,
-    /// Be the server of the baselines: PORT:BYTES OF A REQUEST:BYTES OF AN ANSWER
+    /// Run as the baseline server; the value is PORT:REQUEST_BYTES:REPLY_BYTES
     #[arg(long, hide = true)]
     serve: Option<String>,
-    /// Be a copytool that does nothing, on this mount
+    /// Run as a no-op copytool on this mount
     #[arg(long, hide = true, value_name = "MOUNT")]
     copytool: Option<std::path::PathBuf>,
 }
 
-/// A row of the table: its name, and what measures it.
+/// The name of a benchmark and the function that runs it.
 type Row = (&'static str, fn(&mut Bench) -> Result<(), String>);
 
 const ROWS: &[Row] = &[
@@ -92,14 +95,14 @@ const ROWS: &[Row] = &[
     ("restart", restart::measure),
     ("batching", features::batching),
     ("mappings", features::mappings),
-    ("status", asking::status),
-    ("list", asking::list),
+    ("status", bulk::status),
+    ("list", bulk::list),
     ("requests", scale::requests),
     ("movers", scale::movers),
     ("mdts", events::mdts),
 ];
 
-/// Each mover needs a descriptor here.
+/// Raises the limit on open files, because each simulated mover needs a descriptor in this process.
 fn raise_file_limit() {
     use rustix::process::{Resource, getrlimit, setrlimit};
     let mut limit = getrlimit(Resource::Nofile);
@@ -114,7 +117,7 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     if let Some(mount) = &options.copytool {
-        return match site::be_copytool(mount) {
+        return match site::run_noop_copytool(mount) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
                 eprintln!("{}: {error}", mount.display());
@@ -124,37 +127,37 @@ fn main() -> ExitCode {
     }
     if let Some(name) = options.names.iter().find(|name| ROWS.iter().all(|(row, _)| row != name)) {
         let known: Vec<&str> = ROWS.iter().map(|(row, _)| *row).collect();
-        eprintln!("there is no row {name}; there are {}", known.join(", "));
+        eprintln!("unknown benchmark {name}; choose from {}", known.join(", "));
         return ExitCode::FAILURE;
     }
     if let Some(directory) = &options.directory {
-        // Nothing else runs yet. (Temporary files are made there.)
-        tempfile::env::override_temp_dir(directory).expect("nothing was made yet");
+        // Set the directory before any temporary file is created.
+        tempfile::env::override_temp_dir(directory).expect("the temporary directory is set only once");
     }
     let machine = machine::describe();
     println!("{machine}\n");
-    server::keep_to_load_cores();
+    server::pin_to_load_core();
     raise_file_limit();
     let begun = Instant::now();
     let mut bench = Bench::new(options.quick, options.runs, options.requests, &options.stores);
-    let mut wrong = Vec::new();
+    let mut errors = Vec::new();
     for (name, measure) in ROWS {
         if !options.names.is_empty() && !options.names.iter().any(|one| one == name) {
             continue;
         }
         println!("{name}:");
         if let Err(error) = measure(&mut bench) {
-            println!("  WRONG: {error}");
-            wrong.push(format!("{name}: {error}"));
+            println!("  FAILED: {error}");
+            errors.push(format!("{name}: {error}"));
         }
         println!();
     }
     if let Some(document) = &options.document
-        && let Err(error) = document::put_into(document, &machine, bench.lines())
+        && let Err(error) = document::write_table(document, &machine, bench.lines())
     {
-        wrong.push(error);
+        errors.push(error);
     }
     println!("\ntook {:.0} s, load {}", begun.elapsed().as_secs_f64(), machine::load());
-    wrong.iter().for_each(|wrong| eprintln!("WRONG: {wrong}"));
-    if wrong.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    errors.iter().for_each(|errors| eprintln!("FAILED: {errors}"));
+    if errors.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

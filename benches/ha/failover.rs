@@ -1,45 +1,50 @@
-//! How long a group is down when its host fails: two hosts, real agents, the real manager. The times are those of the marker
-//! files that the resource agents leave, not what the manager says.
+//! Measures the downtime of a resource group when its host fails, with two hosts, real agents and the real
+//! manager.
+//!
+//! Times come from the marker files that the resource agents write, not from the manager's status.
 
 use std::fs;
 use std::time::{Duration, SystemTime};
 
 use harness::ha::{Cluster, GroupShape, Shape};
 
-use crate::figures::Figure;
+use crate::metrics::Metric;
 
 /// How the host fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Failure {
-    /// Its agent and all that it started are gone, its kernel refuses connections, and its fence device says off at once.
+    /// The agent and its resources are gone, the kernel refuses connections, and the fence device immediately
+    /// reports off.
     Off,
-    /// Its agent is killed; what it started goes on. The host must be powered off.
+    /// The agent is killed but its resources keep running, so the host must be powered off.
     AgentKilled,
-    /// SIGSTOP of the agent: its kernel takes connections, but nobody answers. The host must be powered off.
+    /// The agent is paused by SIGSTOP. The kernel accepts connections but nothing responds, so the host must
+    /// be powered off.
     Silent,
 }
 
-/// One thing to measure.
+/// One failover scenario.
 struct Case {
     name: &'static str,
     failure: Failure,
     settings: &'static [(&'static str, &'static str)],
-    /// Children of the root, which is a pool.
+    /// Number of targets that depend on the root resource, which is a pool.
     targets: usize,
-    /// What each start takes.
+    /// Duration of each start.
     start: Duration,
 }
 
 const NO_TIME: Duration = Duration::ZERO;
-/// Which hosts are lost at once when their agent is gone, as with HALO's --fence-on-connection-close.
+/// Declares a host lost as soon as its agent disconnects, like HALO's --fence-on-connection-close.
 const NO_GRACE: (&str, &str) = ("agent_grace", "0");
-/// A host that is lost is fenced one heartbeat later: by then it is known whether others are lost as well.
+/// Shortens the fence delay. The manager waits one heartbeat interval before fencing, to see whether other
+/// hosts are lost too.
 const SHORT_HEARTBEAT: (&str, &str) = ("heartbeat_interval", "100ms");
 const HALO_CYCLE: (&str, &str) = ("monitor_interval", "5s");
 const HALO_TEST_CYCLE: (&str, &str) = ("monitor_interval", "500ms");
 
-/// Failover of a host that is declared dead.
-pub fn declared_dead(runs: usize, quick: bool) -> (Vec<Figure>, Vec<String>) {
+/// Measures the failover of a host that is declared lost as soon as its agent disconnects.
+pub fn declared_dead(runs: usize, quick: bool) -> (Vec<Metric>, Vec<String>) {
     let mut cases = vec![Case {
         name: "host off, agent gone, 5 s cycle",
         failure: Failure::Off,
@@ -67,8 +72,8 @@ pub fn declared_dead(runs: usize, quick: bool) -> (Vec<Figure>, Vec<String>) {
     measure(&cases, runs)
 }
 
-/// The same with default settings: an agent that is gone may come back within 30 s.
-pub fn with_grace(runs: usize) -> (Vec<Figure>, Vec<String>) {
+/// Measures the failover with default settings, which give a disconnected agent 30 s to return.
+pub fn with_grace(runs: usize) -> (Vec<Metric>, Vec<String>) {
     let case = Case {
         name: "host off, agent gone, default settings (30 s grace)",
         failure: Failure::Off,
@@ -79,10 +84,10 @@ pub fn with_grace(runs: usize) -> (Vec<Figure>, Vec<String>) {
     measure(&[case], runs)
 }
 
-/// A silent host with default settings.
-pub fn silent(runs: usize) -> (Vec<Figure>, Vec<String>) {
+/// Measures the failover of an unresponsive host with default settings.
+pub fn silent(runs: usize) -> (Vec<Metric>, Vec<String>) {
     let case = Case {
-        name: "silent host, default settings",
+        name: "unresponsive host, default settings",
         failure: Failure::Silent,
         settings: &[],
         targets: 1,
@@ -91,8 +96,8 @@ pub fn silent(runs: usize) -> (Vec<Figure>, Vec<String>) {
     measure(&[case], runs)
 }
 
-/// A pool with eight targets on it that take a second each to start.
-pub fn parallel_starts(runs: usize, quick: bool) -> (Vec<Figure>, Vec<String>) {
+/// Measures the failover of a pool with eight targets that each take one second to start.
+pub fn parallel_starts(runs: usize, quick: bool) -> (Vec<Metric>, Vec<String>) {
     let mut cases = vec![Case {
         name: "pool and 8 OSTs of 1 s each, host off, heartbeat 0.1 s",
         failure: Failure::Off,
@@ -114,51 +119,55 @@ fn case(of: &Case) -> Case {
     Case { ..*of }
 }
 
-/// The device says off at once; once the manager has asked it, nothing is heard of the host any more. (Power that is off takes
-/// the kernel with it; here the kernel is the one of this machine, which goes on to refuse connections until then.)
+/// Simulates a power loss of h0: its fence device reports off immediately.
+///
+/// The host stops responding only after the manager has queried the device. Until then, the kernel of this
+/// machine refuses connections to the agent's port, which a powered-off host would not do.
 fn switch_off(cluster: &mut Cluster) {
     let directory = cluster.directory().to_owned();
-    let write = |name: &str| fs::write(directory.join(name), "off\n").expect("a file can be written");
+    let write =
+        |name: &str| fs::write(directory.join(name), "off\n").expect("cannot write the fence device's state");
     write("says/h0");
     cluster.kill_agent("h0");
     for member in cluster.members("pool") {
         cluster.stop_by_hand(&member);
     }
-    cluster.wait_until("the fence device is asked", |_| {
+    cluster.wait_until("the manager queries the fence device", |_| {
         fs::read_to_string(directory.join("fencing")).is_ok_and(|asked| asked.contains("h0 "))
     });
     write("power/h0");
 }
 
-/// What a run took: from the failure to the first start on the other host, and from there until all of the group runs.
-struct Took {
+/// The two phases of a failover: from the failure to the first start on the other host, and from then until
+/// the whole group is running.
+struct FailoverTimes {
     noticed: Duration,
     started: Duration,
 }
 
-fn measure(cases: &[Case], runs: usize) -> (Vec<Figure>, Vec<String>) {
-    let mut figures = Vec::new();
-    let mut wrong = Vec::new();
+fn measure(cases: &[Case], runs: usize) -> (Vec<Metric>, Vec<String>) {
+    let mut metrics = Vec::new();
+    let mut errors = Vec::new();
     for case in cases {
         let mut all = Vec::new();
         for number in 0..runs {
             match run(case, number) {
                 Ok(took) => all.push(took),
-                Err(why) => wrong.push(format!("{}: {why}", case.name)),
+                Err(why) => errors.push(format!("{}: {why}", case.name)),
             }
         }
-        let figure = |what: &str, of: &dyn Fn(&Took) -> Duration| {
+        let metric = |what: &str, of: &dyn Fn(&FailoverTimes) -> Duration| {
             let runs: Vec<Duration> = all.iter().map(of).collect();
-            Figure::seconds(format!("{}{what}", case.name), &runs)
+            Metric::seconds(format!("{}{what}", case.name), &runs)
         };
-        figures.push(figure("", &|took| took.noticed + took.started));
-        figures.push(figure(": until the first start", &|took| took.noticed));
-        figures.push(figure(": from there until all runs", &|took| took.started));
+        metrics.push(metric("", &|took| took.noticed + took.started));
+        metrics.push(metric(": until the first start", &|took| took.noticed));
+        metrics.push(metric(": from then until all are running", &|took| took.started));
     }
-    (figures, wrong)
+    (metrics, errors)
 }
 
-fn run(case: &Case, number: usize) -> Result<Took, String> {
+fn run(case: &Case, number: usize) -> Result<FailoverTimes, String> {
     let mut group = GroupShape::new("pool", "h0", &["h1"]);
     group.children = (0..case.targets).map(|target| format!("ost{target}")).collect();
     let mut shape = Shape::hosts(2).group(group);
@@ -172,7 +181,7 @@ fn run(case: &Case, number: usize) -> Result<Took, String> {
     for member in cluster.members("pool").into_iter().filter(|_| !case.start.is_zero()) {
         cluster.behave(&format!("{member}.start.h1"), &[&delay]);
     }
-    // Somewhere in the cycle, another place in each run.
+    // Fail at a different point of the monitor cycle in each run.
     std::thread::sleep(Duration::from_millis(1500 + (number as u64 * 1700) % 5000));
     let failed = SystemTime::now();
     match case.failure {
@@ -185,7 +194,7 @@ fn run(case: &Case, number: usize) -> Result<Took, String> {
     if !doubles.is_empty() {
         return Err(format!("started twice: {doubles:?}"));
     }
-    // A root takes `start`, and its marker appears at the end of that.
+    // The root's marker appears only when its start ends, so `case.start` is subtracted below.
     let active = |member: &str| {
         let marker = cluster.directory().join("active").join(format!("{member}.h1"));
         let modified = fs::metadata(&marker).and_then(|file| file.modified());
@@ -198,5 +207,5 @@ fn run(case: &Case, number: usize) -> Result<Took, String> {
         last = last.max(active(&member)?);
     }
     let noticed = since(failed, root).saturating_sub(case.start);
-    Ok(Took { noticed, started: since(failed, last).saturating_sub(noticed) })
+    Ok(FailoverTimes { noticed, started: since(failed, last).saturating_sub(noticed) })
 }

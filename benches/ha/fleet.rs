@@ -1,6 +1,8 @@
-//! A fleet of agents played by one thread of this process: each listens on a loopback port of its own and speaks the protocol
-//! of [`coordinatool_ha_model::protocol`], with TLS or without. Resources are entries in a table, so that all work that is measured
-//! is the manager's.
+//! A fleet of mock agents that run in one thread of this process.
+//!
+//! Each agent listens on its own loopback port and implements [`coordinatool_ha_model::protocol`], with or
+//! without TLS. Resources are only entries in a table, so that the benchmark measures only the manager's
+//! work.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -25,17 +27,17 @@ trait Stream: AsyncRead + AsyncWrite + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
 
-/// What the fleet saw, for the judge and for the figures.
+/// The fleet's observations, used for correctness checks and metrics.
 #[derive(Debug)]
-pub struct Seen {
+pub struct Observations {
     beginning: Instant,
-    /// Monitors and probes answered.
-    pub looks: AtomicU64,
-    /// Heartbeats sent.
+    /// Number of monitors and probes answered.
+    pub monitors: AtomicU64,
+    /// Number of heartbeats sent.
     pub heartbeats: AtomicU64,
-    /// Starts carried out.
+    /// Number of starts executed.
     pub starts: AtomicU64,
-    /// Resources that were active on two hosts at once: must stay 0.
+    /// Number of times that a resource was active on two hosts. This must stay 0.
     pub doubles: AtomicU64,
     watch: AtomicBool,
     arrivals: Mutex<Vec<u64>>,
@@ -46,20 +48,20 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Seen {
-    /// Notes from now on when monitors and probes arrive.
+impl Observations {
+    /// Starts recording the arrival times of monitors and probes.
     pub fn watch_arrivals(&self) {
         locked(&self.arrivals).clear();
         self.watch.store(true, Ordering::Relaxed);
     }
 
-    /// When they arrived since then, in microseconds since the fleet's beginning.
+    /// Stops recording and returns the arrival times, in microseconds since the fleet started.
     pub fn arrivals(&self) -> Vec<u64> {
         self.watch.store(false, Ordering::Relaxed);
         std::mem::take(&mut *locked(&self.arrivals))
     }
 
-    /// How many resources are active on exactly one host.
+    /// Returns the number of resources that are active on exactly one host.
     pub fn active(&self) -> usize {
         locked(&self.active).values().filter(|hosts| hosts.len() == 1).count()
     }
@@ -86,9 +88,9 @@ impl Seen {
                 hosts.remove(host);
                 Outcome::Exited(0)
             }
-            Action::Query | Action::Change => Outcome::NotRun("no jobs are played".to_owned()),
+            Action::Query | Action::Change => Outcome::NotRun("mock agents do not run jobs".to_owned()),
             Action::Probe | Action::Monitor { .. } => {
-                self.looks.fetch_add(1, Ordering::Relaxed);
+                self.monitors.fetch_add(1, Ordering::Relaxed);
                 if self.watch.load(Ordering::Relaxed) {
                     let at = u64::try_from(self.beginning.elapsed().as_micros()).unwrap_or(u64::MAX);
                     locked(&self.arrivals).push(at);
@@ -99,28 +101,27 @@ impl Seen {
     }
 }
 
-/// The agents. They go when this is dropped.
+/// The mock agents. Dropping the fleet stops them.
 #[derive(Debug)]
 pub struct Fleet {
-    /// Where each agent listens.
     pub addresses: Vec<SocketAddr>,
-    /// What they saw.
-    pub seen: Arc<Seen>,
+    /// Counters shared by all agents.
+    pub observed: Arc<Observations>,
     kills: Option<mpsc::UnboundedSender<usize>>,
     thread: Option<std::thread::JoinHandle<()>>,
 }
 
-/// The name of the agent with a number.
+/// Returns the host name of the agent with this number.
 pub fn name(number: usize) -> String {
     format!("h{number:04}")
 }
 
 impl Fleet {
-    /// Starts this many agents.
+    /// Starts one agent for each of `hosts` hosts.
     pub fn start(hosts: usize, endpoint: Option<Endpoint>) -> Self {
-        let seen = Arc::new(Seen {
+        let observed = Arc::new(Observations {
             beginning: Instant::now(),
-            looks: AtomicU64::new(0),
+            monitors: AtomicU64::new(0),
             heartbeats: AtomicU64::new(0),
             starts: AtomicU64::new(0),
             doubles: AtomicU64::new(0),
@@ -128,20 +129,27 @@ impl Fleet {
             arrivals: Mutex::default(),
             active: Mutex::default(),
         });
-        let listeners: Vec<_> =
-            (0..hosts).map(|_| std::net::TcpListener::bind("127.0.0.1:0").expect("a port is free")).collect();
-        let addresses = listeners.iter().map(|one| one.local_addr().expect("it is bound")).collect();
+        let listeners: Vec<_> = (0..hosts)
+            .map(|_| std::net::TcpListener::bind("127.0.0.1:0").expect("cannot bind a loopback port"))
+            .collect();
+        let addresses = listeners
+            .iter()
+            .map(|one| one.local_addr().expect("cannot read the listener's address"))
+            .collect();
         let (kills, killed) = mpsc::unbounded_channel();
-        let shared = Arc::clone(&seen);
+        let shared = Arc::clone(&observed);
         let thread = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let local = tokio::task::LocalSet::new();
-            local.block_on(&runtime.expect("a runtime"), run(listeners, endpoint, shared, killed));
+            local.block_on(
+                &runtime.expect("cannot create the runtime"),
+                run(listeners, endpoint, shared, killed),
+            );
         });
-        Self { addresses, seen, kills: Some(kills), thread: Some(thread) }
+        Self { addresses, observed, kills: Some(kills), thread: Some(thread) }
     }
 
-    /// A host loses its power: its connections are closed, what was active on it is gone, and its port refuses.
+    /// Simulates a power loss: closes the host's connections, deactivates its resources and closes its port.
     pub fn kill(&self, host: usize) {
         if let Some(kills) = &self.kills {
             let _ = kills.send(host);
@@ -162,7 +170,7 @@ struct Agent {
     host: HostId,
     run: AgentRun,
     boot: BootId,
-    seen: Arc<Seen>,
+    observed: Arc<Observations>,
     endpoint: Option<Endpoint>,
     dead: watch::Sender<bool>,
 }
@@ -170,18 +178,19 @@ struct Agent {
 async fn run(
     listeners: Vec<std::net::TcpListener>,
     endpoint: Option<Endpoint>,
-    seen: Arc<Seen>,
+    observed: Arc<Observations>,
     mut killed: mpsc::UnboundedReceiver<usize>,
 ) {
     let mut agents = Vec::new();
     for (number, listener) in listeners.into_iter().enumerate() {
-        listener.set_nonblocking(true).expect("a socket can be made non-blocking");
-        let listener = TcpListener::from_std(listener).expect("a listener can be watched");
+        listener.set_nonblocking(true).expect("cannot make the listener non-blocking");
+        let listener =
+            TcpListener::from_std(listener).expect("cannot register the listener with the runtime");
         let agent = Rc::new(Agent {
             host: name(number).into(),
             run: AgentRun(number as u64 + 1),
             boot: format!("boot-{number}").into(),
-            seen: Arc::clone(&seen),
+            observed: Arc::clone(&observed),
             endpoint: endpoint.clone(),
             dead: watch::Sender::new(false),
         });
@@ -200,11 +209,11 @@ async fn run(
     }
     while let Some(host) = killed.recv().await {
         agents[host].dead.send_replace(true);
-        seen.lose(&agents[host].host);
+        observed.lose(&agents[host].host);
     }
 }
 
-/// One connection of a manager.
+/// Serves one connection from a manager.
 async fn serve(stream: TcpStream, agent: Rc<Agent>) {
     let _ = stream.set_nodelay(true);
     let mut dead = agent.dead.subscribe();
@@ -213,7 +222,7 @@ async fn serve(stream: TcpStream, agent: Rc<Agent>) {
             None => Box::new(stream),
             Some(endpoint) => match endpoint.accept(stream).await {
                 Ok((stream, _)) => Box::new(stream),
-                Err(error) => return eprintln!("handshake: {error}"),
+                Err(error) => return eprintln!("TLS handshake failed: {error}"),
             },
         };
         let _ = Conversation::new(&agent).talk(stream).await;
@@ -249,7 +258,7 @@ impl<'a> Conversation<'a> {
                 },
                 () = tick(&mut self.beat) => {
                     self.heartbeat += 1;
-                    self.agent.seen.heartbeats.fetch_add(1, Ordering::Relaxed);
+                    self.agent.observed.heartbeats.fetch_add(1, Ordering::Relaxed);
                     answers.push(FromAgent::Heartbeat { number: self.heartbeat });
                 }
             }
@@ -279,7 +288,7 @@ impl<'a> Conversation<'a> {
             ToAgent::Order(order) => {
                 let resource = order.operation.resource.id;
                 let action = order.operation.action;
-                let outcome = self.agent.seen.execute(&self.agent.host, &resource, action);
+                let outcome = self.agent.observed.execute(&self.agent.host, &resource, action);
                 Some(FromAgent::Finished(Finished {
                     order: order.id,
                     resource,

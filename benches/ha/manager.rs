@@ -1,4 +1,4 @@
-//! The real manager for a fleet: its configuration, its process, and its API.
+//! Configures, starts and queries the real manager for a fleet of mock agents.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -15,26 +15,26 @@ use coordinatool_tls::pki::{Authority, Endpoint, Paths, Role, Trust};
 use harness::{Process, TestDirectory, patience, poll};
 
 use crate::fleet::{Fleet, name};
-use crate::machine::Watched;
+use crate::machine::ProcessStats;
 
-/// The name in the certificate of the fleet, which is for the address of all of its agents.
+/// The name in the certificate that all mock agents share. It is issued for their common loopback address.
 const AGENTS: &str = "agents";
-/// Names another build of the manager, to compare with.
+/// An environment variable that selects another manager binary, for comparisons.
 const PROGRAM: &str = "COORDINATOOL_BENCH_MANAGER";
-/// Resources of each host's group: a pool and targets on it.
+/// Number of resources in each host's group: a pool and its targets.
 pub const RESOURCES: usize = 4;
 
-/// Settings of a cluster; what is not named has its default.
+/// Cluster settings. Settings that are not listed keep their defaults.
 pub type Settings = BTreeMap<String, String>;
 
-/// Certificates for a manager and a fleet.
+/// Issues certificates for the manager and the fleet, and returns the fleet's TLS endpoint.
 pub fn endpoint_of_fleet(directory: &Path) -> Endpoint {
-    let authority = Authority::create(directory, "bench").expect("an authority can be made");
-    authority.issue(&Request::new("manager", Role::Manager)).expect("a certificate is issued");
+    let authority = Authority::create(directory, "bench").expect("cannot create the certificate authority");
+    authority.issue(&Request::new("manager", Role::Manager)).expect("cannot issue the manager's certificate");
     let agents = Request { addresses: vec![Ipv4Addr::LOCALHOST.into()], ..Request::new(AGENTS, Role::Agent) };
-    authority.issue(&agents).expect("a certificate is issued");
+    authority.issue(&agents).expect("cannot issue the agents' certificate");
     let paths = Paths::in_directory(directory, AGENTS);
-    Endpoint::open(Role::Agent, paths, Trust::default()).expect("certificates just made are good")
+    Endpoint::open(Role::Agent, paths, Trust::default()).expect("cannot load the new certificates")
 }
 
 /// A manager process.
@@ -45,11 +45,12 @@ pub struct Manager {
 }
 
 impl Manager {
-    /// Starts it and waits until its API answers. `tls`: where its certificates are.
+    /// Starts the manager and waits until its API responds. `tls` is the directory with its certificates.
     pub fn start(directory: &TestDirectory, fleet: &Fleet, settings: &Settings, tls: Option<&Path>) -> Self {
         directory.subdirectory("power");
         let config = directory.join("ha.yaml");
-        fs::write(&config, configuration(directory.path(), fleet, settings)).expect("a file can be written");
+        fs::write(&config, configuration(directory.path(), fleet, settings))
+            .expect("cannot write the configuration");
         let agents = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/ha_agents");
         let socket = directory.join("ha.sock");
         let mut command =
@@ -66,26 +67,26 @@ impl Manager {
         let process = Process::spawn("manager", command, &directory.join("manager.log"));
         let mut manager = Self { process, socket };
         let answers = poll(patience(), || {
-            assert!(manager.process.is_running(), "the manager ended: {}", manager.log());
+            assert!(manager.process.is_running(), "the manager exited: {}", manager.log());
             manager.get("/api/v1/ha/status").ok()
         });
-        assert!(answers.is_some(), "the manager does not answer: {}", manager.log());
+        assert!(answers.is_some(), "the manager's API does not respond: {}", manager.log());
         manager
     }
 
-    /// Its process.
-    pub fn watched(&self) -> Watched {
-        Watched(self.process.id())
+    /// Returns a handle for reading the manager's resource usage.
+    pub fn process_stats(&self) -> ProcessStats {
+        ProcessStats(self.process.id())
     }
 
-    /// The last of what it wrote.
+    /// Returns the last 20 lines of the manager's log.
     pub fn log(&self) -> String {
         let log = self.process.log();
         let lines: Vec<&str> = log.lines().collect();
         lines[lines.len().saturating_sub(20)..].join("\n")
     }
 
-    /// Asks over HTTP; the body of the answer.
+    /// Sends an HTTP GET request and returns the response body.
     pub fn get(&self, path: &str) -> io::Result<Vec<u8>> {
         let mut stream = UnixStream::connect(&self.socket)?;
         stream.set_read_timeout(Some(Duration::from_secs(60)))?;
@@ -100,7 +101,8 @@ impl Manager {
     }
 }
 
-/// Hosts in pairs that stand in for each other, each the home of a group of a pool and three targets on it.
+/// Builds a configuration of failover pairs. Each host is the home host of a group with a pool and three
+/// targets.
 fn configuration(directory: &Path, fleet: &Fleet, settings: &Settings) -> String {
     let directory = directory.display();
     let mut text = String::from("cluster:\n  name: bench\n");

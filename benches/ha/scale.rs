@@ -1,4 +1,4 @@
-//! A thousand agents with four resources each: what they cost the manager.
+//! Measures the manager's resource usage with a thousand agents that have four resources each.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,41 +10,39 @@ use std::time::{Duration, Instant};
 use harness::ha::Etcd;
 use harness::{TestDirectory, patience, poll};
 
-use crate::dark::Dark;
-use crate::figures::{Figure, Spread};
+use crate::black_hole::BlackHole;
 use crate::fleet::{Fleet, name};
 use crate::manager::{Manager, RESOURCES, Settings, endpoint_of_fleet};
+use crate::metrics::{Metric, Spread};
 use crate::sockets;
 
-/// How large, and how long.
+/// The parameters of a scale benchmark.
 #[derive(Debug, Clone, Copy)]
 pub struct Scale<'a> {
-    /// Agents.
     pub agents: usize,
-    /// Between the agents and the manager.
+    /// Whether the agents and the manager use TLS.
     pub tls: bool,
-    /// With etcd and a standby.
+    /// Whether to use etcd and a standby manager.
     pub etcd: bool,
-    /// Runs.
     pub runs: usize,
-    /// How long is measured in each.
+    /// Duration of the measurement in each run.
     pub time: Duration,
-    /// Of the monitors.
+    /// The monitor interval.
     pub cycle: Duration,
-    /// Of the heartbeats.
+    /// The heartbeat interval.
     pub heartbeat: Duration,
-    /// More settings of the cluster.
+    /// Additional cluster settings.
     pub settings: &'a [(String, String)],
 }
 
-/// What one run gave.
+/// The results of one run.
 #[derive(Debug, Default)]
 struct Run {
     started: Duration,
-    looks_per_second: f64,
+    monitors_per_second: f64,
     beats_per_second: f64,
     cpu_percent: f64,
-    us_per_look: f64,
+    us_per_monitor: f64,
     memory: f64,
     memory_peak: f64,
     standby_memory: (f64, f64),
@@ -57,19 +55,19 @@ struct Run {
     tenth_lost: Duration,
 }
 
-/// All runs, and what is wrong with them.
-pub fn measure(scale: Scale<'_>) -> (Vec<Figure>, Vec<String>) {
+/// Executes all runs and returns the metrics and any errors.
+pub fn measure(scale: Scale<'_>) -> (Vec<Metric>, Vec<String>) {
     let Scale { agents, tls, runs, .. } = scale;
     let mut all = Vec::new();
-    let mut wrong = Vec::new();
+    let mut errors = Vec::new();
     for number in 1..=runs {
         println!("  run {number} of {runs}, load {}", crate::machine::load());
         match run(scale) {
             Ok((run, more)) => {
                 all.push(run);
-                wrong.extend(more);
+                errors.extend(more);
             }
-            Err(why) => wrong.push(format!("scale: {why}")),
+            Err(why) => errors.push(format!("scale: {why}")),
         }
     }
     let label = if scale.etcd {
@@ -79,34 +77,34 @@ pub fn measure(scale: Scale<'_>) -> (Vec<Figure>, Vec<String>) {
     } else {
         "plain"
     };
-    let figure = |name: &str, unit, of: &dyn Fn(&Run) -> f64| {
-        Figure::new(format!("{agents} agents, {label}: {name}"), unit, all.iter().map(of).collect())
+    let metric = |name: &str, unit, of: &dyn Fn(&Run) -> f64| {
+        Metric::new(format!("{agents} agents, {label}: {name}"), unit, all.iter().map(of).collect())
     };
     let exchange_us = sockets::cpu_per_exchange(agents).as_secs_f64() * 1e6;
     // Each monitor and each heartbeat is one message in each direction.
-    let sockets_percent = |run: &Run| (run.looks_per_second + run.beats_per_second) * exchange_us / 1e4;
-    let mut figures = vec![
-        figure("all started after", "s", &|run| run.started.as_secs_f64()),
-        figure("looks per second", "1/s", &|run| run.looks_per_second),
-        figure("heartbeats per second", "1/s", &|run| run.beats_per_second),
-        figure("CPU of the manager", "%", &|run| run.cpu_percent),
-        figure("CPU of the same messages on bare sockets", "%", &sockets_percent),
-        figure("CPU per look, heartbeats included", "us", &|run| run.us_per_look),
-        figure("memory", "MiB", &|run| run.memory),
-        figure("memory at its height", "MiB", &|run| run.memory_peak),
-        figure("open files", "", &|run| run.files),
-        figure("GET status", "ms", &|run| run.status_ms),
-        figure("GET status, slowest", "ms", &|run| run.status_slowest_ms),
-        figure("size of the status", "KiB", &|run| run.status_kib),
-        figure("fullest part of the cycle over the mean", "", &|run| run.peak),
-        figure("one host lost: all runs again after", "s", &|run| run.one_lost.as_secs_f64()),
-        figure("a tenth lost: all runs again after", "s", &|run| run.tenth_lost.as_secs_f64()),
+    let sockets_percent = |run: &Run| (run.monitors_per_second + run.beats_per_second) * exchange_us / 1e4;
+    let mut metrics = vec![
+        metric("time until all resources are started", "s", &|run| run.started.as_secs_f64()),
+        metric("monitors per second", "1/s", &|run| run.monitors_per_second),
+        metric("heartbeats per second", "1/s", &|run| run.beats_per_second),
+        metric("CPU of the manager", "%", &|run| run.cpu_percent),
+        metric("CPU of the same messages on bare sockets", "%", &sockets_percent),
+        metric("CPU per monitor, heartbeats included", "us", &|run| run.us_per_monitor),
+        metric("memory", "MiB", &|run| run.memory),
+        metric("peak memory", "MiB", &|run| run.memory_peak),
+        metric("open files", "", &|run| run.files),
+        metric("GET status", "ms", &|run| run.status_ms),
+        metric("GET status, slowest", "ms", &|run| run.status_slowest_ms),
+        metric("size of the status", "KiB", &|run| run.status_kib),
+        metric("busiest part of the cycle, ratio to the mean", "", &|run| run.peak),
+        metric("recovery time after losing one host", "s", &|run| run.one_lost.as_secs_f64()),
+        metric("recovery time after losing a tenth of the hosts", "s", &|run| run.tenth_lost.as_secs_f64()),
     ];
     if scale.etcd {
-        figures.push(figure("memory of a standby", "MiB", &|run| run.standby_memory.0));
-        figures.push(figure("of that its own, not cached files", "MiB", &|run| run.standby_memory.1));
+        metrics.push(metric("memory of a standby", "MiB", &|run| run.standby_memory.0));
+        metrics.push(metric("anonymous memory of a standby", "MiB", &|run| run.standby_memory.1));
     }
-    (figures, wrong)
+    (metrics, errors)
 }
 
 fn run(scale: Scale<'_>) -> Result<(Run, Vec<String>), String> {
@@ -119,7 +117,7 @@ fn run(scale: Scale<'_>) -> Result<(Run, Vec<String>), String> {
     let mut settings: Settings = [
         ("monitor_interval".to_owned(), milliseconds(cycle)),
         ("heartbeat_interval".to_owned(), milliseconds(heartbeat)),
-        // A host without an agent is lost at once: HALO's --fence-on-connection-close.
+        // Declare a host lost as soon as its agent disconnects, like HALO's --fence-on-connection-close.
         ("agent_grace".to_owned(), "0".to_owned()),
     ]
     .into();
@@ -136,58 +134,65 @@ fn run(scale: Scale<'_>) -> Result<(Run, Vec<String>), String> {
     let standby = scale.etcd.then(|| Manager::start(&second, &fleet, &settings, None));
     let wanted = agents * RESOURCES;
     let active = |many: usize| {
-        let found = poll(patience(), || (fleet.seen.active() == many).then(Instant::now));
-        found.ok_or_else(|| format!("{} of {many} resources run; {}", fleet.seen.active(), manager.log()))
+        let found = poll(patience(), || (fleet.observed.active() == many).then(Instant::now));
+        found.ok_or_else(|| {
+            format!("only {} of {many} resources are running; {}", fleet.observed.active(), manager.log())
+        })
     };
     let mut run = Run { started: active(wanted)?.duration_since(begun), ..Run::default() };
-    // What was looked at at the start is looked at again after one cycle.
+    // Wait for the steady state: resources probed at startup are monitored again after one cycle.
     std::thread::sleep(cycle + cycle / 2);
     steady(&fleet, &manager, time, cycle, &mut run)?;
     status(&manager, agents, &mut run)?;
-    run.standby_memory = standby
-        .as_ref()
-        .map_or((0.0, 0.0), |standby| (standby.watched().memory().0, standby.watched().anonymous()));
-    let mut wrong = Vec::new();
+    run.standby_memory = standby.as_ref().map_or((0.0, 0.0), |standby| {
+        (standby.process_stats().memory().0, standby.process_stats().anonymous())
+    });
+    let mut errors = Vec::new();
     for (hosts, took) in [(0..1, &mut run.one_lost), (1..1 + agents / 10, &mut run.tenth_lost)] {
         match lose(directory.path(), &fleet, hosts.clone(), wanted) {
             Ok(time) => *took = time,
-            Err(why) => wrong.push(format!("{} hosts lost: {why}", hosts.len())),
+            Err(why) => errors.push(format!("{} hosts lost: {why}", hosts.len())),
         }
     }
-    let doubles = fleet.seen.doubles.load(Relaxed);
+    let doubles = fleet.observed.doubles.load(Relaxed);
     if doubles > 0 {
-        wrong.push(format!("{doubles} resources were started twice"));
+        errors.push(format!("{doubles} resources were started twice"));
     }
-    Ok((run, wrong))
+    Ok((run, errors))
 }
 
-/// Every second host of these loses its power: its agent is gone, and its fence device says off. How long until all runs again.
+/// Powers off one host of each pair in `hosts`, and returns the time until all resources are running again.
 fn lose(directory: &Path, fleet: &Fleet, hosts: Range<usize>, wanted: usize) -> Result<Duration, String> {
     let begun = Instant::now();
-    // Regular checks have asked every device before.
+    // Clear the call log, because the regular checks have already queried every fence device.
     let _ = fs::remove_file(directory.join("fencing"));
-    let mut lit: BTreeSet<usize> = hosts.map(|host| host * 2).collect();
-    for host in &lit {
+    let mut still_refusing: BTreeSet<usize> = hosts.map(|host| host * 2).collect();
+    for host in &still_refusing {
         fs::write(directory.join("power").join(name(*host)), "off\n").map_err(|error| error.to_string())?;
         fleet.kill(*host);
     }
-    let gone = poll(patience(), || (fleet.seen.active() < wanted).then_some(()));
-    gone.ok_or("hosts are not lost")?;
-    let mut dark = Vec::new();
+    let gone = poll(patience(), || (fleet.observed.active() < wanted).then_some(()));
+    gone.ok_or("the resources of the killed hosts are still active")?;
+    let mut black_hole = Vec::new();
     let back = poll(patience(), || {
-        // Once its device was asked, not even its kernel answers any more.
+        // Once a host's fence device was queried, drop connection attempts instead of refusing them.
         let asked = fs::read_to_string(directory.join("fencing")).unwrap_or_default();
         let asked: BTreeSet<&str> = asked.lines().filter_map(|line| line.split(' ').next()).collect();
-        lit.retain(|host| {
-            let now = asked.contains(name(*host).as_str()).then(|| Dark::at(fleet.addresses[*host]).ok());
-            now.flatten().map(|one| dark.push(one)).is_none()
+        still_refusing.retain(|host| {
+            if asked.contains(name(*host).as_str())
+                && let Ok(port) = BlackHole::at(fleet.addresses[*host])
+            {
+                black_hole.push(port);
+                return false;
+            }
+            true
         });
-        (fleet.seen.active() == wanted).then(|| begun.elapsed())
+        (fleet.observed.active() == wanted).then(|| begun.elapsed())
     });
-    back.ok_or_else(|| format!("only {} of {wanted} resources run again", fleet.seen.active()))
+    back.ok_or_else(|| format!("only {} of {wanted} resources are running again", fleet.observed.active()))
 }
 
-/// Nothing happens but monitors and heartbeats.
+/// Measures the steady state, in which there are only monitors and heartbeats.
 fn steady(
     fleet: &Fleet,
     manager: &Manager,
@@ -195,34 +200,38 @@ fn steady(
     cycle: Duration,
     run: &mut Run,
 ) -> Result<(), String> {
-    let seen = &fleet.seen;
-    let starts = seen.starts.load(Relaxed);
-    seen.watch_arrivals();
-    let looks = seen.looks.load(Relaxed);
-    let beats = seen.heartbeats.load(Relaxed);
+    let observed = &fleet.observed;
+    let starts = observed.starts.load(Relaxed);
+    observed.watch_arrivals();
+    let monitors = observed.monitors.load(Relaxed);
+    let beats = observed.heartbeats.load(Relaxed);
     let begun = Instant::now();
-    let cpu = manager.watched().cpu();
+    let cpu = manager.process_stats().cpu();
     std::thread::sleep(time);
-    let cpu = manager.watched().cpu().saturating_sub(cpu).as_secs_f64();
-    let looks = (seen.looks.load(Relaxed) - looks) as f64;
-    let beats = (seen.heartbeats.load(Relaxed) - beats) as f64;
+    let cpu = manager.process_stats().cpu().saturating_sub(cpu).as_secs_f64();
+    let monitors = (observed.monitors.load(Relaxed) - monitors) as f64;
+    let beats = (observed.heartbeats.load(Relaxed) - beats) as f64;
     let time = begun.elapsed().as_secs_f64();
-    let arrivals = seen.arrivals();
-    (run.looks_per_second, run.beats_per_second) = (looks / time, beats / time);
-    (run.cpu_percent, run.us_per_look) = (100.0 * cpu / time, 1e6 * cpu / looks);
-    (run.memory, run.memory_peak) = manager.watched().memory();
-    run.files = manager.watched().files() as f64;
-    println!("    locked {:.0} MiB, {} threads", manager.watched().locked(), manager.watched().threads());
+    let arrivals = observed.arrivals();
+    (run.monitors_per_second, run.beats_per_second) = (monitors / time, beats / time);
+    (run.cpu_percent, run.us_per_monitor) = (100.0 * cpu / time, 1e6 * cpu / monitors);
+    (run.memory, run.memory_peak) = manager.process_stats().memory();
+    run.files = manager.process_stats().files() as f64;
+    println!(
+        "    locked {:.0} MiB, {} threads",
+        manager.process_stats().locked(),
+        manager.process_stats().threads()
+    );
     let spread = Spread::new(&arrivals, cycle, 20);
     println!("{spread}");
     run.peak = spread.peak();
-    match seen.starts.load(Relaxed) {
+    match observed.starts.load(Relaxed) {
         same if same == starts => Ok(()),
-        _ => Err("something was restarted although nothing happened".to_owned()),
+        _ => Err("a resource was restarted although there was no fault".to_owned()),
     }
 }
 
-/// One `GET` of the status after the other.
+/// Measures sequential `GET` requests for the status.
 fn status(manager: &Manager, agents: usize, run: &mut Run) -> Result<(), String> {
     let mut times = Vec::new();
     for _ in 0..21 {

@@ -1,4 +1,5 @@
-//! The CPU time that the manager's network traffic costs without a manager: the lower limit on this machine.
+//! Measures the CPU cost of the manager's network traffic without a manager, which is the lower bound on this
+//! machine.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -10,9 +11,9 @@ use rustix::time::{ClockId, clock_gettime};
 const MESSAGE: [u8; 200] = [b'x'; 200];
 const ROUNDS: u32 = 50;
 
-/// The CPU time to read one message and write one, on each of `connections` loopback connections in turn.
+/// Returns the CPU time to read and write one message, averaged over `connections` loopback connections.
 pub fn cpu_per_exchange(connections: usize) -> Duration {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("cannot bind a loopback port");
     let connect = |_| {
         let agent = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (manager, _) = listener.accept().unwrap();

@@ -1,4 +1,4 @@
-//! What the machine can do with no logic: sockets, redis and disk.
+//! Baselines without the daemon: the raw performance of sockets, redis and the disk.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -14,30 +14,31 @@ use rustix::event::epoll;
 use crate::messages;
 use crate::server::{Core, Redis};
 
-/// A process in the daemon's place that answers each so many bytes with so many bytes.
+/// A baseline server process that answers each fixed-size request with a fixed-size reply.
 #[derive(Debug)]
-pub struct Raw {
+pub struct BaselineServer {
     _process: Process,
     address: SocketAddr,
     request: usize,
     answer: usize,
 }
 
-impl Raw {
-    /// Starts it.
+impl BaselineServer {
     pub fn start(directory: &TestDirectory, request: usize, answer: usize) -> Self {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
-        let address = listener.local_addr().expect("it is bound");
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("cannot bind a loopback port");
+        let address = listener.local_addr().expect("cannot read the listener's address");
         drop(listener);
-        let program = std::env::current_exe().expect("this program");
+        let program = std::env::current_exe().expect("cannot find the benchmark executable");
         let mut command = Core::Server.command(program);
         command.arg("--serve").arg(format!("{}:{request}:{answer}", address.port()));
         let process = Process::spawn("raw", command, &directory.join("raw.log"));
-        harness::poll(harness::patience(), || TcpStream::connect(address).ok()).expect("it listens");
+        harness::poll(harness::patience(), || TcpStream::connect(address).ok())
+            .expect("the baseline server is not listening");
         Self { _process: process, address, request, answer }
     }
 
-    /// As for messages of a drain in which each write has so many `done`s and one `recv`.
+    /// Starts a server with the message sizes of a drain in which each write has `dones` `done` messages and
+    /// one `recv`.
     pub fn drain(directory: &TestDirectory, dones: u32) -> Self {
         let mut request = Vec::new();
         let mut answer = Vec::new();
@@ -60,7 +61,8 @@ impl Raw {
         Self::start(directory, request.len(), answer.len())
     }
 
-    /// Has `peers` in two threads exchange messages, each waiting for its answer. Returns exchanges per second.
+    /// Runs `peers` clients in up to two threads, each with one request in flight. Returns exchanges per
+    /// second.
     pub fn exchange(&self, peers: usize, exchanges: usize) -> f64 {
         let threads = peers.min(2);
         let ready = Barrier::new(threads + 1);
@@ -74,7 +76,7 @@ impl Raw {
                 .collect();
             ready.wait();
             let begun = Instant::now();
-            running.into_iter().for_each(|thread| thread.join().expect("it exchanges"));
+            running.into_iter().for_each(|thread| thread.join().expect("a client thread panicked"));
             (exchanges / threads * threads) as f64 / begun.elapsed().as_secs_f64()
         })
     }
@@ -85,7 +87,7 @@ impl Raw {
         let mut buffer = vec![0; 256 << 10];
         let mut streams: Vec<(TcpStream, usize)> = (0..peers)
             .map(|number| {
-                let stream = TcpStream::connect(self.address).expect("it listens");
+                let stream = TcpStream::connect(self.address).expect("cannot connect to the baseline server");
                 stream.set_nodelay(true).expect("nodelay");
                 let data = epoll::EventData::new_u64(number as u64);
                 epoll::add(&poll, &stream, data, epoll::EventFlags::IN).expect("epoll");
@@ -94,7 +96,7 @@ impl Raw {
             .collect();
         ready.wait();
         for (stream, _) in &mut streams {
-            stream.write_all(&request).expect("it reads");
+            stream.write_all(&request).expect("cannot write to the baseline server");
         }
         let mut ended = 0;
         let mut events = Vec::with_capacity(64);
@@ -103,27 +105,27 @@ impl Raw {
             epoll::wait(&poll, rustix::buffer::spare_capacity(&mut events), None).expect("epoll");
             for event in &events {
                 let (stream, got) = &mut streams[event.data.u64() as usize];
-                *got += stream.read(&mut buffer).expect("it answers");
+                *got += stream.read(&mut buffer).expect("cannot read from the baseline server");
                 if *got >= self.answer {
                     *got -= self.answer;
                     ended += 1;
-                    stream.write_all(&request).expect("it reads");
+                    stream.write_all(&request).expect("cannot write to the baseline server");
                 }
             }
         }
     }
 
-    /// One peer, one exchange after the other: how long each took, sorted.
+    /// Runs sequential exchanges on one connection and returns the sorted round-trip times.
     pub fn round_trips(&self, count: usize) -> Vec<Duration> {
-        let mut stream = TcpStream::connect(self.address).expect("it listens");
+        let mut stream = TcpStream::connect(self.address).expect("cannot connect to the baseline server");
         stream.set_nodelay(true).expect("nodelay");
         let request = vec![b'x'; self.request];
         let mut answer = vec![0; self.answer];
         let mut took: Vec<Duration> = (0..count)
             .map(|_| {
                 let begun = Instant::now();
-                stream.write_all(&request).expect("it reads");
-                stream.read_exact(&mut answer).expect("it answers");
+                stream.write_all(&request).expect("cannot write to the baseline server");
+                stream.read_exact(&mut answer).expect("cannot read from the baseline server");
                 begun.elapsed()
             })
             .collect();
@@ -132,12 +134,14 @@ impl Raw {
     }
 }
 
-/// The other side: for ever, in a process of its own. `what` is `PORT:BYTES OF A REQUEST:BYTES OF AN ANSWER`.
+/// Runs the baseline server until the process is killed. `what` is `PORT:REQUEST_BYTES:REPLY_BYTES`.
 pub fn serve(what: &str) {
     let numbers: Vec<usize> = what.split(':').filter_map(|number| number.parse().ok()).collect();
-    let &[port, request, answer] = numbers.as_slice() else { panic!("PORT:REQUEST:ANSWER, not {what}") };
-    let port = u16::try_from(port).expect("a port");
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).expect("the port is free");
+    let &[port, request, answer] = numbers.as_slice() else {
+        panic!("expected PORT:REQUEST_BYTES:REPLY_BYTES, got {what}")
+    };
+    let port = u16::try_from(port).expect("invalid port");
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).expect("cannot bind the port");
     let poll = epoll::create(epoll::CreateFlags::CLOEXEC).expect("epoll");
     let listening = epoll::EventData::new_u64(u64::MAX);
     epoll::add(&poll, &listener, listening, epoll::EventFlags::IN).expect("epoll");
@@ -150,7 +154,7 @@ pub fn serve(what: &str) {
         epoll::wait(&poll, rustix::buffer::spare_capacity(&mut events), None).expect("epoll");
         for event in &events {
             if event.data.u64() == u64::MAX {
-                let (stream, _) = listener.accept().expect("a peer comes");
+                let (stream, _) = listener.accept().expect("cannot accept a connection");
                 stream.set_nodelay(true).expect("nodelay");
                 let data = epoll::EventData::new_u64(peers.len() as u64);
                 epoll::add(&poll, &stream, data, epoll::EventFlags::IN).expect("epoll");
@@ -176,36 +180,37 @@ pub fn serve(what: &str) {
     }
 }
 
-/// How long appending 512 bytes and one `fdatasync` takes, in the file system of `directory`: sorted.
+/// Returns the sorted durations of writing 512 bytes and calling `fdatasync`, in the file system of
+/// `directory`.
 pub fn fdatasync(directory: &Path, count: usize) -> Vec<Duration> {
     let path = directory.join("fdatasync");
-    let file = std::fs::File::create(&path).expect("a file can be made");
-    // As the journal: written over what was allocated before.
-    file.write_all_at(&vec![0; 512 * count], 0).expect("room");
+    let file = std::fs::File::create(&path).expect("cannot create the test file");
+    // Overwrite preallocated space, as the journal does.
+    file.write_all_at(&vec![0; 512 * count], 0).expect("cannot write the test file");
     file.sync_all().expect("sync");
     let mut took: Vec<Duration> = (0..count)
         .map(|number| {
             let begun = Instant::now();
-            file.write_all_at(&[1; 512], number as u64 * 512).expect("room");
+            file.write_all_at(&[1; 512], number as u64 * 512).expect("cannot write the test file");
             file.sync_data().expect("sync");
             begun.elapsed()
         })
         .collect();
-    std::fs::remove_file(path).expect("it is there");
+    std::fs::remove_file(path).expect("cannot remove the test file");
     took.sort_unstable();
     took
 }
 
-/// What redis is asked to do for one request.
+/// The phase of a request whose redis commands are measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operations {
     /// The request is queued.
     Queue,
-    /// It is given to a mover, and ends.
+    /// The request is dispatched to a mover and completes.
     Drain,
 }
 
-/// Has redis do what it has to do for so many requests, many fields in a command, and returns how long that takes.
+/// Sends redis the commands for `requests` requests, with many fields per command, and returns the duration.
 pub fn redis(redis: &Redis, requests: u32, operations: Operations) -> Duration {
     const FIELDS: u32 = 512;
     let mut bytes = Vec::new();
@@ -227,9 +232,9 @@ pub fn redis(redis: &Redis, requests: u32, operations: Operations) -> Duration {
                 name.len(),
                 hash.len()
             )
-            .expect("memory");
+            .expect("writing to a Vec cannot fail");
             for argument in arguments {
-                write!(bytes, "${}\r\n", argument.len()).expect("memory");
+                write!(bytes, "${}\r\n", argument.len()).expect("writing to a Vec cannot fail");
                 bytes.extend_from_slice(&argument);
                 bytes.extend_from_slice(b"\r\n");
             }
@@ -247,30 +252,33 @@ pub fn redis(redis: &Redis, requests: u32, operations: Operations) -> Duration {
             }
         }
     }
-    let mut stream = TcpStream::connect(redis.address()).expect("redis listens");
-    let mut writer = stream.try_clone().expect("a descriptor");
+    let mut stream = TcpStream::connect(redis.address()).expect("cannot connect to redis");
+    let mut writer = stream.try_clone().expect("cannot clone the socket");
     let begun = Instant::now();
     std::thread::scope(|scope| {
-        scope.spawn(move || writer.write_all(&bytes).expect("redis reads"));
+        scope.spawn(move || writer.write_all(&bytes).expect("cannot write to redis"));
         let mut answers = 0;
         let mut buffer = vec![0; 64 << 10];
         while answers < commands {
-            let count = stream.read(&mut buffer).expect("redis answers");
-            assert!(count > 0 && !buffer[..count].contains(&b'-'), "redis takes everything");
+            let count = stream.read(&mut buffer).expect("cannot read from redis");
+            assert!(
+                count > 0 && !buffer[..count].contains(&b'-'),
+                "redis closed the connection or returned an error"
+            );
             answers += memchr::memchr_iter(b'\n', &buffer[..count]).count();
         }
     });
     begun.elapsed()
 }
 
-/// Reads all requests of redis by HSCAN, as a restart has to. Returns how long that takes.
+/// Reads all requests from redis with HSCAN, as a restart does, and returns the duration.
 pub fn hscan(redis: &Redis) -> Duration {
-    let stream = TcpStream::connect(redis.address()).expect("redis listens");
+    let stream = TcpStream::connect(redis.address()).expect("cannot connect to redis");
     let begun = Instant::now();
     let mut cursor = "0".to_owned();
     loop {
         let command = ["HSCAN", harness::REQUESTS, &cursor, "COUNT", "1000"].map(str::as_bytes);
-        let answer = harness::resp::ask(&stream, &command).expect("redis answers");
+        let answer = harness::resp::ask(&stream, &command).expect("cannot read from redis");
         let Answer::List(answer) = answer else { panic!("{answer:?}") };
         let [Answer::Text(next), found] = &answer[..] else { panic!("{answer:?}") };
         std::hint::black_box(found);

@@ -1,4 +1,4 @@
-//! Writes the table of `docs/performance.md`. The raw output has all other results.
+//! Writes the table of `docs/reference/performance.md`. All other results are only in the benchmark's output.
 
 use std::path::Path;
 
@@ -7,9 +7,9 @@ use crate::table::Line;
 /// A row of the table.
 struct Row {
     label: &'static str,
-    /// The name of the line with the result.
+    /// The name of the output line with the result.
     result: &'static str,
-    /// The label and the line's name of what the machine achieves without the daemon.
+    /// The label and the output line of the baseline without the daemon.
     limit: Option<(&'static str, &'static str)>,
 }
 
@@ -23,12 +23,12 @@ const ROWS: &[Row] = &[
     },
     Row {
         label: "memory per queued request, no store",
-        result: "memory for each queued request, no store",
+        result: "memory per queued request, no store",
         limit: None,
     },
     Row {
         label: "memory per queued request, embedded store",
-        result: "memory for each queued request, embedded",
+        result: "memory per queued request, embedded",
         limit: None,
     },
     Row {
@@ -36,7 +36,7 @@ const ROWS: &[Row] = &[
         result: "drain, 64 movers, one done + one recv per write, no store",
         limit: Some((
             "sockets alone",
-            "drain, 64 movers, one done + one recv per write, no store: the sockets' ceiling",
+            "drain, 64 movers, one done + one recv per write, no store: bare sockets",
         )),
     },
     Row {
@@ -52,10 +52,7 @@ const ROWS: &[Row] = &[
     Row {
         label: "complete requests 16 at a time, no store",
         result: "drain, 64 movers, 16 dones per write, no store",
-        limit: Some((
-            "sockets alone",
-            "drain, 64 movers, 16 dones per write, no store: the sockets' ceiling",
-        )),
+        limit: Some(("sockets alone", "drain, 64 movers, 16 dones per write, no store: bare sockets")),
     },
     Row {
         label: "complete requests, 10,000 movers, no store",
@@ -78,21 +75,21 @@ const ROWS: &[Row] = &[
         limit: Some(("one redis round trip", "latency, bare redis round trip p50")),
     },
     Row {
-        label: "from the end of a request to the next one, embedded Lustre",
-        result: "embedded Lustre, from an end to the next request: an idle mover, no store, p50",
+        label: "from a completion to the next request, embedded Lustre",
+        result: "embedded Lustre, from a completion to the next request: an idle mover, no store, p50",
         limit: Some((
             "a copytool without the daemon",
-            "embedded Lustre, from an end to the next request: a bare copytool, p50",
+            "embedded Lustre, from a completion to the next request: a bare copytool, p50",
         )),
     },
     Row {
         label: "restart with a million requests, embedded store",
-        result: "restart until all are known, embedded",
+        result: "restart until all requests are recovered, embedded",
         limit: None,
     },
     Row {
         label: "restart with a million requests, redis",
-        result: "restart until all are known, redis",
+        result: "restart until all requests are recovered, redis",
         limit: Some(("`HSCAN` alone", "restart, bare HSCAN")),
     },
     Row {
@@ -108,21 +105,21 @@ const ROWS: &[Row] = &[
     Row { label: "`coordinatool-client -Q`", result: "coordinatool-client -Q, 1000000 lines", limit: None },
     Row {
         label: "peak memory with 10 million requests",
-        result: "10000000 requests: memory of the daemon at its height",
+        result: "10000000 requests: peak memory of the daemon",
         limit: None,
     },
-    Row { label: "memory per mover connection", result: "10000 movers: memory for each", limit: None },
+    Row { label: "memory per mover connection", result: "10000 movers: memory per mover", limit: None },
 ];
 
 const HEAD: &str = "| measurement | median (range) | without the daemon, in the same run |\n|---|---|---|";
 const BEGIN: &str = "<!-- table of cargo bench --bench hsm -->\n";
 const END: &str = "<!-- end of the table -->\n";
 
-/// Replaces the text between the two marker lines of a document with the machine's description and the table.
+/// Replaces the text between the two marker lines of a document with the machine description and the table.
 ///
 /// # Errors
-/// If a row was not measured, a marker is missing, or the document cannot be read or written.
-pub fn put_into(document: &Path, machine: &str, lines: &[Line]) -> Result<(), String> {
+/// Fails if a row was not measured, a marker is missing, or the document cannot be read or written.
+pub fn write_table(document: &Path, machine: &str, lines: &[Line]) -> Result<(), String> {
     let failed = |error: std::io::Error| format!("{}: {error}", document.display());
     let summary = |name: &str| match lines.iter().find(|line| line.name() == name) {
         Some(line) => Ok(line.summary()),

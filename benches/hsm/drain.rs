@@ -1,46 +1,49 @@
-//! Giving out requests and taking their ends.
+//! Measures the throughput of dispatching and completing queued requests.
 
 use harness::known;
 
-use crate::baselines::{self, Operations, Raw};
+use crate::baselines::{self, BaselineServer, Operations};
 use crate::bench::{Bench, Cpu, rate};
-use crate::load::{self, Habit};
+use crate::load::{self, MoverLoad};
 use crate::messages::ten_bytes;
 use crate::server::Store;
 use crate::table::Line;
 
-/// One way of draining.
+/// One drain scenario.
 struct Case {
     name: &'static str,
-    habit: Habit,
-    /// Requests, at most.
-    most: u32,
+    mover_load: MoverLoad,
+    /// Maximum number of requests.
+    max_requests: u32,
 }
 
 const SINGLE: Case = Case {
     name: "drain, 64 movers, one done + one recv per write",
-    habit: Habit { movers: 64, most: 16, dones: 1 },
-    most: 200_000,
+    mover_load: MoverLoad { movers: 64, max_requests: 16, dones: 1 },
+    max_requests: 200_000,
 };
 const MANY: Case = Case {
     name: "drain, 64 movers, 16 dones per write",
-    habit: Habit { movers: 64, most: 16, dones: 16 },
-    most: 500_000,
+    mover_load: MoverLoad { movers: 64, max_requests: 16, dones: 16 },
+    max_requests: 500_000,
 };
-const ONE_MOVER: Case =
-    Case { name: "drain, 1 mover", habit: Habit { movers: 1, most: 16, dones: 1 }, most: 50_000 };
+const ONE_MOVER: Case = Case {
+    name: "drain, 1 mover",
+    mover_load: MoverLoad { movers: 1, max_requests: 16, dones: 1 },
+    max_requests: 50_000,
+};
 
-/// Each end in a write of its own, as the C library sends them.
+/// Sends each completion in its own write, as the C library does.
 pub fn single(bench: &mut Bench) -> Result<(), String> {
     measure(bench, &SINGLE)
 }
 
-/// Sixteen ends in a write.
+/// Sends 16 completions per write.
 pub fn many(bench: &mut Bench) -> Result<(), String> {
     measure(bench, &MANY)
 }
 
-/// As [`single`], with one mover.
+/// Like [`single`], but with one mover.
 pub fn one_mover(bench: &mut Bench) -> Result<(), String> {
     measure(bench, &ONE_MOVER)
 }
@@ -53,10 +56,11 @@ fn measure(bench: &mut Bench, case: &Case) -> Result<(), String> {
 }
 
 fn measure_with(bench: &mut Bench, case: &Case, store: Store) -> Result<(), String> {
-    // What a mover waits for the store for is not what the sockets' ceiling is about: fewer requests show it as well.
-    let slow = store != Store::None && case.habit.movers == 1;
-    let requests = bench.requests.min(case.most).min(if slow { 3000 } else { u32::MAX });
-    let habit = case.habit;
+    // A single mover waits for the store on every request, so use fewer requests. They show that latency just
+    // as well.
+    let slow = store != Store::None && case.mover_load.movers == 1;
+    let requests = bench.requests.min(case.max_requests).min(if slow { 3000 } else { u32::MAX });
+    let mover_load = case.mover_load;
     let mut rates = vec![];
     let mut cpu = vec![];
     let mut bare = vec![];
@@ -65,17 +69,17 @@ fn measure_with(bench: &mut Bench, case: &Case, store: Store) -> Result<(), Stri
         let server = bench.server(store, "");
         load::queue(server.address(), requests, ten_bytes)?;
         let ceiling = match store {
-            // Next to what it is compared with.
-            Store::None => Some(ceiling(bench, habit, requests)),
+            // Measure the baseline right before the daemon, so that both run under the same conditions.
+            Store::None => Some(ceiling(bench, mover_load, requests)),
             _ => None,
         };
-        let used = Cpu::of(server.watched());
-        let drained = load::drain(server.address(), requests, habit)?;
+        let used = Cpu::of(server.process_stats());
+        let drained = load::drain(server.address(), requests, mover_load)?;
         cpu.push(used.each(requests));
         rates.push(rate(requests, drained.wall));
         let known = known(&server.status());
         if known != 0 {
-            return Err(format!("{}, {}: {known} requests are left", case.name, store.name()));
+            return Err(format!("{}, {}: {known} requests did not complete", case.name, store.name()));
         }
         drop(server);
         let ceiling = match store {
@@ -93,18 +97,18 @@ fn measure_with(bench: &mut Bench, case: &Case, store: Store) -> Result<(), Stri
     }
     let name = format!("{}, {}", case.name, store.name());
     bench.add(Line::new(name.clone(), "/s", rates));
-    let against = if store == Store::Redis { "bare redis" } else { "the sockets' ceiling" };
+    let against = if store == Store::Redis { "bare redis" } else { "bare sockets" };
     if !bare.is_empty() {
         bench.add(Line::new(format!("{name}: {against}"), "/s", bare));
-        bench.add(Line::new(format!("{name}, of {against}"), "", shares));
+        bench.add(Line::new(format!("{name}, ratio to {against}"), "", shares));
     }
-    bench.add(Line::new(format!("{name}: CPU of the daemon for each"), "us", cpu));
+    bench.add(Line::new(format!("{name}: daemon CPU per request"), "us", cpu));
     Ok(())
 }
 
-/// Requests per second if nothing had to be thought about.
-fn ceiling(bench: &Bench, habit: Habit, requests: u32) -> f64 {
-    let dones = habit.dones as u32;
-    let raw = Raw::drain(&bench.directory, dones);
-    raw.exchange(habit.movers, (requests / dones) as usize) * f64::from(dones)
+/// Returns the requests per second that bare sockets achieve with the same traffic.
+fn ceiling(bench: &Bench, mover_load: MoverLoad, requests: u32) -> f64 {
+    let dones = mover_load.dones as u32;
+    let raw = BaselineServer::drain(&bench.directory, dones);
+    raw.exchange(mover_load.movers, (requests / dones) as usize) * f64::from(dones)
 }

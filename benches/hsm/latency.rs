@@ -1,17 +1,17 @@
-//! From `queue` of one request to a mover that waits for it.
+//! Measures the latency from queuing one request until an idle mover receives it.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use crate::baselines::{self, Raw};
+use crate::baselines::{self, BaselineServer};
 use crate::bench::Bench;
 use crate::load::mover;
 use crate::messages::{self, Reader, ten_bytes};
 use crate::server::Store;
 use crate::table::Line;
 
-/// With each store.
+/// Measures the latency with each store.
 pub fn measure(bench: &mut Bench) -> Result<(), String> {
     let count = if bench.quick { 100 } else { 5000 };
     let mut lines: Vec<(Store, [Vec<f64>; 4])> =
@@ -19,8 +19,8 @@ pub fn measure(bench: &mut Bench) -> Result<(), String> {
     let mut bare: [Vec<f64>; 6] = Default::default();
     for _ in 0..bench.runs {
         for (store, runs) in &mut lines {
-            // A bare echo next to each, and what the store has to wait for.
-            let echo = Raw::start(&bench.directory, 64, 64).round_trips(count);
+            // Measure the baselines next to each run: a bare echo, and the write that the store waits for.
+            let echo = BaselineServer::start(&bench.directory, 64, 64).round_trips(count);
             let waits = match store {
                 Store::None => Vec::new(),
                 Store::Embedded => baselines::fdatasync(bench.directory.path(), count.min(1000)),
@@ -57,26 +57,26 @@ pub fn measure(bench: &mut Bench) -> Result<(), String> {
         let store = store.name();
         bench.add(Line::new(format!("from queue to an idle mover, {store}, p50"), "us", p50));
         bench.add(Line::new(format!("from queue to an idle mover, {store}, p99"), "us", p99));
-        let against = "of 1.5 echoes and what the store waits for, p50";
-        bench.add(Line::new(format!("the same, {store}, {against}"), "", of_p50));
-        let against = "of 5 echoes and what the store waits for, p99";
-        bench.add(Line::new(format!("the same, {store}, {against}"), "", of_p99));
+        let against = "ratio to 1.5 echoes + one store write, p50";
+        bench.add(Line::new(format!("dispatch latency, {store}, {against}"), "", of_p50));
+        let against = "ratio to 5 echoes + one store write, p99";
+        bench.add(Line::new(format!("dispatch latency, {store}, {against}"), "", of_p99));
     }
     Ok(())
 }
 
-/// As a number.
+/// Converts a duration to microseconds.
 pub fn micros(time: Duration) -> f64 {
     time.as_secs_f64() * 1e6
 }
 
-/// Of sorted times.
+/// Returns the quantile `part` (0 to 1) of sorted durations.
 pub fn percentile(sorted: &[Duration], part: f64) -> Duration {
     let at = (sorted.len() as f64 * part) as usize;
     sorted.get(at.min(sorted.len().saturating_sub(1))).copied().unwrap_or_default()
 }
 
-/// One request after the other; sorted.
+/// Queues one request at a time and returns the sorted latencies.
 fn from_queue(address: SocketAddr, count: usize) -> Result<Vec<Duration>, String> {
     let mut sender = TcpStream::connect(address).map_err(|error| error.to_string())?;
     sender.set_nodelay(true).map_err(|error| error.to_string())?;
@@ -91,7 +91,7 @@ fn from_queue(address: SocketAddr, count: usize) -> Result<Vec<Duration>, String
         out.clear();
         messages::recv(16, &mut out);
         mover.write_all(&out).map_err(|error| error.to_string())?;
-        // It must wait before the request comes: a question that is answered after it has been read shows that.
+        // Make sure that the daemon has processed the mover's `recv` before the request arrives.
         settle(&mut sender)?;
         let message = messages::queue(number..number + 1, ten_bytes);
         let begun = Instant::now();
@@ -103,12 +103,15 @@ fn from_queue(address: SocketAddr, count: usize) -> Result<Vec<Duration>, String
         }
         took.push(begun.elapsed());
         if numbers != [number] {
-            return Err(format!("the mover was given {numbers:?} instead of {number}"));
+            return Err(format!("the mover received requests {numbers:?} instead of {number}"));
         }
         numbers.clear();
         sender.read_exact(&mut buffer[..queued.len()]).map_err(|error| error.to_string())?;
         if buffer[..queued.len()] != *queued {
-            return Err(format!("queue was answered {:?}", String::from_utf8_lossy(&buffer[..queued.len()])));
+            return Err(format!(
+                "unexpected reply to queue: {:?}",
+                String::from_utf8_lossy(&buffer[..queued.len()])
+            ));
         }
         out.clear();
         messages::done(number, &mut out);
@@ -123,8 +126,10 @@ fn from_queue(address: SocketAddr, count: usize) -> Result<Vec<Duration>, String
     Ok(took)
 }
 
-/// Returns once the daemon has read what another peer sent before: loopback delivers at once, so it finds that in the same
-/// round as the first of these questions, and handles it before it answers the second.
+/// Waits until the daemon has processed the data that other peers sent earlier.
+///
+/// Loopback delivers immediately, so the daemon reads that data in the same poll round as the first empty
+/// `queue`, and handles it before it replies to the second.
 pub fn settle(sender: &mut TcpStream) -> Result<(), String> {
     let empty = b"{\"hsm_action_items\": [], \"command\": \"queue\"}";
     let answer = b"{\"command\": \"queue\"}";
@@ -136,9 +141,9 @@ pub fn settle(sender: &mut TcpStream) -> Result<(), String> {
     Ok(())
 }
 
-/// One field set after the other; sorted.
+/// Sets one hash field at a time and returns the sorted round-trip times.
 fn redis_round_trips(bench: &mut Bench, count: usize) -> Vec<Duration> {
-    let mut stream = TcpStream::connect(bench.redis().address()).expect("redis listens");
+    let mut stream = TcpStream::connect(bench.redis().address()).expect("cannot connect to redis");
     stream.set_nodelay(true).expect("nodelay");
     let value = String::from_utf8(messages::stored_item(0)).expect("text");
     let command = format!("*4\r\n$4\r\nHSET\r\n$1\r\na\r\n$1\r\nb\r\n${}\r\n{value}\r\n", value.len());
@@ -146,8 +151,8 @@ fn redis_round_trips(bench: &mut Bench, count: usize) -> Vec<Duration> {
     let mut took: Vec<Duration> = (0..count)
         .map(|_| {
             let begun = Instant::now();
-            stream.write_all(command.as_bytes()).expect("redis reads");
-            stream.read_exact(&mut answer).expect("redis answers");
+            stream.write_all(command.as_bytes()).expect("cannot write to redis");
+            stream.read_exact(&mut answer).expect("cannot read from redis");
             begun.elapsed()
         })
         .collect();

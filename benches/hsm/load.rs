@@ -1,4 +1,5 @@
-//! Many movers in a few threads, which verify that each request is given out once.
+//! The load generator: many mock movers in a few threads. It verifies that each request is dispatched exactly
+//! once.
 
 use std::collections::VecDeque;
 use std::io::{Read, Write};
@@ -13,65 +14,76 @@ use rustix::event::epoll;
 
 use crate::messages::{self, Answers, FSNAME, Reader};
 
-/// How movers work.
+/// The number and behavior of the mock movers.
 #[derive(Debug, Clone, Copy)]
-pub struct Habit {
-    /// How many there are.
+pub struct MoverLoad {
     pub movers: usize,
-    /// How much each may have at a time.
-    pub most: usize,
-    /// `done`s in one write, with one `recv`.
+    /// Maximum number of requests that each mover holds.
+    pub max_requests: usize,
+    /// Number of `done` messages per write. Each write also has one `recv`.
     pub dones: usize,
 }
 
-/// What came of a drain.
+/// The result of a drain.
 #[derive(Debug, Clone, Copy)]
 pub struct Drained {
-    /// From the first `recv` to the answer to the last `done`.
+    /// Time from the first `recv` to the reply to the last `done`.
     pub wall: Duration,
 }
 
-/// What all threads look at.
+/// State shared by the load threads.
 struct Shared {
-    /// Ends that are enough.
+    /// The number of completions after which the run stops.
     ends: usize,
-    /// How often each request was given out.
-    given: Vec<AtomicU8>,
-    /// Answers to `done`.
+    /// Number of times that each request was dispatched.
+    dispatched: Vec<AtomicU8>,
+    /// Number of replies to `done`.
     ended: AtomicUsize,
     finished: Mutex<Option<Instant>>,
     stop: AtomicBool,
 }
 
-/// Has movers end all requests from 0 to `requests`.
+/// Runs movers until requests `0..requests` have completed.
 ///
 /// # Errors
-/// Says which request was given out twice, or that some were not given out for a minute.
-pub fn drain(address: SocketAddr, requests: u32, habit: Habit) -> Result<Drained, String> {
-    let (drained, shared) = work(address, requests, requests, habit)?;
-    if let Some(missing) = shared.given.iter().position(|given| given.load(Ordering::Relaxed) != 1) {
-        return Err(format!("request {missing} was not given out"));
+/// Fails if a request is dispatched twice or never, or if the daemon sends nothing for a minute.
+pub fn drain(address: SocketAddr, requests: u32, mover_load: MoverLoad) -> Result<Drained, String> {
+    let (drained, shared) = work(address, requests, requests, mover_load)?;
+    if let Some(missing) =
+        shared.dispatched.iter().position(|dispatched| dispatched.load(Ordering::Relaxed) != 1)
+    {
+        return Err(format!("request {missing} was not dispatched"));
     }
     Ok(drained)
 }
 
-/// Has movers end some of all requests.
+/// Runs movers until `some` of the queued requests have completed.
 ///
 /// # Errors
-/// As [`drain`].
-pub fn drain_some(address: SocketAddr, requests: u32, some: u32, habit: Habit) -> Result<Drained, String> {
-    work(address, requests, some, habit).map(|(drained, _)| drained)
+/// See [`drain`].
+pub fn drain_some(
+    address: SocketAddr,
+    requests: u32,
+    some: u32,
+    mover_load: MoverLoad,
+) -> Result<Drained, String> {
+    work(address, requests, some, mover_load).map(|(drained, _)| drained)
 }
 
-fn work(address: SocketAddr, requests: u32, ends: u32, habit: Habit) -> Result<(Drained, Shared), String> {
+fn work(
+    address: SocketAddr,
+    requests: u32,
+    ends: u32,
+    mover_load: MoverLoad,
+) -> Result<(Drained, Shared), String> {
     let shared = Shared {
         ends: ends as usize,
-        given: (0..requests).map(|_| AtomicU8::new(0)).collect(),
+        dispatched: (0..requests).map(|_| AtomicU8::new(0)).collect(),
         ended: AtomicUsize::new(0),
         finished: Mutex::new(None),
         stop: AtomicBool::new(false),
     };
-    let threads = habit.movers.min(2);
+    let threads = mover_load.movers.min(2);
     let ready = Barrier::new(threads + 1);
     let begun = std::thread::scope(|scope| {
         let running: Vec<_> = (0..threads)
@@ -79,22 +91,23 @@ fn work(address: SocketAddr, requests: u32, ends: u32, habit: Habit) -> Result<(
                 let shared = &shared;
                 let ready = &ready;
                 scope.spawn(move || {
-                    let mine: Vec<usize> = (thread..habit.movers).step_by(threads).collect();
-                    let mut crew = Crew::connect(address, &mine, habit);
+                    let mine: Vec<usize> = (thread..mover_load.movers).step_by(threads).collect();
+                    let mut group = MoverGroup::connect(address, &mine, mover_load);
                     ready.wait();
-                    crew.work(shared)
+                    group.work(shared)
                 })
             })
             .collect();
         ready.wait();
         let begun = Instant::now();
-        let wrong: Vec<String> = running
+        let errors: Vec<String> = running
             .into_iter()
-            .filter_map(|thread| thread.join().expect("it says what is wrong").err())
+            .filter_map(|thread| thread.join().expect("a load thread panicked").err())
             .collect();
-        if wrong.is_empty() { Ok(begun) } else { Err(wrong.join("; ")) }
+        if errors.is_empty() { Ok(begun) } else { Err(errors.join("; ")) }
     })?;
-    let finished = shared.finished.lock().map_or(None, |finished| *finished).ok_or("not all has ended")?;
+    let finished =
+        shared.finished.lock().map_or(None, |finished| *finished).ok_or("not all requests have completed")?;
     Ok((Drained { wall: finished - begun }, shared))
 }
 
@@ -102,20 +115,21 @@ struct Mover {
     stream: TcpStream,
     reader: Reader,
     held: VecDeque<u32>,
-    /// Answers that are due.
+    /// Number of `done` messages that the daemon has not answered yet.
     dones: usize,
+    /// Whether a `recv` is unanswered.
     waits: bool,
 }
 
-/// The movers of one thread.
-struct Crew {
-    habit: Habit,
+/// The mock movers of one thread.
+struct MoverGroup {
+    mover_load: MoverLoad,
     movers: Vec<Mover>,
     poll: rustix::fd::OwnedFd,
 }
 
-impl Crew {
-    fn connect(address: SocketAddr, numbers: &[usize], habit: Habit) -> Self {
+impl MoverGroup {
+    fn connect(address: SocketAddr, numbers: &[usize], mover_load: MoverLoad) -> Self {
         let poll = epoll::create(epoll::CreateFlags::CLOEXEC).expect("epoll");
         let mut movers = Vec::new();
         for number in numbers {
@@ -130,7 +144,7 @@ impl Crew {
                 waits: false,
             });
         }
-        Self { habit, movers, poll }
+        Self { mover_load, movers, poll }
     }
 
     fn work(&mut self, shared: &Shared) -> Result<(), String> {
@@ -144,7 +158,7 @@ impl Crew {
         let mut numbers = Vec::new();
         let mut out = Vec::new();
         for mover in &mut self.movers {
-            mover.go_on(self.habit, &mut out);
+            mover.send_next(self.mover_load, &mut out);
         }
         let mut events = Vec::with_capacity(64);
         let pause = rustix::event::Timespec { tv_sec: 0, tv_nsec: 20_000_000 };
@@ -157,25 +171,35 @@ impl Crew {
             }
             if events.is_empty() && last.elapsed() > Duration::from_secs(60) {
                 let left = shared.ends - shared.ended.load(Ordering::Relaxed);
-                return Err(format!("nothing came for a minute, {left} requests have not ended"));
+                return Err(format!(
+                    "the daemon sent nothing for a minute; {left} requests have not completed"
+                ));
             }
             for event in &events {
                 last = Instant::now();
                 let mover = &mut self.movers[event.data.u64() as usize];
-                let count =
-                    mover.stream.read(&mut buffer).map_err(|error| format!("a mover reads: {error}"))?;
+                let count = mover
+                    .stream
+                    .read(&mut buffer)
+                    .map_err(|error| format!("a mover cannot read from the daemon: {error}"))?;
                 if count == 0 {
                     return Err("the daemon closed a mover's connection".to_owned());
                 }
                 let Answers { dones, recvs } = mover.reader.push(&buffer[..count], &mut numbers);
                 for number in numbers.drain(..) {
-                    let given = shared.given.get(number as usize).ok_or("a request that nobody queued")?;
-                    if given.fetch_add(1, Ordering::Relaxed) != 0 {
-                        return Err(format!("request {number} was given out twice"));
+                    let dispatched = shared
+                        .dispatched
+                        .get(number as usize)
+                        .ok_or("the daemon dispatched a request that was never queued")?;
+                    if dispatched.fetch_add(1, Ordering::Relaxed) != 0 {
+                        return Err(format!("request {number} was dispatched twice"));
                     }
                     mover.held.push_back(number);
                 }
-                mover.dones = mover.dones.checked_sub(dones).ok_or("an answer to no `done`")?;
+                mover.dones = mover
+                    .dones
+                    .checked_sub(dones)
+                    .ok_or("the daemon replied to a `done` that was never sent")?;
                 mover.waits &= recvs == 0;
                 let ended = shared.ended.fetch_add(dones, Ordering::Relaxed);
                 if ended < shared.ends && ended + dones >= shared.ends {
@@ -184,7 +208,7 @@ impl Crew {
                     }
                     return Ok(());
                 }
-                mover.go_on(self.habit, &mut out);
+                mover.send_next(self.mover_load, &mut out);
             }
         }
         Ok(())
@@ -192,13 +216,13 @@ impl Crew {
 }
 
 impl Mover {
-    /// Sends what it would send now.
-    fn go_on(&mut self, habit: Habit, out: &mut Vec<u8>) {
+    /// Sends the next `done` messages and a `recv`, once the previous `done` messages are answered.
+    fn send_next(&mut self, mover_load: MoverLoad, out: &mut Vec<u8>) {
         if self.dones > 0 {
             return;
         }
-        let dones = self.held.len().min(habit.dones);
-        // While it waits for work, what it still has goes one by one.
+        let dones = self.held.len().min(mover_load.dones);
+        // While a `recv` is pending, keep completing held requests without sending another `recv`.
         if dones == 0 && self.waits {
             return;
         }
@@ -208,33 +232,32 @@ impl Mover {
         }
         self.dones = dones;
         if !self.waits {
-            messages::recv(i32::try_from(habit.most).unwrap_or(i32::MAX), out);
+            messages::recv(i32::try_from(mover_load.max_requests).unwrap_or(i32::MAX), out);
             self.waits = true;
         }
-        self.stream.write_all(out).expect("the daemon reads");
+        self.stream.write_all(out).expect("cannot write to the daemon");
     }
 }
 
-/// Connects a mover that takes everything.
+/// Connects a mover that serves all archives.
 pub fn mover(address: SocketAddr, id: &str) -> TcpStream {
-    let mut stream = TcpStream::connect(address).expect("the daemon listens");
+    let mut stream = TcpStream::connect(address).expect("cannot connect to the daemon");
     stream.set_nodelay(true).expect("nodelay");
     let mut out = Vec::new();
     let ehlo = Ehlo { id: Some(id.to_owned()), fsname: Some(FSNAME.to_owned()), ..Ehlo::default() };
     write_ehlo(&ehlo, &mut out);
-    stream.write_all(&out).expect("the daemon reads");
+    stream.write_all(&out).expect("cannot write to the daemon");
     let want = b"{\"command\": \"ehlo\"}";
     let mut answer = [0; 19];
-    stream.read_exact(&mut answer).expect("the daemon answers");
+    stream.read_exact(&mut answer).expect("cannot read from the daemon");
     assert_eq!(&answer, want, "{}", String::from_utf8_lossy(&answer));
     stream
 }
 
-/// Queues requests from 0 to `requests`, 1000 in a message, one message after the other on each of two connections.
-/// Returns how long that took.
+/// Queues requests `0..requests` over two connections, with 1000 requests per message. Returns the duration.
 ///
 /// # Errors
-/// Says what the daemon answered instead.
+/// Fails if the daemon does not accept all requests.
 pub fn queue(
     address: SocketAddr,
     requests: u32,
@@ -255,7 +278,8 @@ pub fn queue(
                     let end =
                         if sender + 1 == SENDERS { requests } else { requests / SENDERS * (sender + 1) };
                     let starts: Vec<u32> = (first..end).step_by(BATCH as usize).collect();
-                    // Made before anything is measured, unless that is too much memory.
+                    // Build the messages before the measurement starts, unless they would need too much
+                    // memory.
                     let make = |start: u32| messages::queue(start..(start + BATCH).min(end), data);
                     let prepared: Vec<Vec<u8>> = if starts.len() <= 1000 {
                         starts.iter().map(|&start| make(start)).collect()
@@ -263,9 +287,9 @@ pub fn queue(
                         Vec::new()
                     };
                     ready.wait();
-                    let mut answers = Answered::default();
+                    let mut answers = QueueReplies::default();
                     for (index, &start) in starts.iter().enumerate() {
-                        // Two are on their way, so that the daemon never waits for us.
+                        // Keep two messages in flight, so that the daemon never waits for the sender.
                         if index >= 2 {
                             answers.one(&mut stream)?;
                         }
@@ -288,20 +312,20 @@ pub fn queue(
         ready.wait();
         let begun = Instant::now();
         for thread in running {
-            thread.join().expect("it says what is wrong")?;
+            thread.join().expect("a sender thread panicked")?;
         }
         Ok(begun.elapsed())
     })
 }
 
-/// Answers to `queue`.
+/// Reads and counts the replies to `queue`.
 #[derive(Default)]
-struct Answered {
+struct QueueReplies {
     pending: Vec<u8>,
     enqueued: u64,
 }
 
-impl Answered {
+impl QueueReplies {
     fn one(&mut self, stream: &mut TcpStream) -> Result<(), String> {
         let mut buffer = [0; 4096];
         loop {
@@ -311,7 +335,7 @@ impl Answered {
                     serde_json::from_slice(&text).map_err(|error| error.to_string())?;
                 if answer["command"] != "queue" || !answer["status"].is_null() || !answer["skipped"].is_null()
                 {
-                    return Err(format!("the daemon answered {answer}"));
+                    return Err(format!("unexpected reply from the daemon: {answer}"));
                 }
                 self.enqueued += answer["enqueued"].as_u64().unwrap_or(0);
                 return Ok(());

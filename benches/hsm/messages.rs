@@ -1,6 +1,8 @@
-//! What the load generator sends, and how it reads answers: as little work for each as possible, since its cores are few.
+//! Builds the load generator's messages and parses the replies, using as little CPU as possible because few
+//! cores are available.
 //!
-//! Requests are numbered from 0. Cookie and FID follow from the number, and all messages of a kind have the same length.
+//! Requests are numbered from 0. The cookie and FID are derived from the number, and all messages of one kind
+//! have the same length.
 
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use coordinatool_hsm_protocol::wire::client::{QueueWriter, write_done, write_recv};
@@ -8,24 +10,22 @@ use coordinatool_hsm_protocol::wire::{ItemStyle, write_item};
 use lustreapi_sys::Fid;
 use memchr::memmem::Finder;
 
-/// The file system that is served.
 pub const FSNAME: &str = "testfs0";
 
 /// The cookie of request 0.
 pub const FIRST_COOKIE: u64 = 1_000_000_000;
 const FIRST_OID: u32 = 1_000_000_000;
 
-/// The file of a request.
+/// Returns the FID of a request's file.
 pub fn fid(number: u32) -> Fid {
     Fid::new(0x2_0000_0401, FIRST_OID + number, 0)
 }
 
-/// The cookie of a request.
 pub fn cookie(number: u32) -> u64 {
     FIRST_COOKIE + u64::from(number)
 }
 
-/// A request with these data.
+/// Builds an archive request with the given request data.
 pub fn item(number: u32, data: &str) -> ActionItem {
     ActionItem {
         data: data.as_bytes().into(),
@@ -33,12 +33,12 @@ pub fn item(number: u32, data: &str) -> ActionItem {
     }
 }
 
-/// Ten bytes that no other request has.
+/// Returns ten bytes of request data that are unique to this request.
 pub fn ten_bytes(number: u32) -> String {
     format!("d{number:09}")
 }
 
-/// The value of a request in redis, about as long as what the daemon writes there.
+/// Returns a redis value for a request, about as long as the one that the daemon writes.
 pub fn stored_item(number: u32) -> Vec<u8> {
     let mut text = Vec::new();
     let item = ActionItem { timestamp: 1_795_270_000_000_000_000, ..item(number, &ten_bytes(number)) };
@@ -46,7 +46,7 @@ pub fn stored_item(number: u32) -> Vec<u8> {
     text
 }
 
-/// One `queue` with these requests.
+/// Builds one `queue` message with these requests.
 pub fn queue(numbers: std::ops::Range<u32>, data: impl Fn(u32) -> String) -> Vec<u8> {
     let mut out = Vec::with_capacity(400 * numbers.len());
     let mut writer = QueueWriter::begin(Some(FSNAME), &mut out);
@@ -57,17 +57,17 @@ pub fn queue(numbers: std::ops::Range<u32>, data: impl Fn(u32) -> String) -> Vec
     out
 }
 
-/// `recv` of a mover that runs this many archives at a time.
-pub fn recv(most: i32, out: &mut Vec<u8>) {
-    write_recv(most, most, most, 1 << 20, out);
+/// Appends the `recv` of a mover that runs up to `max_requests` requests at a time.
+pub fn recv(max_requests: i32, out: &mut Vec<u8>) {
+    write_recv(max_requests, max_requests, max_requests, 1 << 20, out);
 }
 
-/// `done` for a request that succeeded.
+/// Appends the `done` of a request that succeeded.
 pub fn done(number: u32, out: &mut Vec<u8>) {
     write_done(cookie(number), fid(number), 0, out);
 }
 
-/// Reads what a mover is answered: finds the requests in it, and counts the answers.
+/// Parses the replies that a mover receives: extracts the requests and counts the replies.
 #[derive(Debug)]
 pub struct Reader {
     cookie: Finder<'static>,
@@ -77,17 +77,16 @@ pub struct Reader {
     pending: Vec<u8>,
 }
 
-/// What came.
+/// The number of complete replies in some input.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Answers {
-    /// Answers to `done`.
+    /// Replies to `done`.
     pub dones: usize,
-    /// Answers to `recv`.
+    /// Replies to `recv`.
     pub recvs: usize,
 }
 
 impl Reader {
-    /// Nothing has come.
     pub fn new() -> Self {
         Self {
             cookie: Finder::new("\"hai_cookie\": "),
@@ -98,8 +97,8 @@ impl Reader {
         }
     }
 
-    /// Takes what was read and adds the requests of complete answers to `numbers`. The FID of each must be the one that
-    /// belongs to its cookie.
+    /// Consumes input and appends the request numbers of complete replies to `numbers`. Panics if a FID does
+    /// not match its cookie.
     pub fn push(&mut self, bytes: &[u8], numbers: &mut Vec<u32>) -> Answers {
         self.pending.extend_from_slice(bytes);
         let mut answers = Answers::default();
@@ -113,7 +112,7 @@ impl Reader {
             }
             assert!(
                 rest.is_empty() || rest.starts_with(b"{\"hsm_action_list\"") || rest.len() < 19,
-                "an answer that was not expected: {:?}",
+                "unexpected reply: {:?}",
                 String::from_utf8_lossy(&rest[..rest.len().min(200)])
             );
             let Some(end) = self.recv.find(rest) else { break };
@@ -123,8 +122,12 @@ impl Reader {
                 self.fid.find_iter(list).map(|found| digits(&list[found + self.fid.needle().len()..]));
             for found in self.cookie.find_iter(list) {
                 let number = digits(&list[found + self.cookie.needle().len()..]) - FIRST_COOKIE;
-                let number = u32::try_from(number).expect("a cookie of ours");
-                assert_eq!(files.next(), Some(u64::from(FIRST_OID + number)), "the FID of request {number}");
+                let number = u32::try_from(number).expect("the cookie is outside the benchmark's range");
+                assert_eq!(
+                    files.next(),
+                    Some(u64::from(FIRST_OID + number)),
+                    "wrong FID for request {number}"
+                );
                 numbers.push(number);
             }
             at += end + self.recv.needle().len();

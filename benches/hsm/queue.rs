@@ -1,4 +1,4 @@
-//! Queueing, with no mover connected, and the memory that it takes.
+//! Measures the throughput and memory use of queuing requests while no mover is connected.
 
 use harness::known;
 
@@ -9,7 +9,7 @@ use crate::messages::ten_bytes;
 use crate::server::Store;
 use crate::table::Line;
 
-/// All stores.
+/// Measures queuing with each store.
 pub fn measure(bench: &mut Bench) -> Result<(), String> {
     for store in bench.stores() {
         measure_with(bench, store)?;
@@ -30,27 +30,27 @@ fn measure_with(bench: &mut Bench, store: Store) -> Result<(), String> {
             bare.push(rate(requests, took));
         }
         let server = bench.server(store, "");
-        let before = server.watched().memory().0;
-        let used = Cpu::of(server.watched());
+        let before = server.process_stats().memory().0;
+        let used = Cpu::of(server.process_stats());
         let wall = load::queue(server.address(), requests, ten_bytes)?;
         cpu.push(used.each(requests));
-        memory.push((server.watched().memory().0 - before) * 1_048_576.0 / f64::from(requests));
+        memory.push((server.process_stats().memory().0 - before) * 1_048_576.0 / f64::from(requests));
         rates.push(rate(requests, wall));
         if let Some(bare) = bare.last() {
             shares.push(rate(requests, wall) / bare);
         }
         let known = known(&server.status());
         if known != u64::from(requests) {
-            return Err(format!("{}: {known} requests are known of {requests}", store.name()));
+            return Err(format!("{}: the daemon has {known} of {requests} requests", store.name()));
         }
     }
     let name = store.name();
     bench.add(Line::new(format!("queue, {name}"), "/s", rates));
     if store == Store::Redis {
         bench.add(Line::new("queue, bare redis", "/s", bare));
-        bench.add(Line::new("queue, redis, of bare redis", "", shares));
+        bench.add(Line::new("queue, redis, ratio to bare redis", "", shares));
     }
-    bench.add(Line::new(format!("queue, {name}: CPU of the daemon for each"), "us", cpu));
-    bench.add(Line::new(format!("memory for each queued request, {name}"), "B", memory));
+    bench.add(Line::new(format!("queue, {name}: daemon CPU per request"), "us", cpu));
+    bench.add(Line::new(format!("memory per queued request, {name}"), "B", memory));
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! A crash with many requests queued: how long until all are known again, and until movers are served.
+//! Measures a restart after a crash with many queued requests: the time until all are recovered, and until
+//! movers are accepted.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +11,7 @@ use crate::server::Store;
 use crate::table::Line;
 use crate::{baselines, load};
 
-/// Stores that outlive the daemon.
+/// Measures the restart with each persistent store.
 pub fn measure(bench: &mut Bench) -> Result<(), String> {
     for store in bench.stores().into_iter().filter(|store| *store != Store::None) {
         let requests = bench.requests;
@@ -26,7 +27,7 @@ pub fn measure(bench: &mut Bench) -> Result<(), String> {
                 scans.push(baselines::hscan(bench.kept_redis()).as_secs_f64());
             }
             server.crash_and_start();
-            let used = Cpu::of(server.watched());
+            let used = Cpu::of(server.process_stats());
             let (mut peer, accepted_at) = accepted_peer(server.address(), server.age())?;
             accepted.push(accepted_at.as_secs_f64());
             loop {
@@ -35,11 +36,7 @@ pub fn measure(bench: &mut Bench) -> Result<(), String> {
                     break;
                 }
                 if server.age() > Duration::from_secs(120) {
-                    return Err(format!(
-                        "{}: only {} requests are known again",
-                        store.name(),
-                        known(&status)
-                    ));
+                    return Err(format!("{}: only {} requests were recovered", store.name(), known(&status)));
                 }
                 std::thread::sleep(Duration::from_millis(5));
             }
@@ -50,18 +47,19 @@ pub fn measure(bench: &mut Bench) -> Result<(), String> {
             }
         }
         let name = store.name();
-        bench.add(Line::new(format!("restart until all are known, {name}"), "s", all));
+        bench.add(Line::new(format!("restart until all requests are recovered, {name}"), "s", all));
         if store == Store::Redis {
             bench.add(Line::new("restart, bare HSCAN", "s", scans));
-            bench.add(Line::new("restart, redis, of bare HSCAN", "", shares));
+            bench.add(Line::new("restart, redis, ratio to bare HSCAN", "", shares));
         }
-        bench.add(Line::new(format!("restart, {name}: CPU of the daemon for each request"), "us", cpu));
+        bench.add(Line::new(format!("restart, {name}: daemon CPU per request"), "us", cpu));
         bench.add(Line::new(format!("restart until a mover is accepted, {name}"), "s", accepted));
     }
     Ok(())
 }
 
-/// A mover that comes as soon as it can, and how long after its start the daemon answered its `ehlo`.
+/// Connects a mover as early as possible. Returns it with the time from the daemon's start to the reply to
+/// `ehlo`.
 fn accepted_peer(address: std::net::SocketAddr, age: Duration) -> Result<(Peer, Duration), String> {
     let begun = Instant::now();
     while begun.elapsed() < Duration::from_secs(120) {
@@ -71,5 +69,5 @@ fn accepted_peer(address: std::net::SocketAddr, age: Duration) -> Result<(Peer, 
         }
         std::thread::sleep(Duration::from_millis(2));
     }
-    Err("the daemon does not listen again".to_owned())
+    Err("the daemon is not listening after the restart".to_owned())
 }

@@ -1,4 +1,4 @@
-//! The daemon and the redis that are measured, and the cores that they run on.
+//! Starts the daemon and redis for the benchmarks and pins them to CPU cores.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -10,23 +10,23 @@ use std::time::{Duration, Instant};
 use harness::{Peer, Process, TestDirectory, Value, json, patience, poll};
 use rustix::thread::{CpuSet, sched_getaffinity};
 
-use crate::machine::Watched;
+use crate::machine::ProcessStats;
 use crate::messages::FSNAME;
 use crate::site::Site;
 
-/// Where requests are kept.
+/// The store that the daemon uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Store {
-    /// In memory.
+    /// Memory only
     None,
-    /// In files of the daemon.
+    /// The daemon's own journal
     Embedded,
-    /// In a redis.
+    /// A redis server
     Redis,
 }
 
 impl Store {
-    /// Its name in tables.
+    /// Returns the store's name in the results.
     pub fn name(self) -> &'static str {
         match self {
             Self::None => "no store",
@@ -36,26 +36,27 @@ impl Store {
     }
 }
 
-/// Which cores are for what.
+/// The role of a process, which determines its CPU core.
 #[derive(Debug, Clone, Copy)]
 pub enum Core {
-    /// The daemon, or what stands in for it.
+    /// The daemon or a baseline server.
     Server,
     /// The load generator.
     Load,
-    /// Redis.
+    /// The redis server.
     Redis,
 }
 
-/// The cores that the benchmark may use. They are read once, before [`keep_to_load_cores`] narrows this process's affinity.
+/// The cores that the benchmark may use. They are read once, before [`pin_to_load_core`] narrows this process's affinity.
 static CORES: LazyLock<Vec<String>> = LazyLock::new(|| {
-    let allowed = sched_getaffinity(None).expect("the process's own affinity can be read");
+    let allowed = sched_getaffinity(None).expect("cannot read the CPU affinity");
     (0..CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core)).map(|core| core.to_string()).collect()
 });
 
 impl Core {
-    /// The list for `taskset`. The daemon has the first core; the load generator and redis share the second, so that results
-    /// do not depend on how many more cores the machine has. `None` on a single core.
+    /// Returns the core list for `taskset`, or `None` on a single core. The daemon has the first core. The
+    /// load generator and redis share the second, so that the results do not depend on the number of further
+    /// cores.
     fn list(self) -> Option<&'static str> {
         let [first, second, ..] = CORES.as_slice() else { return None };
         Some(match self {
@@ -64,7 +65,7 @@ impl Core {
         })
     }
 
-    /// A command that runs a program there.
+    /// Returns a command that runs `program` on this role's core.
     pub fn command(self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         match self.list() {
             None => Command::new(program),
@@ -77,16 +78,19 @@ impl Core {
     }
 }
 
-/// Keeps this process, as far as it is started later, on the cores for the load.
-pub fn keep_to_load_cores() {
+/// Pins this process, including threads that start later, to the load generator's core.
+pub fn pin_to_load_core() {
     if let Some(list) = Core::Load.list() {
         let id = std::process::id().to_string();
         let done = Command::new("taskset").args(["-a", "-p", "-c", list, &id]).stdout(Stdio::null()).status();
-        assert!(done.is_ok_and(|status| status.success()), "taskset (util-linux) is needed");
+        assert!(
+            done.is_ok_and(|status| status.success()),
+            "cannot set the CPU affinity; install taskset (util-linux)"
+        );
     }
 }
 
-/// A redis that keeps nothing on disk, as for the figures of the C coordinatool.
+/// A redis server without persistence, as in the benchmarks of the C coordinatool.
 #[derive(Debug)]
 pub struct Redis {
     _process: Process,
@@ -94,7 +98,6 @@ pub struct Redis {
 }
 
 impl Redis {
-    /// Starts one.
     pub fn start(directory: &Path) -> Self {
         let port = free_port();
         let mut command = Core::Redis.command("redis-server");
@@ -102,33 +105,32 @@ impl Redis {
         command.arg("--port").arg(port.to_string()).arg("--dir").arg(directory);
         let process = Process::spawn("redis-server", command, &directory.join("redis.log"));
         let redis = Self { _process: process, port };
-        poll(patience(), || TcpStream::connect(redis.address()).ok()).expect("redis listens");
+        poll(patience(), || TcpStream::connect(redis.address()).ok()).expect("redis is not listening");
         redis
     }
 
-    /// Where it listens.
     pub fn address(&self) -> SocketAddr {
         (Ipv4Addr::LOCALHOST, self.port).into()
     }
 
-    /// Forgets everything.
+    /// Deletes all data.
     pub fn flush(&self) {
-        let mut stream = TcpStream::connect(self.address()).expect("redis listens");
-        stream.write_all(b"*1\r\n$8\r\nFLUSHALL\r\n").expect("redis reads");
+        let mut stream = TcpStream::connect(self.address()).expect("cannot connect to redis");
+        stream.write_all(b"*1\r\n$8\r\nFLUSHALL\r\n").expect("cannot write to redis");
         let mut answer = [0; 5];
-        stream.read_exact(&mut answer).expect("redis answers");
+        stream.read_exact(&mut answer).expect("cannot read from redis");
         assert_eq!(&answer, b"+OK\r\n");
     }
 }
 
-/// An embedded Lustre as a daemon sees it.
+/// The paths that a daemon needs to use an embedded Lustre.
 #[derive(Debug)]
 struct Mounted {
     mount: PathBuf,
     library: PathBuf,
 }
 
-/// A daemon with a directory of its own, most without a Lustre.
+/// A daemon with its own directory. Most benchmarks run it without Lustre.
 #[derive(Debug)]
 pub struct Server {
     process: Process,
@@ -138,17 +140,17 @@ pub struct Server {
     redis: Option<u16>,
     lustre: Option<Mounted>,
     config: String,
-    /// Of the last start.
+    /// The time of the last start.
     started: Instant,
 }
 
 impl Server {
-    /// Starts one with these lines of configuration.
+    /// Starts a daemon with `config` as its configuration file.
     pub fn start(directory: &TestDirectory, store: Store, redis: Option<&Redis>, config: &str) -> Self {
         Self::begin(directory, store, redis, None, config)
     }
 
-    /// Starts one that takes the requests of an embedded Lustre and keeps them in memory.
+    /// Starts a daemon without a store that receives requests from an embedded Lustre.
     pub fn on_lustre(directory: &TestDirectory, site: &Site) -> Self {
         let lustre = Mounted { mount: site.mount().to_owned(), library: site.library().to_owned() };
         Self::begin(directory, Store::None, None, Some(lustre), "")
@@ -173,7 +175,7 @@ impl Server {
         server
     }
 
-    /// SIGKILL, and a start with what the store holds. Returns without waiting.
+    /// Kills the daemon with SIGKILL and restarts it on the same store. Does not wait for the start.
     pub fn crash_and_start(&mut self) {
         self.process.kill();
         self.started = Instant::now();
@@ -181,32 +183,31 @@ impl Server {
             spawn(&self.directory, self.address, self.store, self.redis, self.lustre.as_ref(), &self.config);
     }
 
-    /// How long ago it was started.
+    /// Returns the time since the last start.
     pub fn age(&self) -> Duration {
         self.started.elapsed()
     }
 
     fn wait_listening(&self) {
         let connected = poll(patience(), || TcpStream::connect(self.address).ok());
-        assert!(connected.is_some(), "the daemon does not listen; its log: {}", self.process.log());
+        assert!(connected.is_some(), "the daemon is not listening; its log: {}", self.process.log());
     }
 
-    /// Where it listens.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// What it uses.
-    pub fn watched(&self) -> Watched {
-        Watched(self.process.id())
+    /// Returns a handle for reading the daemon's resource usage.
+    pub fn process_stats(&self) -> ProcessStats {
+        ProcessStats(self.process.id())
     }
 
-    /// A connection for single questions.
+    /// Opens a connection for individual commands.
     pub fn peer(&self) -> Peer {
-        Peer::connect(self.address).expect("the daemon listens")
+        Peer::connect(self.address).expect("cannot connect to the daemon")
     }
 
-    /// Its status, without the single requests.
+    /// Returns the daemon's status without the list of requests.
     pub fn status(&self) -> Value {
         self.peer().ask(&json!({"command": "status", "verbose": 4}))
     }
@@ -221,7 +222,7 @@ fn spawn(
     config: &str,
 ) -> Process {
     let conf = dir.join("coordinatool.conf");
-    std::fs::write(&conf, config).expect("the configuration can be written");
+    std::fs::write(&conf, config).expect("cannot write the configuration");
     let other = std::env::var("COORDINATOOL_BENCH_DAEMON");
     let mut command = Core::Server.command(other.as_deref().unwrap_or(env!("CARGO_BIN_EXE_coordinatool")));
     for (name, _) in std::env::vars_os() {
@@ -247,12 +248,12 @@ fn spawn(
         (Store::Redis, Some(port)) => {
             command.args(["--redis-host", "127.0.0.1", "--redis-port"]).arg(port.to_string());
         }
-        (Store::Redis, None) => panic!("a redis is needed"),
+        (Store::Redis, None) => panic!("the redis store needs a redis server"),
     }
     Process::spawn("coordinatool", command, &dir.join("log"))
 }
 
 fn free_port() -> u16 {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
-    listener.local_addr().expect("it is bound").port()
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("cannot bind a loopback port");
+    listener.local_addr().expect("cannot read the listener's address").port()
 }

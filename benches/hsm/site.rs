@@ -1,4 +1,4 @@
-//! An embedded Lustre with files that are archived, and a copytool that does nothing else than say when something came.
+//! An embedded Lustre with files to archive, and a no-op copytool that only reports when requests arrive.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -20,33 +20,34 @@ use rustix::time::{ClockId, clock_gettime};
 use crate::messages::{self, FIRST_COOKIE, ten_bytes};
 use crate::server::Core;
 
-/// Nothing is given up while the machine is busy.
-const PATIENCE_OF_MDTS: &str = "active_request_timeout=3600";
+/// A long timeout, so that the MDTs do not expire requests while the machine is busy.
+const MDT_REQUEST_TIMEOUT: &str = "active_request_timeout=3600";
 
-/// A file system whose files have the FIDs, and whose first MDT gives the cookies, of [`messages`].
+/// A file system whose FIDs, and the cookies of whose first MDT, match those of [`messages`].
 #[derive(Debug)]
 pub struct Site {
     lustre: Lustre,
     mdts: usize,
     files: u32,
     library: PathBuf,
-    // Last: it is removed when all of the above is gone.
+    // This field is last, so that the directory is removed after the other fields are dropped.
     _directory: TestDirectory,
 }
 
 impl Site {
-    /// Starts one with so many MDTs, each of which hands out so many requests at a time, and files spread over them.
+    /// Starts a file system with `files` files spread over `mdts` MDTs. Each MDT runs up to `max_requests`
+    /// requests.
     ///
     /// # Errors
-    /// When the embedded Lustre cannot be built.
-    pub fn start(mdts: usize, files: u32, at_a_time: u32) -> Result<Self, String> {
+    /// Fails if the embedded Lustre cannot be built.
+    pub fn start(mdts: usize, files: u32, max_requests: u32) -> Result<Self, String> {
         build()?;
         let programs = Programs::find_lustre();
         let directory = TestDirectory::new("bench-lustre");
         directory.subdirectory("logs");
         let library = programs.provide_liblustreapi(&directory.subdirectory("lib"));
         let parameters =
-            [format!("max_requests={at_a_time}"), "loop_period=1".into(), PATIENCE_OF_MDTS.into()];
+            [format!("max_requests={max_requests}"), "loop_period=1".into(), MDT_REQUEST_TIMEOUT.into()];
         let first = ["--wall".to_owned(), (FIRST_COOKIE - 1).to_string()];
         let lustre = Lustre::start(&programs, &directory, mdts, 1, &parameters, &first);
         let site = Self { lustre, mdts, files, library, _directory: directory };
@@ -61,26 +62,30 @@ impl Site {
         Ok(site)
     }
 
-    /// Where it is mounted.
+    /// Returns the mount point.
     pub fn mount(&self) -> &Path {
         self.lustre.mount(0)
     }
 
-    /// What makes a program see a Lustre there.
+    /// Returns the library that a program must preload to see the mount as Lustre.
     pub fn library(&self) -> &Path {
         &self.library
     }
 
-    /// Waits until every MDT has so many agents.
+    /// Waits until `count` copytools are registered with every MDT.
     pub fn wait_agents(&self, count: usize) {
         let there = poll(patience(), || (self.lustre.agents() == count * self.mdts).then_some(()));
-        assert!(there.is_some(), "{} agents, not {count} on each MDT", self.lustre.agents());
+        assert!(
+            there.is_some(),
+            "found {} copytool registrations; expected {count} per MDT",
+            self.lustre.agents()
+        );
     }
 
-    /// Requests the archive of all files, each with data of its own.
+    /// Requests the archiving of all files, each with unique request data.
     ///
     /// # Errors
-    /// As the file system says.
+    /// Returns the file system's error.
     pub fn archive_all(&self) -> Result<(), String> {
         let client = self.lustre.client();
         (0..self.files).try_for_each(|number| {
@@ -91,10 +96,10 @@ impl Site {
         })
     }
 
-    /// Ends a request at its MDT, as the copytool does that ran it.
+    /// Completes a request at its MDT, as a copytool would.
     ///
     /// # Errors
-    /// As the file system says.
+    /// Returns the file system's error.
     pub fn end(&self, number: u32) -> Result<(), String> {
         let Fid { seq, oid, ver } = messages::fid(number);
         let cookie = messages::cookie(number);
@@ -106,10 +111,11 @@ impl Site {
         ended.map(drop).map_err(|error| error.to_string())
     }
 
-    /// Looks whether the file system knows of so many requests, sent each once, and whether all have ended there.
+    /// Waits until the file system has `count` requests that were each delivered once and, depending on
+    /// `ended`, are all completed or all still running.
     ///
     /// # Errors
-    /// Says what is not so.
+    /// Fails if that state is not reached in time.
     pub fn check(&self, count: usize, ended: bool) -> Result<(), String> {
         let right = |entry: &Entry| entry.deliveries == 1 && entry.has_ended() == ended && entry.errno() == 0;
         poll(patience(), || {
@@ -117,12 +123,15 @@ impl Site {
             (ledger.len() == count && ledger.iter().all(right)).then_some(())
         })
         .ok_or_else(|| {
-            format!("not each of {count} requests was sent once{}", if ended { " and ended" } else { "" })
+            format!(
+                "expected {count} requests that were each delivered once{}",
+                if ended { " and completed" } else { "" }
+            )
         })
     }
 }
 
-/// Builds what the embedded Lustre consists of, as this program was built. The daemon was built with this program.
+/// Builds the embedded Lustre with the profile of this benchmark. Cargo has already built the daemon.
 fn build() -> Result<(), String> {
     // CI has built the whole workspace. A smaller selection would compile the dependencies again with other features.
     if std::env::var_os("COORDINATOOL_TEST_BUILT").is_some() {
@@ -130,7 +139,11 @@ fn build() -> Result<(), String> {
     }
     let own = std::env::current_exe().map_err(|error| error.to_string())?;
     // <profile>/deps/<this program>
-    let directory = own.ancestors().nth(2).and_then(Path::file_name).ok_or("this program is in no build")?;
+    let directory = own
+        .ancestors()
+        .nth(2)
+        .and_then(Path::file_name)
+        .ok_or("cannot determine the build profile from the executable's path")?;
     let profile = if directory == "debug" { "dev".as_ref() } else { directory };
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.args(["build", "--quiet", "-p", "lustre-sim", "-p", "lustre-sim-liblustreapi", "--profile"]);
@@ -142,35 +155,38 @@ fn build() -> Result<(), String> {
     }
 }
 
-/// Since the machine was started; the same for all processes.
+/// Returns the monotonic time since boot, which is comparable across processes.
 pub fn now() -> Duration {
     let time = clock_gettime(ClockId::Monotonic);
     Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap_or(0))
 }
 
-/// The copytool of [`be_copytool`], in a process of its own, on the core of the daemon.
+/// A process that runs [`run_noop_copytool`] on the daemon's core.
 #[derive(Debug)]
 pub struct BareCopytool(Child);
 
 impl BareCopytool {
-    /// Starts it and waits until it is registered.
+    /// Starts the copytool and waits until it is registered.
     pub fn start(site: &Site) -> Self {
-        let mut command = Core::Server.command(std::env::current_exe().expect("this program"));
+        let mut command =
+            Core::Server.command(std::env::current_exe().expect("cannot find the benchmark executable"));
         command.arg("--copytool").arg(site.mount()).env("LD_PRELOAD", site.library());
         let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
-        let copytool = Self(child.expect("it starts"));
+        let copytool = Self(child.expect("cannot start the copytool"));
         site.wait_agents(1);
         copytool
     }
 
-    /// When the next list came to it.
+    /// Waits for the next action list and returns its arrival time.
     ///
     /// # Errors
-    /// When it has ended.
+    /// Fails if the copytool has exited.
     pub fn next(&mut self) -> Result<Duration, String> {
         let mut stamp = [0; 8];
-        let output = self.0.stdout.as_mut().ok_or("it has no output")?;
-        output.read_exact(&mut stamp).map_err(|error| format!("the bare copytool: {error}"))?;
+        let output = self.0.stdout.as_mut().ok_or("the copytool's output is not piped")?;
+        output
+            .read_exact(&mut stamp)
+            .map_err(|error| format!("cannot read from the bare copytool: {error}"))?;
         Ok(Duration::from_nanos(u64::from_ne_bytes(stamp)))
     }
 }
@@ -182,12 +198,13 @@ impl Drop for BareCopytool {
     }
 }
 
-/// Registers as a copytool and writes to standard output when each list came: nanoseconds, in eight bytes.
+/// Registers as a copytool and writes the arrival time of each action list to standard output, as 8 bytes of
+/// nanoseconds.
 ///
 /// # Errors
-/// When it cannot, or when what comes is no list.
-pub fn be_copytool(mount: &Path) -> Result<(), String> {
-    // The registration ends with the descriptor of the mount.
+/// Fails if registration fails or a frame is invalid.
+pub fn run_noop_copytool(mount: &Path) -> Result<(), String> {
+    // Keep the mount open, because closing its descriptor ends the registration.
     let mount = Mount::open(mount, None).map_err(|error| error.to_string())?;
     let pipe = mount.register(&[]).map_err(|error| error.to_string())?;
     let mut pending = Vec::new();

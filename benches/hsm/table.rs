@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::statistics::{median, range};
+
 /// One line of the output.
 #[derive(Debug, Clone)]
 pub struct Line {
@@ -11,32 +13,20 @@ pub struct Line {
 }
 
 impl Line {
-    /// A result with one value for each run.
+    /// Creates a result with one value per run.
     pub fn new(name: impl Into<String>, unit: &'static str, runs: Vec<f64>) -> Self {
         Self { name: name.into(), unit, runs }
     }
 
-    /// The name by which the document selects it.
+    /// Returns the name by which the document selects this line.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The median with its unit, and the range of the runs.
+    /// Returns the median with its unit, and the range of the runs.
     pub fn summary(&self) -> String {
-        let least = self.runs.iter().copied().fold(f64::INFINITY, f64::min);
-        let most = self.runs.iter().copied().fold(f64::NEG_INFINITY, f64::max);
-        format!("{} {} ({} to {})", number(median(&self.runs)), self.unit, number(least), number(most))
-    }
-}
-
-/// The median, or NaN if there are no runs.
-pub fn median(runs: &[f64]) -> f64 {
-    let mut sorted = runs.to_vec();
-    sorted.sort_by(f64::total_cmp);
-    match sorted.len() {
-        0 => f64::NAN,
-        odd if odd % 2 == 1 => sorted[odd / 2],
-        even => (sorted[even / 2 - 1] + sorted[even / 2]) / 2.0,
+        let (min, max) = range(&self.runs);
+        format!("{} {} ({} to {})", number(median(&self.runs)), self.unit, number(min), number(max))
     }
 }
 

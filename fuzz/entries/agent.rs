@@ -1,9 +1,10 @@
-//! What the kernel, `blkid` and storage plugins tell an agent.
+//! Fuzzes the agent's parsers for the output of the kernel, `blkid` and storage plugins.
 
 use coordinatool_ha_agent::mounts::Mount;
 use coordinatool_ha_agent::task::{plugin, signature};
 
-/// Each host of an MGS has a NID, whatever has a type is not blank, and no plan steers a terminal.
+/// Checks that every parsed MGS node is a NID, that a device with a type is never treated as blank, and that
+/// plans contain no control characters.
 pub fn answers(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     for target in text.lines().filter_map(Mount::parse).filter_map(|mount| mount.target()) {

@@ -1,4 +1,4 @@
-//! What clients of the administrator's API send: any path, query and body, to the API as the daemon serves it.
+//! Fuzzes the daemon's administration API with arbitrary paths, queries and bodies.
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -21,27 +21,29 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
 
 const FSNAME: &str = "testfs0";
+const ENOENT: i32 = 2;
+const ENOTCONN: i32 = 107;
 
-/// What is around the coordinator: no Lustre, and nobody who knows anything of files.
-struct Nowhere(UnboundedSender<Event>);
+/// A mock backend for the coordinator: Lustre calls fail, and file lookups are never answered.
+struct MockBackend(UnboundedSender<Event>);
 
-impl LustreCalls for Nowhere {
+impl LustreCalls for MockBackend {
     fn end(&self, item: ActionItem, _errno: i32) {
-        self.0.send(Event::LustreEnded { key: item.key(), errno: 2 }).unwrap();
+        self.0.send(Event::LustreEnded { key: item.key(), errno: ENOENT }).unwrap();
     }
 
     fn ask(&self, call: LustreCall) {
-        self.0.send(Event::LustreAnswered(call.answer(107))).unwrap();
+        self.0.send(Event::LustreAnswered(call.answer(ENOTCONN))).unwrap();
     }
 }
 
-impl FileCalls for Nowhere {
+impl FileCalls for MockBackend {
     fn look_up(&self, _keys: Vec<RequestKey>, _wanted: coordinatool_hsm_core::Wanted) {}
 
     fn locate(&self, _sought: Vec<coordinatool_hsm_core::Sought>) {}
 }
 
-/// Serves until the process ends. Says where, once it does.
+/// Serves the API until the process exits, and sends the socket path to `ready` once it is listening.
 fn serve(ready: &Sender<PathBuf>) {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("api.sock");
@@ -54,7 +56,7 @@ fn serve(ready: &Sender<PathBuf>) {
         let shell = Rc::new(Shell::new(core, clock, FSNAME.to_owned(), None, None, 1 << 20));
         let fid = |oid| Fid::new(0x2_0000_0401, oid, 0);
         let (events, mut happens) = unbounded_channel();
-        shell.connect_lustre(Rc::new(Nowhere(events.clone())), Rc::new(Nowhere(events)));
+        shell.connect_lustre(Rc::new(MockBackend(events.clone())), Rc::new(MockBackend(events)));
         let items = (1..4).map(|oid| ActionItem {
             data: b"tag=a".as_slice().into(),
             ..ActionItem::new(Action::Archive, fid(oid), oid.into(), 1)
@@ -79,7 +81,7 @@ fn serve(ready: &Sender<PathBuf>) {
     });
 }
 
-/// Where it serves.
+/// Returns the path of the API socket, and starts the server on first use.
 fn socket() -> &'static PathBuf {
     static SOCKET: OnceLock<PathBuf> = OnceLock::new();
     SOCKET.get_or_init(|| {
@@ -89,8 +91,8 @@ fn socket() -> &'static PathBuf {
     })
 }
 
-/// The first line is a method and a path with its query, all the rest is the body. Each gets an answer, and none of them that
-/// something has gone wrong within.
+/// Checks that every request gets a response and none causes status 500. The first line of the input is the
+/// method and the path with its query; the rest is the body.
 pub fn requests(data: &[u8]) {
     let end = data.iter().position(|byte| *byte == b'\n');
     let (line, body) = end.map_or((data, &[][..]), |end| (&data[..end], &data[end + 1..]));
@@ -101,11 +103,11 @@ pub fn requests(data: &[u8]) {
     );
     let mut stream = UnixStream::connect(socket()).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
-    // What is wrong at its beginning is answered before all is read.
+    // The write may fail, because the server rejects an invalid request before it has read all of it.
     let _ = stream.write_all(&[&line, head.as_bytes(), body].concat());
     let mut status = [0; 13];
     if let Err(error) = stream.read_exact(&mut status) {
-        panic!("no answer: {error}");
+        panic!("no response from the API: {error}");
     }
     let status = String::from_utf8_lossy(&status).into_owned();
     assert!(status.starts_with("HTTP/1.1 ") && !status.starts_with("HTTP/1.1 500"), "{status}");

@@ -1,4 +1,4 @@
-//! The coordinator among peers and MDTs of no sense.
+//! Fuzzes the coordinator with arbitrary sequences of events from peers and MDTs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,8 +17,8 @@ use coordinatool_hsm_protocol::wire::{
 use coordinatool_lustre::active_requests::{Line, parse_line};
 use coordinatool_lustre::feed::Feed;
 
-/// Longest wait between two lines.
-const MOST_MS: u64 = 1_000_000;
+/// Maximum time that one input line can advance the clock.
+const MAX_STEP_MS: u64 = 1_000_000;
 
 fn config(number: u64) -> HsmConfig {
     let mapping = |tag: &str, hosts: &[&str], choice| HostMapping {
@@ -61,11 +61,16 @@ impl World {
         self.core.handle(self.now, event, &mut effects);
         for op in effects.store {
             match op {
-                StoreOp::Put(item) => assert!(self.stored.insert(item.key()), "put once"),
+                StoreOp::Put(item) => assert!(self.stored.insert(item.key()), "a request is stored twice"),
                 StoreOp::Assign { key, .. } | StoreOp::Unassign { key } => {
-                    assert!(self.stored.contains(&key), "assigned what is stored");
+                    assert!(
+                        self.stored.contains(&key),
+                        "the assignment of a request changes that is not stored"
+                    );
                 }
-                StoreOp::Remove { key } => assert!(self.stored.remove(&key), "removed what is stored"),
+                StoreOp::Remove { key } => {
+                    assert!(self.stored.remove(&key), "a request is removed that is not stored")
+                }
                 StoreOp::Note { .. } => {}
             }
         }
@@ -111,11 +116,11 @@ impl World {
     }
 
     fn pass(&mut self, ms: u64) {
-        let end = self.now.mono + Duration::from_millis(ms.min(MOST_MS));
+        let end = self.now.mono + Duration::from_millis(ms.min(MAX_STEP_MS));
         let mut turns = 0;
         while let Some(at) = self.core.next_deadline().filter(|at| *at <= end) {
             turns += 1;
-            assert!(turns < 100_000, "it wants to be woken for ever");
+            assert!(turns < 100_000, "the coordinator's timer fires endlessly");
             self.now.wall = self.now.wall_at(at.max(self.now.mono));
             self.now.mono = at.max(self.now.mono);
             self.event(Event::Tick);
@@ -124,7 +129,7 @@ impl World {
         self.now.mono = end;
     }
 
-    /// Everything that was asked of the MDTs and others is answered with this.
+    /// Answers all pending MDT calls with `errno`, and all pending lookups.
     fn answer(&mut self, errno: i32) {
         for key in std::mem::take(&mut self.endings) {
             self.event(Event::LustreEnded { key, errno });
@@ -198,7 +203,7 @@ impl World {
         }
     }
 
-    /// The lines that begin with `M` are a listing of the MDTs.
+    /// Reconciles with a listing from the MDTs, given as lines that start with `M`.
     fn reconcile(&mut self, lines: &[&[u8]]) {
         use coordinatool_hsm_protocol::reconcile::{Adopt, Listing, Reconcile};
         let ask = self.ask();
@@ -214,10 +219,20 @@ impl World {
     }
 }
 
-/// One line for each thing that happens. `aJSON` to `dJSON` are messages of peers, who connect with their first; `-a`
-/// disconnects, `+MS` lets time pass, `=ERRNO` answers what the MDTs were asked, `LRECORD` is a request of theirs as
-/// `active_requests` prints it and `CRECORD` its cancel, `MRECORD` a line of a listing, `OSELECT` a cancel by an operator, `*N`
-/// another configuration. `NNAME VALUE` and `RITEM` at the beginning are what a store still has.
+/// Feeds the coordinator one event per input line and checks its invariants.
+///
+/// | line | event |
+/// |---|---|
+/// | `aJSON` to `dJSON` | a message from peer `a` to `d`, which connects with its first message |
+/// | `-a` | peer `a` disconnects |
+/// | `+MS` | time advances |
+/// | `=ERRNO` | the MDTs answer all pending calls |
+/// | `LRECORD` | a request from an MDT, in the format of `active_requests` |
+/// | `CRECORD` | a cancel of that request |
+/// | `MRECORD` | a line of a listing for reconciliation |
+/// | `OSELECT` | an operator cancels the selected requests |
+/// | `*N` | the configuration changes to variant N |
+/// | `NNAME VALUE`, `RITEM` | a note or request that is recovered from the store at startup |
 pub fn anything(data: &[u8]) {
     let lines: Vec<&[u8]> = data.split(|byte| *byte == b'\n').collect();
     let now = Now { mono: Mono(50_000_000_000_000), wall: Wall(1_795_217_766_000_000_000) };

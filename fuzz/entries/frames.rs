@@ -1,4 +1,4 @@
-//! What managers and agents say to each other, and what becomes of the machines that hear it.
+//! Fuzzes the protocol between managers and agents, and the state machines that receive it.
 
 use std::fmt::Debug;
 
@@ -14,7 +14,8 @@ use coordinatool_ha_model::state::State;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The same messages come out however the bytes arrive, and each can be said again.
+/// Decodes messages, and checks that the result does not depend on how the input is split and that each
+/// message survives a round trip.
 fn messages<M: DeserializeOwned + Serialize + PartialEq + Debug>(data: &[u8]) -> Vec<M> {
     let decode = |size: usize| {
         let mut decoder = Decoder::default();
@@ -47,7 +48,7 @@ fn at(step: usize) -> Now {
     Now { mono: Mono(1_000_000_000 + step), wall: Wall(1_700_000_000_000_000_000 + step as i64) }
 }
 
-/// An agent runs nothing before it said that it is sealed.
+/// Checks that an agent runs no operation before it has confirmed an epoch.
 pub fn to_agent(data: &[u8]) {
     let identity = Identity {
         host: "h0".into(),
@@ -112,7 +113,7 @@ resource_groups:
 - {root: r, home_host: h0, failover_hosts: [h1]}
 ";
 
-/// An engine stands whatever the agent of one host says.
+/// Checks that the engine does not panic on any messages from one host's agent.
 pub fn from_agent(data: &[u8]) {
     let start = Start {
         config: load(CONFIG, "f").unwrap().config,
@@ -126,27 +127,28 @@ pub fn from_agent(data: &[u8]) {
     let mut engine = Engine::new(at(0), start, &mut effects);
     let mut link = None;
     let mut step = 0;
-    let mut tell = |engine: &mut Engine, effects: &mut Effects, link: &mut Option<LinkId>, event: Event| {
-        step += 1;
-        engine.handle(at(step), event, effects);
-        let dialled = std::mem::take(&mut effects.effects).into_iter().find_map(|effect| match effect {
-            Effect::Connect { link, host, .. } if host.as_str() == "h0" => Some(link),
-            _ => None,
-        });
-        *link = dialled.or(*link);
-        dialled
-    };
+    let mut send_event =
+        |engine: &mut Engine, effects: &mut Effects, link: &mut Option<LinkId>, event: Event| {
+            step += 1;
+            engine.handle(at(step), event, effects);
+            let dialled = std::mem::take(&mut effects.effects).into_iter().find_map(|effect| match effect {
+                Effect::Connect { link, host, .. } if host.as_str() == "h0" => Some(link),
+                _ => None,
+            });
+            *link = dialled.or(*link);
+            dialled
+        };
     for _ in 0..3 {
-        if let Some(link) = tell(&mut engine, &mut effects, &mut link, Event::Tick) {
-            tell(&mut engine, &mut effects, &mut None, Event::Connected { link });
+        if let Some(link) = send_event(&mut engine, &mut effects, &mut link, Event::Tick) {
+            send_event(&mut engine, &mut effects, &mut None, Event::Connected { link });
         }
     }
     for message in messages::<FromAgent>(data) {
         let Some(present) = link else { break };
         if let Some(new) =
-            tell(&mut engine, &mut effects, &mut link, Event::Received { link: present, message })
+            send_event(&mut engine, &mut effects, &mut link, Event::Received { link: present, message })
         {
-            tell(&mut engine, &mut effects, &mut None, Event::Connected { link: new });
+            send_event(&mut engine, &mut effects, &mut None, Event::Connected { link: new });
         }
     }
     engine.status(at(step));

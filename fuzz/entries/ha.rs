@@ -1,4 +1,4 @@
-//! What an administrator, or HALO, wrote.
+//! Fuzzes the parsers for HA configurations, imported configurations and stored state.
 
 use std::path::Path;
 
@@ -10,7 +10,8 @@ use coordinatool_ha_model::file_system::draft::append;
 use coordinatool_ha_model::ocf::environment;
 use coordinatool_ha_model::state::record::State;
 
-/// A configuration is refused with places that exist, or whatever it names is there and agents take it.
+/// Checks that a configuration is either rejected with valid line numbers, or has no dangling references and
+/// is acceptable to agents.
 pub fn config(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     if let Ok(longer) = append(&text, "nids:\n  h: [1@kfi]\ntargets:\n- name: OST0000\n") {
@@ -56,7 +57,7 @@ pub fn config(data: &[u8]) {
     }
 }
 
-/// Reading ends, and the result can be applied.
+/// Checks that importing a HALO state file terminates and yields records that can be applied.
 pub fn halo(data: &[u8]) {
     let imported = halo_state::import(data, 1_800_000_000_000_000_000);
     let mut state = State::default();
@@ -64,7 +65,7 @@ pub fn halo(data: &[u8]) {
     assert!(state.fences.values().flatten().all(|attempt| attempt.result.is_some()));
 }
 
-/// What resource agents say of themselves: anybody may install one.
+/// Fuzzes the metadata of resource agents, which may come from third parties.
 pub fn metadata(data: &[u8]) {
     use coordinatool_ha_model::ocf::metadata::Metadata;
     let text = String::from_utf8_lossy(data);
@@ -76,8 +77,8 @@ pub fn metadata(data: &[u8]) {
     }
 }
 
-/// The journal of a manager: what is read is as good when it is cut behind the last good line. Lines that begin with `!` stand
-/// as they are, the others get their checksum.
+/// Checks that a manager's journal yields the same records after it is truncated at the last good line. Input
+/// lines that start with `!` are used verbatim; the others get a valid checksum.
 pub fn records(data: &[u8]) {
     use coordinatool_ha_model::records::read;
     use coordinatool_ha_model::state::log::recover;
@@ -102,7 +103,7 @@ pub fn records(data: &[u8]) {
     }
 }
 
-/// Whatever answers at the address of etcd yields no more than it has sent.
+/// Checks that the values decoded from an etcd response are never larger than the response.
 pub fn etcd(data: &[u8]) {
     if let Ok(answer) = gateway::decode("", data) {
         assert!(answer.values.values().map(Vec::len).sum::<usize>() <= data.len());
@@ -110,7 +111,8 @@ pub fn etcd(data: &[u8]) {
     gateway::quota_used(&String::from_utf8_lossy(data));
 }
 
-/// A hactl, an empty line, a cltab: commands arrive in the configuration as they were written.
+/// Checks that imported commands reach the configuration unchanged. The input is a hactl, an empty line and a
+/// cltab.
 pub fn cltab(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let (hactl, cltab) = text.split_once("\n\n").unwrap_or(("", &text));
@@ -122,8 +124,9 @@ pub fn cltab(data: &[u8]) {
     }
 }
 
-/// A Pacemaker configuration as XML, or as pcs or crmsh print it. Each resource is imported at most once, and only onto nodes of
-/// the cluster. Without an error, every reference in the result is defined.
+/// Fuzzes the import of a Pacemaker configuration, as XML or as the output of pcs or crmsh. Each resource
+/// must be imported at most once, and only onto nodes of the cluster. Unless an error is reported, every
+/// reference in the result must be defined.
 pub fn pacemaker(data: &[u8]) {
     let Some((draft, errors)) = translate_pacemaker(&String::from_utf8_lossy(data)) else { return };
     let in_groups = draft.groups.iter().flat_map(|group| &group.resources);

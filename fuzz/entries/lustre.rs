@@ -1,4 +1,4 @@
-//! What the kernel hands over.
+//! Fuzzes the parsers for data from the Lustre kernel modules.
 
 use coordinatool_hsm_protocol::reconcile::Reconcile;
 use coordinatool_lustre::active_requests::Record;
@@ -9,7 +9,7 @@ use coordinatool_lustre::tunables::Tunables;
 use lustreapi_sys::hal::{ActionList, ItemLength, ListBuilder};
 use lustreapi_sys::kuc::{Frame, frame, next_frame};
 
-/// A pipe's bytes come apart into frames, and frames into lists.
+/// Splits the bytes of a KUC pipe into frames and parses their action lists.
 pub fn frames(data: &[u8]) {
     let mut rest = data;
     while let Ok(Some((found, used))) = next_frame(rest) {
@@ -19,13 +19,13 @@ pub fn frames(data: &[u8]) {
             let again = frame(2, 100, list).unwrap();
             assert_eq!(next_frame(&again), Ok(Some((Frame::ActionList(list), used))));
         }
-        // A frame that is cut is not there yet, whatever it holds.
+        // A truncated frame must be reported as incomplete, regardless of its contents.
         assert_eq!(next_frame(&rest[..used - 1]), Ok(None));
         rest = &rest[used..];
     }
 }
 
-/// A list that is understood says the same when it is built again.
+/// Checks that a valid action list survives a round trip.
 pub fn action_list(data: &[u8]) {
     let Ok(list) = ActionList::parse(data) else { return };
     let mut builder = ListBuilder::new(list.fsname, list.archive_id, list.flags, ItemLength::Exact);
@@ -33,7 +33,8 @@ pub fn action_list(data: &[u8]) {
     assert_eq!(ActionList::parse(&builder.finish()).unwrap(), list);
 }
 
-/// The requests of a list that is damaged anywhere are those before the damage; another file system's are taken all the same.
+/// Fuzzes the tolerant list reader, which returns the requests before any damage and also accepts lists of
+/// another file system.
 pub fn list(data: &[u8]) {
     let items = coordinatool_lustre::list::read(data, "testfs0");
     assert!(items.len() <= data.len() / 72);
@@ -51,8 +52,8 @@ fn read(data: &[u8], piece: usize) -> (Vec<Record>, Summary, bool) {
     (records, summary, whole)
 }
 
-/// A listing of `hsm/actions` or `active_requests` says the same in whatever pieces it comes, and as steps of a
-/// reconciliation it ends once. The first byte is the size of the pieces.
+/// Checks that a listing of `hsm/actions` or `active_requests` parses identically however it is split, and
+/// that its reconciliation ends exactly once. The first byte is the chunk size.
 pub fn listing(data: &[u8]) {
     let Some((piece, text)) = data.split_first() else { return };
     let piece = usize::from(*piece).max(1);
@@ -75,7 +76,7 @@ pub fn listing(data: &[u8]) {
     assert!(parts.iter().all(|step| matches!(step, Reconcile::Part(_) | Reconcile::Elsewhere(_))));
 }
 
-/// Settings of MDTs, as `lctl get_param` prints them.
+/// Fuzzes the parser for MDT settings as `lctl get_param` prints them.
 pub fn tunables(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let mut tunables = Tunables::default();
@@ -92,7 +93,7 @@ pub fn tunables(data: &[u8]) {
     assert_eq!(tunables.remarks(&tunables), Vec::new());
 }
 
-/// A daemon's claim that can be read has the same meaning after it is written again.
+/// Checks that a valid daemon claim survives a round trip.
 pub fn claim(data: &[u8]) {
     if let Some(claim) = std::str::from_utf8(data).ok().and_then(Claim::parse) {
         assert_eq!(Claim::parse(&claim.file_name()), Some(claim));

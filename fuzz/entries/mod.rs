@@ -1,7 +1,8 @@
-//! What is fuzzed: each entry takes any bytes and panics when something that must hold does not.
+//! Fuzz entry points. Each accepts arbitrary bytes and panics if an invariant is violated.
 //!
-//! The same entries run under cargo-fuzz (`fuzz_targets/`) and, bounded and deterministic, in `tests/fuzz.rs`. A new one is
-//! a line in [`TARGETS`], a file of three lines in `fuzz_targets/` and a directory of examples in `corpus/`.
+//! The same entry points run under cargo-fuzz (`fuzz_targets/`) and, bounded and deterministic, in
+//! `tests/fuzz.rs`. To add one, add a line to [`TARGETS`], a three-line file to `fuzz_targets/` and a
+//! directory of examples to `corpus/`.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, dead_code)]
 
@@ -19,10 +20,10 @@ pub mod settings;
 pub mod store;
 pub mod wire;
 
-/// An entry and its name, which is also the name of its directory of examples.
+/// An entry point and its name, which is also the name of its corpus directory.
 pub type Target = (&'static str, fn(&[u8]));
 
-/// All of them.
+/// All entry points.
 pub const TARGETS: &[Target] = &[
     ("wire_decoder", wire::decoder),
     ("wire_message", wire::message),

@@ -1,4 +1,4 @@
-//! The movers' side: a server that says anything.
+//! Fuzzes the mover's state machine with arbitrary replies from the server.
 
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::RequestKey;
@@ -7,11 +7,14 @@ use coordinatool_hsm_protocol::shim::{Shim, ShimConfig};
 use coordinatool_hsm_protocol::wire::{Decoder, Limits, parse_message};
 use lustreapi_sys::hal::ActionList;
 
+const ENOENT: i32 = 2;
+const ENOSYS: i32 = 38;
+
 struct Mover {
     shim: Shim,
     now: Mono,
     conn: Option<u64>,
-    /// What the copytool got and has not ended.
+    /// The requests that the copytool has received and not completed.
     work: Vec<(RequestKey, lustreapi_sys::Fid)>,
     sent: Decoder,
 }
@@ -29,7 +32,7 @@ impl Mover {
                     self.event(Event::Connected { conn });
                 }
                 Effect::Send { conn, bytes } => {
-                    assert_eq!(Some(conn), self.conn, "sent to a connection that is gone");
+                    assert_eq!(Some(conn), self.conn, "data is sent on a closed connection");
                     self.sent.push(&bytes);
                     while let Some(message) = self.sent.next_object().unwrap() {
                         parse_message(message).unwrap();
@@ -70,7 +73,7 @@ impl Mover {
         let mut turns = 0;
         while let Some(at) = self.shim.next_deadline().filter(|at| *at <= end) {
             turns += 1;
-            assert!(turns < 100_000, "it wants to be woken for ever");
+            assert!(turns < 100_000, "the mover's timer fires endlessly");
             self.now = at.max(self.now);
             self.event(Event::Tick);
         }
@@ -78,8 +81,10 @@ impl Mover {
     }
 }
 
-/// Lines that begin with `!` are what the copytool and the network do: `!t` takes work, `!e` ends the oldest, `!a` gives it up,
-/// `!x` loses the connection, `!NUMBER` waits milliseconds. All others are bytes from the server.
+/// Feeds the input to a mover as bytes from the server, except for lines that start with `!`.
+///
+/// `!t` fetches work, `!e` completes the oldest request, `!a` abandons it, `!x` breaks the connection, and
+/// `!NUMBER` advances the clock by that many milliseconds.
 pub fn replies(data: &[u8]) {
     let config = ShimConfig {
         client_id: "m0".into(),
@@ -105,7 +110,13 @@ pub fn replies(data: &[u8]) {
                 mover.event(if line[1] == b'a' {
                     Event::Abandoned { key }
                 } else {
-                    Event::Ended(End { key, dfid, status, unheard: status == 2, cancel: status == 38 })
+                    Event::Ended(End {
+                        key,
+                        dfid,
+                        status,
+                        unheard: status == ENOENT,
+                        cancel: status == ENOSYS,
+                    })
                 });
             }
             [b'!', b'x', ..] => {

@@ -1,4 +1,5 @@
-//! What Lustre prints of its targets. Names of jobs and clients in it are anybody's.
+//! Fuzzes the parsers of the observer and the web UI. Job and client names in Lustre's statistics are
+//! untrusted input.
 
 use coordinatool_observer::component::Component;
 use coordinatool_observer::formats::{
@@ -11,16 +12,17 @@ use coordinatool_web::config::Config;
 use coordinatool_web::site::Server;
 use coordinatool_web::widget::Widget;
 
-static FOUND: Family = Family::counter("found_total", "What was found");
+static FOUND: Family = Family::counter("found_total", "Values found in the fuzz input");
 
-/// All formats: whatever was read, each figure is one line that Prometheus reads as what it is.
+/// Parses the input in every statistics format, and checks that each value becomes exactly one valid
+/// Prometheus line.
 pub fn statistics(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let mut metrics = Metrics::default();
-    let mut figures = 0;
+    let mut values = 0;
     let mut add = |labels: &[(&str, &str)], value| {
         metrics.add(&FOUND, labels, value);
-        figures += 1;
+        values += 1;
     };
     for operation in stats::operations(&text) {
         add(&[("name", operation.name), ("unit", operation.unit)], operation.samples);
@@ -48,10 +50,11 @@ pub fn statistics(data: &[u8]) {
 
     let written = metrics.text();
     let lines = written.split_terminator('\n').filter(|line| !line.starts_with('#'));
-    assert_eq!(lines.clone().inspect(|line| assert!(is_series(line), "{line:?}")).count(), figures);
+    assert_eq!(lines.clone().inspect(|line| assert!(is_series(line), "{line:?}")).count(), values);
 }
 
-/// What a storage plugin, `zpool` or `dmsetup` prints: what is taken of a plugin is the same when it is given again.
+/// Fuzzes the parsers for the output of storage plugins, `zpool` and `dmsetup`. Accepted plugin output must
+/// survive a round trip.
 pub fn storage(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     assert!(multipath::failed_paths(&text).all(|path| path.contains(':')));
@@ -66,7 +69,7 @@ pub fn storage(data: &[u8]) {
     }
 }
 
-/// What an observer answers, a line each time, as the page reads it: rates follow from two.
+/// Feeds the web UI one observer response per input line. Rates are computed from two consecutive responses.
 pub fn answer(data: &[u8]) {
     let mut server = Server::default();
     for answer in data.split(|byte| *byte == b'\n') {
@@ -74,14 +77,14 @@ pub fn answer(data: &[u8]) {
     }
 }
 
-/// `web.conf`: what is refused is refused with its place.
+/// Checks that every error in `web.conf` is reported with its location.
 pub fn page_config(data: &[u8]) {
     if let Err(why) = Config::parse("web.conf".as_ref(), data) {
         assert!(why.starts_with("web.conf:"), "{why}");
     }
 }
 
-/// The address of a page: it means the same when it is passed on, and asks for no more than a year.
+/// Checks that a web UI URL survives a round trip and never selects a range of more than a year.
 pub fn page_address(data: &[u8]) {
     let address = Address::new(&String::from_utf8_lossy(data));
     assert_eq!(Widget::of(&Address::new(&address.to_string())), Widget::of(&address));
@@ -89,7 +92,8 @@ pub fn page_address(data: &[u8]) {
     assert!((60..=366 * 86_400).contains(&(range.end - range.start)));
 }
 
-/// `name{label="text",...} number`, every quote and backslash inside a text escaped.
+/// Returns whether a line has the form `name{label="text",...} number`, with every quote and backslash in a
+/// label value escaped.
 fn is_series(line: &str) -> bool {
     let Some((labels, value)) = line.strip_prefix("found_total{").and_then(|rest| rest.rsplit_once("} "))
     else {

@@ -1,4 +1,4 @@
-//! What locators answer, what operators ask for over HTTP, and what their command line gets to show.
+//! Fuzzes locator output, API selections, and the input and output of the command line.
 
 use std::io::{BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -17,7 +17,7 @@ use coordinatool_hsm_daemon::locator::lines;
 use coordinatool_hsm_protocol::message::{Ehlo, Message};
 use coordinatool_hsm_protocol::wire::{Decoder, Limits, parse_message};
 
-/// A locator's answer, as lines and as JSON: what is read is a place or a complaint.
+/// Parses locator output as lines and as JSON. Each record must yield at most one location or one error.
 pub fn locator(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let (answers, bad) = lines::read(&text);
@@ -27,7 +27,7 @@ pub fn locator(data: &[u8]) {
     }
 }
 
-/// A file list: NUL-separated names stay as they are, and so does each line that is the name of a file.
+/// Checks that a file list preserves NUL-separated names, and each line that names an existing file.
 pub fn file_list(data: &[u8]) {
     let names = |entries: Vec<Entry>| -> Vec<Vec<u8>> {
         let name = |entry| match entry {
@@ -53,7 +53,7 @@ pub fn file_list(data: &[u8]) {
     }
 }
 
-/// The body of an order: a selection that is taken says the same when it is written again.
+/// Checks that a valid request selection, FID or cookie survives a round trip.
 pub fn selection(data: &[u8]) {
     if let Ok(select) = serde_json::from_slice::<Select>(data) {
         let text = serde_json::to_vec(&select).unwrap();
@@ -71,13 +71,14 @@ pub fn selection(data: &[u8]) {
     }
 }
 
-/// What the API says, as the command line shows it: whatever ids and data others have chosen, a terminal gets text.
+/// Checks that the command line prints no control characters, regardless of the ids and data in an API
+/// response.
 pub fn words(data: &[u8]) {
     use coordinatool_cli::hsm::render;
     use coordinatool_hsm_core::ops::{DeadLetter, FileReport, Mover, Request};
 
     const NOW: i64 = 1_800_000_000_000_000_000;
-    // As wide as a terminal may be.
+    // Vary the terminal width with the input.
     let columns = data.len() % 256;
     let mut shown = Vec::new();
     if let Ok(requests) = serde_json::from_slice::<Vec<Request>>(data) {
@@ -99,7 +100,8 @@ pub fn words(data: &[u8]) {
     }
 }
 
-/// Where [`queue_lines`] hands requests in: a server that takes all of them and says how many it understood.
+/// Returns the port of a mock daemon for [`queue_lines`], and a channel with the number of requests that it
+/// parsed per connection.
 fn counting_server() -> &'static (String, Mutex<Receiver<u64>>) {
     static SERVER: OnceLock<(String, Mutex<Receiver<u64>>)> = OnceLock::new();
     SERVER.get_or_init(|| {
@@ -115,7 +117,7 @@ fn counting_server() -> &'static (String, Mutex<Receiver<u64>>) {
     })
 }
 
-/// Takes the messages of one connection: each is one that the daemon understands completely.
+/// Serves one connection and returns the number of queued requests. Every message must parse without errors.
 fn count_items(mut stream: TcpStream) -> u64 {
     let mut decoder = Decoder::new(Limits::default());
     let mut buffer = [0; 16 << 10];
@@ -138,7 +140,8 @@ fn count_items(mut stream: TcpStream) -> u64 {
     all
 }
 
-/// Standard input of `coordinatool-client -Q`: each line is a request that the daemon understands, or is counted as what it is.
+/// Fuzzes the standard input of `coordinatool-client -Q`. Each line must become a valid request or be counted
+/// in at most one other category.
 pub fn queue_lines(data: &[u8]) {
     let (port, counts) = counting_server();
     let counts = counts.lock().unwrap();

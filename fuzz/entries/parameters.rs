@@ -1,11 +1,11 @@
-//! Lustre's parameters.
+//! Fuzzes the handling of Lustre parameters.
 
 use coordinatool_ha_model::file_system::parameters::logs::Logs;
 use coordinatool_ha_model::file_system::parameters::{Parameters, logs, resolve};
 use coordinatool_ha_model::file_system::{clients, llog, nids};
 
-/// What an MGS and a server print, after a first line `NAME=VALUE` that somebody types. None of it becomes an option of `lctl`,
-/// or a path out of Lustre's folders.
+/// Parses the input as MGS and server output, and its first line as a user's `NAME=VALUE`. No input may
+/// become an `lctl` option or a path outside Lustre's directories.
 pub fn logs(data: &[u8]) {
     let text = String::from_utf8_lossy(data).into_owned();
     assert!(llog::targets(&text).len() <= text.lines().count());

@@ -1,4 +1,4 @@
-//! What administrators write for the daemon and its movers: configuration, keys, certificates.
+//! Fuzzes the parsers for the configuration files, keys and certificates of the daemon and its movers.
 
 use std::cell::Cell;
 use std::ffi::OsString;
@@ -27,7 +27,7 @@ impl Sources for OneFile<'_> {
     }
 
     fn file(&self, path: &Path) -> io::Result<Vec<u8>> {
-        assert_eq!(path, Path::new("/f.conf"), "nothing else is opened");
+        assert_eq!(path, Path::new("/f.conf"), "an unexpected file is opened");
         self.opened.set(self.opened.get() + 1);
         Ok(self.text.to_vec())
     }
@@ -43,7 +43,7 @@ impl Surroundings for OneFile<'_> {
     }
 }
 
-/// The same file, as the command line reads it.
+/// Fuzzes the command line's parser for the configuration file.
 pub fn client(data: &[u8]) {
     let around = OneFile { text: data, opened: Cell::new(0) };
     let options = ClientOptions { config: Some("/f.conf".into()), ..ClientOptions::default() };
@@ -56,7 +56,8 @@ pub fn client(data: &[u8]) {
     assert!(problems.iter().all(|problem| !problem.to_string().contains('\n')));
 }
 
-/// A configuration is taken, or refused with places that exist, each in one line of the log.
+/// Checks that a daemon configuration is accepted or rejected with valid line numbers, and that each message
+/// is a single line.
 pub fn config(data: &[u8]) {
     let sources = OneFile { text: data, opened: Cell::new(0) };
     let options = Options {
@@ -89,7 +90,8 @@ pub fn config(data: &[u8]) {
     }
 }
 
-/// A duration is rejected, or has the same value when it is written as seconds. Appending a term adds to a sum.
+/// Checks that a valid duration keeps its value when written in seconds, and that appending a term adds to
+/// it.
 pub fn duration(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let Some(time) = duration::parse(&text) else { return };
@@ -100,7 +102,7 @@ pub fn duration(data: &[u8]) {
     assert_eq!(duration::parse(&format!("{text} 1s")), expected);
 }
 
-/// A key file is taken, or refused without a word of what is in it.
+/// Checks that neither a parsed key nor a parse error reveals the contents of the key file.
 pub fn key(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     match Psk::parse(&text) {
@@ -119,7 +121,8 @@ pub fn key(data: &[u8]) {
     }
 }
 
-/// What a stranger may show as its certificate: reading ends, and what is shown of it is bounded by what it is.
+/// Checks that parsing an untrusted peer certificate terminates and that the output is bounded by the input
+/// size.
 pub fn certificate(data: &[u8]) {
     if let Ok(peer) = Peer::of(data) {
         let shown = format!("{peer:?}");
@@ -127,8 +130,8 @@ pub fn certificate(data: &[u8]) {
     }
 }
 
-/// A file with certificates and a key, as what each of the three files holds: it is taken, or refused in one line that names a
-/// file. A refusal never shows the key.
+/// Uses the input as the CA, certificate and key file. It must be accepted, or rejected with a single line
+/// that names the file and does not reveal the key.
 pub fn tls(data: &[u8]) {
     thread_local! {
         static FILE: (tempfile::TempDir, PathBuf) = {

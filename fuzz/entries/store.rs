@@ -1,4 +1,4 @@
-//! What the embedded store finds on its disk.
+//! Fuzzes the readers of the embedded store and the redis store.
 
 use coordinatool_hsm_protocol::store_op::StoreOp;
 use coordinatool_hsm_store::journal::{Journal, JournalOptions};
@@ -9,10 +9,10 @@ use coordinatool_hsm_store::record::{
 use coordinatool_hsm_store::redis::resp::read_all;
 use coordinatool_hsm_store::segments::Segments;
 
-/// The head of the segment that the examples were written for.
+/// The segment header that the corpus was generated for.
 pub const HEAD: SegmentHead = SegmentHead { id: 1, nonce: 7 };
 
-/// A payload that is understood says the same when it is written again. The first byte is the kind.
+/// Checks that a valid record payload survives a round trip. The first byte selects the record kind.
 pub fn record(data: &[u8]) {
     let Some((kind, payload)) = data.split_first() else { return };
     let kind = [Kind::Put, Kind::Assign, Kind::Unassign, Kind::Remove][usize::from(*kind % 4)];
@@ -22,7 +22,8 @@ pub fn record(data: &[u8]) {
     assert_eq!(again, payload);
 }
 
-/// Whatever stands behind a segment's head: reading ends, twice the same way, and writing goes on.
+/// Checks that recovery terminates for any bytes after a segment header, and that the journal is writable
+/// afterwards.
 pub fn segment(data: &[u8]) {
     let mut bytes = HEAD.encode();
     bytes.extend_from_slice(data);
@@ -40,7 +41,7 @@ pub fn segment(data: &[u8]) {
     let mut journal = Journal::new(disk, JournalOptions { segment_bytes: 2048, seed: 1 });
     let recovery = journal.recover(&mut |item, mover| first.push((item, mover))).unwrap();
     assert_eq!(recovery.requests as usize, first.len());
-    // Taking all of them out again must reach each of them.
+    // Removing all recovered requests must leave none after another recovery.
     for (item, _) in &first {
         journal.append(&[StoreOp::Remove { key: item.key() }]).unwrap();
     }
@@ -48,12 +49,15 @@ pub fn segment(data: &[u8]) {
     let mut disk = journal.into_disk();
     disk.crash(Crash::Nothing);
     let mut journal = Journal::new(disk, JournalOptions { segment_bytes: 2048, seed: 1 });
-    let recovery = journal.recover(&mut |item, _| panic!("{item:?} came back")).unwrap();
-    assert!(recovery.quarantined.is_empty(), "reported twice");
+    let recovery =
+        journal.recover(&mut |item, _| panic!("{item:?} was recovered after its removal")).unwrap();
+    assert!(recovery.quarantined.is_empty(), "the same damage is quarantined twice");
 }
 
-/// Values as they may stand in redis, after their field and a newline: what is taken is written back so that it is read as the
-/// same, and where C would look only if C can read it.
+/// Fuzzes redis hash entries. The input is the field, a newline and the value.
+///
+/// An accepted value must survive a round trip. It may be written to the hash shared with the C coordinatool
+/// only if that program can read it.
 pub fn redis_value(data: &[u8]) {
     use coordinatool_hsm_store::redis::values::{Place, item_text, place_of, read_item, read_mover};
 
@@ -73,7 +77,7 @@ pub fn redis_value(data: &[u8]) {
         let field = place.field(&item.key());
         assert_eq!(read_item(place == Place::Own, field.as_bytes(), &again).as_ref(), Ok(&item));
         if let Place::Shared(_) = place {
-            // C reads the whole of it, and finds an archive.
+            // The C coordinatool must be able to read the full data and a nonzero archive id.
             let value: serde_json::Value = serde_json::from_slice(&again).unwrap();
             assert!(value["hal_archive_id"].as_i64().is_some_and(|id| id != 0));
             assert_eq!(value["hai_data"].as_str().map(str::as_bytes), Some(&*item.data));
@@ -81,7 +85,7 @@ pub fn redis_value(data: &[u8]) {
     }
 }
 
-/// What an earlier run may have left beside redis: reading ends, and each operation is one that is written as the same.
+/// Checks that reading a redis spill file terminates and that each operation survives a round trip.
 pub fn redis_spill(data: &[u8]) {
     use coordinatool_hsm_store::redis::spill::SpillFile;
 
@@ -100,7 +104,7 @@ pub fn redis_spill(data: &[u8]) {
     }
 }
 
-/// The stamp of a commit in redis, which whoever has access to it may have changed.
+/// Fuzzes the commit stamp in redis, which any redis client could have modified.
 pub fn redis_stamp(data: &[u8]) {
     use coordinatool_hsm_store::redis::meta::Stamp;
     use coordinatool_hsm_store::redis::names::check_namespace;
@@ -127,8 +131,8 @@ const KINDS: [Kind; 10] = [
     Kind::SnapshotEnd,
 ];
 
-/// Frames with good checksums around anything: a byte for the kind, two for the length, and the payload. Other kinds than there are
-/// stand for bytes that are no frame.
+/// Wraps the input in frames with valid checksums. Each frame is given as one byte for the kind, two bytes
+/// for the length, and the payload. An unknown kind inserts the payload without a frame.
 fn frames(mut data: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     while let [kind, low, high, rest @ ..] = data {
@@ -146,19 +150,19 @@ fn frames(mut data: &[u8]) -> Vec<u8> {
     out
 }
 
-/// [`segment`], behind the checksums.
+/// Like [`segment`], but with valid checksums, so that the fuzzer reaches the record parser.
 pub fn store_frames(data: &[u8]) {
     segment(&frames(data));
 }
 
-/// [`redis_spill`], behind the checksums.
+/// Like [`redis_spill`], but with valid checksums, so that the fuzzer reaches the record parser.
 pub fn spill_frames(data: &[u8]) {
     redis_spill(&frames(data));
 }
 
-/// What a server answers: the same values, however it comes.
+/// Checks that redis replies parse identically however the input is split.
 pub fn redis_answers(data: &[u8]) {
-    /// Gives a few bytes at a time.
+    /// A reader that returns only a few bytes per call.
     struct Parts<'a>(&'a [u8], usize);
 
     impl std::io::Read for Parts<'_> {
@@ -171,7 +175,7 @@ pub fn redis_answers(data: &[u8]) {
     }
 
     let whole = read_all(data);
-    // Each takes a byte at least, and what is in one as well.
+    // Each value, including a nested one, consumes at least one byte.
     assert!(whole.len() <= data.len());
     let part = 1 + data.len() % 7;
     assert_eq!(read_all(Parts(data, part)), whole);

@@ -1,4 +1,4 @@
-//! The codec of the mover protocol.
+//! Fuzzes the codec of the mover protocol.
 
 use coordinatool_hsm_protocol::message::{Message, WorkList};
 use coordinatool_hsm_protocol::wire::client::{
@@ -30,26 +30,27 @@ fn decode(stream: &[u8], piece: usize, limits: Limits) -> Outcome {
     (objects, None, decoder.pending_bytes())
 }
 
-/// The first byte is the size of the pieces, the rest the stream.
+/// Checks that decoding does not depend on how the stream is split. The first byte is the chunk size, and the
+/// rest is the stream.
 pub fn decoder(data: &[u8]) {
     let Some((piece, stream)) = data.split_first() else { return };
     for limits in [Limits::default(), Limits { message_bytes: 64, depth: 3 }] {
         let whole = decode(stream, stream.len().max(1), limits);
         assert_eq!(decode(stream, usize::from(*piece).max(1), limits), whole);
         for object in &whole.0 {
-            // Any JSON that serde_json takes has passed as one object.
+            // The parsers must not panic on any object that the decoder returns.
             let _ = parse_message(object);
             let _ = parse_reply(object);
         }
     }
-    // What a JSON reader takes as an object, the decoder must hand out whole.
+    // The decoder must return any valid JSON object in one piece.
     if let Ok(value) = serde_json::from_slice::<serde_json::Map<String, serde_json::Value>>(stream) {
         let text = serde_json::to_vec(&value).unwrap();
         assert_eq!(decode(&text, 7, Limits::default()).0, [text]);
     }
 }
 
-/// A message that is understood says the same when it is written again.
+/// Checks that a valid message survives a round trip.
 pub fn message(data: &[u8]) {
     let mut bad = 0;
     let parsed = coordinatool_hsm_protocol::wire::parse_message_with(data, |_, _, error| {
@@ -61,7 +62,7 @@ pub fn message(data: &[u8]) {
     let again = match message {
         Message::Ehlo(mut ehlo) => {
             write_ehlo(&ehlo, &mut out);
-            // Empty ones are not written.
+            // Empty values are omitted when a message is written.
             ehlo.fsname = ehlo.fsname.filter(|name| !name.is_empty());
             ehlo.hai_list = ehlo.hai_list.filter(|list| !list.is_empty());
             Message::Ehlo(ehlo)
@@ -98,7 +99,7 @@ pub fn message(data: &[u8]) {
     assert_eq!(decode(&out, 5, Limits::default()).0.len(), 1);
 }
 
-/// An answer with work that is understood says the same when it is written again.
+/// Checks that a valid reply with requests survives a round trip.
 pub fn reply(data: &[u8]) {
     let Ok(reply) = parse_reply(data) else { return };
     if let ServerMessage::Recv(Ok(list)) = reply {
@@ -113,12 +114,13 @@ pub fn reply(data: &[u8]) {
         };
         let mut out = Vec::new();
         write_work(&work, &list.fsname, &mut out);
-        // An archive id that C's 32 bits hold as a negative number is the only one that may not come back as it was.
+        // Only an archive id that is negative in C's 32-bit integer could differ after the round trip.
         assert_eq!(parse_reply(&out).unwrap(), ServerMessage::Recv(Ok(list)));
     }
 }
 
-/// An item that is understood says the same in each style, and its layouts differ in white space only.
+/// Checks that a valid item survives a round trip in each style, and that its layouts differ only in white
+/// space.
 pub fn item(data: &[u8]) {
     let Ok(Ok(item)) = parse_item(data, Accept::Anything) else { return };
     let mut compact = Vec::new();

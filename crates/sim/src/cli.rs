@@ -1,4 +1,4 @@
-//! `coordinatool-sim`.
+//! The command line of `coordinatool-sim`.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -13,46 +13,46 @@ use super::ha;
 use super::hsm::{self, Options, Report};
 use super::seeds::Seeds;
 
-/// From how many seeds on every fault must have hit something.
-const ENOUGH: u64 = 200;
-/// The same for jobs, where each kind of fault must have hit each window.
-const ENOUGH_FOR_JOBS: u64 = 2000;
+/// With at least this many seeds, every kind of fault must have had an effect.
+const MIN_SEEDS_FOR_COVERAGE: u64 = 200;
+/// The same threshold for the jobs simulator, where each kind of fault must have hit each window of a task.
+const MIN_JOBS_SEEDS_FOR_COVERAGE: u64 = 2000;
 
-/// Runs whole systems on virtual time, and judges them.
+/// Simulate whole systems on virtual time and check their invariants
 #[derive(Debug, Parser)]
 #[command(name = "coordinatool-sim", version = coordinatool_base::VERSION)]
 struct Args {
     #[command(subcommand)]
-    what: What,
+    simulator: Simulator,
 }
 
-/// Which seeds, and how.
+/// Selects the seeds and how they are run.
 #[derive(Debug, clap::Args)]
-struct Which {
-    /// How many seeds to run, from --seed on.
+struct SeedArgs {
+    /// Number of seeds to run, starting at --seed
     #[arg(long, default_value_t = 1000)]
     seeds: u64,
-    /// The first seed.
+    /// First seed
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Print what happens (with one seed).
+    /// Print every event (use with a single seed)
     #[arg(long)]
     trace: bool,
-    /// Run each seed once only, without checking that it repeats.
+    /// Run each seed only once and skip the determinism check
     #[arg(long)]
     once: bool,
-    /// Check only of every Nth seed that it repeats.
+    /// Run only every Nth seed twice to check determinism
     #[arg(long, default_value_t = 1)]
     twice: u64,
-    /// Go on after a failure, and list all seeds that fail.
+    /// Continue after a failure and list all failing seeds
     #[arg(long)]
     all: bool,
-    /// How many seeds to run at the same time.
+    /// Number of seeds to run in parallel
     #[arg(long, default_value_t = default_jobs())]
     jobs: u64,
 }
 
-impl Which {
+impl SeedArgs {
     fn is_run_once(&self, seed: u64) -> bool {
         self.once || !seed.is_multiple_of(self.twice.max(1))
     }
@@ -68,49 +68,49 @@ impl Which {
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
-    /// The HSM coordinator: daemon, movers, MDTs, store.
-    Hsm(Which),
-    /// High availability: manager, agents, hosts, fence devices, operators.
-    Ha(Which),
-    /// The same with file systems that are formatted, extended, stopped and checked.
-    Jobs(Which),
+enum Simulator {
+    /// Simulate the HSM coordinator: daemon, movers, MDTs and store
+    Hsm(SeedArgs),
+    /// Simulate high availability: manager, agents, hosts, fence devices and operators
+    Ha(SeedArgs),
+    /// Simulate high availability while file systems are formatted, extended, stopped and checked
+    Jobs(SeedArgs),
 }
 
 fn default_jobs() -> u64 {
     std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64)
 }
 
-/// Runs the program.
+/// Parses the command line and runs the selected simulator.
 pub fn main() -> ExitCode {
-    match Args::parse().what {
-        What::Hsm(which) => {
-            let trace = which.trace;
+    match Args::parse().simulator {
+        Simulator::Hsm(args) => {
+            let trace = args.trace;
             if trace {
                 show_logs();
             }
-            let run = which.seeds();
-            let results = run.run(|seed| check_seed(seed, trace, which.is_run_once(seed)));
-            conclude("hsm", ENOUGH, &run, &results, |results| {
+            let run = args.seeds();
+            let results = run.run(|seed| check_seed(seed, trace, args.is_run_once(seed)));
+            print_results("hsm", MIN_SEEDS_FOR_COVERAGE, &run, &results, |results| {
                 let mut total = Report::default();
                 results.for_each(|report| total.add(report));
                 (total.to_string(), total.faults_without_effect())
             })
         }
-        What::Ha(which) => {
-            let trace = which.trace;
-            let run = which.seeds();
-            let results = run.run(|seed| check_ha_seed(seed, trace, which.is_run_once(seed)));
-            conclude("ha", ENOUGH, &run, &results, |results| {
+        Simulator::Ha(args) => {
+            let trace = args.trace;
+            let run = args.seeds();
+            let results = run.run(|seed| check_ha_seed(seed, trace, args.is_run_once(seed)));
+            print_results("ha", MIN_SEEDS_FOR_COVERAGE, &run, &results, |results| {
                 let mut total = ha::Report::default();
                 results.for_each(|report| total.add(report));
                 (total.to_string(), total.faults_without_effect())
             })
         }
-        What::Jobs(which) => {
-            let run = which.seeds();
-            let results = run.run(|seed| check_jobs_seed(seed, which.trace, which.is_run_once(seed)));
-            conclude("jobs", ENOUGH_FOR_JOBS, &run, &results, |results| {
+        Simulator::Jobs(args) => {
+            let run = args.seeds();
+            let results = run.run(|seed| check_jobs_seed(seed, args.trace, args.is_run_once(seed)));
+            print_results("jobs", MIN_JOBS_SEEDS_FOR_COVERAGE, &run, &results, |results| {
                 let mut total = ha::jobs::Report::default();
                 results.for_each(|report| total.add(report));
                 (total.to_string(), total.faults_without_effect())
@@ -119,23 +119,25 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Prints what the machines log among what happens.
+/// Adds the log messages of the state machines to the trace.
 fn show_logs() {
     let ours = Targets::new().with_target("coordinatool", tracing::Level::DEBUG);
     let logs = tracing_subscriber::fmt::layer().without_time().with_ansi(false).with_target(false);
-    // Somebody else may have set one up before: then it is there that they are seen.
+    // If a subscriber is already installed, the logs go to that subscriber.
     let _ =
         tracing_subscriber::registry().with(logs.with_writer(std::io::stdout).with_filter(ours)).try_init();
 }
 
-/// What came of one seed.
+/// A seed and the result of its run.
 type Outcome<R> = (u64, Result<R, String>);
 
-/// Prints what came of all seeds: `sum` says in sum what the runs did, and which faults hit nothing, which
-/// none may with `enough` seeds.
-fn conclude<R>(
+/// Prints the failures and the combined report, and returns the exit code.
+///
+/// `sum` returns the text of the report and the faults that had no effect. Such a fault is an error if at
+/// least `min_seeds` seeds were run.
+fn print_results<R>(
     name: &str,
-    enough: u64,
+    min_seeds: u64,
     run: &Seeds,
     results: &[Outcome<R>],
     sum: impl FnOnce(&mut dyn Iterator<Item = &R>) -> (String, Vec<&'static str>),
@@ -145,38 +147,41 @@ fn conclude<R>(
         if let Err(reason) = result {
             failed = true;
             eprintln!("seed {seed}: {reason}");
-            eprintln!("to see it: coordinatool-sim {name} --seeds 1 --seed {seed} --trace");
+            eprintln!("to reproduce: coordinatool-sim {name} --seeds 1 --seed {seed} --trace");
         }
     }
-    let (text, idle) = sum(&mut results.iter().filter_map(|(_, result)| result.as_ref().ok()));
+    let (text, unexercised) = sum(&mut results.iter().filter_map(|(_, result)| result.as_ref().ok()));
     let _ = write!(std::io::stdout().lock(), "{} seeds\n{text}", results.len());
-    if run.count >= enough && !failed && !idle.is_empty() {
-        eprintln!("these faults never hit anything, so the simulator is broken: {}", idle.join(", "));
+    if run.count >= min_seeds && !failed && !unexercised.is_empty() {
+        eprintln!(
+            "the simulator is broken, because these faults never had an effect: {}",
+            unexercised.join(", ")
+        );
         failed = true;
     }
     if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-/// Runs one seed of the HA simulator, twice unless told otherwise.
+/// Runs one seed of the HA simulator, and repeats it unless `once` is set.
 ///
 /// # Errors
-/// What the judge found, or that the second run differed from the first.
+/// Returns the violated invariant, or an error if the two runs differ.
 pub fn check_ha_seed(seed: u64, trace: bool, once: bool) -> Result<ha::Report, String> {
     check(trace, once, |trace| ha::run(seed, trace), |report| report.fingerprint)
 }
 
-/// Runs one seed of the simulator of jobs, twice unless told otherwise.
+/// Runs one seed of the jobs simulator, and repeats it unless `once` is set.
 ///
 /// # Errors
-/// What the judges found, or that the second run differed from the first.
+/// Returns the violated invariant, or an error if the two runs differ.
 pub fn check_jobs_seed(seed: u64, trace: bool, once: bool) -> Result<ha::jobs::Report, String> {
     check(trace, once, |trace| ha::jobs::run(seed, trace), |report| report.fingerprint)
 }
 
-/// Runs one seed, twice unless told otherwise.
+/// Runs one seed of the HSM simulator, and repeats it unless `once` is set.
 ///
 /// # Errors
-/// What the oracle found, or that the second run differed from the first.
+/// Returns the violated invariant, or an error if the two runs differ.
 pub fn check_seed(seed: u64, trace: bool, once: bool) -> Result<Report, String> {
     check(trace, once, |trace| hsm::run(seed, Options { trace }), |report| report.fingerprint)
 }
@@ -187,14 +192,17 @@ fn check<R>(
     run: impl Fn(bool) -> Result<R, String> + std::panic::RefUnwindSafe,
     fingerprint: fn(&R) -> u64,
 ) -> Result<R, String> {
-    // A machine's own assertion counts as a finding as well.
-    let failed = |_| "a machine's assertion failed: see above".to_owned();
+    // A panic in a state machine also fails the seed.
+    let failed = |_| "an assertion in a state machine failed; see the panic message above".to_owned();
     let run = |trace| std::panic::catch_unwind(|| run(trace)).map_err(failed)?;
     let report = run(trace)?;
     let first = fingerprint(&report);
     let second = if once { first } else { fingerprint(&run(false)?) };
     if first != second {
-        return Err(format!("not deterministic: {first:#x} the first time, {second:#x} the second"));
+        return Err(format!(
+            "the run is not deterministic: fingerprint {first:#x} in the first run, {second:#x} in the \
+             second"
+        ));
     }
     Ok(report)
 }

@@ -1,11 +1,13 @@
-//! The deterministic simulator: whole systems in one process on virtual time, one seed for each run.
+//! Deterministic simulators that run a whole system in one process on virtual time. A seed determines each
+//! run.
 //!
-//! The machines are the shipped ones, with no test-only branch: the coordinator, the codec, the mover's state machine, the
-//! store's recovery and the MDT model. What surrounds them here are a network of bytes, a disk that tears what was not
-//! synced, and processes that die. An oracle that shares no code with the coordinator judges every run.
+//! The simulators run the production state machines, without test-only branches: the coordinator, the codec,
+//! the mover's state machine, store recovery and the MDT model. Their environment is simulated: a byte-level
+//! network, a disk that tears unsynced writes, and processes that crash. A checker that shares no code with
+//! the coordinator verifies every run.
 //!
-//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
-//! stable names.
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
+//! has the stable names.
 
 pub mod cli;
 pub mod ha;

@@ -1,4 +1,4 @@
-//! The deterministic simulator: see `coordinatool-sim --help`.
+//! Entry point of the simulator binary; see `coordinatool-sim --help`.
 
 use std::process::ExitCode;
 

@@ -1,17 +1,16 @@
-//! TCP as the machines see it: two ordered byte streams that are cut up anywhere, delayed, and break.
+//! Simulated TCP: two ordered byte streams per connection that can be split at any byte, delayed and broken.
 //!
-//! The HSM world asks what has arrived, and cuts single connections. The HA world plans each delivery as a task, since
-//! its paths and hosts may hold a stream up.
+//! The HSM simulator polls for arrivals and cuts single connections. The HA simulator schedules each delivery
+//! as a task, because a partition or a hung host can stall a stream.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::rng::Rng;
 
-/// One connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId(pub u64);
 
-/// Which end of a connection.
+/// One of the two ends of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum End {
     /// The mover, client or manager that connected.
@@ -21,7 +20,7 @@ pub enum End {
 }
 
 impl End {
-    /// The other one.
+    /// Returns the opposite end.
     pub fn other(self) -> Self {
         match self {
             Self::Peer => Self::Daemon,
@@ -30,56 +29,55 @@ impl End {
     }
 }
 
-/// What arrives at an end.
+/// An event that one end of a connection receives.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Arrival {
-    /// Some bytes.
     Bytes(Vec<u8>),
-    /// The connection is gone.
+    /// The connection was closed or broke.
     Broken,
 }
 
-/// What travels.
+/// A unit in transit on a stream.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Piece {
     Bytes(Vec<u8>),
     /// The other end closed, or the connection broke.
     End,
-    /// The other end knows of no such connection.
+    /// A TCP reset: the other end has no such connection.
     Reset,
 }
 
 /// One direction of a connection.
 #[derive(Debug, Default)]
 pub(super) struct Stream {
-    /// With the time at which each is due (ns). None overtakes another.
+    /// The pieces in transit, each with its arrival time in nanoseconds. They arrive in order.
     pub pieces: VecDeque<(u64, Piece)>,
-    /// The end that it leads to sends nothing any more.
+    /// The receiving end of this stream has stopped sending.
     shut: bool,
 }
 
 impl Stream {
-    /// When the next piece is due.
+    /// Returns the arrival time of the next piece.
     pub fn due(&self) -> Option<u64> {
         self.pieces.front().map(|(at, _)| *at)
     }
 
-    /// The first moment from `at` on that is behind all that is under way.
+    /// Returns the earliest time, not before `at`, at which a new piece would not overtake one in transit.
     pub fn behind(&self, at: u64) -> u64 {
         self.pieces.back().map_or(at, |(last, _)| at.max(*last))
     }
 
-    /// Takes back an end that is under way, and says when it was due.
+    /// Removes a trailing [`Piece::End`] that is still in transit, and returns its arrival time.
     fn recall_end(&mut self) -> Option<u64> {
         self.pieces.back().filter(|(_, piece)| *piece == Piece::End)?;
         self.pieces.pop_back().map(|(at, _)| at)
     }
 }
 
-/// A connection.
+/// A connection, with one stream per direction.
 #[derive(Debug)]
 pub(super) struct Link<T> {
-    /// What the world knows of its ends.
+    /// The simulator's data about the two endpoints.
     pub ends: T,
     streams: [Stream; 2],
 }
@@ -97,14 +95,13 @@ impl<T> Link<T> {
         self.towards(end).shut = true;
     }
 
-    /// Shuts an end and drops what is on its way there.
+    /// Shuts down one end and drops the data in transit to it.
     pub fn hang_up(&mut self, end: End) {
         self.shut(end);
         self.towards(end).pieces.clear();
     }
 }
 
-/// All connections, each with a `T` that says who its ends are.
 #[derive(Debug)]
 pub struct Network<T = ()> {
     pub(super) links: BTreeMap<u64, Link<T>>,
@@ -115,12 +112,11 @@ pub struct Network<T = ()> {
 }
 
 impl<T> Network<T> {
-    /// A network without connections.
     pub(super) fn empty(rng: Rng, max_delay: u64) -> Self {
         Self { links: BTreeMap::new(), last: 0, rng, max_delay }
     }
 
-    /// A new connection between these ends: its number.
+    /// Opens a connection between `ends` and returns its number.
     pub(super) fn open(&mut self, ends: T) -> u64 {
         self.last += 1;
         self.links.insert(self.last, Link { ends, streams: Default::default() });
@@ -129,25 +125,25 @@ impl<T> Network<T> {
 }
 
 impl Network {
-    /// A network without connections. Defined for `T = ()` only, so that callers need no type annotation.
+    /// Creates a network without connections. Defined for `T = ()` only, so that callers need no type
+    /// annotation.
     pub fn new(rng: Rng, max_delay: u64) -> Self {
         Self::empty(rng, max_delay)
     }
 
-    /// A new connection.
     pub fn connect(&mut self) -> LinkId {
         LinkId(self.open(()))
     }
 
-    /// Sends bytes from one end: they arrive at the other in order, in pieces cut anywhere. Nothing happens on a
-    /// connection that is cut or gone, as with a socket that has not noticed yet.
+    /// Sends bytes from one end. They arrive in order, split at random points. On a broken or closed
+    /// connection the bytes are silently dropped, as with a socket that has not yet detected the failure.
     pub fn send(&mut self, now: u64, link: LinkId, from: End, bytes: &[u8]) {
         let Some(state) = self.links.get_mut(&link.0).filter(|state| state.is_open(from)) else { return };
         let stream = state.towards(from.other());
         let mut at = stream.behind(now);
         let mut rest = bytes;
         while !rest.is_empty() {
-            // Mostly whole messages, now and then single bytes.
+            // Send mostly whole messages, and sometimes only a few bytes at a time.
             let len = match self.rng.below(4) {
                 0 => 1 + self.rng.below(16),
                 1 => 1 + self.rng.below(200),
@@ -160,9 +156,11 @@ impl Network {
         }
     }
 
-    /// Breaks a connection: each end learns of it after its own delay, and what was under way may or may not arrive.
+    /// Breaks a connection. Each end detects the failure after its own delay, and data in transit may be
+    /// lost.
     ///
-    /// What does arrive may arrive late, after what was said on a later connection. Returns how many pieces do.
+    /// Data that survives may be delayed until after data sent on a later connection. Returns the number of
+    /// delayed pieces.
     pub fn cut(&mut self, now: u64, link: LinkId, peer_learns_after: u64, daemon_learns_after: u64) -> u64 {
         let Some(state) = self.links.get_mut(&link.0) else { return 0 };
         let mut late = 0;
@@ -183,7 +181,7 @@ impl Network {
         late
     }
 
-    /// One end closes: what it had sent still arrives, then the other end learns of it.
+    /// Closes one end. The other end first receives the data in transit and then the close.
     pub fn close(&mut self, now: u64, link: LinkId, closer: End) {
         let Some(state) = self.links.get_mut(&link.0) else { return };
         state.hang_up(closer);
@@ -193,17 +191,17 @@ impl Network {
         other.pieces.push_back((at, Piece::End));
     }
 
-    /// Whether nothing passes on a connection any more, known to its ends or not.
+    /// Returns whether the connection is broken, even if its ends have not detected that yet.
     pub fn is_cut(&self, link: LinkId) -> bool {
         self.links.get(&link.0).is_none_or(|state| !state.is_open(End::Peer))
     }
 
-    /// When something arrives next at an end, if anything does.
+    /// Returns the time of the next arrival on any connection.
     pub fn next_arrival(&self) -> Option<u64> {
         self.links.values().flat_map(|link| &link.streams).filter_map(Stream::due).min()
     }
 
-    /// Takes what has arrived by `now`, one thing at a time.
+    /// Removes and returns one arrival that is due by `now`.
     pub fn take(&mut self, now: u64) -> Option<(LinkId, End, Arrival)> {
         let (id, end, link) = self.links.iter_mut().find_map(|(id, link)| {
             let is_due = |end: &End| link.towards(*end).due().is_some_and(|at| at <= now);
@@ -246,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_is_learnt_by_each_end_in_its_own_time() {
+    fn each_end_detects_a_cut_after_its_own_delay() {
         let mut net = Network::new(Rng::stream(4, "net"), 1);
         let link = net.connect();
         net.cut(0, link, 10, 1000);

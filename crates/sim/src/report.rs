@@ -1,17 +1,20 @@
-//! What the reports of both simulators have in common.
+//! The macro that defines the `Report` type of each simulator.
 
-/// Makes `Report` of counts, each with the name of its row and whether a zero over many seeds means that the simulator does
-/// not do its job. Arrays of counts come first, each with the names of its rows; `width` is that of the column of names.
+/// Defines a `Report` struct of counters.
+///
+/// Each counter has a row label and a flag. If the flag is true, the counter must not stay zero over many
+/// seeds, because that would mean that the simulator never exercises the case. Arrays of counters come first,
+/// each with its row labels. `width` is the width of the label column.
 macro_rules! report {
     (
         width $width:literal;
         arrays { $($(#[$array_doc:meta])* $array:ident: $names:ident;)* }
         $($(#[$doc:meta])* $field:ident: $name:literal, $must:literal;)*
     ) => {
-        /// Counts of one run, or of many.
+        /// Counters of one run, or the sum over many runs.
         #[derive(Debug, Clone, Default)]
         pub struct Report {
-            /// Hash of everything that happened, in order.
+            /// Hash of all events, in order.
             pub fingerprint: u64,
             $($(#[$array_doc])* pub $array: [u64; $names.len()],)*
             $($(#[$doc])* pub $field: u64,)*
@@ -30,7 +33,8 @@ macro_rules! report {
                 $(self.$field += other.$field;)*
             }
 
-            /// Rows that stayed at zero although many runs should have moved them.
+            /// Returns the labels of the counters that are zero although many runs should have incremented
+            /// them.
             pub fn faults_without_effect(&self) -> Vec<&'static str> {
                 self.rows().filter(|(_, count, must)| *must && *count == 0).map(|(name, ..)| name.trim()).collect()
             }

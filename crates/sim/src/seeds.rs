@@ -1,23 +1,22 @@
-//! Many seeds on all processors.
+//! Runs a range of seeds in parallel.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// Which seeds to run, and how.
+/// A range of seeds and the options for running them.
 #[derive(Debug, Clone, Copy)]
 pub struct Seeds {
-    /// The first seed.
     pub first: u64,
-    /// How many.
+    /// Number of seeds.
     pub count: u64,
-    /// How many at the same time, at least 1.
+    /// Number of threads, at least 1.
     pub jobs: u64,
-    /// Go on after a failure.
+    /// Continue after a failure.
     pub all: bool,
 }
 
 impl Seeds {
-    /// Runs `check` for each seed. Returns what came of those that were run, in order: all of them, or at least all up to
-    /// the first that failed.
+    /// Runs `check` for each seed and returns the results in seed order. After a failure, later seeds may be
+    /// missing unless `all` is set.
     pub fn run<R: Send>(
         &self,
         check: impl Fn(u64) -> Result<R, String> + Sync,
@@ -54,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_seed_is_run_once_and_the_first_failure_is_there() {
+    fn each_seed_runs_once_and_the_first_failure_is_reported() {
         let seeds = Seeds { first: 5, count: 40, jobs: 3, all: true };
         let odd = |seed: u64| if seed % 2 == 1 { Ok(seed) } else { Err(format!("{seed}")) };
         let results = seeds.run(odd);

@@ -1,4 +1,4 @@
-//! Agents' processes: what surrounds the agent's machine on a host.
+//! Simulated agent processes: the I/O, timers and signals around the agent's state machine.
 
 use std::collections::BTreeSet;
 
@@ -12,34 +12,40 @@ use super::links::{AGENT, MANAGER};
 use super::machines::Kernel;
 use super::world::{HostTask, Task, World};
 
-/// What reaches an agent's process.
+/// An input to an agent process.
 #[derive(Debug, Clone)]
 pub(super) enum AgentInput {
-    /// An event.
     Event(Event),
-    /// A record was written: the file was so long then.
-    Stored { count: u64, length: usize, error: Option<String> },
-    /// A message, as it came out of the stream.
-    Message { link: u64, message: ToAgent },
+    /// A record was written. `length` is the length of the file after that write.
+    Stored {
+        count: u64,
+        length: usize,
+        error: Option<String>,
+    },
+    /// A message decoded from a connection.
+    Message {
+        link: u64,
+        message: ToAgent,
+    },
 }
 
 /// A running agent.
 #[derive(Debug)]
 pub(super) struct AgentProcess {
-    pub(super) life: u64,
+    pub(super) incarnation: u64,
     machine: Agent,
     /// Stopped by a signal.
     stopped: bool,
     inbox: Vec<AgentInput>,
-    /// Records handed to the disk.
+    /// Number of records submitted to the disk.
     stores: u64,
-    /// When the last of them is done.
+    /// The time at which the last submitted write completes.
     stored_at: u64,
     wake: Option<u64>,
     links: BTreeSet<u64>,
-    /// The watchdog may be fed until then.
+    /// The agent may feed the watchdog until this time.
     lease: Mono,
-    /// Seals that are being written: with which record.
+    /// Epoch registrations that are being written, each with its record number.
     seals: Vec<(u64, Epoch, ManagerRun, ManagerId)>,
 }
 
@@ -56,18 +62,18 @@ impl World {
             boot: format!("boot-{host}-{}", machine.boot).into(),
             run,
             program: "sim".to_owned(),
-            system_uuid: machine.tells_uuid.then(|| machine.uuid.clone()),
+            system_uuid: machine.reports_uuid.then(|| machine.uuid.clone()),
             isolation: Isolation::Cgroup,
             watchdog_ms: machine.watchdog.map(|time| time / MILLI),
         };
         let found = machine.file.read::<IntentRecord>();
         if !found.damaged.is_empty() {
-            self.fail("the simulated disk damaged what was synced".to_owned());
+            self.fail("simulator bug: the disk damaged synced records".to_owned());
         }
         let alive = self.hosts[host].cgroups.keys().copied().collect();
-        let life = self.hosts[host].agents;
+        let incarnation = self.hosts[host].agents;
         self.hosts[host].agent = Some(AgentProcess {
-            life,
+            incarnation,
             machine: Agent::new(identity),
             stopped: false,
             inbox: Vec::new(),
@@ -80,17 +86,17 @@ impl World {
         });
         for record in &found.records {
             if let IntentRecord::Sealed { epoch, run, manager, .. } = record {
-                self.judge_sealed(host, *epoch, *run, *manager);
+                self.check_registered_epoch(host, *epoch, *run, *manager);
             }
         }
-        self.tell(format_args!("h{host}: agent starts, life {life}"));
+        self.log_trace(format_args!("h{host}: agent starts, incarnation {incarnation}"));
         self.agent_event(host, Event::Recovered { records: found.records, alive });
     }
 
-    /// The agent's process dies; everything else on the host goes on.
+    /// Kills the agent process. Everything else on the host keeps running.
     pub(super) fn kill_agent(&mut self, host: usize) {
         let Some(agent) = self.hosts[host].agent.take() else { return };
-        self.tell(format_args!("h{host}: agent dies"));
+        self.log_trace(format_args!("h{host}: agent is killed"));
         self.count_agent_death(host);
         if self.hosts[host].cgroups.values().any(|cgroup| cgroup.main) {
             self.report.agent_with_script += 1;
@@ -98,65 +104,72 @@ impl World {
         for key in agent.links {
             self.close_link(key, AGENT);
         }
-        // What it had not written yet was never written.
+        // Unsynced records may be lost.
         if self.hosts[host].file.crash(&mut self.rng.disks) {
             self.report.agent_unsynced += 1;
         }
     }
 
-    /// The machine goes down, and its agent ends before that. What is still active goes on for a while.
+    /// Handles the agent's exit during a host shutdown. Active resources stay active until the host goes
+    /// down.
     fn agent_leaves(&mut self, host: usize) {
         let boot = self.hosts[host].boot;
         self.kill_agent(host);
-        self.hosts[host].touched = self.now;
+        self.hosts[host].last_fault_at = self.now;
         let time = self.rng.hosts.between(1, 20) * SECOND;
         self.after(time, Task::GoDown { host, boot });
     }
 
-    /// SIGSTOP.
+    /// Pauses the agent for `time` nanoseconds, like SIGSTOP.
     pub(super) fn stop_agent(&mut self, host: usize, time: u64) {
         let Some(agent) = self.hosts[host].agent.as_mut().filter(|agent| !agent.stopped) else { return };
         agent.stopped = true;
-        let life = agent.life;
-        self.tell(format_args!("h{host}: agent is stopped"));
-        self.on_host(host, time, HostTask::ContinueAgent { life });
+        let incarnation = agent.incarnation;
+        self.log_trace(format_args!("h{host}: agent is paused"));
+        self.on_host(host, time, HostTask::ContinueAgent { incarnation });
     }
 
-    /// SIGCONT.
-    pub(super) fn continue_agent(&mut self, host: usize, life: u64) {
+    /// Resumes a paused agent, like SIGCONT.
+    pub(super) fn continue_agent(&mut self, host: usize, incarnation: u64) {
         let tick_first = self.rng.hosts.one_in(2);
-        let Some(agent) = self.hosts[host].agent.as_mut().filter(|agent| agent.life == life) else { return };
+        let Some(agent) = self.hosts[host].agent.as_mut().filter(|agent| agent.incarnation == incarnation)
+        else {
+            return;
+        };
         agent.stopped = false;
         let inbox = std::mem::take(&mut agent.inbox);
-        self.tell(format_args!("h{host}: agent goes on, {} inputs wait", inbox.len()));
+        self.log_trace(format_args!("h{host}: agent resumes with {} pending inputs", inbox.len()));
         if tick_first {
             self.agent_event(host, Event::Tick);
         }
         for input in inbox {
-            self.agent_input(host, life, input);
+            self.agent_input(host, incarnation, input);
         }
-        if self.hosts[host].agent.as_ref().is_some_and(|agent| agent.life == life) {
+        if self.hosts[host].agent.as_ref().is_some_and(|agent| agent.incarnation == incarnation) {
             self.agent_event(host, Event::Tick);
         }
     }
 
-    /// A connection stands, as far as the host's kernel is concerned.
+    /// Notifies the agent of a connection that the host's kernel has accepted.
     pub(super) fn agent_connected(&mut self, host: usize, key: u64) {
         let Some(agent) = &mut self.hosts[host].agent else { return };
         agent.links.insert(key);
-        let life = agent.life;
-        self.agent_input(host, life, AgentInput::Event(Event::Connected { link: LinkId(key) }));
+        let incarnation = agent.incarnation;
+        self.agent_input(host, incarnation, AgentInput::Event(Event::Connected { link: LinkId(key) }));
     }
 
-    pub(super) fn agent_lost_link(&mut self, host: usize, boot: u64, life: u64, link: LinkId) {
+    pub(super) fn agent_lost_link(&mut self, host: usize, boot: u64, incarnation: u64, link: LinkId) {
         if self.hosts[host].boot == boot {
             let input = AgentInput::Event(Event::Disconnected { link });
-            self.on_host(host, 0, HostTask::Agent { life, input });
+            self.on_host(host, 0, HostTask::Agent { incarnation, input });
         }
     }
 
-    pub(super) fn agent_input(&mut self, host: usize, life: u64, input: AgentInput) {
-        let Some(agent) = self.hosts[host].agent.as_mut().filter(|agent| agent.life == life) else { return };
+    pub(super) fn agent_input(&mut self, host: usize, incarnation: u64, input: AgentInput) {
+        let Some(agent) = self.hosts[host].agent.as_mut().filter(|agent| agent.incarnation == incarnation)
+        else {
+            return;
+        };
         if agent.stopped {
             agent.inbox.push(input);
             return;
@@ -173,14 +186,14 @@ impl World {
                     agent.seals.iter().position(|(at, ..)| *at == count).map(|at| agent.seals.remove(at));
                 self.hosts[host].file.synced(length);
                 if let Some((_, epoch, run, manager)) = seal.filter(|_| error.is_none()) {
-                    self.judge_sealed(host, epoch, run, manager);
+                    self.check_registered_epoch(host, epoch, run, manager);
                 }
                 self.agent_event(host, Event::Stored { count, error });
             }
             AgentInput::Message { link, message } => {
                 if agent.links.contains(&link) {
                     if self.trace && !matches!(message, ToAgent::Acknowledge { .. }) {
-                        self.tell(format_args!("h{host} <- {message:?}"));
+                        self.log_trace(format_args!("h{host} <- {message:?}"));
                     }
                     let message = self.as_agent_reads(host, message);
                     self.agent_event(host, Event::Received { link: LinkId(link), message });
@@ -189,9 +202,12 @@ impl World {
         }
     }
 
-    pub(super) fn wake_agent(&mut self, host: usize, life: u64) {
+    pub(super) fn wake_agent(&mut self, host: usize, incarnation: u64) {
         let now = self.now;
-        let Some(agent) = self.hosts[host].agent.as_mut().filter(|agent| agent.life == life) else { return };
+        let Some(agent) = self.hosts[host].agent.as_mut().filter(|agent| agent.incarnation == incarnation)
+        else {
+            return;
+        };
         if agent.wake.is_some_and(|at| at <= now) {
             agent.wake = None;
         }
@@ -200,7 +216,7 @@ impl World {
         }
     }
 
-    /// The machine takes an event, and what it wants is done.
+    /// Passes an event to the agent's state machine, executes the effects and sets its timer.
     fn agent_event(&mut self, host: usize, event: Event) {
         let now = self.hosts[host].clock.now(self.now);
         let Some(agent) = &mut self.hosts[host].agent else { return };
@@ -215,12 +231,12 @@ impl World {
         let Some(agent) = &mut machine.agent else { return };
         let Some(due) = machine.clock.reaches(agent.machine.next_deadline()) else { return };
         if due <= at && agent.machine.next_deadline() <= now.mono {
-            return self.fail(format!("h{host}: the agent's timer does not go away"));
+            return self.fail(format!("h{host}: the agent's deadline is still due after it was handled"));
         }
         if agent.wake.is_none_or(|wake| due < wake) {
             agent.wake = Some(due.max(at));
-            let life = agent.life;
-            self.on_host(host, due.saturating_sub(at), HostTask::WakeAgent { life });
+            let incarnation = agent.incarnation;
+            self.on_host(host, due.saturating_sub(at), HostTask::WakeAgent { incarnation });
         }
     }
 
@@ -229,9 +245,9 @@ impl World {
             Effect::Store(record) => self.agent_store(host, &record),
             Effect::Send { link, message } => {
                 if self.trace && !matches!(message, FromAgent::Heartbeat { .. }) {
-                    self.tell(format_args!("h{host} -> {message:?}"));
+                    self.log_trace(format_args!("h{host} -> {message:?}"));
                 }
-                self.judge_from_agent(host, &message);
+                self.check_from_agent(host, &message);
                 match frame::encode(&message) {
                     Ok(bytes) => self.send_bytes(link.0, MANAGER, bytes),
                     Err(error) => self.fail(format!("h{host}: {error}")),
@@ -265,7 +281,7 @@ impl World {
         }
     }
 
-    /// An armed watchdog is fed while the lease holds. The hardware counts from the last time.
+    /// Feeds an armed watchdog while the lease is valid. The hardware timeout restarts at each feed.
     fn feed_watchdog(&mut self, host: usize) {
         let now = self.now;
         let machine = &mut self.hosts[host];
@@ -287,7 +303,7 @@ impl World {
         }
         let length = machine.file.length();
         let longest = self.scenario.sync_delay;
-        let slow = !self.calm && self.scenario.faults.victims.contains(&host);
+        let slow = !self.faults_over && self.scenario.faults.victims.contains(&host);
         let delay = if slow && self.rng.disks.one_in(60) {
             self.rng.disks.below(8 * SECOND)
         } else {
@@ -300,7 +316,7 @@ impl World {
             agent.seals.push((agent.stores, *epoch, *run, *manager));
         }
         agent.stored_at = agent.stored_at.max(now + delay);
-        let life = agent.life;
+        let incarnation = agent.incarnation;
         let count = agent.stores;
         let wait = agent.stored_at - now;
         let error = full.then(|| "no space left on device".to_owned());
@@ -308,13 +324,13 @@ impl World {
             self.report.disk_full += 1;
         }
         let input = AgentInput::Stored { count, length, error };
-        self.on_host(host, wait, HostTask::Agent { life, input });
+        self.on_host(host, wait, HostTask::Agent { incarnation, input });
     }
 
-    /// A cgroup or its main process ended: the agent that began it, or watches it, is told.
-    pub(super) fn tell_agent(&mut self, host: usize, event: Event) {
-        if let Some(life) = self.hosts[host].agent.as_ref().map(|agent| agent.life) {
-            self.on_host(host, 1000, HostTask::Agent { life, input: AgentInput::Event(event) });
+    /// Delivers an event to the host's current agent, if one is running.
+    pub(super) fn notify_agent(&mut self, host: usize, event: Event) {
+        if let Some(incarnation) = self.hosts[host].agent.as_ref().map(|agent| agent.incarnation) {
+            self.on_host(host, 1000, HostTask::Agent { incarnation, input: AgentInput::Event(event) });
         }
     }
 }

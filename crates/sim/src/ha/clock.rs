@@ -1,43 +1,42 @@
-//! Clocks of machines: they run at their own speed, and the wall clock is set now and then.
+//! Simulated clocks. Each machine's clock drifts at its own rate, and its wall clock can be stepped.
 
 use coordinatool_base::time::{Mono, Now, Wall};
 
-/// Nanoseconds of a second.
 pub const SECOND: u64 = 1_000_000_000;
-/// Nanoseconds of a millisecond.
 pub const MILLI: u64 = 1_000_000;
 
-/// Wall-clock nanoseconds at which every run starts.
+/// The wall-clock time at which every run starts, in nanoseconds.
 const EPOCH: i64 = 1_795_216_572_000_000_000;
 
 /// The clocks of one machine.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Clock {
-    /// How much faster than true time it runs, in millionths.
+    /// Drift relative to simulation time, in parts per million.
     pub ppm: i64,
-    /// What the monotonic clock is ahead, in nanoseconds.
+    /// Offset of the monotonic clock, in nanoseconds.
     pub ahead: u64,
-    /// Nanoseconds in which the monotonic clock stood still.
+    /// Total time for which the monotonic clock stood still, in nanoseconds.
     pub lost: u64,
-    /// How far off the wall clock is, in nanoseconds.
+    /// Error of the wall clock, in nanoseconds.
     pub wall_offset: i64,
 }
 
 impl Clock {
-    /// The monotonic clock at a true time.
+    /// Returns the monotonic clock at simulation time `now`.
     pub fn mono(&self, now: u64) -> Mono {
         let drift = i128::from(now) * i128::from(self.ppm) / 1_000_000;
         let local = i128::from(now) + drift + i128::from(self.ahead) - i128::from(self.lost);
         Mono(u64::try_from(local).unwrap_or(0))
     }
 
-    /// Both clocks at a true time.
+    /// Returns both clocks at simulation time `now`.
     pub fn now(&self, now: u64) -> Now {
         let wall = EPOCH.saturating_add_unsigned(now).saturating_add(self.wall_offset);
         Now { mono: self.mono(now), wall: Wall(wall) }
     }
 
-    /// The first true time at which the monotonic clock shows `at` or more, `None` if that never comes.
+    /// Returns the first simulation time at which the monotonic clock reaches `at`, or `None` if it never
+    /// does.
     pub fn reaches(&self, at: Mono) -> Option<u64> {
         if at == Mono::MAX {
             return None;

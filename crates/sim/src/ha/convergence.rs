@@ -1,4 +1,4 @@
-//! What must be true when no faults happen any more, and what must be true at any time of what the manager shows.
+//! Periodic checks of the managers' status, and the check that the cluster converges after the last fault.
 
 use std::fmt::Write as _;
 
@@ -9,13 +9,13 @@ use super::device_names::disk_of;
 use super::world::{Task, World};
 
 impl World {
-    /// Whether everything has come to its end.
-    pub(super) fn is_well(&self) -> bool {
-        self.judge.well
+    /// Returns whether the cluster has recovered, so that the run can end.
+    pub(super) fn has_converged(&self) -> bool {
+        self.checker.converged
     }
 
-    /// The judge looks at what the managers show.
-    pub(super) fn look(&mut self) {
+    /// Checks the status of each manager. After the last fault, also checks convergence and makes repairs.
+    pub(super) fn periodic_check(&mut self) {
         for number in 0..self.managers.len() {
             let now = self.managers[number].clock.now(self.now);
             let Some(process) = &self.managers[number].process else { continue };
@@ -31,27 +31,28 @@ impl World {
                 self.fail(format!("{group} is frozen without an alert"));
             }
             if !self.managers[number].process.as_ref().is_some_and(|process| process.is_stopped()) {
-                self.judge_decisions(number);
+                self.check_decisions(number);
             }
         }
-        if self.calm {
-            let well = self.not_well().is_empty();
-            // It must stay so for a while.
-            self.judge.well = well && self.now > self.calm_since + self.scenario.patience;
-            if !well {
-                self.mend();
+        if self.faults_over {
+            let converged = self.convergence_problems().is_empty();
+            // Convergence counts only once `stable_time` has passed since the faults ended.
+            self.checker.converged =
+                converged && self.now > self.faults_over_since + self.scenario.stable_time;
+            if !converged {
+                self.repair_cluster();
             }
         }
-        let next = self.look_interval();
-        self.after(next, Task::Look);
+        let next = self.check_interval();
+        self.after(next, Task::PeriodicCheck);
     }
 
-    /// Which groups do not run as they should.
-    fn not_well(&self) -> Vec<String> {
-        let mut found = self.what_clients_miss();
+    /// Describes each reason why the cluster has not converged yet.
+    fn convergence_problems(&self) -> Vec<String> {
+        let mut found = self.client_mount_problems();
         let manager = &self.managers[self.leader];
         let Some(process) = manager.process.as_ref().filter(|process| !process.is_stopped()) else {
-            return vec!["there is no manager".to_owned()];
+            return vec!["no manager is running".to_owned()];
         };
         let status = process.engine.status(manager.clock.now(self.now));
         if !manager.manage {
@@ -65,28 +66,28 @@ impl World {
             return found;
         }
         for group in manager.config.groups.values() {
-            let things: Vec<String> = group
+            let volumes: Vec<String> = group
                 .members
                 .iter()
                 .filter_map(|member| disk_of(&manager.config.resources.get(member)?.spec))
                 .collect();
             let places: Vec<usize> = (0..self.hosts.len())
-                .filter(|host| things.iter().any(|thing| self.hosts[*host].active.contains_key(thing)))
+                .filter(|host| volumes.iter().any(|volume| self.hosts[*host].active.contains_key(volume)))
                 .collect();
             let whole = places.len() == 1
-                && things.iter().all(|thing| self.hosts[places[0]].active.contains_key(thing));
+                && volumes.iter().all(|volume| self.hosts[places[0]].active.contains_key(volume));
             let shown = status.groups.iter().find(|shown| shown.id == group.id);
             if !whole || shown.is_none_or(|shown| shown.phase != Phase::Running) {
                 let shown = shown.map(|shown| (shown.phase, shown.waits_for.clone()));
-                found.push(format!("{}: active on {places:?}, shown as {shown:?}", group.id));
+                found.push(format!("{}: active on hosts {places:?}, status {shown:?}", group.id));
             }
         }
         found
     }
 
-    /// What is not well, for the report of a failure.
-    pub(super) fn what_is_not_well(&self) -> String {
-        let mut text = self.not_well().join("\n");
+    /// Describes the convergence problems, alerts and host states for a failure report.
+    pub(super) fn describe_problems(&self) -> String {
+        let mut text = self.convergence_problems().join("\n");
         let manager = &self.managers[self.leader];
         if let Some(process) = &manager.process {
             let status = process.engine.status(manager.clock.now(self.now));

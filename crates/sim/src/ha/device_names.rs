@@ -1,4 +1,5 @@
-//! Device names that do not identify a device by themselves: plain words, and one name for different disks on different hosts.
+//! Generates device names that are ambiguous: plain words, and one name for different disks on different
+//! hosts.
 
 use std::sync::Arc;
 
@@ -9,16 +10,17 @@ use coordinatool_ha_model::protocol::ResourceSpec;
 use super::scenario::host_id;
 use crate::rng::Rng;
 
-/// A parameter that only the simulator reads: which half of the hosts, the even or the odd ones, is cabled to the disk.
+/// A resource parameter that only the simulator reads. It selects whether the even or the odd hosts are
+/// cabled to the disk.
 const SIDE: &str = "side";
 
-/// The disk that a resource really uses.
+/// Returns the physical disk that a resource uses.
 pub(super) fn disk_of(spec: &ResourceSpec) -> Option<String> {
     let target = spec.parameters.get("target")?;
     Some(spec.parameters.get(SIDE).map_or_else(|| target.clone(), |side| format!("{target} of side {side}")))
 }
 
-/// Whether a host is cabled to all disks of a group.
+/// Returns whether a host is cabled to all disks of a group.
 pub(super) fn is_cabled(config: &Config, group: &Group, host: &HostId) -> bool {
     let number: usize = host.as_str().trim_start_matches('h').parse().unwrap_or(0);
     let members = group.members.iter().filter_map(|member| config.resources.get(member));
@@ -27,7 +29,8 @@ pub(super) fn is_cabled(config: &Config, group: &Group, host: &HostId) -> bool {
         .all(|side| *side == (number % 2).to_string())
 }
 
-/// In some runs, gives the resources a kind of which the manager knows nothing, or gives two groups the same device name.
+/// In some runs, gives the resources a kind that is unknown to the manager, or gives two groups the same
+/// device name.
 pub(super) fn vary(config: &mut Config, seed: u64) {
     let mut rng = Rng::stream(seed, "device names");
     if rng.one_in(4) {

@@ -1,4 +1,4 @@
-//! Fence devices: a BMC and outlets for each host, honest or not.
+//! Simulated fence devices: a BMC and power outlets for each host, which may misbehave.
 
 use std::sync::Arc;
 
@@ -13,10 +13,9 @@ use super::machines::Kernel;
 use super::managers::ManagerInput;
 use super::world::{ManagerTask, Task, World};
 
-/// A switch of a host's power.
+/// A power switch of a host: its BMC or one outlet.
 #[derive(Debug, Clone)]
 pub(super) struct Device {
-    /// The switch.
     pub(super) on: bool,
     pub(super) behaviour: Behaviour,
 }
@@ -27,29 +26,29 @@ impl Default for Device {
     }
 }
 
-/// How a device behaves.
+/// How a fence device responds to calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Behaviour {
     Honest,
-    /// It takes seconds.
+    /// Takes several seconds to respond.
     Slow,
-    /// It does not answer, but does what it was told.
+    /// Switches the power but never responds.
     ActsSilently,
-    /// It does not answer and does nothing.
+    /// Neither switches nor responds.
     Hangs,
-    /// It says that it failed, and did nothing.
+    /// Reports failure and does not switch.
     Fails,
-    /// It says that it did, and did nothing. Its status is true.
+    /// Reports success but does not switch. Its status is correct.
     ClaimsToAct,
-    /// It says that it did, and does it later. Its status is true.
+    /// Reports success and switches later. Its status is correct.
     ActsLate,
-    /// Its status fails.
+    /// Fails status queries.
     StatusFails,
-    /// Its status lies as well: nothing can be proven by it.
+    /// Reports success without switching, and reports a false status, so it cannot provide a proof.
     Lies,
 }
 
-/// All ways in which a device may misbehave without harm.
+/// The misbehaviors that fault injection chooses from.
 pub(super) const MISBEHAVIOURS: [Behaviour; 8] = [
     Behaviour::Slow,
     Behaviour::ActsSilently,
@@ -61,26 +60,33 @@ pub(super) const MISBEHAVIOURS: [Behaviour; 8] = [
     Behaviour::Lies,
 ];
 
-/// What a device does in its own time.
+/// A scheduled change of a fence device.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum DeviceStep {
-    /// It switches.
-    Switch { device: usize, on: bool },
-    /// It behaves again.
-    Recover { device: usize },
-    /// An operator does not wait for this manager's fence agent, switches the host off by hand, and confirms it.
-    OffByHand { manager: usize },
+    Switch {
+        device: usize,
+        on: bool,
+    },
+    /// The device works correctly again.
+    Recover {
+        device: usize,
+    },
+    /// An operator does not wait for this manager's fence agent, powers the host off manually, and confirms
+    /// that it is off.
+    OffByHand {
+        manager: usize,
+    },
 }
 
-/// A call of a fence agent that has not ended.
+/// A fence agent call in progress.
 #[derive(Debug)]
 pub(super) struct Call {
     host: usize,
     device: usize,
     action: DeviceAction,
-    /// The plug that it switches belongs to this host.
+    /// The host whose power the call actually switches.
     plug: usize,
-    /// What it will say, if that does not depend on the moment.
+    /// The result, unless it depends on the power state when the call completes.
     answer: Option<DeviceAnswer>,
 }
 
@@ -92,7 +98,7 @@ fn number(device: &FenceDevice, name: &str) -> usize {
 }
 
 impl World {
-    /// A manager calls a fence agent.
+    /// Starts a manager's call of a fence agent.
     pub(super) fn call_device(
         &mut self,
         manager: usize,
@@ -101,15 +107,15 @@ impl World {
         device: &Arc<FenceDevice>,
         action: DeviceAction,
     ) {
-        self.judge_device_call(manager, for_host, action);
+        self.check_device_call(manager, for_host, action);
         let host = number(device, "plug");
         let outlet = number(device, "outlet").min(self.hosts[host].devices.len() - 1);
-        // A cable in the wrong place: the BMC's address is that of another machine.
+        // Wiring error: the configured BMC address belongs to another machine.
         let wrong = self.scenario.wiring[host].wrong_plug.filter(|_| outlet == 0);
         let plug = wrong.unwrap_or(host);
         let behaviour = self.hosts[host].devices[outlet].behaviour;
         if !matches!(action, DeviceAction::Monitor) {
-            self.tell(format_args!(
+            self.log_trace(format_args!(
                 "manager {manager}: {action:?} {} ({behaviour:?}, plug of h{plug})",
                 device.name
             ));
@@ -123,12 +129,12 @@ impl World {
             time = self.rng.devices.between(1, 8) * SECOND;
         }
         let has_operator = self.scenario.faults.operator > 0 && self.scenario.config.file_systems.is_empty();
-        if action == DeviceAction::Off && has_operator && !self.calm && self.rng.operator.one_in(4) {
+        if action == DeviceAction::Off && has_operator && !self.faults_over && self.rng.operator.one_in(4) {
             time = time.max(2 * SECOND);
             self.after(100 * MILLI, Task::Device { host, step: DeviceStep::OffByHand { manager } });
         }
-        // A BMC that has lost its power answers nobody.
-        let dead = outlet == 0 && !self.hosts[plug].bmc_lives();
+        // A BMC without power does not respond.
+        let dead = outlet == 0 && !self.hosts[plug].bmc_has_power();
         let switches = matches!(action, DeviceAction::Off | DeviceAction::On);
         let failed = || Some(DeviceAnswer::Failed("simulated".to_owned()));
         let silent = || Some(DeviceAnswer::TimedOut);
@@ -170,30 +176,31 @@ impl World {
         }
         let entry = Call { host, device: outlet, action, plug, answer };
         self.managers[manager].calls.insert(call, entry);
-        let life = self.managers[manager].life;
-        self.after(time.min(timeout), Task::CallEnds { manager, life, call });
+        let incarnation = self.managers[manager].incarnation;
+        self.after(time.min(timeout), Task::CallEnds { manager, incarnation, call });
     }
 
-    /// A manager kills a fence agent. The device may have received its command already, so it still switches.
+    /// Cancels a fence agent call. The device may already have received the command, so it still switches.
     pub(super) fn cancel_call(&mut self, manager: usize, call: CallId) {
         if self.managers[manager].calls.remove(&call).is_some() {
             self.report.cancelled_calls += 1;
         }
     }
 
-    /// A manager has accepted `confirm-off`: the operator may now power the host on, so no fence agent may still be running for it.
-    pub(super) fn judge_confirmed_off(&mut self, manager: usize, host: &HostId) {
+    /// Checks an accepted `confirm-off`. The operator may now power the host on, so no fence agent may still
+    /// be powering it off.
+    pub(super) fn check_confirmed_off(&mut self, manager: usize, host: &HostId) {
         let number = self.number_of(host);
-        self.judge.confirmed_off.insert(number, self.hosts[number].boot);
+        self.checker.confirmed_off.insert(number, self.hosts[number].boot);
         let mut calls = self.managers[manager].calls.values();
         if calls.any(|call| call.host == number && call.action == DeviceAction::Off) {
-            self.fail(format!("a fence agent can still switch {host} off after confirm-off"));
+            self.fail(format!("a fence agent can still power {host} off after confirm-off"));
         }
     }
 
-    /// A call of a fence agent ends.
-    pub(super) fn call_ends(&mut self, manager: usize, life: u64, call: CallId) {
-        if self.managers[manager].life != life {
+    /// Completes a fence agent call and passes the result to the manager.
+    pub(super) fn call_ends(&mut self, manager: usize, incarnation: u64, call: CallId) {
+        if self.managers[manager].incarnation != incarnation {
             return;
         }
         let Some(entry) = self.managers[manager].calls.remove(&call) else { return };
@@ -202,8 +209,8 @@ impl World {
         let answer = entry.answer.unwrap_or_else(|| match entry.action {
             DeviceAction::Status => {
                 let lies = self.hosts[entry.host].devices[entry.device].behaviour == Behaviour::Lies
-                    || self.calls_everything_off(entry.host, entry.device);
-                // A BMC sees whether the machine runs, an outlet its own switch.
+                    || self.always_reports_off(entry.host, entry.device);
+                // A BMC reports whether the machine is running. An outlet reports only its own switch.
                 let on = if entry.device == 0 { machine.is_on() } else { device.on };
                 if on && !lies { DeviceAnswer::On } else { DeviceAnswer::Off }
             }
@@ -214,24 +221,29 @@ impl World {
         if entry.action == DeviceAction::Status
             && answer == DeviceAnswer::Off
             && self.hosts[entry.host].is_on()
-            && !(self.calls_everything_off(entry.host, entry.device)
-                && self.judge_false_off(manager, entry.host))
+            && !(self.always_reports_off(entry.host, entry.device)
+                && self.observe_false_off(manager, entry.host))
         {
-            // From now on nothing can be known of it: by a lie, or by a plug that belongs to another machine.
-            self.judge.deceived.insert(entry.host);
-            self.tell(format_args!("the judge exempts h{}: its device said off", entry.host));
+            // The device lied or is wired to another machine. The manager cannot detect that, so exempt the
+            // host from the safety checks.
+            self.checker.exempt_hosts.insert(entry.host);
+            self.log_trace(format_args!(
+                "the checker exempts h{}: its fence device wrongly reported off",
+                entry.host
+            ));
         }
         let event = Event::Fenced { call, answer };
         let what = ManagerTask::Input(ManagerInput::Event(event));
         self.on_manager(manager, 0, what);
     }
 
-    /// Whether a device is asked by a name that it does not know. It is mended in the end.
-    fn calls_everything_off(&self, host: usize, device: usize) -> bool {
-        !self.calm && device == 0 && self.scenario.wiring[host].unknown_name
+    /// Returns whether the device is queried under a wrong name and therefore always reports off. This is
+    /// fixed when the faults end.
+    fn always_reports_off(&self, host: usize, device: usize) -> bool {
+        !self.faults_over && device == 0 && self.scenario.wiring[host].unknown_name
     }
 
-    /// A device does something in its own time.
+    /// Applies a scheduled change of a fence device.
     pub(super) fn device_step(&mut self, host: usize, step: DeviceStep) {
         match step {
             DeviceStep::Switch { device, on } => {
@@ -244,7 +256,7 @@ impl World {
                 self.power_changed(host);
             }
             DeviceStep::OffByHand { manager } => {
-                self.tell(format_args!("an operator switches h{host} off"));
+                self.log_trace(format_args!("an operator powers h{host} off"));
                 self.device_step(host, DeviceStep::Switch { device: 0, on: false });
                 self.report.confirmed += 1;
                 self.command(manager, Command::ConfirmOff { host: self.hosts[host].id.clone() });

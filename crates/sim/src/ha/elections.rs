@@ -1,4 +1,4 @@
-//! Managers that share etcd: what surrounds a standby and a leader.
+//! Drives the leader election of managers that share etcd: the I/O around a standby and a leader.
 
 use coordinatool_ha_core::election::etcd::{Answer, Error};
 use coordinatool_ha_core::election::{LocalCopy, Member, Output, Standby, resign, restore};
@@ -22,7 +22,7 @@ impl World {
         let Some(standby) = &mut manager.standby else { return };
         match (standby.request(manager.clock.mono(self.now)), manager.clock.reaches(standby.next_deadline()))
         {
-            (Some(request), _) => self.ask_etcd(number, request),
+            (Some(request), _) => self.send_etcd_request(number, request),
             (None, due) => {
                 self.on_manager(number, due.unwrap_or(0).saturating_sub(self.now), ManagerTask::Wake)
             }
@@ -39,7 +39,7 @@ impl World {
             (_, Some((leader, engine)))
                 if answer.is_ok() && leader.has_standby() && engine.is_cut_off(now) =>
             {
-                vec![Output::Deposed("it reaches no host")]
+                vec![Output::Deposed("cannot reach any host")]
             }
             (_, Some((leader, _))) => leader.answered(now.mono, answer),
             (None, None) => return,
@@ -60,7 +60,7 @@ impl World {
             Output::Elected(stored) => self.take_over(number, &stored).unwrap_or_else(|why| self.fail(why)),
             Output::Confirmed(effect) => self.manager_effect(number, effect),
             Output::Stored(commit) => {
-                self.judge_stored(number);
+                self.check_stored(number);
                 self.commit_stored(number, commit);
             }
             Output::Failing(why) => {
@@ -69,9 +69,9 @@ impl World {
             }
             Output::Deposed(why) => {
                 let request = resign(manager.run);
-                self.tell(format_args!("manager {number}: {why}"));
+                self.log_trace(format_args!("manager {number}: {why}"));
                 self.kill_manager(number);
-                self.ask_etcd(number, request);
+                self.send_etcd_request(number, request);
                 self.after(SECOND, Task::StartManager { manager: number });
             }
         }
@@ -80,7 +80,7 @@ impl World {
     fn take_over(&mut self, number: usize, stored: &[u8]) -> Result<(), String> {
         let copy = log::recover(&self.managers[number].file.current)?.state;
         let state = restore(stored, copy.clone(), "sim")?;
-        self.judge_election(number, &copy, &state);
+        self.check_election(number, &copy, &state);
         self.report.elections += 1;
         let leader = self.managers[number].standby.take().map(|standby| standby.into_leader(&state));
         let stored = self.configurations.iter().find(|config| config.source == state.configuration);

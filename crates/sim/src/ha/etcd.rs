@@ -1,4 +1,5 @@
-//! etcd, as far as managers use it, and what goes wrong with it. `tests/ha/managers` asks the same of a real one.
+//! A model of the etcd features that managers use, with injected faults. `tests/ha/managers` checks the same
+//! behavior against a real etcd.
 
 use std::collections::BTreeMap;
 
@@ -12,21 +13,21 @@ use super::journals::File;
 use super::managers::{MANAGERS, ManagerInput};
 use super::world::{ManagerTask, Task, World};
 
-/// What a snapshot holds.
+/// The contents of etcd, as saved in a snapshot.
 #[derive(Debug, Clone, Default)]
 struct Data {
-    /// Each value with its lease.
+    /// Each key's value and lease id.
     keys: BTreeMap<String, (Vec<u8>, Option<u64>)>,
-    /// Length and end of each, in nanoseconds.
+    /// Each lease's duration and expiry time, in nanoseconds.
     leases: BTreeMap<u64, (u64, u64)>,
 }
 
-/// All members as one.
+/// The whole etcd cluster, modeled as a single node.
 #[derive(Debug, Default)]
 pub(super) struct Etcd {
     data: Data,
     snapshot: Option<Data>,
-    /// True times until which it has no majority, is full, and is out of each manager's reach.
+    /// Simulation times until which etcd has no quorum, is full, and is unreachable from each manager.
     down_until: u64,
     full_until: u64,
     cut_until: [u64; MANAGERS],
@@ -46,7 +47,7 @@ impl Etcd {
         }
     }
 
-    /// With a new leader of its own, etcd begins all leases anew.
+    /// Makes etcd unavailable until `until`. After electing a new leader, etcd restarts all lease timers.
     fn go_down(&mut self, until: u64) {
         self.down_until = self.down_until.max(until);
         self.data.leases.values_mut().for_each(|(length, end)| *end = self.down_until + *length);
@@ -109,20 +110,21 @@ impl Etcd {
 }
 
 impl World {
-    /// A request sets out. It, or its answer, may be lost, and it may arrive when nobody waits any more.
-    pub(super) fn ask_etcd(&mut self, manager: usize, request: Request) {
+    /// Sends a request to etcd. The request or its response may be lost, and the request may arrive after the
+    /// manager has timed out.
+    pub(super) fn send_etcd_request(&mut self, manager: usize, request: Request) {
         let Some(lease) = self.scenario.lease() else { return };
         let timeout = patience(lease).as_millis() as u64 * MILLI;
-        let is_lossy = self.scenario.faults.manager && !self.calm;
+        let is_lossy = self.scenario.faults.manager && !self.faults_over;
         let rng = &mut self.rng.etcd;
         let is_cut = self.now < self.etcd.cut_until[manager];
         let answered = !(is_cut || (is_lossy && rng.one_in(40)));
         let longest = if !answered && rng.one_in(3) { 20 * SECOND } else { self.scenario.sync_delay };
         let delay = rng.below(longest);
         if answered || (!is_cut && !rng.one_in(3)) {
-            let life = answered.then_some(self.managers[manager].life);
+            let incarnation = answered.then_some(self.managers[manager].incarnation);
             let run = self.managers[manager].run;
-            self.after(delay, Task::AtEtcd { manager, life, run, request });
+            self.after(delay, Task::AtEtcd { manager, incarnation, run, request });
         }
         if !answered {
             let silence = Err(Error::Unavailable("timed out".to_owned()));
@@ -130,8 +132,15 @@ impl World {
         }
     }
 
-    /// A request arrives. `life` is the process that gets the answer, if one does.
-    pub(super) fn at_etcd(&mut self, manager: usize, life: Option<u64>, run: ManagerRun, request: &Request) {
+    /// Executes a request at etcd. `incarnation` identifies the process that receives the response; it is `None` if
+    /// the response is lost.
+    pub(super) fn at_etcd(
+        &mut self,
+        manager: usize,
+        incarnation: Option<u64>,
+        run: ManagerRun,
+        request: &Request,
+    ) {
         let now = self.now;
         let (answer, delay) = if now < self.etcd.down_until {
             (Err(Error::Unavailable("no leader".to_owned())), SECOND)
@@ -140,27 +149,27 @@ impl World {
             let head = self.etcd.get("head").map(<[u8]>::to_vec);
             let answer = self.etcd.apply(now, request);
             let wrote = self.etcd.get("head") != head.as_deref();
-            self.judge_etcd(run, request, wrote.then(|| head.unwrap_or_default()));
-            self.report.etcd_unanswered += u64::from(wrote && life.is_none());
+            self.check_etcd(run, request, wrote.then(|| head.unwrap_or_default()));
+            self.report.etcd_unanswered += u64::from(wrote && incarnation.is_none());
             self.report.etcd_full += u64::from(answer == Err(Error::Full));
             (answer, self.rng.etcd.below(self.scenario.net_delay))
         };
-        if life != Some(self.managers[manager].life) {
+        if incarnation != Some(self.managers[manager].incarnation) {
             return;
         }
         self.on_manager(manager, delay, ManagerTask::Input(ManagerInput::Etcd(answer)));
         let waits = self.managers[manager].process.as_ref().is_some_and(|process| process.is_waiting());
-        if waits && self.scenario.faults.manager && !self.calm && self.rng.etcd.one_in(150) {
+        if waits && self.scenario.faults.manager && !self.faults_over && self.rng.etcd.one_in(150) {
             self.report.paused_confirmed += 1;
-            let time = self.some_time();
+            let time = self.fault_duration();
             self.stop_manager(manager, time);
         }
     }
 
     pub(super) fn etcd_fault(&mut self, manager: usize) {
-        let until = self.now + self.some_time();
+        let until = self.now + self.fault_duration();
         let kind = self.rng.etcd.below(7);
-        self.tell(format_args!("etcd has fault {kind} until {} s (manager {manager})", until / SECOND));
+        self.log_trace(format_args!("etcd has fault {kind} until {} s (manager {manager})", until / SECOND));
         match kind {
             0 => {
                 self.report.etcd_down += 1;
@@ -182,19 +191,19 @@ impl World {
         }
     }
 
-    /// Without a snapshot it comes back empty.
+    /// Restores etcd from its snapshot, or empties it if there is none.
     pub(super) fn restore_etcd(&mut self) {
-        if self.calm || self.judge.etcd.went_back() {
+        if self.faults_over || self.checker.etcd.went_back() {
             return;
         }
-        self.tell(format_args!("etcd is restored"));
+        self.log_trace(format_args!("etcd is restored"));
         self.report.etcd_restored += 1;
         self.etcd.data = self.etcd.snapshot.clone().unwrap_or_default();
-        let time = self.some_time().max(10 * SECOND);
+        let time = self.fault_duration().max(10 * SECOND);
         self.etcd.go_down(self.now + time);
-        self.judge_restore();
+        self.observe_etcd_restore();
         if self.etcd.get("head").is_some() && self.rng.etcd.one_in(3) {
-            self.tell(format_args!("all managers have lost their copies"));
+            self.log_trace(format_args!("all managers have lost their local state copies"));
             for number in 0..MANAGERS {
                 self.manager_crash(number);
                 self.managers[number].file = File::default();

@@ -1,4 +1,4 @@
-//! What goes wrong, and when.
+//! Fault injection for hosts, managers and the network.
 
 use coordinatool_ha_core::agent::Event;
 use coordinatool_ha_model::ids::{Epoch, ManagerId};
@@ -12,13 +12,13 @@ use super::managers::{MANAGERS, Manager};
 use super::world::{HostTask, Task, World};
 
 impl World {
-    /// Something goes wrong.
+    /// Injects one random fault and schedules the next.
     pub(super) fn fault(&mut self) {
-        if self.calm {
+        if self.faults_over {
             return;
         }
-        let every = self.scenario.faults.every;
-        let next = self.rng.faults.below(2 * every);
+        let mean_interval = self.scenario.faults.mean_interval;
+        let next = self.rng.faults.below(2 * mean_interval);
         self.after(next, Task::Fault);
         if self.scenario.faults.reloads && self.rng.faults.one_in(6) {
             return self.change_configuration();
@@ -29,38 +29,38 @@ impl World {
             return self.manager_fault();
         }
         let Some(host) = self.rng.faults.pick(&victims).copied() else { return };
-        self.hosts[host].touched = self.now;
+        self.hosts[host].last_fault_at = self.now;
         match self.rng.faults.below(18) {
             16 | 17 => self.shut_down(host),
             0 | 1 => self.reset_host(host, "its kernel crashed"),
             2 => self.power_cut(host),
             3 | 4 => {
-                let time = if self.rng.faults.one_in(4) { None } else { Some(self.some_time()) };
+                let time = if self.rng.faults.one_in(4) { None } else { Some(self.fault_duration()) };
                 self.report.hangs += u64::from(!self.hosts[host].active.is_empty());
                 self.hang(host, time);
             }
             5 | 6 => self.agent_crash(host),
             7 => {
-                let time = self.some_time();
+                let time = self.fault_duration();
                 self.report.agent_stops += u64::from(!self.hosts[host].active.is_empty());
                 self.stop_agent(host, time);
             }
             8 => {
                 self.hosts[host].disk_full = true;
-                let time = self.some_time();
+                let time = self.fault_duration();
                 self.on_host(host, time, HostTask::DiskFree);
             }
             9 => self.resource_death(host),
             10 => self.set_clock(host),
             11 => self.device_fault(host),
-            12 if self.scenario.faults.hands => self.hand(host),
+            12 if self.scenario.faults.hands => self.intervene_manually(host),
             _ if self.scenario.faults.network => self.network_fault(host),
             _ => self.resource_death(host),
         }
     }
 
-    /// Mostly seconds, now and then minutes.
-    pub(super) fn some_time(&mut self) -> u64 {
+    /// Returns a random fault duration in nanoseconds: usually a few seconds, sometimes up to 90 seconds.
+    pub(super) fn fault_duration(&mut self) -> u64 {
         let rng = &mut self.rng.faults;
         match rng.below(6) {
             0 => rng.between(30, 90) * SECOND,
@@ -69,28 +69,29 @@ impl World {
         }
     }
 
-    /// Somebody pulls a plug, and puts it back.
+    /// Cuts one power supply of a host, and usually restores it later.
     pub(super) fn power_cut(&mut self, host: usize) {
         let device = self.rng.faults.below(self.hosts[host].devices.len() as u64) as usize;
-        let after = self.some_time();
-        self.tell(format_args!("h{host}: supply {device} fails"));
+        let after = self.fault_duration();
+        self.log_trace(format_args!("h{host}: power supply {device} fails"));
         self.after(0, Task::Device { host, step: DeviceStep::Switch { device, on: false } });
-        // Without anybody to put it back it stays off.
+        // In one of four cases the supply stays off.
         if !self.rng.faults.one_in(4) {
             self.after(after, Task::Device { host, step: DeviceStep::Switch { device, on: true } });
         }
     }
 
-    /// An administrator types `reboot`. The agent has some time; then the machine goes down, whatever runs.
+    /// Simulates `reboot`. The agent gets some time to leave; then the host goes down, even with active
+    /// resources.
     fn shut_down(&mut self, host: usize) {
         if self.hosts[host].kernel != Kernel::Up || self.hosts[host].agent.is_none() {
             return;
         }
-        self.tell(format_args!("h{host} is being shut down"));
+        self.log_trace(format_args!("h{host} is being shut down"));
         self.report.shutdowns += 1;
         let time = self.rng.faults.between(10, 90) * SECOND;
         let boot = self.hosts[host].boot;
-        self.tell_agent(host, Event::Leave);
+        self.notify_agent(host, Event::Leave);
         self.after(time, Task::GoDown { host, boot });
     }
 
@@ -100,15 +101,15 @@ impl World {
         }
         self.kill_agent(host);
         let delay =
-            if self.rng.faults.one_in(3) { self.some_time() } else { self.rng.faults.below(2 * SECOND) };
+            if self.rng.faults.one_in(3) { self.fault_duration() } else { self.rng.faults.below(2 * SECOND) };
         self.on_host(host, delay, HostTask::StartAgent);
     }
 
     fn resource_death(&mut self, host: usize) {
-        let things: Vec<String> = self.hosts[host].active.keys().cloned().collect();
-        let Some(thing) = self.rng.faults.pick(&things).cloned() else { return };
+        let volumes: Vec<String> = self.hosts[host].active.keys().cloned().collect();
+        let Some(volume) = self.rng.faults.pick(&volumes).cloned() else { return };
         self.report.deaths += 1;
-        self.crash_thing(host, &thing);
+        self.crash_volume(host, &volume);
     }
 
     fn set_clock(&mut self, host: usize) {
@@ -123,35 +124,35 @@ impl World {
         }
         let device = self.rng.faults.below(self.hosts[host].devices.len() as u64) as usize;
         let Some(behaviour) = self.rng.faults.pick(&MISBEHAVIOURS).copied() else { return };
-        self.tell(format_args!("h{host}: device {device} is {behaviour:?}"));
+        self.log_trace(format_args!("h{host}: fence device {device} now behaves as {behaviour:?}"));
         self.hosts[host].devices[device].behaviour = behaviour;
-        let after = self.some_time() + 20 * SECOND;
+        let after = self.fault_duration() + 20 * SECOND;
         self.after(after, Task::Device { host, step: DeviceStep::Recover { device } });
     }
 
-    /// An administrator starts or stops something by hand.
-    fn hand(&mut self, host: usize) {
-        if !self.hosts[host].answers() {
+    /// Simulates an administrator who starts or stops a resource manually.
+    fn intervene_manually(&mut self, host: usize) {
+        if !self.hosts[host].is_responsive() {
             return;
         }
         self.report.hands += 1;
         let active: Vec<String> = self.hosts[host].active.keys().cloned().collect();
         if !active.is_empty() && self.rng.faults.one_in(2) {
-            if let Some(thing) = self.rng.faults.pick(&active).cloned() {
-                self.tell(format_args!("by hand:"));
-                self.crash_thing(host, &thing);
+            if let Some(volume) = self.rng.faults.pick(&active).cloned() {
+                self.log_trace(format_args!("an administrator stops a resource manually"));
+                self.crash_volume(host, &volume);
             }
             return;
         }
         let roots: Vec<String> = self.scenario.config.groups.keys().map(|id| format!("dev-{id}")).collect();
-        if let Some(thing) = self.rng.faults.pick(&roots).cloned() {
-            self.activate(host, &thing, Cause::Hand);
+        if let Some(volume) = self.rng.faults.pick(&roots).cloned() {
+            self.activate(host, &volume, Cause::Manual);
         }
     }
 
     pub(super) fn network_fault(&mut self, host: usize) {
         let node = MANAGERS + host;
-        let heals = self.some_time();
+        let heals = self.fault_duration();
         match self.rng.faults.below(4) {
             0 => {
                 if self.reset_some_link() {
@@ -171,12 +172,12 @@ impl World {
         }
     }
 
-    /// A path does not work for some time.
+    /// Blocks a network path for `time` nanoseconds.
     fn cut_path(&mut self, from: usize, to: usize, both: bool, time: u64) {
-        self.tell(format_args!("path {from} - {to} is cut, both ways: {both}"));
+        self.log_trace(format_args!("path {from} - {to} is cut, both ways: {both}"));
         for node in [from, to] {
             if let Some(host) = node.checked_sub(MANAGERS).and_then(|host| self.hosts.get_mut(host)) {
-                host.touched = self.now;
+                host.last_fault_at = self.now;
             }
         }
         self.blocked.insert((from, to));
@@ -205,7 +206,7 @@ impl World {
         match self.rng.faults.below(10) {
             0..=2 => self.manager_crash(number),
             3 | 4 => {
-                let time = self.some_time();
+                let time = self.fault_duration();
                 if let Some(process) = &self.managers[number].process {
                     self.report.manager_stops += 1;
                     self.report.paused_with_effects += u64::from(process.is_waiting());
@@ -214,7 +215,7 @@ impl World {
             }
             5 => {
                 // The manager is cut off from all hosts.
-                let time = self.some_time();
+                let time = self.fault_duration();
                 for host in 0..self.hosts.len() {
                     let later = self.rng.faults.below(5 * SECOND);
                     self.cut_path(number, MANAGERS + host, true, time + later);
@@ -242,17 +243,21 @@ impl World {
     }
 
     fn restart_manager(&mut self, number: usize) {
-        if !std::mem::replace(&mut self.managers[number].coming, true) {
-            let delay =
-                if self.rng.faults.one_in(3) { self.some_time() } else { self.rng.faults.below(3 * SECOND) };
+        if !std::mem::replace(&mut self.managers[number].restart_scheduled, true) {
+            let delay = if self.rng.faults.one_in(3) {
+                self.fault_duration()
+            } else {
+                self.rng.faults.below(3 * SECOND)
+            };
             self.after(delay, Task::StartManager { manager: number });
         }
     }
 
-    /// The manager's state is lost, damaged, or an old one comes back.
+    /// Restarts a manager with a lost, damaged or outdated state file.
     pub(super) fn state_fault(&mut self, number: usize) {
         self.kill_manager(number);
-        // Nobody loses what told where things may be, if that is elsewhere than the configuration says.
+        // Keep the state if it is the only record that a resource may be active on a host other than the
+        // configured ones.
         let reloads =
             (self.scenario.faults.reloads || self.scenario.floats()) && self.scenario.lease().is_none();
         let kind = self.rng.faults.below(if self.scenario.lease().is_some() { 2 } else { 3 });
@@ -260,18 +265,18 @@ impl World {
         let old = self.rng.faults.pick(copies).cloned();
         match (kind, old) {
             (0, _) if !reloads => {
-                self.tell(format_args!("manager {number}: the state is lost"));
+                self.log_trace(format_args!("manager {number}: the state is lost"));
                 self.report.states_lost += 1;
                 self.managers[number].file = File::default();
             }
             (1, Some(old)) if !reloads => {
-                self.tell(format_args!("manager {number}: an old state is back"));
+                self.log_trace(format_args!("manager {number}: an outdated state is restored"));
                 self.report.states_old += 1;
                 self.managers[number].file = old;
-                self.judge.forget_decisions.insert(number);
+                self.checker.forget_decisions.insert(number);
             }
             (2, _) if !reloads => {
-                self.tell(format_args!("manager {number}: the state is damaged"));
+                self.log_trace(format_args!("manager {number}: the state is damaged"));
                 self.report.states_damaged += 1;
                 self.managers[number].file.damage(&mut self.rng.disks);
             }
@@ -280,25 +285,26 @@ impl World {
         self.restart_manager(number);
     }
 
-    /// Another manager is started somewhere else.
+    /// Starts a second manager on another node, or kills it if it is already running.
     fn rival(&mut self) {
         if self.managers[1].process.is_some() {
             return self.kill_manager(1);
         }
-        // As in `state_fault`: only the state tells of a host that was taken out of the configuration with something active.
+        // As in `state_fault`: only the state records a host that was removed from the configuration while it
+        // had active resources.
         let configured = &self.managers[0].config.hosts;
         let hidden =
             self.hosts.iter().any(|host| !configured.contains_key(&host.id) && !host.active.is_empty());
         let copy = self.rng.faults.one_in(2) || hidden;
         let mut other = Manager::new(&self.scenario);
-        other.life = self.managers[1].life;
+        other.incarnation = self.managers[1].incarnation;
         other.config = self.managers[0].config.clone();
         if copy {
             self.report.rivals_same += 1;
             other.file = self.managers[0].file.clone();
         } else {
             self.report.rivals_other += 1;
-            // It may have led elsewhere for long.
+            // The second manager may have a high epoch from leading another cluster.
             if self.rng.faults.one_in(2) {
                 let manager = Some(ManagerId(self.rng.faults.next_u64()));
                 let state =
@@ -307,7 +313,7 @@ impl World {
             }
         }
         self.managers[1] = other;
-        self.judge.forget_decisions.insert(1);
+        self.checker.forget_decisions.insert(1);
         self.start_manager(1);
     }
 }

@@ -1,4 +1,4 @@
-//! Files on the simulated disk that lines are appended to: what is not synced may be torn or gone after a crash.
+//! Append-only files on the simulated disk. Unsynced data may be torn or lost in a crash.
 
 use std::ops::{Deref, DerefMut};
 
@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 
 use crate::rng::Rng;
 
-/// A file of HA records, one on each line.
+/// A file of HA records, one per line.
 #[derive(Debug, Clone, Default)]
 pub struct File(memory_disk::File);
 
@@ -28,30 +28,30 @@ impl DerefMut for File {
 }
 
 impl File {
-    /// A file with these bytes, all of them durable.
+    /// Creates a file whose contents are durable.
     pub fn new(bytes: Vec<u8>) -> Self {
         Self(memory_disk::File::new(bytes))
     }
 
-    /// Appends a record. It is certain only after a sync.
+    /// Appends a record. The record is durable only after a sync.
     pub fn append<T: Serialize>(&mut self, record: &T) {
         if let Ok(line) = records::line(record) {
             self.current.extend(line);
         }
     }
 
-    /// How long it is, for [`File::synced`].
+    /// Returns the current length in bytes, for [`File::synced`].
     pub fn length(&self) -> usize {
         self.current.len()
     }
 
-    /// Everything up to here is certain.
+    /// Makes the first `length` bytes durable.
     pub fn synced(&mut self, length: usize) {
         self.0.write_back(self.0.durable.len(), length);
     }
 
-    /// The writer died: of what was not synced, a part is there, and the last bytes of that may be wrong. True if anything
-    /// was lost.
+    /// Simulates a crash of the writer: a prefix of the unsynced data survives, and its last bytes may be
+    /// corrupt. Returns whether there was unsynced data.
     pub fn crash(&mut self, rng: &mut Rng) -> bool {
         let open = self.length() - self.durable.len();
         if open == 0 {
@@ -62,14 +62,15 @@ impl File {
         self.0.current.clone_from(&self.0.durable);
         if kept > 0 && rng.one_in(4) {
             for at in self.length() - 1 - rng.below(kept.min(8)) as usize..self.length() {
-                // Never an end of line: that would be damage in the middle.
+                // This bit flip never creates a newline, which would look like damage in the middle of the
+                // file.
                 self.flip(at, 0x80);
             }
         }
         true
     }
 
-    /// One byte goes bad.
+    /// Corrupts one random byte.
     pub fn damage(&mut self, rng: &mut Rng) {
         if !self.current.is_empty() {
             self.synced(self.length());
@@ -77,7 +78,7 @@ impl File {
         }
     }
 
-    /// Reads it at a start, and cuts a torn end off.
+    /// Reads the records at startup and truncates a torn last record.
     pub fn read<T: DeserializeOwned>(&mut self) -> records::Read<T> {
         let read = records::read::<T>(&self.current);
         if read.torn {
@@ -93,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_synced_survives_and_nothing_is_made_up() {
+    fn synced_records_survive_a_crash_and_no_record_is_invented() {
         let mut rng = Rng::stream(1, "disk");
         for synced in 0..4_u32 {
             let mut file = File::default();

@@ -1,7 +1,7 @@
-//! Connections between managers and agents, over paths that work in one direction, both, or none.
+//! Connections between managers and agents. A network path can be blocked in one direction or both.
 //!
-//! Bytes that are sent while a path does not work stay in the sender's socket and arrive when it works again, even if the
-//! sender is dead by then: an order may come out of a dead manager's socket.
+//! Bytes sent over a blocked path stay in the sender's socket and arrive when the path recovers, even if the
+//! sender has died by then. An agent can therefore receive an operation from a dead manager.
 
 use coordinatool_ha_model::ids::LinkId;
 use coordinatool_ha_model::protocol::frame::Decoder;
@@ -13,10 +13,10 @@ use super::managers::ManagerInput;
 use super::world::{Task, World};
 use crate::network::{End, Piece};
 
-/// Unacknowledged for so long, a connection breaks (TCP_USER_TIMEOUT and keepalive).
-const USER_TIMEOUT: u64 = 60 * SECOND;
+/// A connection breaks when data stays unacknowledged for this long (TCP_USER_TIMEOUT and keepalive).
+const TCP_USER_TIMEOUT_NS: u64 = 60 * SECOND;
 
-/// Managers dial agents.
+/// Managers connect to agents.
 pub(super) const MANAGER: End = End::Peer;
 pub(super) const AGENT: End = End::Daemon;
 
@@ -24,12 +24,12 @@ pub(super) const AGENT: End = End::Daemon;
 #[derive(Debug)]
 pub(super) struct Ends {
     pub(super) manager: usize,
-    pub(super) manager_life: u64,
-    /// What the manager calls it.
+    pub(super) manager_incarnation: u64,
+    /// The manager's id for this connection.
     pub(super) manager_link: LinkId,
     pub(super) host: usize,
     pub(super) boot: u64,
-    pub(super) agent_life: u64,
+    pub(super) agent_incarnation: u64,
     decoders: [Decoder; 2],
 }
 
@@ -49,26 +49,26 @@ impl World {
         if rng.one_in(50) { rng.below(longest * 8) } else { 20_000 + rng.below(longest) }
     }
 
-    /// A new connection, which both kernels agree upon.
+    /// Establishes a connection and returns its key, or `None` if no agent is running on the host.
     pub(super) fn open_link(&mut self, manager: usize, manager_link: LinkId, host: usize) -> Option<u64> {
-        let agent_life = self.hosts[host].agent.as_ref()?.life;
+        let agent_incarnation = self.hosts[host].agent.as_ref()?.incarnation;
         Some(self.net.open(Ends {
             manager,
-            manager_life: self.managers[manager].life,
+            manager_incarnation: self.managers[manager].incarnation,
             manager_link,
             host,
             boot: self.hosts[host].boot,
-            agent_life,
+            agent_incarnation,
             decoders: Default::default(),
         }))
     }
 
-    /// Sends bytes towards one side.
+    /// Sends bytes to one end of a connection.
     pub(super) fn send_bytes(&mut self, key: u64, to: End, bytes: Vec<u8>) {
         let now = self.now;
         let Some(link) = self.net.links.get_mut(&key).filter(|link| link.is_open(to.other())) else { return };
-        if link.towards(to).due().is_some_and(|at| at + USER_TIMEOUT < now) {
-            return self.break_link(key, to.other(), "no acknowledgement of what was sent");
+        if link.towards(to).due().is_some_and(|at| at + TCP_USER_TIMEOUT_NS < now) {
+            return self.break_link(key, to.other(), "timed out waiting for a TCP acknowledgement");
         }
         if bytes.len() > 8 && self.net.rng.one_in(30) {
             let cut = 1 + self.net.rng.below(bytes.len() as u64 - 1) as usize;
@@ -90,14 +90,14 @@ impl World {
         self.at(at, Task::Deliver { link: key, to });
     }
 
-    /// One side closes in an orderly way, or its process dies: what it sent before still arrives.
+    /// Closes one end, as on `close` or process exit. Data that was already sent still arrives.
     pub(super) fn close_link(&mut self, key: u64, by: End) {
         let Some(link) = self.net.links.get_mut(&key).filter(|link| link.is_open(by)) else { return };
         link.hang_up(by);
         self.push(key, by.other(), Piece::End);
     }
 
-    /// One side's machine is gone: nothing more comes from it, not even an end.
+    /// Handles the crash of the host at one end. That end sends nothing more, not even a FIN.
     pub(super) fn abandon_link(&mut self, key: u64, by: End) {
         let late = self.net.rng.one_in(2);
         let Some(link) = self.net.links.get_mut(&key) else { return };
@@ -105,25 +105,26 @@ impl World {
         if !late {
             link.towards(by.other()).pieces.clear();
         }
-        // What was sent to it stays with its sender, which tries again and again.
+        // Data sent to the crashed host stays in the sender's socket and is retransmitted.
     }
 
-    /// One side learns that a connection broke.
+    /// Reports a broken connection to one end.
     pub(super) fn break_link(&mut self, key: u64, side: End, why: &'static str) {
         let Some(link) = self.net.links.get_mut(&key).filter(|link| link.is_open(side)) else { return };
         link.hang_up(side);
         let gone = !link.is_open(side.other());
-        let Ends { manager, manager_life, manager_link, host, boot, agent_life, .. } = link.ends;
+        let Ends { manager, manager_incarnation, manager_link, host, boot, agent_incarnation, .. } =
+            link.ends;
         match side {
-            MANAGER => self.manager_lost_link(manager, manager_life, manager_link, why),
-            AGENT => self.agent_lost_link(host, boot, agent_life, LinkId(key)),
+            MANAGER => self.manager_lost_link(manager, manager_incarnation, manager_link, why),
+            AGENT => self.agent_lost_link(host, boot, agent_incarnation, LinkId(key)),
         }
         if gone {
             self.net.links.remove(&key);
         }
     }
 
-    /// The next piece of a stream is due.
+    /// Delivers the next piece of a stream, unless the path or the host is down.
     pub(super) fn deliver(&mut self, key: u64, to: End) {
         let Some(link) = self.net.links.get_mut(&key) else { return };
         let from_node = link.ends.node(to.other());
@@ -136,18 +137,23 @@ impl World {
             self.report.stuck += 1;
             return;
         }
-        let Ends { manager, manager_life, manager_link, host, boot, agent_life, .. } = link.ends;
-        if to == AGENT && !self.hosts[host].answers() {
-            // Nothing acknowledges it: it is sent again and again.
+        let Ends { manager, manager_incarnation, manager_link, host, boot, agent_incarnation, .. } =
+            link.ends;
+        if to == AGENT && !self.hosts[host].is_responsive() {
+            // The host does not acknowledge the data, so the sender keeps retransmitting it.
             return;
         }
         let lives = match to {
             AGENT => {
                 self.hosts[host].boot == boot
-                    && self.hosts[host].agent.as_ref().is_some_and(|agent| agent.life == agent_life)
+                    && self.hosts[host]
+                        .agent
+                        .as_ref()
+                        .is_some_and(|agent| agent.incarnation == agent_incarnation)
             }
             MANAGER => {
-                self.managers[manager].life == manager_life && self.managers[manager].process.is_some()
+                self.managers[manager].incarnation == manager_incarnation
+                    && self.managers[manager].process.is_some()
             }
         };
         let Some(link) = self.net.links.get_mut(&key) else { return };
@@ -162,15 +168,15 @@ impl World {
                     self.net.links.remove(&key);
                 }
             }
-            // They are put together even if the process is stopped, which changes nothing.
+            // Decoding here is equivalent to decoding later, even if the process is paused.
             Piece::Bytes(bytes) if to == AGENT => {
                 for message in self.decode(key, to, &bytes) {
-                    self.agent_input(host, agent_life, AgentInput::Message { link: key, message });
+                    self.agent_input(host, agent_incarnation, AgentInput::Message { link: key, message });
                 }
             }
             Piece::Bytes(bytes) => {
                 for message in self.decode(key, to, &bytes) {
-                    self.judge_heard(manager, host, &message);
+                    self.observe_received(manager, host, &message);
                     self.manager_input(manager, ManagerInput::Message { link: manager_link, message });
                 }
             }
@@ -187,18 +193,18 @@ impl World {
         }
     }
 
-    /// The messages that these bytes complete.
+    /// Feeds bytes to the decoder of one end and returns the complete messages.
     fn decode<M: DeserializeOwned>(&mut self, key: u64, at: End, bytes: &[u8]) -> Vec<M> {
         let Some(link) = self.net.links.get_mut(&key) else { return Vec::new() };
         let decoder = &mut link.ends.decoders[at as usize];
         decoder.push(bytes);
         let messages: Result<_, _> = std::iter::from_fn(|| decoder.pop().transpose()).collect();
         messages
-            .inspect_err(|error| self.fail(format!("connection {key}: a broken stream: {error}")))
+            .inspect_err(|error| self.fail(format!("connection {key}: cannot decode the stream: {error}")))
             .unwrap_or_default()
     }
 
-    /// What waits in sockets for a path or a host comes out.
+    /// Schedules the delivery of data that was stalled between the nodes selected by `concerns`.
     pub(super) fn flush(&mut self, concerns: impl Fn(usize, usize) -> bool) {
         let mut due = Vec::new();
         for (key, link) in &mut self.net.links {
@@ -212,7 +218,7 @@ impl World {
             }
         }
         for (key, side, waiting) in due {
-            // The next retransmission.
+            // The data arrives with the next retransmission.
             let delay = self.net.rng.below(3 * SECOND);
             for _ in 0..waiting {
                 self.after(delay + MILLI, Task::Deliver { link: key, to: side });
@@ -220,16 +226,16 @@ impl World {
         }
     }
 
-    /// A path works again.
+    /// Unblocks the path between two nodes.
     pub(super) fn heal(&mut self, one: usize, other: usize) {
         let cut = self.blocked.remove(&(one, other)) | self.blocked.remove(&(other, one));
         if cut {
-            self.tell(format_args!("path {one} - {other} works again"));
+            self.log_trace(format_args!("path {one} - {other} is restored"));
             self.flush(|from, to| (from, to) == (one, other));
         }
     }
 
-    /// A random connection is reset by something in between.
+    /// Resets a random connection, as a middlebox might. Returns false if no connection is open.
     pub(super) fn reset_some_link(&mut self) -> bool {
         let keys: Vec<u64> = self
             .net
@@ -246,9 +252,9 @@ impl World {
         } else {
             vec![MANAGER, AGENT]
         };
-        self.tell(format_args!("connection {key} is reset for {sides:?}"));
+        self.log_trace(format_args!("connection {key} is reset for {sides:?}"));
         for side in sides {
-            self.break_link(key, side, "reset on its way");
+            self.break_link(key, side, "reset by the network");
         }
         true
     }

@@ -1,4 +1,4 @@
-//! Hosts: power, kernels, and what is truly active on them.
+//! Simulated hosts: power, kernel state, and the ground truth of which resources are active.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,64 +13,66 @@ use super::scenario::{Scenario, host_id};
 use super::scripts::Cgroup;
 use super::world::{HostTask, Task, World};
 
-/// A device of the world, as it is: the `target` of a resource.
-pub(super) type Thing = String;
+/// The name of a physical volume: the `target` of a resource.
+pub(super) type Volume = String;
 
-/// Who made something active.
+/// The reason why a volume became active.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Cause {
-    /// An order of a manager.
+    /// An operation from a manager.
     Order(OrderId),
-    /// An administrator.
-    Hand,
+    /// A manual action of an administrator.
+    Manual,
 }
 
-/// What a host's kernel does.
+/// The state of a host's kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kernel {
-    /// Without power.
+    /// Powered off.
     Off,
-    /// It boots.
     Booting,
-    /// It works.
+    /// Running normally.
     Up,
-    /// Nothing answers, but what is active stays so. `stopped`: its clock stands still as well.
-    Hung { since: u64, stopped: bool },
+    /// The host is unresponsive, but its resources stay active. If `stopped` is set, its clock stands still
+    /// too.
+    Hung {
+        since: u64,
+        stopped: bool,
+    },
 }
 
-/// A host.
 #[derive(Debug)]
 pub(super) struct Machine {
     pub(super) id: HostId,
     pub(super) uuid: String,
-    pub(super) tells_uuid: bool,
+    pub(super) reports_uuid: bool,
     pub(super) clock: Clock,
     pub(super) kernel: Kernel,
-    /// Counts boots.
+    /// The number of the current boot.
     pub(super) boot: u64,
-    /// What is active, and since when.
-    pub(super) active: BTreeMap<Thing, (Cause, u64)>,
-    /// What is active although a stop of it said that it succeeded.
-    pub(super) claimed: BTreeSet<Thing>,
+    /// The active volumes, each with its cause and activation time.
+    pub(super) active: BTreeMap<Volume, (Cause, u64)>,
+    /// Volumes that are still active although their stop reported success.
+    pub(super) claimed: BTreeSet<Volume>,
     pub(super) cgroups: BTreeMap<OrderId, Cgroup>,
     pub(super) keeps_processes: bool,
     pub(super) agent: Option<AgentProcess>,
     pub(super) agents: u64,
-    /// The agent's file of intents.
+    /// The agent's intent file.
     pub(super) file: File,
     pub(super) disk_full: bool,
-    /// What waits for a hung host.
+    /// Tasks that are deferred until the hung host resumes.
     pub(super) frozen: Vec<HostTask>,
-    /// The BMC, then the outlets.
+    /// The BMC, followed by the outlets.
     pub(super) devices: Vec<Device>,
-    /// The hardware watchdog: its timeout.
+    /// The timeout of the hardware watchdog in nanoseconds, if the host has one.
     pub(super) watchdog: Option<u64>,
-    /// When it resets the host unless it is fed.
+    /// The time at which the watchdog resets the host unless it is fed.
     pub(super) fires_at: Option<u64>,
-    /// A look at the watchdog is planned.
+    /// A watchdog check is scheduled.
     pub(super) watched: bool,
-    /// When a fault last touched it.
-    pub(super) touched: u64,
+    /// The time of the last fault on this host, or 0.
+    pub(super) last_fault_at: u64,
 }
 
 impl Machine {
@@ -80,7 +82,7 @@ impl Machine {
             .map(|(number, wiring)| Machine {
                 id: host_id(number),
                 uuid: format!("00112233-4455-6677-8899-{number:012x}"),
-                tells_uuid: wiring.tells_uuid,
+                reports_uuid: wiring.reports_uuid,
                 clock: Clock {
                     ppm: wiring.ppm,
                     ahead: number as u64 * 100 * SECOND,
@@ -102,7 +104,7 @@ impl Machine {
                 watchdog: wiring.watchdog,
                 fires_at: None,
                 watched: false,
-                touched: 0,
+                last_fault_at: 0,
             })
             .collect()
     }
@@ -111,50 +113,50 @@ impl Machine {
         matches!(self.kernel, Kernel::Hung { .. })
     }
 
-    /// Whether its kernel answers on the network.
-    pub(super) fn answers(&self) -> bool {
+    /// Returns whether the kernel responds on the network.
+    pub(super) fn is_responsive(&self) -> bool {
         self.kernel == Kernel::Up
     }
 
-    /// Whether it has power.
+    /// Returns whether the host is powered on.
     pub(super) fn is_on(&self) -> bool {
         self.kernel != Kernel::Off
     }
 
-    /// Whether its supplies give power: the BMC's switch, and one outlet if it has any.
+    /// Returns whether the BMC's switch is on and at least one outlet, if there are any, is on.
     fn has_power(&self) -> bool {
         let outlets = &self.devices[1..];
         self.devices[0].on && (outlets.is_empty() || outlets.iter().any(|outlet| outlet.on))
     }
 
-    /// Whether its BMC has power itself.
-    pub(super) fn bmc_lives(&self) -> bool {
+    /// Returns whether the BMC itself has power.
+    pub(super) fn bmc_has_power(&self) -> bool {
         let outlets = &self.devices[1..];
         outlets.is_empty() || outlets.iter().any(|outlet| outlet.on)
     }
 
-    /// Whether a cgroup of a start of this is there: it may become active, or is.
-    pub(super) fn is_starting(&self, thing: &str) -> bool {
-        self.cgroups.values().any(|cgroup| cgroup.may_activate() && cgroup.thing == thing)
+    /// Returns whether an unfinished start may activate the volume or has already activated it.
+    pub(super) fn is_starting(&self, volume: &str) -> bool {
+        self.cgroups.values().any(|cgroup| cgroup.may_activate() && cgroup.volume == volume)
     }
 }
 
 impl World {
-    /// Whether a host is in this boot, dead or alive.
+    /// Returns whether a host is still in boot number `boot`, either running or hung.
     pub(super) fn is_present(&self, host: usize, boot: u64) -> bool {
         let machine = &self.hosts[host];
         machine.boot == boot && matches!(machine.kernel, Kernel::Up | Kernel::Hung { .. })
     }
 
-    /// The supplies of a host changed.
+    /// Powers a host on or off after one of its switches changed.
     pub(super) fn power_changed(&mut self, host: usize) {
         let powered = self.hosts[host].has_power();
         match (self.hosts[host].kernel, powered) {
             (Kernel::Off, true) => self.power_on(host),
             (Kernel::Off, false) | (_, true) => {}
             (_, false) => {
-                self.tell(format_args!("h{host} loses power"));
-                self.hosts[host].touched = self.now;
+                self.log_trace(format_args!("h{host} loses power"));
+                self.hosts[host].last_fault_at = self.now;
                 self.kernel_gone(host);
                 self.hosts[host].kernel = Kernel::Off;
             }
@@ -162,7 +164,7 @@ impl World {
     }
 
     fn power_on(&mut self, host: usize) {
-        self.tell(format_args!("h{host} boots"));
+        self.log_trace(format_args!("h{host} boots"));
         let machine = &mut self.hosts[host];
         machine.kernel = Kernel::Booting;
         machine.boot += 1;
@@ -171,17 +173,17 @@ impl World {
         self.after(delay, Task::Boot { host, boot });
     }
 
-    /// It crashes, or is reset, and boots again.
+    /// Reboots a host after a crash or reset.
     pub(super) fn reset_host(&mut self, host: usize, why: &str) {
         if self.hosts[host].kernel == Kernel::Off {
             return;
         }
-        self.tell(format_args!("h{host} is reset: {why}"));
+        self.log_trace(format_args!("h{host} is reset: {why}"));
         self.kernel_gone(host);
         self.power_on(host);
     }
 
-    /// Everything that lived in its memory is gone.
+    /// Discards all volatile state of a host.
     fn kernel_gone(&mut self, host: usize) {
         self.disks_lose_host(host);
         let keys: Vec<u64> =
@@ -214,21 +216,21 @@ impl World {
             return;
         }
         machine.kernel = Kernel::Up;
-        self.tell(format_args!("h{host} is up"));
+        self.log_trace(format_args!("h{host} is up"));
         let delay = self.rng.hosts.below(10 * SECOND);
         self.on_host(host, delay, HostTask::StartAgent);
         let node = super::managers::MANAGERS + host;
         self.flush(|_, to| to == node);
     }
 
-    /// Nothing on it moves any more, but it is there.
+    /// Freezes a host for `time` nanoseconds, or indefinitely. Its resources stay active.
     pub(super) fn hang(&mut self, host: usize, time: Option<u64>) {
         if self.hosts[host].kernel != Kernel::Up {
             return;
         }
-        // A machine whose watchdog counts is no virtual machine.
+        // Only a virtual machine's clock can stand still, and a host with a hardware watchdog is not virtual.
         let stopped = self.rng.faults.one_in(2) && self.hosts[host].watchdog.is_none();
-        self.tell(format_args!("h{host} hangs for {time:?}"));
+        self.log_trace(format_args!("h{host} hangs for {time:?}"));
         self.hosts[host].kernel = Kernel::Hung { since: self.now, stopped };
         if let Some(time) = time {
             let boot = self.hosts[host].boot;
@@ -236,7 +238,7 @@ impl World {
         }
     }
 
-    /// A hung host goes on.
+    /// Resumes a hung host.
     pub(super) fn unhang(&mut self, host: usize, boot: u64) {
         let now = self.now;
         let machine = &mut self.hosts[host];
@@ -249,41 +251,41 @@ impl World {
             machine.clock.lost += now - since;
         }
         let frozen = std::mem::take(&mut machine.frozen);
-        self.tell(format_args!("h{host} goes on, with {} things to do", frozen.len()));
+        self.log_trace(format_args!("h{host} resumes with {} deferred tasks", frozen.len()));
         for what in frozen {
             self.on_host(host, MILLI, what);
         }
-        if let Some(life) = self.hosts[host].agent.as_ref().map(|agent| agent.life) {
-            self.on_host(host, MILLI, HostTask::WakeAgent { life });
+        if let Some(incarnation) = self.hosts[host].agent.as_ref().map(|agent| agent.incarnation) {
+            self.on_host(host, MILLI, HostTask::WakeAgent { incarnation });
         }
         let node = super::managers::MANAGERS + host;
         self.flush(|_, to| to == node);
     }
 
-    /// Something is active from now on.
-    pub(super) fn activate(&mut self, host: usize, thing: &str, cause: Cause) {
-        if self.hosts[host].active.contains_key(thing) {
+    /// Marks a volume as active on a host and checks for a double mount.
+    pub(super) fn activate(&mut self, host: usize, volume: &str, cause: Cause) {
+        if self.hosts[host].active.contains_key(volume) {
             return;
         }
-        self.tell(format_args!("h{host}: {thing} is active ({cause:?})"));
-        self.hosts[host].active.insert(thing.to_owned(), (cause, self.now));
-        self.judge_presence(host, thing, cause);
+        self.log_trace(format_args!("h{host}: {volume} is active ({cause:?})"));
+        self.hosts[host].active.insert(volume.to_owned(), (cause, self.now));
+        self.check_single_host(host, volume, cause);
     }
 
-    /// Something is not active any more.
-    pub(super) fn deactivate(&mut self, host: usize, thing: &str) {
-        self.hosts[host].claimed.remove(thing);
-        if self.hosts[host].active.remove(thing).is_some() {
-            self.tell(format_args!("h{host}: {thing} is not active any more"));
+    /// Marks a volume as inactive on a host.
+    pub(super) fn deactivate(&mut self, host: usize, volume: &str) {
+        self.hosts[host].claimed.remove(volume);
+        if self.hosts[host].active.remove(volume).is_some() {
+            self.log_trace(format_args!("h{host}: {volume} is inactive"));
         }
     }
 
-    /// A new agent's number.
+    /// Generates the run id for a new agent process.
     pub(super) fn agent_run(&mut self) -> AgentRun {
         AgentRun(self.rng.hosts.next_u64())
     }
 
-    /// The hardware watchdog looks whether it was fed.
+    /// Resets the host if its watchdog has expired; otherwise schedules the next check.
     pub(super) fn watchdog(&mut self, host: usize) {
         self.hosts[host].watched = false;
         match self.hosts[host].fires_at {

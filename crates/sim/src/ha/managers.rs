@@ -1,4 +1,4 @@
-//! Managers' processes: what surrounds the engine.
+//! Simulated manager processes: the I/O, timers and signals around the engine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,54 +21,56 @@ use super::links::{AGENT, MANAGER};
 use super::scenario::{Scenario, number_of};
 use super::world::{ManagerTask, Task, World};
 
-/// The managers that there may be: the site's own and a rival, or all that share etcd.
+/// The maximum number of managers: the site's manager and a rival, or the managers that share etcd.
 pub(super) const MANAGERS: usize = 3;
 
-/// What reaches a manager's process.
+/// An input to a manager process.
 #[derive(Debug, Clone)]
 pub(super) enum ManagerInput {
-    /// An event.
     Event(Event),
-    /// What came of a request to etcd.
+    /// The result of an etcd request.
     Etcd(Result<etcd::Answer, etcd::Error>),
-    /// A message, as it came out of the stream.
-    Message { link: LinkId, message: FromAgent },
+    /// A message decoded from a connection.
+    Message {
+        link: LinkId,
+        message: FromAgent,
+    },
 }
 
-/// A manager: its node, its file, and its process if it runs.
+/// A manager node with its journal and, while it is running, its process.
 #[derive(Debug)]
 pub(super) struct Manager {
     pub(super) clock: Clock,
     pub(super) config: Config,
     pub(super) manage: bool,
-    /// Its journal.
+    /// The manager's journal.
     pub(super) file: File,
-    /// There was one: if it is gone now, it was lost.
+    /// Copies of the journal taken at earlier crashes, used to restore an outdated state.
     pub(super) copies: Vec<File>,
     pub(super) process: Option<Process>,
-    /// In its place, before it is elected.
+    /// Set instead of `process` while the manager waits to be elected.
     pub(super) standby: Option<Standby>,
     pub(super) run: ManagerRun,
-    /// Counts processes.
-    pub(super) life: u64,
-    /// Calls of fence agents that have not ended.
+    /// Incremented at each start of the process.
+    pub(super) incarnation: u64,
+    /// Fence agent calls in progress.
     pub(super) calls: BTreeMap<CallId, Call>,
-    /// A start is planned.
-    pub(super) coming: bool,
+    /// A restart is already scheduled.
+    pub(super) restart_scheduled: bool,
 }
 
-/// A manager's process.
+/// A running manager that has an engine.
 #[derive(Debug)]
 pub(super) struct Process {
     pub(super) engine: Engine,
-    /// Since when a signal has stopped it.
+    /// The time since which the process is paused by SIGSTOP.
     stopped: Option<u64>,
     inbox: Vec<ManagerInput>,
-    /// A sync ended while it was stopped.
+    /// A sync that completed while the process was paused: the file length and the commit number.
     synced: Option<(usize, u64)>,
     wake: Option<u64>,
     links: BTreeMap<LinkId, u64>,
-    /// Connections that are being made.
+    /// Connection attempts in progress.
     dialling: BTreeSet<LinkId>,
     pub(super) gate: CommitGate,
     pub(super) leader: Option<Leader>,
@@ -76,7 +78,7 @@ pub(super) struct Process {
 }
 
 impl Process {
-    /// Whether something waits for the journal.
+    /// Returns whether a commit is waiting to become durable.
     pub(super) fn is_waiting(&self) -> bool {
         self.gate.unstored().is_some()
     }
@@ -97,9 +99,9 @@ impl Manager {
             process: None,
             standby: None,
             run: ManagerRun(0),
-            life: 0,
+            incarnation: 0,
             calls: BTreeMap::new(),
-            coming: false,
+            restart_scheduled: false,
         }
     }
 }
@@ -107,13 +109,13 @@ impl Manager {
 impl World {
     pub(super) fn start_manager(&mut self, number: usize) {
         let manager = &mut self.managers[number];
-        manager.coming = false;
+        manager.restart_scheduled = false;
         if manager.process.is_some() || manager.standby.is_some() {
             return;
         }
-        manager.life += 1;
+        manager.incarnation += 1;
         let absent = manager.file.length() == 0;
-        // As the shell does: what is found is written anew.
+        // Like the real manager, rewrite the journal from the recovered state.
         let (state, lost) = match log::recover(&manager.file.current) {
             _ if absent => (State::default(), LostState::Absent),
             Ok(found) => (found.state, found.damage.map_or(LostState::No, LostState::Damaged)),
@@ -130,7 +132,7 @@ impl World {
         }
     }
 
-    /// Starts its engine.
+    /// Starts the engine of a manager.
     pub(super) fn lead(
         &mut self,
         number: usize,
@@ -162,28 +164,28 @@ impl World {
             leader,
             syncing: false,
         });
-        self.tell(format_args!("manager {number}: starts, state lost: {lost:?}"));
-        self.judge_manager_start(number, &lost);
+        self.log_trace(format_args!("manager {number}: starts, state lost: {lost:?}"));
+        self.observe_manager_start(number, &lost);
         self.take_effects(number, effects);
     }
 
-    /// Its process dies.
+    /// Kills a manager process.
     pub(super) fn kill_manager(&mut self, number: usize) {
         self.managers[number].standby = None;
         let Some(process) = self.managers[number].process.take() else { return };
-        self.tell(format_args!("manager {number}: dies"));
+        self.log_trace(format_args!("manager {number}: is killed"));
         self.count_manager_death();
         for key in process.links.into_values() {
             self.close_link(key, MANAGER);
         }
-        // Fence agents die with it, but what they have asked a device for may still happen.
+        // Fence agents die with the manager, but a device may still execute a command that it has received.
         self.managers[number].calls.clear();
         if self.managers[number].file.crash(&mut self.rng.disks) {
             self.report.manager_unsynced += 1;
         }
     }
 
-    /// SIGSTOP.
+    /// Pauses a manager for `time` nanoseconds, like SIGSTOP.
     pub(super) fn stop_manager(&mut self, number: usize, time: u64) {
         let now = self.now;
         let Some(process) = self.managers[number].process.as_mut().filter(|process| !process.is_stopped())
@@ -191,12 +193,12 @@ impl World {
             return;
         };
         process.stopped = Some(now);
-        self.tell(format_args!("manager {number}: is stopped"));
+        self.log_trace(format_args!("manager {number}: is paused"));
         self.on_manager(number, time, ManagerTask::Continue);
     }
 
-    pub(super) fn manager_task(&mut self, number: usize, life: u64, what: ManagerTask) {
-        if self.managers[number].life != life {
+    pub(super) fn manager_task(&mut self, number: usize, incarnation: u64, what: ManagerTask) {
+        if self.managers[number].incarnation != incarnation {
             return;
         }
         let now = self.now;
@@ -232,8 +234,8 @@ impl World {
         let paused = process.stopped.take().map_or(0, |since| now - since);
         let inbox = std::mem::take(&mut process.inbox);
         let synced = process.synced.take();
-        self.judge_pause(number, paused);
-        self.tell(format_args!("manager {number}: goes on, {} inputs wait", inbox.len()));
+        self.observe_pause(number, paused);
+        self.log_trace(format_args!("manager {number}: resumes with {} pending inputs", inbox.len()));
         if let Some((length, commit)) = synced {
             self.journal_synced(number, length, commit);
         }
@@ -268,20 +270,20 @@ impl World {
         }
     }
 
-    pub(super) fn manager_lost_link(&mut self, number: usize, life: u64, link: LinkId, why: &str) {
+    pub(super) fn manager_lost_link(&mut self, number: usize, incarnation: u64, link: LinkId, why: &str) {
         let error = match why {
-            "no acknowledgement of what was sent" => ConnectError::TimedOut,
+            "timed out waiting for a TCP acknowledgement" => ConnectError::TimedOut,
             _ => ConnectError::Refused(why.to_owned()),
         };
-        if self.managers[number].life == life {
+        if self.managers[number].incarnation == incarnation {
             let input = ManagerInput::Event(Event::Disconnected { link, error });
             self.on_manager(number, 0, ManagerTask::Input(input));
         }
     }
 
-    /// The engine takes an event, and what it wants is done.
+    /// Passes an event to the engine and processes the effects.
     pub(super) fn manager_event(&mut self, number: usize, event: Event) {
-        self.judge_event(number, &event);
+        self.observe_event(number, &event);
         let now = self.managers[number].clock.now(self.now);
         let Some(process) = &mut self.managers[number].process else { return };
         if event == Event::Tick && process.gate.holds_connections() {
@@ -290,7 +292,7 @@ impl World {
         if let Event::Request(request) = &event
             && let Some(alert) = process.gate.alert(now)
         {
-            return self.judge_reply(
+            return self.observe_reply(
                 number,
                 request.token,
                 Err(Denied { kind: DeniedKind::Conflict, message: alert.text }),
@@ -311,9 +313,9 @@ impl World {
                 Some(leader) => leader.append(commit, &effects.records),
                 None => manager.file.current.extend(log::lines(&effects.records).unwrap_or_default()),
             }
-            effects.records.iter().for_each(|record| self.judge_record(number, commit, record));
+            effects.records.iter().for_each(|record| self.observe_record(number, commit, record));
         }
-        self.judge_decided(number, &effects.effects);
+        self.check_decided(number, &effects.effects);
         let Some(process) = &mut self.managers[number].process else { return };
         for effect in process.gate.submit(now, effects.effects) {
             self.release(number, Released::InTime(effect));
@@ -321,13 +323,13 @@ impl World {
         self.drive_manager(number);
     }
 
-    /// Has its store do what is due, and sets its timer.
+    /// Starts the next journal sync or etcd request of a manager, and sets its timer.
     pub(super) fn drive_manager(&mut self, number: usize) {
         let now = self.now;
         let manager = &mut self.managers[number];
         let Some(Process { leader, engine, .. }) = &mut manager.process else { return };
         match leader.as_mut().map(|leader| leader.request(manager.clock.mono(now), engine.state())) {
-            Some(Some(request)) => self.ask_etcd(number, request),
+            Some(Some(request)) => self.send_etcd_request(number, request),
             Some(None) => {}
             None => self.begin_sync(number),
         }
@@ -350,7 +352,7 @@ impl World {
         process.syncing = true;
         let rng = &mut self.rng.disks;
         let delay = if rng.one_in(100) { rng.below(5 * SECOND) } else { rng.below(longest) };
-        let hangs = self.rng.hangs.as_mut().filter(|_| !self.calm);
+        let hangs = self.rng.hangs.as_mut().filter(|_| !self.faults_over);
         let hang = hangs.and_then(|rng| rng.one_in(20).then(|| rng.between(5, 30) * SECOND));
 
         let delay = hang.unwrap_or(delay);
@@ -365,7 +367,7 @@ impl World {
 
     pub(super) fn commit_stored(&mut self, number: usize, commit: u64) {
         let now = self.managers[number].clock.now(self.now);
-        self.judge_synced(number, commit);
+        self.observe_sync(number, commit);
         let Some(process) = &mut self.managers[number].process else { return };
         process.syncing = false;
         process.gate.stored(now, commit);
@@ -382,13 +384,13 @@ impl World {
         };
         match released {
             Some(Released::InTime(effect)) => self.manager_effect(number, effect),
-            Some(Released::TooLate(_, instead)) => self.do_instead(number, instead),
+            Some(Released::TooLate(_, instead)) => self.replace_late_effect(number, instead),
             None => {}
         }
     }
 
-    /// It was decided too long ago.
-    fn do_instead(&mut self, number: usize, event: Event) {
+    /// Delivers the event that replaces an effect whose commit took too long.
+    fn replace_late_effect(&mut self, number: usize, event: Event) {
         self.report.too_late += 1;
         if let Event::Disconnected { link, .. } = &event {
             let process = self.managers[number].process.as_mut();
@@ -399,24 +401,24 @@ impl World {
     }
 
     pub(super) fn manager_effect(&mut self, number: usize, effect: Effect) {
-        self.judge_delay(number, &effect);
+        self.check_delay(number, &effect);
         let Some(process) = &mut self.managers[number].process else { return };
         match effect {
             Effect::Connect { link, address, timeout, .. } => {
                 let give_up =
                     self.now + u64::try_from(timeout.min(Duration::from_secs(60)).as_nanos()).unwrap_or(0);
                 process.dialling.insert(link);
-                let life = self.managers[number].life;
+                let incarnation = self.managers[number].incarnation;
                 let host = number_of(&address);
                 let delay = self.net_delay();
-                self.after(delay, Task::Connect { manager: number, life, link, host, give_up });
+                self.after(delay, Task::Connect { manager: number, incarnation, link, host, give_up });
             }
             Effect::Send { link, message } => {
                 let Some(key) = process.links.get(&link).copied() else { return };
                 if self.trace && !matches!(message, ToAgent::Acknowledge { .. }) {
-                    self.tell(format_args!("manager {number} -> {key}: {message:?}"));
+                    self.log_trace(format_args!("manager {number} -> {key}: {message:?}"));
                 }
-                self.judge_to_agent(number, &message);
+                self.check_to_agent(number, &message);
                 match frame::encode(&message) {
                     Ok(bytes) => self.send_bytes(key, AGENT, bytes),
                     Err(error) => self.fail(format!("manager {number}: {error}")),
@@ -432,28 +434,30 @@ impl World {
                 self.call_device(number, call, &host, &device, action);
             }
             Effect::CancelCall { call } => self.cancel_call(number, call),
-            Effect::Reply { token, answer } => self.judge_reply(number, token, answer),
+            Effect::Reply { token, answer } => self.observe_reply(number, token, answer),
             Effect::Answer { .. } => {}
         }
     }
 
-    /// A connection is tried.
+    /// Makes one connection attempt from a manager to a host, and retries until `give_up`.
     pub(super) fn try_connection(
         &mut self,
         number: usize,
-        life: u64,
+        incarnation: u64,
         link: LinkId,
         host: usize,
         give_up: u64,
     ) {
         let dials = |process: &Process| process.dialling.contains(&link);
-        if self.managers[number].life != life || !self.managers[number].process.as_ref().is_some_and(dials) {
+        if self.managers[number].incarnation != incarnation
+            || !self.managers[number].process.as_ref().is_some_and(dials)
+        {
             return;
         }
         let node = MANAGERS + host;
         let passes = !self.blocked.contains(&(number, node)) && !self.blocked.contains(&(node, number));
-        let answers = self.hosts.get(host).is_some_and(|machine| machine.answers());
-        if !passes || !answers {
+        let is_responsive = self.hosts.get(host).is_some_and(|machine| machine.is_responsive());
+        if !passes || !is_responsive {
             if self.now >= give_up {
                 let unreachable = self.net.rng.one_in(3);
                 let error = if unreachable {
@@ -463,9 +467,9 @@ impl World {
                 };
                 self.dialled(number, Event::ConnectFailed { link, error }, link);
             } else {
-                // SYN is sent again.
+                // Retransmit the SYN.
                 let wait = (give_up - self.now).clamp(MILLI, SECOND);
-                self.after(wait, Task::Connect { manager: number, life, link, host, give_up });
+                self.after(wait, Task::Connect { manager: number, incarnation, link, host, give_up });
             }
             return;
         }

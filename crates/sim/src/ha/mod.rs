@@ -1,9 +1,11 @@
-//! High availability under faults: manager, agents, hosts, fence devices, operators.
+//! The HA simulator: managers, agents, hosts, fence devices and operators under injected faults.
 //!
-//! The engine, the agent's machine, fencing, frames and records are the shipped ones. What is true - which resource is active
-//! on which host - is known to the hosts of this world alone, and judged without the engine.
+//! The engine, the agent's state machine, fencing, frames and records are production code. Only the simulated
+//! hosts hold the ground truth of which resource is active where, and the checker verifies it independently
+//! of the engine.
 
 mod agents;
+mod checker;
 mod clock;
 mod convergence;
 mod device_names;
@@ -13,7 +15,6 @@ mod etcd;
 mod faults;
 pub mod jobs;
 mod journals;
-mod judge;
 mod links;
 mod machines;
 mod managers;
@@ -27,12 +28,12 @@ mod world;
 
 pub use report::Report;
 
-/// Runs the world of one seed until all is well again after the last fault. `trace` prints what happens.
+/// Runs one seed until the cluster has recovered from the last fault. `trace` prints every event.
 ///
 /// # Errors
-/// What the judge found.
+/// Returns the invariant that was violated.
 pub fn run(seed: u64, trace: bool) -> Result<Report, String> {
-    let mut world = world::World::new(seed, scenario::Scenario::draw(seed), trace);
+    let mut world = world::World::new(seed, scenario::Scenario::generate(seed), trace);
     world.run()?;
     Ok(world.report)
 }

@@ -1,4 +1,4 @@
-//! Operators: commands at any moment, and the mending of everything once faults are over.
+//! Simulated operators. They send random commands during the run and repair the cluster after the last fault.
 
 use std::time::Duration;
 
@@ -15,19 +15,19 @@ use super::managers::ManagerInput;
 use super::world::{HostTask, ManagerTask, Task, World};
 
 impl World {
-    /// An operator gives a command to a manager.
+    /// Sends an operator's command to a manager.
     pub(super) fn command(&mut self, manager: usize, command: Command) {
         self.command_for(manager, command, "simulated".to_owned());
     }
 
-    /// The same with a reason.
+    /// Sends an operator's command with the given reason to a manager.
     pub(super) fn command_for(&mut self, manager: usize, command: Command, reason: String) {
         let token = ReplyToken(self.rng.operator.next_u64());
-        self.tell(format_args!("operator to manager {manager}: {command:.200?}"));
+        self.log_trace(format_args!("operator to manager {manager}: {command:.200?}"));
         if self.managers[manager].process.is_none() {
             return;
         }
-        self.judge.asked.insert(token, command.clone());
+        self.checker.unanswered.insert(token, command.clone());
         let request = Request {
             token,
             command,
@@ -36,15 +36,15 @@ impl World {
             dry_run: self.rng.operator.one_in(20),
         };
         if request.dry_run {
-            self.judge.asked.remove(&token);
+            self.checker.unanswered.remove(&token);
         }
         let input = ManagerInput::Event(Event::Request(request));
         self.on_manager(manager, 0, ManagerTask::Input(input));
     }
 
-    /// An operator does something.
+    /// Sends one random command and schedules the next.
     pub(super) fn operator(&mut self) {
-        if self.calm {
+        if self.faults_over {
             return;
         }
         let mean = self.scenario.faults.operator;
@@ -97,7 +97,8 @@ impl World {
         self.command(manager, command);
     }
 
-    /// An operator goes and looks whether a host is off, and tells the manager if it is. Nobody powers it on meanwhile.
+    /// Sends `confirm-off` for a host that really is off, if there is one. The operator does not power it on
+    /// in the meantime.
     fn confirm_some_host(&mut self, manager: usize) {
         let off = |host: &usize| self.hosts[*host].kernel == Kernel::Off;
         let Some(host) = (0..self.hosts.len()).find(off) else { return };
@@ -106,13 +107,13 @@ impl World {
         self.command(manager, Command::ConfirmOff { host: id });
     }
 
-    /// Faults are over: everything that can be repaired by hand is.
-    pub(super) fn calm_down(&mut self) {
-        if std::mem::replace(&mut self.calm, true) {
+    /// Ends fault injection and repairs the network, the fence devices and the hosts.
+    pub(super) fn end_faults(&mut self) {
+        if std::mem::replace(&mut self.faults_over, true) {
             return;
         }
-        self.calm_since = self.now;
-        self.tell(format_args!("calm"));
+        self.faults_over_since = self.now;
+        self.log_trace(format_args!("fault injection ends"));
         let paths: Vec<(usize, usize)> = self.blocked.iter().copied().collect();
         for (one, other) in paths {
             self.heal(one, other);
@@ -130,17 +131,17 @@ impl World {
             self.scenario.wiring[host].wrong_plug = None;
             self.power_changed(host);
             self.hosts[host].disk_full = false;
-            if let Some(life) = self.hosts[host].agent.as_ref().map(|agent| agent.life) {
-                self.on_host(host, 0, HostTask::ContinueAgent { life });
+            if let Some(incarnation) = self.hosts[host].agent.as_ref().map(|agent| agent.incarnation) {
+                self.on_host(host, 0, HostTask::ContinueAgent { incarnation });
             }
             let by_hand: Vec<String> = self.hosts[host]
                 .active
                 .iter()
-                .filter(|(_, (cause, _))| *cause == Cause::Hand)
-                .map(|(thing, _)| thing.clone())
+                .filter(|(_, (cause, _))| *cause == Cause::Manual)
+                .map(|(volume, _)| volume.clone())
                 .collect();
-            for thing in by_hand {
-                self.end_thing(host, &thing);
+            for volume in by_hand {
+                self.stop_volume(host, &volume);
             }
         }
         if self.managers[self.leader].process.is_some() {
@@ -150,10 +151,10 @@ impl World {
         }
     }
 
-    /// What a careful operator does about what the manager shows.
-    pub(super) fn mend(&mut self) {
+    /// Responds to the manager's status and alerts as a careful operator would.
+    pub(super) fn repair_cluster(&mut self) {
         for host in 0..self.hosts.len() {
-            // Somebody goes there and looks.
+            // Restart dead agents and power hosts on, as an operator on site would.
             if self.hosts[host].kernel == Kernel::Up && self.hosts[host].agent.is_none() {
                 self.on_host(host, SECOND, HostTask::StartAgent);
             }
@@ -166,8 +167,10 @@ impl World {
         let Some(process) = &self.managers[self.leader].process else {
             return self.after(SECOND, Task::StartManager { manager: self.leader });
         };
-        // Not everything at once: what was told last has some time to work.
-        if self.now < self.calm_since + self.scenario.patience * 3 / 2 || !self.managers[self.leader].manage {
+        // Give the cluster time to recover by itself before sending more commands.
+        if self.now < self.faults_over_since + self.scenario.stable_time * 3 / 2
+            || !self.managers[self.leader].manage
+        {
             return self.take_over_if_needed();
         }
         let status = process.engine.status(now);
@@ -214,13 +217,13 @@ impl World {
                 commands.push(Command::Clear { target: Some(id.to_string()) });
             }
         }
-        // What nothing else helps is rebooted by hand.
+        // As a last resort, reboot hosts manually that the manager needs to fence but cannot.
         let stuck: Vec<usize> = (0..self.hosts.len())
             .filter(|number| {
                 let id = self.hosts[*number].id.as_str();
                 status.alerts.iter().any(|a| a.object == id && a.kind == AlertKind::HostMustBeFenced)
             })
-            .filter(|_| self.now > self.calm_since + 300 * SECOND)
+            .filter(|_| self.now > self.faults_over_since + 300 * SECOND)
             .collect();
         for command in commands {
             self.command(self.leader, command);
@@ -228,9 +231,9 @@ impl World {
         let frozen: Vec<GroupId> =
             status.groups.iter().filter(|g| g.phase == Phase::Frozen).map(|g| g.id.clone()).collect();
         for group in frozen {
-            self.thaw(&group);
+            self.resolve_double_mount(&group);
         }
-        self.stop_strangers();
+        self.stop_unconfigured();
         for host in stuck {
             self.report.rebooted_by_hand += 1;
             self.reset_host(host, "an administrator reboots it");
@@ -238,19 +241,19 @@ impl World {
         self.take_over_if_needed();
     }
 
-    /// A group is active on several hosts: it is stopped by hand on all but one.
-    fn thaw(&mut self, group: &GroupId) {
+    /// Stops a group manually on all hosts but one, after it became active on several.
+    fn resolve_double_mount(&mut self, group: &GroupId) {
         let config = &self.managers[self.leader].config;
         let Some(group) = config.groups.get(group) else { return };
-        let things: Vec<String> =
+        let volumes: Vec<String> =
             group.members.iter().filter_map(|member| disk_of(&config.resources.get(member)?.spec)).collect();
         let places: Vec<usize> = (0..self.hosts.len())
-            .filter(|host| things.iter().any(|thing| self.hosts[*host].active.contains_key(thing)))
+            .filter(|host| volumes.iter().any(|volume| self.hosts[*host].active.contains_key(volume)))
             .collect();
         for host in places.iter().skip(1) {
-            self.tell(format_args!("by hand:"));
-            for thing in things.iter().rev() {
-                self.end_thing(*host, thing);
+            self.log_trace(format_args!("an administrator resolves a double mount manually"));
+            for volume in volumes.iter().rev() {
+                self.stop_volume(*host, volume);
             }
         }
     }

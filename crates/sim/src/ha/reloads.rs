@@ -1,4 +1,4 @@
-//! Configurations that change while everything runs.
+//! Generates configuration changes while the cluster is running.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::world::World;
 use crate::rng::Rng;
 
 impl World {
-    /// The configuration of the site's manager changes: in its file at once, in its process when it is told.
+    /// Makes a random change to the configuration file, and usually sends a reload command.
     pub(super) fn change_configuration(&mut self) {
         let mut config = self.managers[self.leader].config.clone();
         let groups: Vec<GroupId> = config.groups.keys().cloned().collect();
@@ -32,18 +32,18 @@ impl World {
         let Some(what) = what else { return };
         self.report.renamed_and_moved += u64::from(kind > 6);
         self.report.reloads_with_reused_name += u64::from(!config.reused_storage_names().is_empty());
-        self.tell(format_args!("another configuration: {what}"));
+        self.log_trace(format_args!("configuration changed: {what}"));
         self.report.reloads += 1;
         let config = self.write_configuration(config);
-        // Now and then nobody tells the manager before it is restarted.
+        // Sometimes skip the reload, so that the manager sees the change only after a restart.
         if !self.rng.operator.one_in(5) {
             self.command(self.leader, Command::Reload { config: Box::new(config) });
         }
     }
 
-    /// Puts a configuration into the managers' files. Returns it as they read it.
+    /// Writes a configuration to the managers' files and returns it as the managers would load it.
     pub(super) fn write_configuration(&mut self, mut config: Config) -> Config {
-        self.judge.learn(&config);
+        self.checker.learn(&config);
         if self.scenario.lease().is_some() {
             config.source = Some(self.configurations.len().to_string().into());
             self.configurations.push(config.clone());
@@ -53,23 +53,23 @@ impl World {
         config
     }
 
-    /// What is active on a host that no configuration knows any more is stopped by hand.
-    pub(super) fn stop_strangers(&mut self) {
+    /// Manually stops active volumes that are no longer in the configuration.
+    pub(super) fn stop_unconfigured(&mut self) {
         let config = &self.managers[self.leader].config;
         let known: Vec<String> =
             config.resources.values().filter_map(|resource| disk_of(&resource.spec)).collect();
-        let mut strangers = Vec::new();
+        let mut unconfigured = Vec::new();
         for (number, host) in self.hosts.iter().enumerate() {
-            let things = host.active.keys().filter(|thing| !known.contains(thing));
-            strangers.extend(things.map(|thing| (number, thing.clone())));
-            // On a host that is in no configuration any more nobody else will stop anything either.
+            let volumes = host.active.keys().filter(|volume| !known.contains(volume));
+            unconfigured.extend(volumes.map(|volume| (number, volume.clone())));
+            // The manager does not stop resources on a host that was removed from the configuration either.
             if !config.hosts.contains_key(&host.id) {
-                strangers.extend(host.active.keys().map(|thing| (number, thing.clone())));
+                unconfigured.extend(host.active.keys().map(|volume| (number, volume.clone())));
             }
         }
-        for (host, thing) in strangers {
-            self.tell(format_args!("by hand:"));
-            self.end_thing(host, &thing);
+        for (host, volume) in unconfigured {
+            self.log_trace(format_args!("an administrator stops an unconfigured resource manually"));
+            self.stop_volume(host, &volume);
         }
     }
 }
@@ -84,7 +84,7 @@ fn change_hosts(config: &mut Config, group: &Group, hosts: usize, rng: &mut Rng)
     }
     let home = all.remove(rng.below(all.len() as u64) as usize);
     let failover: Vec<HostId> = all.into_iter().filter(|_| rng.one_in(2)).collect();
-    let text = format!("{} at home on {home}, else {failover:?}", group.id);
+    let text = format!("{} has the home host {home} and the failover hosts {failover:?}", group.id);
     let group = Group { home, failover, ..group.clone() };
     config.groups.insert(group.id.clone(), Arc::new(group));
     Some(text)
@@ -92,7 +92,7 @@ fn change_hosts(config: &mut Config, group: &Group, hosts: usize, rng: &mut Rng)
 
 fn back_to(config: &mut Config, first: &Config) -> Option<String> {
     *config = first.clone();
-    Some("the first one".to_owned())
+    Some("back to the initial configuration".to_owned())
 }
 
 fn some_member(config: &Config, group: &Group, rng: &mut Rng) -> Option<Resource> {
@@ -109,10 +109,10 @@ fn change_parameter(config: &mut Config, group: &Group, rng: &mut Rng) -> Option
     let id = resource.spec.id.clone();
     resource.spec.parameters.insert("mountpoint".to_owned(), format!("/mnt/{id}/{}", rng.below(3)));
     put(config, resource);
-    Some(format!("another mount point for {id}"))
+    Some(format!("new mount point for {id}"))
 }
 
-/// The same device under another name. The root keeps its own, which is the group's.
+/// Renames a resource and keeps its device. The root is never renamed, because its name is the group's name.
 fn rename(config: &mut Config, group: &Group, rng: &mut Rng) -> Option<String> {
     let mut resource = some_member(config, group, rng)?;
     let old = resource.spec.id.clone();
@@ -132,10 +132,10 @@ fn rename(config: &mut Config, group: &Group, rng: &mut Rng) -> Option<String> {
     put(config, resource);
     let members = in_order(config, &group.root);
     config.groups.insert(group.id.clone(), Arc::new(Group { members, ..group.clone() }));
-    Some(format!("{old} is called {new}"))
+    Some(format!("{old} is renamed to {new}"))
 }
 
-/// Only the device shows that the resource is the same as before.
+/// Changes the name, mount point and hosts of a resource, so that only its device identifies it.
 fn rename_and_move(config: &mut Config, group: &Group, hosts: usize, rng: &mut Rng) -> Option<String> {
     let renamed = rename(config, group, rng)?;
     let after = config.groups.get(&group.id)?.clone();
@@ -144,17 +144,17 @@ fn rename_and_move(config: &mut Config, group: &Group, hosts: usize, rng: &mut R
     resource.spec.parameters.insert("mountpoint".to_owned(), format!("/mnt/{id}"));
     put(config, resource);
     let moved = change_hosts(config, &after, hosts, rng)?;
-    Some(format!("{renamed}, with another mount point; {moved}"))
+    Some(format!("{renamed}, with a new mount point; {moved}"))
 }
 
-/// Another device under the same name.
+/// Gives a resource a different device and keeps its name.
 fn retarget(config: &mut Config, group: &Group, rng: &mut Rng) -> Option<String> {
     let mut resource = some_member(config, group, rng)?;
     let id = resource.spec.id.clone();
     let target = format!("dev-{id}-{}", rng.below(3));
     resource.spec.parameters.insert("target".to_owned(), target.clone());
     put(config, resource);
-    Some(format!("{id} is {target}"))
+    Some(format!("{id} now uses {target}"))
 }
 
 fn remove_group(config: &mut Config, group: &Group) -> Option<String> {
@@ -165,7 +165,7 @@ fn remove_group(config: &mut Config, group: &Group) -> Option<String> {
     for member in &group.members {
         config.resources.remove(member);
     }
-    Some(format!("{} is gone", group.id))
+    Some(format!("group {} is removed", group.id))
 }
 
 fn remove_host(config: &mut Config, rng: &mut Rng) -> Option<String> {
@@ -185,5 +185,5 @@ fn remove_host(config: &mut Config, rng: &mut Rng) -> Option<String> {
         let group = Group { home, failover: left, ..(*group).clone() };
         config.groups.insert(group.id.clone(), Arc::new(group));
     }
-    Some(format!("{gone} is gone"))
+    Some(format!("host {gone} is removed"))
 }

@@ -1,4 +1,4 @@
-//! What is drawn for one run: the cluster, its settings, and how much goes wrong.
+//! Generates the scenario of one run: the cluster, its settings and the fault rates.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,105 +14,107 @@ use coordinatool_ha_model::protocol::ResourceSpec;
 use super::clock::{MILLI, SECOND};
 use crate::rng::Rng;
 
-/// A whole run.
+/// The parameters of one run.
 #[derive(Debug, Clone)]
 pub struct Scenario {
-    /// The first configuration.
+    /// The initial configuration.
     pub config: Config,
-    /// Whether the manager acts.
+    /// Whether the manager manages resources or only observes them.
     pub manage: bool,
-    /// What goes wrong.
+    /// The faults to inject.
     pub faults: Faults,
-    /// For how long faults go on, in nanoseconds.
-    pub busy: u64,
-    /// How long after the last fault all must be well to count as that, in nanoseconds. Operators wait half as long again.
-    pub patience: u64,
-    /// Longest usual delay of bytes on the network, in nanoseconds.
+    /// Duration of fault injection, in nanoseconds.
+    pub fault_period: u64,
+    /// Minimum time after the last fault before the cluster counts as converged, in nanoseconds. Operators
+    /// wait 1.5 times as long before they send repair commands.
+    pub stable_time: u64,
+    /// Maximum normal network delay, in nanoseconds.
     pub net_delay: u64,
-    /// Longest usual time of a sync, in nanoseconds.
+    /// Maximum normal duration of a sync, in nanoseconds.
     pub sync_delay: u64,
-    /// How each host is wired, by its number.
+    /// The hardware of each host, indexed by host number.
     pub wiring: Vec<Wiring>,
 }
 
-/// What goes wrong.
+/// The kinds and rates of faults in a run.
 #[derive(Debug, Clone)]
 pub struct Faults {
     /// Mean time between two faults, in nanoseconds; 0 for none.
-    pub every: u64,
-    /// Hosts that faults hit, by their numbers.
+    pub mean_interval: u64,
+    /// The numbers of the hosts that faults may hit.
     pub victims: BTreeSet<usize>,
-    /// The manager crashes, pauses, loses its state.
+    /// Managers crash, are paused and lose their state.
     pub manager: bool,
-    /// Links, paths and partitions.
+    /// Connections are reset and the network is partitioned.
     pub network: bool,
-    /// Once in how many operations on a victim a script misbehaves; 0 for never.
+    /// A script on a victim host misbehaves in one of this many operations; 0 for never.
     pub scripts: u64,
     /// Fence devices misbehave.
     pub devices: bool,
-    /// Mean time between two commands of an operator, in nanoseconds; 0 for none.
+    /// Mean time between two operator commands, in nanoseconds; 0 for none.
     pub operator: u64,
-    /// Administrators start and stop by hand.
+    /// Administrators start and stop resources manually.
     pub hands: bool,
     /// The configuration changes.
     pub reloads: bool,
-    /// Another manager appears.
+    /// A second manager is started.
     pub rival: bool,
 }
 
-/// How a host is wired.
+/// The hardware and cabling of a host.
 #[derive(Debug, Clone)]
 pub struct Wiring {
-    /// Its outlets, beside its BMC.
+    /// Number of power outlets, in addition to the BMC.
     pub outlets: usize,
-    /// Whether its agent can tell its UUID.
-    pub tells_uuid: bool,
-    /// Its plug is that of another host.
+    /// Whether the agent can read the system UUID.
+    pub reports_uuid: bool,
+    /// The host that this host's configured BMC actually controls, if it is miswired.
     pub wrong_plug: Option<usize>,
-    /// Its BMC has another name than the configuration says, and what answers calls everything off.
+    /// The configuration has a wrong name for the BMC, and the device reports off for every unknown name.
     pub unknown_name: bool,
-    /// Its hardware watchdog's timeout, in nanoseconds.
+    /// Timeout of the hardware watchdog, in nanoseconds.
     pub watchdog: Option<u64>,
-    /// Its clock's drift, in millionths.
+    /// Clock drift, in parts per million.
     pub ppm: i64,
-    /// Processes of a started resource stay in its cgroup.
+    /// Processes of a started resource stay in the cgroup of the start.
     pub keeps_processes: bool,
 }
 
-/// The name of a host's number.
+/// Returns the id of the host with this number.
 pub fn host_id(number: usize) -> HostId {
     HostId::from(format!("h{number}"))
 }
 
-/// The number behind an address of a host.
+/// Returns the number of the host with this address.
 pub fn number_of(address: &str) -> usize {
     address.rsplit('.').next().and_then(|number| number.parse().ok()).unwrap_or(usize::MAX)
 }
 
 impl Scenario {
-    /// The lease in etcd, if managers share one.
+    /// Returns the etcd lease duration, if the managers share etcd.
     pub fn lease(&self) -> Option<Duration> {
         self.config.settings.etcd.as_ref().map(|etcd| etcd.lease)
     }
 
-    /// Whether a group may run on any host.
+    /// Returns whether some group may run on any host.
     pub fn floats(&self) -> bool {
         self.config.groups.values().any(|group| group.rules.floats)
     }
 
-    /// Draws a run.
-    pub fn draw(seed: u64) -> Self {
+    /// Generates the scenario for a seed.
+    pub fn generate(seed: u64) -> Self {
         let mut rng = Rng::stream(seed, "scenario");
         let hosts = *rng.pick(&[2, 2, 2, 3, 4, 4, 6]).unwrap_or(&2) as usize;
-        let mut faults = Faults::draw(hosts, &mut rng);
+        let mut faults = Faults::generate(hosts, &mut rng);
         let with_etcd = seed % 4 == 1;
         faults.rival &= !with_etcd;
         faults.manager |= with_etcd;
         let mut config = Config { settings: settings(&mut rng), ..Config::default() };
         let mut wiring: Vec<Wiring> =
-            (0..hosts).map(|number| Wiring::draw(number, hosts, &mut rng)).collect();
+            (0..hosts).map(|number| Wiring::generate(number, hosts, &mut rng)).collect();
         if faults.rival {
-            // What a lease proves to one manager ends when another one prolongs it: such sites must have one manager only.
+            // A watchdog lease is no proof for one manager if another manager can extend it. Sites with
+            // watchdogs must therefore have only one manager.
             wiring.iter_mut().for_each(|wiring| wiring.watchdog = None);
         }
         for (number, wiring) in wiring.iter().enumerate() {
@@ -122,11 +124,11 @@ impl Scenario {
             add_group(&mut config, number, hosts, &mut rng);
         }
         let mut names = Rng::stream(seed, "names");
-        // With two managers, what one was deceived about the other need not know.
+        // With two managers, one may not have detected a lying fence device that the other has detected.
         if faults.devices && !faults.rival && names.one_in(4) {
             wiring.iter_mut().for_each(|wiring| wiring.unknown_name = names.one_in(3));
         }
-        // Only the state tells where these are, and a rival has another.
+        // Only the state records where floating groups run, and a second manager has a different state.
         if !faults.rival && names.one_in(4) {
             for group in config.groups.values_mut().map(Arc::make_mut).filter(|group| !group.auto_failback) {
                 let interval = Duration::from_secs(names.below(20));
@@ -144,7 +146,7 @@ impl Scenario {
         if with_etcd {
             let lease = Duration::from_secs(names.between(2, 10));
             config.settings.etcd = Some(Etcd { members: Vec::new(), certificate: None, lease });
-            // Now and then so long that a snapshot has parts.
+            // Sometimes make the configuration so large that a snapshot is split into parts.
             config.source = Some(" ".repeat(if names.one_in(100) { 600_000 } else { 1 }).into());
         }
         let manage = !rng.one_in(12);
@@ -152,8 +154,8 @@ impl Scenario {
             config,
             manage,
             faults,
-            busy: rng.between(40, 160) * SECOND,
-            patience: 20 * SECOND,
+            fault_period: rng.between(40, 160) * SECOND,
+            stable_time: 20 * SECOND,
             net_delay: *rng.pick(&[MILLI / 2, 2 * MILLI, 100 * MILLI]).unwrap_or(&MILLI),
             sync_delay: *rng.pick(&[MILLI / 2, 5 * MILLI, 300 * MILLI]).unwrap_or(&MILLI),
             wiring,
@@ -162,17 +164,17 @@ impl Scenario {
 }
 
 impl Faults {
-    pub(super) fn draw(hosts: usize, rng: &mut Rng) -> Self {
-        let every = if rng.one_in(12) { 0 } else { rng.between(2, 20) * SECOND };
+    pub(super) fn generate(hosts: usize, rng: &mut Rng) -> Self {
+        let mean_interval = if rng.one_in(12) { 0 } else { rng.between(2, 20) * SECOND };
         let all = rng.one_in(2);
         let victims: BTreeSet<usize> = match rng.below(6) {
-            // Only the manager has trouble.
+            // Faults hit only the manager.
             0 => BTreeSet::new(),
             1 | 2 => BTreeSet::from([rng.below(hosts as u64) as usize]),
             _ => (0..hosts).filter(|_| all || rng.one_in(2)).collect(),
         };
         Self {
-            every,
+            mean_interval,
             manager: victims.is_empty() || rng.one_in(2),
             network: !rng.one_in(3),
             scripts: if rng.one_in(2) { rng.between(3, 40) } else { 0 },
@@ -212,12 +214,12 @@ pub(super) fn settings(rng: &mut Rng) -> Settings {
 }
 
 impl Wiring {
-    pub(super) fn draw(number: usize, hosts: usize, rng: &mut Rng) -> Self {
+    pub(super) fn generate(number: usize, hosts: usize, rng: &mut Rng) -> Self {
         let outlets = if rng.one_in(4) { rng.between(1, 2) as usize } else { 0 };
         let wrong = (number as u64 + 1 + rng.below(hosts as u64 - 1)) % hosts as u64;
         Self {
             outlets,
-            tells_uuid: !rng.one_in(4),
+            reports_uuid: !rng.one_in(4),
             wrong_plug: rng.one_in(25).then_some(wrong as usize),
             unknown_name: false,
             watchdog: rng.one_in(6).then(|| rng.between(2, 6) * SECOND),
@@ -263,7 +265,7 @@ pub(super) fn add_host(config: &mut Config, number: usize, wiring: &Wiring, rng:
     config.hosts.insert(id, Arc::new(host));
 }
 
-/// A resource with a device of its own.
+/// Generates a resource with its own device.
 pub fn resource(
     name: &str,
     target: &str,
@@ -335,7 +337,7 @@ fn add_group(config: &mut Config, number: usize, hosts: usize, rng: &mut Rng) {
     config.groups.insert(group, Arc::new(entry));
 }
 
-/// A root and all below it, each parent before its children.
+/// Returns a root resource and all its descendants, each parent before its children.
 pub fn in_order(config: &Config, root: &ResourceId) -> Vec<ResourceId> {
     let mut order = vec![root.clone()];
     let mut next = 0;

@@ -1,11 +1,11 @@
-//! What is drawn for each run of a resource agent: how long it takes, and how it misbehaves.
+//! Generates the behavior of each resource agent run: its duration and its faults.
 
 use super::clock::{MILLI, SECOND};
 use super::machines::Cause;
 use super::scripts::ScriptStep;
 use super::world::World;
 
-/// How a script will behave.
+/// The planned behavior of one script run.
 pub(super) struct Plan {
     pub steps: Vec<(u64, ScriptStep)>,
     pub others: bool,
@@ -14,13 +14,13 @@ pub(super) struct Plan {
 }
 
 impl World {
-    /// Whether a script on a host shall misbehave now.
+    /// Decides randomly whether the next script on a host misbehaves.
     fn misbehaves(&mut self, host: usize) -> bool {
         let faults = &self.scenario.faults;
-        let possible = !self.calm && faults.scripts > 0 && faults.victims.contains(&host);
+        let possible = !self.faults_over && faults.scripts > 0 && faults.victims.contains(&host);
         let odds = faults.scripts;
         possible && self.rng.scripts.one_in(odds) && {
-            self.hosts[host].touched = self.now;
+            self.hosts[host].last_fault_at = self.now;
             true
         }
     }
@@ -30,7 +30,7 @@ impl World {
         if rng.one_in(3) { rng.between(500, 3000) * MILLI } else { rng.between(20, 400) * MILLI }
     }
 
-    pub(super) fn plan_start(&mut self, host: usize, thing: &str) -> Plan {
+    pub(super) fn plan_start(&mut self, host: usize, volume: &str) -> Plan {
         let time = self.usual_time() + self.delay_of_start();
         let keeps = self.hosts[host].keeps_processes;
         if !self.misbehaves(host) {
@@ -40,18 +40,18 @@ impl World {
         }
         let kind = self.rng.scripts.below(6);
         self.report.script_faults[kind as usize] += 1;
-        self.tell(format_args!("h{host}: the start of {thing} misbehaves: {kind}"));
+        self.log_trace(format_args!("h{host}: the start of {volume} misbehaves (fault kind {kind})"));
         let rng = &mut self.rng.scripts;
         let mut others = false;
         let mut stuck = false;
         let mut acts = true;
         let steps = match kind {
-            // Too slow.
+            // The start is too slow.
             0 => {
                 let time = rng.between(3, 40) * SECOND;
                 vec![(rng.below(time), ScriptStep::Act), (time, ScriptStep::Exit(None))]
             }
-            // It fails, and has done nothing, or everything.
+            // The start fails, with or without having activated the resource.
             1 => {
                 let code = *rng.pick(&[1, 1, 1, 2, 4, 5, 6, 9]).unwrap_or(&1);
                 let mut steps = vec![(time, ScriptStep::Exit(Some(code)))];
@@ -61,18 +61,18 @@ impl World {
                 }
                 steps
             }
-            // It says that it succeeded.
+            // The start reports success but does nothing.
             2 => {
                 acts = false;
                 vec![(time, ScriptStep::Exit(Some(0)))]
             }
-            // Stuck in the kernel.
+            // The start is stuck in the kernel.
             3 => {
                 stuck = true;
                 let exit = i32::from(rng.one_in(2));
                 vec![(rng.between(1, 60) * SECOND, ScriptStep::Unstick { acts: rng.one_in(2), exit })]
             }
-            // It leaves a child behind that acts later.
+            // The start leaves a child process that activates the resource later.
             _ => {
                 others = true;
                 let code = i32::from(kind == 4);
@@ -88,9 +88,9 @@ impl World {
         Plan { steps, others, stuck, acts }
     }
 
-    pub(super) fn plan_stop(&mut self, host: usize, thing: &str) -> Plan {
+    pub(super) fn plan_stop(&mut self, host: usize, volume: &str) -> Plan {
         let time = self.usual_time();
-        if self.is_in_use(host, thing) {
+        if self.is_in_use(host, volume) {
             let steps = vec![(time, ScriptStep::Exit(Some(1)))];
             return Plan { steps, others: false, stuck: false, acts: false };
         }
@@ -101,8 +101,8 @@ impl World {
         }
         let kind = self.rng.scripts.below(5);
         self.report.script_faults[6 + kind as usize] += 1;
-        self.judge.hosts[host].stop_trouble = Some(self.now);
-        self.tell(format_args!("h{host}: the stop of {thing} misbehaves: {kind}"));
+        self.checker.hosts[host].stop_trouble = Some(self.now);
+        self.log_trace(format_args!("h{host}: the stop of {volume} misbehaves (fault kind {kind})"));
         let rng = &mut self.rng.scripts;
         let mut others = false;
         let mut stuck = false;
@@ -112,7 +112,7 @@ impl World {
                 let time = rng.between(3, 40) * SECOND;
                 vec![(rng.below(time), ScriptStep::Act), (time, ScriptStep::Exit(None))]
             }
-            // It fails and did nothing, or says that it succeeded and did nothing.
+            // The stop does nothing, and reports either failure or success.
             1 | 2 => {
                 acts = false;
                 vec![(time, ScriptStep::Exit(Some(i32::from(kind == 1))))]
@@ -134,7 +134,7 @@ impl World {
         Plan { steps, others, stuck, acts }
     }
 
-    pub(super) fn plan_monitor(&mut self, host: usize, thing: &str) -> Plan {
+    pub(super) fn plan_monitor(&mut self, host: usize, volume: &str) -> Plan {
         let time = self.rng.scripts.between(5, 200) * MILLI;
         let mut plan =
             Plan { steps: vec![(time, ScriptStep::Exit(None))], others: false, stuck: false, acts: false };
@@ -142,17 +142,18 @@ impl World {
             return plan;
         }
         let kind = self.rng.scripts.below(4);
-        if kind == 3 && !self.can_be_denied(host, thing) {
+        if kind == 3 && !self.may_report_inactive(host, volume) {
             return plan;
         }
         self.report.script_faults[11 + kind as usize] += 1;
-        self.tell(format_args!("h{host}: a look at {thing} misbehaves: {kind}"));
+        self.log_trace(format_args!("h{host}: a monitor of {volume} misbehaves (fault kind {kind})"));
         let rng = &mut self.rng.scripts;
         match kind {
             0 => plan.steps = vec![(rng.between(1, 20) * SECOND, ScriptStep::Exit(None))],
-            // An error, whatever is true.
+            // The monitor returns an error, regardless of the actual state.
             1 => plan.steps = vec![(time, ScriptStep::Exit(Some(*rng.pick(&[1, 9, 2, 190]).unwrap_or(&1))))],
-            // As `heartbeat/ZFS` of a faulted pool.
+            // The monitor reports "not running" for an active resource, as `heartbeat/ZFS` does for a faulted
+            // pool.
             3 => plan.steps = vec![(time, ScriptStep::Exit(Some(7)))],
             _ => {
                 plan.stuck = true;
@@ -160,20 +161,23 @@ impl World {
                     vec![(rng.between(1, 60) * SECOND, ScriptStep::Unstick { acts: false, exit: 1 })];
             }
         }
-        // A code that says "running" must be true, or nobody could ever know.
+        // Exit code 190 means "running". It must be true, because the manager could not detect otherwise.
         if matches!(plan.steps.first(), Some((_, ScriptStep::Exit(Some(190)))))
-            && !self.hosts[host].active.contains_key(thing)
+            && !self.hosts[host].active.contains_key(volume)
         {
             plan.steps = vec![(time, ScriptStep::Exit(Some(1)))];
         }
         plan
     }
 
-    /// Whether a monitor may say that something does not run although it does: nobody could know better if its stop had lied
-    /// before, or if nobody but an administrator has started it. Whether a disk is mounted its server sees itself.
-    fn can_be_denied(&self, host: usize, thing: &str) -> bool {
+    /// Returns whether a monitor may falsely report an active volume as not running.
+    ///
+    /// The manager could not detect the error if an earlier stop had also lied, or if an administrator
+    /// started the volume. Disks of simulated file systems are excluded, because the server checks their
+    /// mounts itself.
+    fn may_report_inactive(&self, host: usize, volume: &str) -> bool {
         let machine = &self.hosts[host];
-        let ordered = matches!(machine.active.get(thing), Some((Cause::Order(_), _)));
-        ordered && !machine.claimed.contains(thing) && self.disk_at(thing).is_none()
+        let ordered = matches!(machine.active.get(volume), Some((Cause::Order(_), _)));
+        ordered && !machine.claimed.contains(volume) && self.disk_at(volume).is_none()
     }
 }

@@ -1,4 +1,4 @@
-//! Resource agents as scripts: how long they take, what they do and when, how they end, and what they leave behind.
+//! Executes simulated resource agent scripts: their timing, effects, exit codes and leftover processes.
 
 use std::time::Duration;
 
@@ -10,40 +10,40 @@ use coordinatool_ha_model::protocol::{Action, Operation};
 use super::clock::MILLI;
 use super::device_names::disk_of;
 use super::jobs::Running;
-use super::machines::{Cause, Thing};
+use super::machines::{Cause, Volume};
 use super::script_faults::Plan;
 use super::world::{HostTask, World};
 
-/// What the meta-data of every script advises.
-const ADVISED: Duration = Duration::from_secs(10);
+/// The timeout that the metadata of every script recommends.
+const RECOMMENDED_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The processes of one operation.
 #[derive(Debug)]
 pub(super) struct Cgroup {
     pub(super) action: Action,
-    pub(super) thing: Thing,
+    pub(super) volume: Volume,
     resource: ResourceId,
-    /// Its own process lives.
+    /// The main process is running.
     pub(super) main: bool,
-    /// Others that it forked live.
+    /// Forked child processes are running.
     others: bool,
-    /// Something in it is stuck in the kernel: no signal helps before that ends.
+    /// A process is stuck in the kernel, so signals have no effect until the system call returns.
     pub(super) stuck: bool,
-    /// Something in it will still act.
+    /// A process has yet to start or stop the resource.
     acts: bool,
-    /// It was killed.
+    /// The cgroup has received SIGKILL.
     killed: bool,
-    /// Somebody wants to know when it is empty.
+    /// The agent must be notified when the cgroup becomes empty.
     watched: bool,
     began: u64,
-    /// Which life of the agent began it.
-    life: u64,
+    /// The agent incarnation that started the operation.
+    incarnation: u64,
     pub(super) timed_out: bool,
-    /// Of a start: a look has said meanwhile that it runs.
+    /// For a start: a monitor or probe has since reported the resource as running.
     pub(super) was_seen_running: bool,
-    /// Of a query or a change: how far it is.
+    /// For a query or a change: its progress.
     pub(super) task: Option<Running>,
-    /// What its process says at its end.
+    /// The text that the process prints when it exits.
     reason: String,
 }
 
@@ -52,56 +52,57 @@ impl Cgroup {
         !self.main && !self.others
     }
 
-    /// A start, stop or change whose own process lives.
+    /// Returns whether this is a start, stop or change whose main process is running.
     pub(super) fn is_changing(&self) -> bool {
         self.main && self.action.changes()
     }
 
-    /// A start that is not over.
+    /// Returns whether this is an unfinished start.
     pub(super) fn may_activate(&self) -> bool {
         self.action == Action::Start && (self.main || self.acts)
     }
 }
 
-/// A moment in the life of a script.
+/// A scheduled step of a script run.
 #[derive(Debug)]
 pub(super) enum ScriptStep {
-    /// It does what it is for.
+    /// The script starts or stops its resource.
     Act,
-    /// Its own process ends. `None`: with what it sees.
+    /// The main process exits with this code. `None` selects the code that matches the actual state.
     Exit(Option<i32>),
-    /// The others end.
+    /// The child processes exit.
     OthersEnd,
-    /// Its time is over.
+    /// The operation times out.
     Timeout,
-    /// The kernel lets go of it, and what it had asked for has happened or not.
+    /// The stuck system call returns. `acts` is whether it took effect.
     Unstick { acts: bool, exit: i32 },
-    /// A task does the next thing.
+    /// A job task executes its next step.
     Work,
 }
 
 impl World {
-    /// An agent runs an operation.
+    /// Starts the script for an operation and schedules its steps.
     pub(super) fn run_script(&mut self, host: usize, order: OrderId, operation: Operation) {
-        let thing = disk_of(&operation.resource).unwrap_or_default();
+        let volume = disk_of(&operation.resource).unwrap_or_default();
         let resource = operation.resource.id.clone();
         if operation.action == Action::Start || operation.action == Action::Stop {
-            self.tell(format_args!("h{host}: {:?} {resource} ({thing})", operation.action));
+            self.log_trace(format_args!("h{host}: {:?} {resource} ({volume})", operation.action));
         }
-        self.judge_run(host, order, &operation, &thing);
+        self.check_operation(host, order, &operation, &volume);
         let plan = match operation.action {
-            Action::Start => self.plan_start(host, &thing),
-            Action::Stop => self.plan_stop(host, &thing),
-            Action::Probe | Action::Monitor { .. } => self.plan_monitor(host, &thing),
+            Action::Start => self.plan_start(host, &volume),
+            Action::Stop => self.plan_stop(host, &volume),
+            Action::Probe | Action::Monitor { .. } => self.plan_monitor(host, &volume),
             Action::Query | Action::Change => {
                 let steps = vec![(self.task_time(), ScriptStep::Work)];
                 Plan { steps, others: false, stuck: false, acts: false }
             }
         };
-        let timeout = operation.timeout_ms.map_or(ADVISED.as_nanos() as u64, |millis| millis * MILLI);
+        let timeout =
+            operation.timeout_ms.map_or(RECOMMENDED_TIMEOUT.as_nanos() as u64, |millis| millis * MILLI);
         let cgroup = Cgroup {
             action: operation.action,
-            thing: thing.clone(),
+            volume: volume.clone(),
             resource,
             main: true,
             others: plan.others,
@@ -110,7 +111,7 @@ impl World {
             killed: false,
             watched: false,
             began: self.now,
-            life: self.hosts[host].agents,
+            incarnation: self.hosts[host].agents,
             timed_out: false,
             was_seen_running: false,
             task: Running::of(&operation),
@@ -125,23 +126,22 @@ impl World {
             self.on_host(host, timeout, HostTask::Script { order, step: ScriptStep::Timeout });
         }
         if operation.action == Action::Start {
-            self.judge_presence(host, &thing, Cause::Order(order));
+            self.check_single_host(host, &volume, Cause::Order(order));
         }
     }
 
-    /// Whether what it depends on is there.
-    fn can_be_active(&self, host: usize, thing: &str) -> bool {
-        let parent = self.judge.parents.get(thing);
+    /// Returns whether the parent of a volume, if any, is active on the host.
+    fn can_be_active(&self, host: usize, volume: &str) -> bool {
+        let parent = self.checker.parents.get(volume);
         parent.is_none_or(|parent| self.hosts[host].active.contains_key(parent))
     }
 
-    /// Whether something depends on it here.
-    pub(super) fn is_in_use(&self, host: usize, thing: &str) -> bool {
-        let used = |other: &Thing| self.judge.parents.get(other).is_some_and(|parent| parent == thing);
+    /// Returns whether an active volume on the host depends on this one.
+    pub(super) fn is_in_use(&self, host: usize, volume: &str) -> bool {
+        let used = |other: &Volume| self.checker.parents.get(other).is_some_and(|parent| parent == volume);
         self.hosts[host].active.keys().any(used)
     }
 
-    /// A moment in the life of a script.
     pub(super) fn script_step(&mut self, host: usize, order: OrderId, step: ScriptStep) {
         let Some(cgroup) = self.hosts[host].cgroups.get_mut(&order) else { return };
         match step {
@@ -156,19 +156,19 @@ impl World {
                 if !cgroup.main || cgroup.stuck {
                     return;
                 }
-                let code = code.unwrap_or_else(|| self.what_it_sees(host, order));
+                let code = code.unwrap_or_else(|| self.truthful_exit_code(host, order));
                 self.main_ends(host, order, Outcome::Exited(code));
             }
             ScriptStep::OthersEnd => {
                 cgroup.others = false;
-                self.look_at_cgroup(host, order);
+                self.reap_cgroup(host, order);
             }
             ScriptStep::Timeout => {
                 if !cgroup.main {
                     return;
                 }
                 cgroup.timed_out = true;
-                // Its own process is killed; what is stuck stays, and so may its children.
+                // The main process is killed. A stuck process survives, and child processes may survive too.
                 if cgroup.stuck {
                     cgroup.others = true;
                     cgroup.killed = true;
@@ -183,7 +183,7 @@ impl World {
             ScriptStep::Work if cgroup.killed => {
                 cgroup.others = false;
                 self.finish_system_call(host, order);
-                self.look_at_cgroup(host, order);
+                self.reap_cgroup(host, order);
             }
             ScriptStep::Work => self.task_step(host, order),
             ScriptStep::Unstick { acts, exit } => {
@@ -199,7 +199,7 @@ impl World {
                     if let Some(cgroup) = self.hosts[host].cgroups.get_mut(&order) {
                         (cgroup.main, cgroup.others) = (false, false);
                     }
-                    self.look_at_cgroup(host, order);
+                    self.reap_cgroup(host, order);
                 } else if alive {
                     self.main_ends(host, order, Outcome::Exited(exit));
                 }
@@ -207,29 +207,29 @@ impl World {
         }
     }
 
-    /// It does what it is for.
+    /// Applies the effect of a start or stop.
     fn act(&mut self, host: usize, order: OrderId) {
         let Some(cgroup) = self.hosts[host].cgroups.get(&order) else { return };
-        let thing = cgroup.thing.clone();
+        let volume = cgroup.volume.clone();
         let action = cgroup.action;
         match action {
-            Action::Start if self.can_be_active(host, &thing) && self.can_mount(host, &thing) => {
-                self.activate(host, &thing, Cause::Order(order))
+            Action::Start if self.can_be_active(host, &volume) && self.can_mount(host, &volume) => {
+                self.activate(host, &volume, Cause::Order(order))
             }
-            Action::Stop if !self.is_in_use(host, &thing) => self.end_thing(host, &thing),
+            Action::Stop if !self.is_in_use(host, &volume) => self.stop_volume(host, &volume),
             _ => {}
         }
     }
 
-    /// Something stops being active, with its processes; now and then one stays.
-    pub(super) fn end_thing(&mut self, host: usize, thing: &str) {
-        self.deactivate(host, thing);
+    /// Deactivates a volume and ends its processes. Sometimes a process is left behind.
+    pub(super) fn stop_volume(&mut self, host: usize, volume: &str) {
+        self.deactivate(host, volume);
         let left = self.rng.scripts.one_in(8);
         let machine = &mut self.hosts[host];
         let mut over = Vec::new();
         for (order, cgroup) in &mut machine.cgroups {
             if cgroup.action == Action::Start
-                && cgroup.thing == thing
+                && cgroup.volume == volume
                 && !cgroup.main
                 && !cgroup.acts
                 && !left
@@ -239,15 +239,15 @@ impl World {
             }
         }
         for order in over {
-            self.look_at_cgroup(host, order);
+            self.reap_cgroup(host, order);
         }
     }
 
-    /// The code of a script that tells the truth.
-    fn what_it_sees(&self, host: usize, order: OrderId) -> i32 {
+    /// Returns the exit code of a script that reports the actual state.
+    fn truthful_exit_code(&self, host: usize, order: OrderId) -> i32 {
         let Some(cgroup) = self.hosts[host].cgroups.get(&order) else { return 1 };
-        // A test looks at no thing, and fails only where scripts misbehave.
-        let active = cgroup.thing.is_empty() || self.hosts[host].active.contains_key(&cgroup.thing);
+        // A host test has no volume, so it fails only through an injected script fault.
+        let active = cgroup.volume.is_empty() || self.hosts[host].active.contains_key(&cgroup.volume);
         match (cgroup.action, active) {
             (Action::Start, true) | (Action::Stop, false) => 0,
             (Action::Start, false) | (Action::Stop, true) => 1,
@@ -256,7 +256,7 @@ impl World {
         }
     }
 
-    /// The process of a task ends by itself.
+    /// Ends the process of a job task with an exit code and its output.
     pub(super) fn end_task(&mut self, host: usize, order: OrderId, code: i32, reason: String) {
         let Some(cgroup) = self.hosts[host].cgroups.get_mut(&order) else { return };
         cgroup.reason = reason;
@@ -266,11 +266,13 @@ impl World {
     fn main_ends(&mut self, host: usize, order: OrderId, outcome: Outcome) {
         let now = self.now;
         let machine = &mut self.hosts[host];
-        let saw = |look: &&Cgroup| {
-            !matches!(look.action, Action::Start | Action::Stop)
+        let reports_running = |monitor: &&Cgroup| {
+            !matches!(monitor.action, Action::Start | Action::Stop)
                 && matches!(outcome, Outcome::Exited(0 | 190))
         };
-        if let Some(seen) = machine.cgroups.get(&order).filter(saw).map(|look| look.resource.clone()) {
+        if let Some(seen) =
+            machine.cgroups.get(&order).filter(reports_running).map(|monitor| monitor.resource.clone())
+        {
             let starts = machine
                 .cgroups
                 .values_mut()
@@ -281,13 +283,13 @@ impl World {
         cgroup.main = false;
         if cgroup.action == Action::Stop
             && outcome == Outcome::Exited(0)
-            && machine.active.contains_key(&cgroup.thing)
+            && machine.active.contains_key(&cgroup.volume)
         {
-            machine.claimed.insert(cgroup.thing.clone());
+            machine.claimed.insert(cgroup.volume.clone());
         }
-        // Processes of the resource are only there if it is, or still may be.
+        // The resource's processes remain only if the resource is active or may still become active.
         if cgroup.action == Action::Start && !cgroup.acts && !cgroup.stuck {
-            cgroup.others &= machine.active.contains_key(&cgroup.thing);
+            cgroup.others &= machine.active.contains_key(&cgroup.volume);
         }
         let event = Event::Exited {
             order,
@@ -298,18 +300,19 @@ impl World {
             advised_interval_ms: None,
             unique: Vec::new(),
         };
-        if cgroup.life == machine.agents {
-            self.tell_agent(host, event);
+        if cgroup.incarnation == machine.agents {
+            self.notify_agent(host, event);
         }
-        self.look_at_cgroup(host, order);
-        self.tell_lost(host, order);
+        self.reap_cgroup(host, order);
+        self.notify_lost_exit(host, order);
     }
 
-    /// An agent that did not begin an operation, and watches it, learns no more than that its own process is gone.
-    fn tell_lost(&mut self, host: usize, order: OrderId) {
+    /// Notifies an agent that watches an operation of an earlier incarnation. It learns only that the main
+    /// process has exited, not the exit code.
+    fn notify_lost_exit(&mut self, host: usize, order: OrderId) {
         let agents = self.hosts[host].agents;
         let Some(cgroup) = self.hosts[host].cgroups.get(&order) else { return };
-        if cgroup.life != agents && cgroup.watched && !cgroup.killed && !cgroup.main && cgroup.others {
+        if cgroup.incarnation != agents && cgroup.watched && !cgroup.killed && !cgroup.main && cgroup.others {
             self.report.lost_ends += 1;
             let event = Event::Exited {
                 order,
@@ -320,32 +323,32 @@ impl World {
                 advised_interval_ms: None,
                 unique: Vec::new(),
             };
-            self.tell_agent(host, event);
+            self.notify_agent(host, event);
         }
     }
 
-    /// Removes a cgroup that is empty, and tells who watches it.
-    fn look_at_cgroup(&mut self, host: usize, order: OrderId) {
+    /// Removes a cgroup if it is empty, and notifies the agent if it watches the cgroup.
+    fn reap_cgroup(&mut self, host: usize, order: OrderId) {
         let Some(cgroup) = self.hosts[host].cgroups.get(&order) else { return };
         if !cgroup.is_empty() {
             return;
         }
         if cgroup.watched {
-            self.tell_agent(host, Event::Emptied { order });
+            self.notify_agent(host, Event::Emptied { order });
         }
         self.hosts[host].cgroups.remove(&order);
     }
 
-    /// SIGKILL to all of it.
+    /// Sends SIGKILL to all processes of a cgroup.
     pub(super) fn kill_cgroup(&mut self, host: usize, order: OrderId) {
         self.count_kill(host, order);
         let Some(cgroup) = self.hosts[host].cgroups.get_mut(&order) else {
-            return self.tell_agent(host, Event::Emptied { order });
+            return self.notify_agent(host, Event::Emptied { order });
         };
         cgroup.watched = true;
         cgroup.killed = true;
         if cgroup.stuck && cgroup.task.is_some() && cgroup.main {
-            // What is stuck is a program that the task has started.
+            // The stuck process is a child of the task, so the main process can be killed.
             cgroup.others = true;
             return self.main_ends(host, order, Outcome::Signaled(9));
         }
@@ -355,36 +358,36 @@ impl World {
         let main = cgroup.main;
         let others = std::mem::replace(&mut cgroup.others, false);
         cgroup.acts = false;
-        let thing = cgroup.thing.clone();
+        let volume = cgroup.volume.clone();
         let start = cgroup.action == Action::Start;
         if start && others {
-            // Those were the resource itself.
-            self.deactivate(host, &thing);
+            // The killed child processes were the resource itself.
+            self.deactivate(host, &volume);
         }
         if main {
             self.main_ends(host, order, Outcome::Signaled(9));
         } else {
-            self.look_at_cgroup(host, order);
+            self.reap_cgroup(host, order);
         }
     }
 
     pub(super) fn watch_cgroup(&mut self, host: usize, order: OrderId) {
         match self.hosts[host].cgroups.get_mut(&order) {
             Some(cgroup) => cgroup.watched = true,
-            None => self.tell_agent(host, Event::Emptied { order }),
+            None => self.notify_agent(host, Event::Emptied { order }),
         }
-        self.tell_lost(host, order);
+        self.notify_lost_exit(host, order);
     }
 
-    /// A resource that is active dies by itself.
-    pub(super) fn crash_thing(&mut self, host: usize, thing: &str) {
+    /// Simulates the crash of an active resource.
+    pub(super) fn crash_volume(&mut self, host: usize, volume: &str) {
         let names: Vec<ResourceId> = self.hosts[host]
             .cgroups
             .values()
-            .filter(|cgroup| cgroup.thing == thing)
+            .filter(|cgroup| cgroup.volume == volume)
             .map(|cgroup| cgroup.resource.clone())
             .collect();
-        self.tell(format_args!("h{host}: {thing} dies ({names:?})"));
-        self.end_thing(host, thing);
+        self.log_trace(format_args!("h{host}: {volume} crashes ({names:?})"));
+        self.stop_volume(host, volume);
     }
 }

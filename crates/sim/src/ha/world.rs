@@ -1,4 +1,4 @@
-//! The world of one run: time, and everything that is in it.
+//! The state and event loop of one HA simulation run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,11 +7,11 @@ use coordinatool_ha_model::config::Config;
 use coordinatool_ha_model::ids::{CallId, LinkId, ManagerRun, OrderId};
 
 use super::agents::AgentInput;
+use super::checker::Checker;
 use super::clock::SECOND;
 use super::devices::DeviceStep;
 use super::etcd::Etcd;
-use super::jobs::{Blow, Jobs};
-use super::judge::Judge;
+use super::jobs::{Jobs, TargetedFault};
 use super::links::Ends;
 use super::machines::Machine;
 use super::managers::{MANAGERS, Manager, ManagerInput};
@@ -21,91 +21,144 @@ use super::scripts::ScriptStep;
 use crate::network::{End, Network};
 use crate::rng::Rng;
 
-/// How long after the last fault everything must be well again, in nanoseconds.
-const RECOVERY: u64 = 1800 * SECOND;
+/// The cluster must recover within this time after the last fault.
+const RECOVERY_TIMEOUT_NS: u64 = 1800 * SECOND;
 
-/// Something that is going to happen.
+/// A scheduled event.
 #[derive(Debug)]
 pub(super) enum Task {
-    /// The next piece of a stream is due at its end.
-    Deliver { link: u64, to: End },
-    /// A connection is tried, or given up.
-    Connect { manager: usize, life: u64, link: LinkId, host: usize, give_up: u64 },
-    /// Something happens on a host: only in this boot, and not while it hangs.
-    OnHost { host: usize, boot: u64, what: HostTask },
-    /// The power of a host is on: it boots.
-    Boot { host: usize, boot: u64 },
-    /// A host that was shut down has come to the end of it, and boots again.
-    GoDown { host: usize, boot: u64 },
-    /// A hung or paused host goes on.
-    Unhang { host: usize, boot: u64 },
-    /// Something happens to a manager's process.
-    OnManager { manager: usize, life: u64, what: ManagerTask },
-    /// The manager is started.
-    StartManager { manager: usize },
+    /// The next piece of a stream arrives.
+    Deliver {
+        link: u64,
+        to: End,
+    },
+    /// A connection attempt is made or times out.
+    Connect {
+        manager: usize,
+        incarnation: u64,
+        link: LinkId,
+        host: usize,
+        give_up: u64,
+    },
+    /// An event on a host. It is dropped if the host has rebooted, and deferred while the host hangs.
+    OnHost {
+        host: usize,
+        boot: u64,
+        what: HostTask,
+    },
+    /// A powered-on host finishes booting.
+    Boot {
+        host: usize,
+        boot: u64,
+    },
+    /// A host finishes shutting down and reboots.
+    GoDown {
+        host: usize,
+        boot: u64,
+    },
+    /// A hung host resumes.
+    Unhang {
+        host: usize,
+        boot: u64,
+    },
+    /// An event for a manager process.
+    OnManager {
+        manager: usize,
+        incarnation: u64,
+        what: ManagerTask,
+    },
+    StartManager {
+        manager: usize,
+    },
     /// A request reaches etcd.
-    AtEtcd { manager: usize, life: Option<u64>, run: ManagerRun, request: Request },
-    /// etcd comes back with its snapshot.
+    AtEtcd {
+        manager: usize,
+        incarnation: Option<u64>,
+        run: ManagerRun,
+        request: Request,
+    },
+    /// etcd is restored from its snapshot.
     RestoreEtcd,
 
-    /// A fence device does something.
-    Device { host: usize, step: DeviceStep },
-    /// A call of a fence device ends.
-    CallEnds { manager: usize, life: u64, call: CallId },
-    /// A path works again: both directions between two nodes.
-    Heal { one: usize, other: usize },
-    /// Something goes wrong.
+    /// A fence device changes its state.
+    Device {
+        host: usize,
+        step: DeviceStep,
+    },
+    /// A fence agent call completes.
+    CallEnds {
+        manager: usize,
+        incarnation: u64,
+        call: CallId,
+    },
+    /// The path between two nodes is restored in both directions.
+    Heal {
+        one: usize,
+        other: usize,
+    },
     Fault,
-    /// An operator does something.
     Operator,
-    /// The operator who gives jobs looks how far they are.
-    Errand,
-    /// A fault that was aimed at a task.
-    Blow { host: usize, blow: Blow },
-    /// The judge looks.
-    Look,
-    /// No more faults.
-    Calm,
+    /// The operator of the jobs simulator checks progress and takes the next action.
+    PlannedJob,
+    /// A fault that is timed to hit a running job task.
+    TargetedFault {
+        host: usize,
+        fault: TargetedFault,
+    },
+    /// The checker inspects the managers' status.
+    PeriodicCheck,
+    /// Fault injection ends.
+    EndFaults,
 }
 
-/// What happens on a host.
+/// A scheduled event on a host.
 #[derive(Debug)]
 pub(super) enum HostTask {
-    /// The agent's process starts.
     StartAgent,
-    /// Something reaches the agent's process.
-    Agent { life: u64, input: AgentInput },
-    /// A stopped agent goes on.
-    ContinueAgent { life: u64 },
-    /// The agent's timer.
-    WakeAgent { life: u64 },
-    /// The disk has room again.
+    /// An input reaches the agent process.
+    Agent {
+        incarnation: u64,
+        input: AgentInput,
+    },
+    /// A paused agent resumes.
+    ContinueAgent {
+        incarnation: u64,
+    },
+    WakeAgent {
+        incarnation: u64,
+    },
+    /// The disk has free space again.
     DiskFree,
-    /// A script goes on.
-    Script { order: OrderId, step: ScriptStep },
-    /// The hardware watchdog looks.
+    /// A script executes its next step.
+    Script {
+        order: OrderId,
+        step: ScriptStep,
+    },
+    /// The hardware watchdog checks for expiry.
     Watchdog,
 }
 
-/// What happens to a manager.
+/// A scheduled event for a manager.
 #[derive(Debug)]
 pub(super) enum ManagerTask {
-    /// Something reaches it.
+    /// An input reaches the manager process.
     Input(ManagerInput),
-    /// Its timer.
     Wake,
-    /// It goes on.
+    /// A paused manager resumes.
     Continue,
-    /// Its journal was synced up to here.
-    Synced { length: usize, commit: u64 },
+    /// The journal is synced up to this length and commit.
+    Synced {
+        length: usize,
+        commit: u64,
+    },
 }
 
-/// Streams of randomness.
+/// The random number streams, one per component.
 #[derive(Debug)]
 pub(super) struct Streams {
     pub(super) scripts: Rng,
     pub(super) disks: Rng,
-    /// In runs in which the managers' disks hang now and then.
+    /// Set only in runs in which the managers' disks sometimes hang.
     pub(super) hangs: Option<Rng>,
     pub(super) devices: Rng,
     pub(super) faults: Rng,
@@ -115,30 +168,30 @@ pub(super) struct Streams {
     pub(super) etcd: Rng,
 }
 
-/// The world.
 #[derive(Debug)]
 pub(super) struct World {
-    /// True time in nanoseconds.
+    /// Simulation time, in nanoseconds.
     pub(super) now: u64,
-    agenda: BTreeMap<(u64, u64), Task>,
+    schedule: BTreeMap<(u64, u64), Task>,
     tasks: u64,
     pub(super) net: Network<Ends>,
-    /// Directions that do not work: from node to node. Nodes are the managers, then the hosts.
+    /// Blocked directions as pairs of source and destination node. The managers are numbered first, then the
+    /// hosts.
     pub(super) blocked: BTreeSet<(usize, usize)>,
     pub(super) hosts: Vec<Machine>,
     pub(super) managers: Vec<Manager>,
-    /// The manager that operators turn to: the last that was elected, else the site's only one.
+    /// The manager that receives operator commands: the last elected leader, or else the site's only manager.
     pub(super) leader: usize,
     pub(super) etcd: Etcd,
-    /// All that there were, which a successor finds by their sources.
+    /// All configurations of this run. A new leader looks up the stored one by its `source`.
     pub(super) configurations: Vec<Config>,
     pub(super) jobs: Jobs,
-    pub(super) judge: Judge,
+    pub(super) checker: Checker,
     pub(super) scenario: Scenario,
     pub(super) rng: Streams,
-    /// Faults are over.
-    pub(super) calm: bool,
-    pub(super) calm_since: u64,
+    /// Fault injection has ended.
+    pub(super) faults_over: bool,
+    pub(super) faults_over_since: u64,
     pub(super) report: Report,
     pub(super) trace: bool,
     failure: Option<String>,
@@ -160,7 +213,7 @@ impl World {
         };
         let mut world = Self {
             now: SECOND,
-            agenda: BTreeMap::new(),
+            schedule: BTreeMap::new(),
             tasks: 0,
             net: Network::empty(stream("network"), scenario.net_delay),
             blocked: BTreeSet::new(),
@@ -170,11 +223,11 @@ impl World {
             etcd: Etcd::default(),
             configurations: vec![scenario.config.clone()],
             jobs: Jobs::new(seed),
-            judge: Judge::new(&scenario),
+            checker: Checker::new(&scenario),
             scenario,
             rng,
-            calm: false,
-            calm_since: 0,
+            faults_over: false,
+            faults_over_since: 0,
             report: Report::default(),
             trace,
             failure: None,
@@ -194,41 +247,41 @@ impl World {
                 world.after(0, Task::StartManager { manager });
             }
         }
-        if world.scenario.faults.every > 0 {
-            world.after(world.scenario.faults.every, Task::Fault);
+        if world.scenario.faults.mean_interval > 0 {
+            world.after(world.scenario.faults.mean_interval, Task::Fault);
         }
         if world.scenario.faults.operator > 0 {
             world.after(world.scenario.faults.operator, Task::Operator);
         }
-        world.after(5 * SECOND, Task::Look);
-        world.after(world.scenario.busy, Task::Calm);
+        world.after(5 * SECOND, Task::PeriodicCheck);
+        world.after(world.scenario.fault_period, Task::EndFaults);
         world
     }
 
-    /// Plans something.
+    /// Schedules a task after `delay` nanoseconds.
     pub(super) fn after(&mut self, delay: u64, task: Task) {
         self.at(self.now + delay, task);
     }
 
-    /// Plans something.
+    /// Schedules a task at simulation time `at`.
     pub(super) fn at(&mut self, at: u64, task: Task) {
         self.tasks += 1;
-        self.agenda.insert((at.max(self.now), self.tasks), task);
+        self.schedule.insert((at.max(self.now), self.tasks), task);
     }
 
-    /// Plans something on a host in its present boot.
+    /// Schedules a task for the current boot of a host.
     pub(super) fn on_host(&mut self, host: usize, delay: u64, what: HostTask) {
         let boot = self.hosts[host].boot;
         self.after(delay, Task::OnHost { host, boot, what });
     }
 
-    /// Plans something for a manager's present process.
+    /// Schedules a task for the current process of a manager.
     pub(super) fn on_manager(&mut self, manager: usize, delay: u64, what: ManagerTask) {
-        let life = self.managers[manager].life;
-        self.after(delay, Task::OnManager { manager, life, what });
+        let incarnation = self.managers[manager].incarnation;
+        self.after(delay, Task::OnManager { manager, incarnation, what });
     }
 
-    /// The run has failed.
+    /// Fails the run. Only the first failure is reported.
     pub(super) fn fail(&mut self, why: String) {
         if self.trace {
             println!("{:>12.6} FAILED: {why}", self.now as f64 / 1e9);
@@ -236,33 +289,36 @@ impl World {
         self.failure.get_or_insert(why);
     }
 
-    /// Tells what happens, if anybody wants to know.
-    pub(super) fn tell(&self, what: std::fmt::Arguments<'_>) {
+    /// Prints a line if tracing is on.
+    pub(super) fn log_trace(&self, what: std::fmt::Arguments<'_>) {
         if self.trace {
             println!("{:>12.6} {what}", self.now as f64 / 1e9);
         }
     }
 
-    /// Runs to the end.
+    /// Runs the event loop until the cluster has converged or a check fails.
     pub(super) fn run(&mut self) -> Result<(), String> {
         loop {
             if let Some(why) = self.failure.take() {
                 return Err(format!("after {:.3} s: {why}", self.now as f64 / 1e9));
             }
-            if self.calm && self.is_well() {
+            if self.faults_over && self.has_converged() {
                 break;
             }
-            if self.calm && self.now > self.calm_since + RECOVERY {
-                let why = self.what_is_not_well();
-                return Err(format!("not well {} s after the last fault:\n{why}", RECOVERY / SECOND));
+            if self.faults_over && self.now > self.faults_over_since + RECOVERY_TIMEOUT_NS {
+                let why = self.describe_problems();
+                return Err(format!(
+                    "the cluster has not recovered {} s after the last fault:\n{why}",
+                    RECOVERY_TIMEOUT_NS / SECOND
+                ));
             }
-            let Some(((at, _), task)) = self.agenda.pop_first() else {
-                return Err("nothing will ever happen again".to_owned());
+            let Some(((at, _), task)) = self.schedule.pop_first() else {
+                return Err("the simulation is stuck: no event is scheduled".to_owned());
             };
             self.now = at;
             self.report.events += 1;
             if self.report.events > 2_000_000 {
-                return Err(format!("too much happens:\n{}", self.what_is_not_well()));
+                return Err(format!("the run exceeded the event limit:\n{}", self.describe_problems()));
             }
             let kind = self.perform(task);
             self.report.mix(self.now ^ kind.rotate_left(40));
@@ -271,15 +327,15 @@ impl World {
         Ok(())
     }
 
-    /// Does what is due. Returns a number for the fingerprint.
+    /// Executes a task and returns a number that identifies its kind in the fingerprint.
     fn perform(&mut self, task: Task) -> u64 {
         match task {
             Task::Deliver { link, to } => {
                 self.deliver(link, to);
                 1 + link
             }
-            Task::Connect { manager, life, link, host, give_up } => {
-                self.try_connection(manager, life, link, host, give_up);
+            Task::Connect { manager, incarnation, link, host, give_up } => {
+                self.try_connection(manager, incarnation, link, host, give_up);
                 2
             }
             Task::OnHost { host, boot, what } => {
@@ -300,16 +356,16 @@ impl World {
                 self.unhang(host, boot);
                 5
             }
-            Task::OnManager { manager, life, what } => {
-                self.manager_task(manager, life, what);
+            Task::OnManager { manager, incarnation, what } => {
+                self.manager_task(manager, incarnation, what);
                 2000 + manager as u64
             }
             Task::StartManager { manager } => {
                 self.start_manager(manager);
                 7
             }
-            Task::AtEtcd { manager, life, run, request } => {
-                self.at_etcd(manager, life, run, &request);
+            Task::AtEtcd { manager, incarnation, run, request } => {
+                self.at_etcd(manager, incarnation, run, &request);
                 3000 + manager as u64
             }
             Task::RestoreEtcd => {
@@ -320,8 +376,8 @@ impl World {
                 self.device_step(host, step);
                 8
             }
-            Task::CallEnds { manager, life, call } => {
-                self.call_ends(manager, life, call);
+            Task::CallEnds { manager, incarnation, call } => {
+                self.call_ends(manager, incarnation, call);
                 9
             }
             Task::Heal { one, other } => {
@@ -336,20 +392,20 @@ impl World {
                 self.operator();
                 12
             }
-            Task::Errand => {
-                self.run_errands();
+            Task::PlannedJob => {
+                self.run_planned_jobs();
                 16
             }
-            Task::Blow { host, blow } => {
-                self.strike(host, blow);
+            Task::TargetedFault { host, fault } => {
+                self.inject_fault(host, fault);
                 17
             }
-            Task::Look => {
-                self.look();
+            Task::PeriodicCheck => {
+                self.periodic_check();
                 13
             }
-            Task::Calm => {
-                self.calm_down();
+            Task::EndFaults => {
+                self.end_faults();
                 14
             }
         }
@@ -360,15 +416,15 @@ impl World {
             return;
         }
         if self.hosts[host].is_hung() && !matches!(what, HostTask::Watchdog) {
-            // It waits until the host goes on, if ever.
+            // Defer the task until the host resumes, which may never happen.
             self.hosts[host].frozen.push(what);
             return;
         }
         match what {
             HostTask::StartAgent => self.start_agent(host),
-            HostTask::Agent { life, input } => self.agent_input(host, life, input),
-            HostTask::ContinueAgent { life } => self.continue_agent(host, life),
-            HostTask::WakeAgent { life } => self.wake_agent(host, life),
+            HostTask::Agent { incarnation, input } => self.agent_input(host, incarnation, input),
+            HostTask::ContinueAgent { incarnation } => self.continue_agent(host, incarnation),
+            HostTask::WakeAgent { incarnation } => self.wake_agent(host, incarnation),
             HostTask::DiskFree => self.hosts[host].disk_full = false,
             HostTask::Script { order, step } => self.script_step(host, order, step),
             HostTask::Watchdog => self.watchdog(host),

@@ -1,7 +1,7 @@
-//! Archives that are full for a while, and movers whose archive is not mounted: what copytools say then, and the oracle for what
-//! they may be given.
+//! Simulates archives that are temporarily full or not mounted on a mover, and checks that the daemon pauses
+//! dispatch to them.
 //!
-//! All of it has a random stream of its own.
+//! This module has its own random number streams.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,14 +14,14 @@ use super::tasks::Task;
 use super::world::World;
 use crate::rng::Rng;
 
-/// What is wrong with the archives of a run.
+/// The archive faults of a run.
 #[derive(Debug)]
 pub(super) struct Archives {
     rng: Rng,
-    /// Archives that take nothing, on one mover or on all, until when and with what error.
+    /// Archives that reject writes, on one mover or on all, each with an end time and an errno.
     closed: Vec<Closed>,
-    /// When a mover first said that an archive is full, since it was given something for it and if nothing else has been said of
-    /// that archive since.
+    /// The time at which each mover first reported an archive as full, by mover and archive id. An entry is
+    /// removed when the pause has expired or any other result is reported for that archive.
     full: BTreeMap<(usize, u32), u64>,
 }
 
@@ -38,28 +38,30 @@ impl Archives {
         Self { rng: Rng::stream(seed, "archives"), closed: Vec::new(), full: BTreeMap::new() }
     }
 
-    /// A mover comes back: it is let try at once, and what it was trying another may.
-    pub(super) fn mover_came(&mut self) {
+    /// Resets the check when a mover connects. That mover may try the archive immediately, and another mover
+    /// may take over its trial request.
+    pub(super) fn mover_connected(&mut self) {
         self.full.clear();
     }
 
-    /// Somebody has made room.
+    /// Makes all archives writable again.
     pub(super) fn open(&mut self) {
         self.closed.clear();
     }
 }
 
-/// Draws this part of a run.
-pub(super) fn draw(seed: u64, scenario: &mut Scenario) {
+/// Generates the archive settings of a scenario.
+pub(super) fn generate(seed: u64, scenario: &mut Scenario) {
     let mut rng = Rng::stream(seed, "archives, drawn");
     scenario.archives_fill = rng.one_in(3);
     scenario.config.archive_pause = Duration::from_secs(*rng.pick(&[10, 60]).unwrap_or(&60));
 }
 
 impl World {
-    /// An archive is full from now on, or not mounted on one mover.
+    /// Makes an archive full or unmounted for a while, on one mover or on all, and schedules the next such
+    /// fault.
     pub(super) fn close_archive(&mut self) {
-        if self.calm {
+        if self.faults_over {
             return;
         }
         let rng = &mut self.archives.rng;
@@ -73,8 +75,8 @@ impl World {
         self.after(delay, Task::CloseArchive);
     }
 
-    /// With what a copytool cannot write to an archive now; 0 if it can.
-    pub(super) fn cannot_write(&mut self, mover: usize, item: &ActionItem) -> i32 {
+    /// Returns the errno with which a mover fails to write `item` to its archive, or 0.
+    pub(super) fn write_errno(&mut self, mover: usize, item: &ActionItem) -> i32 {
         let now = self.now;
         let of = |closed: &&Closed| {
             closed.until > now
@@ -89,7 +91,7 @@ impl World {
         errno
     }
 
-    /// A mover has ended an archive.
+    /// Records whether a completed archive request found the archive full.
     pub(super) fn archive_ended(&mut self, mover: usize, item: &ActionItem, status: i32) {
         if item.action != Action::Archive {
             return;
@@ -101,25 +103,28 @@ impl World {
         }
     }
 
-    /// A mover was given a request. Where nothing else goes wrong it gets none for an archive that it has just found full.
-    pub(super) fn not_full(&mut self, mover: usize, item: &ActionItem) -> Result<(), String> {
-        let quiet = self.scenario.fault_every == 0 && self.scenario.orders.every == 0;
-        let said = self.archives.full.get(&(mover, item.archive_id)).copied();
-        let given = self.given_at.get(&item.key()).copied().unwrap_or(0);
+    /// Checks that a mover receives no request for an archive that it has just reported as full. This applies
+    /// only to runs without other faults.
+    pub(super) fn check_archive_not_full(&mut self, mover: usize, item: &ActionItem) -> Result<(), String> {
+        let quiet = self.scenario.fault_every == 0 && self.scenario.orders.mean_interval == 0;
+        let reported_at = self.archives.full.get(&(mover, item.archive_id)).copied();
+        let dispatched = self.dispatched_at.get(&item.key()).copied().unwrap_or(0);
         let pause = self.scenario.config.archive_pause.as_nanos() as u64;
-        let Some(said) = said.filter(|_| quiet && item.action == Action::Archive) else { return Ok(()) };
-        // What was under way then is not yet heard.
-        if given < said + 3 * SECOND {
+        let Some(reported_at) = reported_at.filter(|_| quiet && item.action == Action::Archive) else {
+            return Ok(());
+        };
+        // The mover's report may still have been in transit at the time of the dispatch.
+        if dispatched < reported_at + 3 * SECOND {
             return Ok(());
         }
-        if given >= said + pause {
+        if dispatched >= reported_at + pause {
             self.archives.full.remove(&(mover, item.archive_id));
             return Ok(());
         }
         Err(format!(
-            "mover{mover} is given ARCHIVE {} {} s after it said that archive {} is full",
+            "mover{mover} receives ARCHIVE {} only {} s after it reported archive {} as full",
             item.key(),
-            (given - said) / SECOND,
+            (dispatched - reported_at) / SECOND,
             item.archive_id
         ))
     }

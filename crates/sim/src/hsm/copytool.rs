@@ -1,4 +1,4 @@
-//! What movers do in the world: their connections, and copies step by step.
+//! Drives the simulated movers: their connections and the steps of each copy.
 
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use coordinatool_hsm_protocol::shim::{Effect, End as EndOf, Event};
@@ -11,7 +11,7 @@ use lustreapi_sys::hal::ActionList;
 use super::mover::Attempt;
 use super::quirks::as_c;
 use super::scenario::OnCancel;
-use super::tasks::{Task, Then};
+use super::tasks::{Continuation, Task};
 use super::world::{Owner, World};
 use crate::network::End;
 
@@ -20,7 +20,7 @@ fn start_of(item: &ActionItem) -> CopyStart {
     CopyStart { action: mdt_action(item.action), fid: item.fid, cookie: item.cookie, extent }
 }
 
-/// The end of an action as `llapi_hsm_action_end` sends it.
+/// Builds the completion of an action as `llapi_hsm_action_end` sends it.
 pub(super) fn end_of(item: &ActionItem, fid: Fid, errno: i32, data_version: u64) -> CopyEnd {
     CopyEnd {
         action: mdt_action(item.action),
@@ -64,7 +64,7 @@ impl World {
         self.movers[mover].crash();
         self.note(format_args!("mover{mover}: crashed"));
         for link in links {
-            // Sometimes the whole node is gone, and nobody tells the daemon for a while.
+            // Sometimes the whole node crashes, so that the daemon detects the broken connection only later.
             let half_open = self.rng.one_in(4);
             let delay = if half_open { self.rng.below(30_000_000_000) } else { self.rng.below(1_000_000) };
             self.net.cut(self.now, link, 0, delay);
@@ -78,7 +78,7 @@ impl World {
         Ok(())
     }
 
-    /// Gives an event to a mover's machine and carries out what follows.
+    /// Passes an event to a mover's state machine and executes the effects.
     pub(super) fn shim(&mut self, mover: usize, event: Event<'_>) -> Result<(), String> {
         let mut effects = Vec::new();
         let now = self.clock().mono;
@@ -87,7 +87,7 @@ impl World {
         for effect in effects {
             self.shim_effect(mover, effect)?;
         }
-        // The copytool sits in recv: it takes what there is and asks for more.
+        // The copytool is blocked in recv: it accepts each available list and requests more work.
         while let Some(list) = self.movers.get_mut(mover).and_then(|m| m.shim.as_mut()?.take_list(now)) {
             self.begin_list(mover, &list)?;
             self.shim(mover, Event::WorkWanted)?;
@@ -106,7 +106,7 @@ impl World {
             }
             Effect::Send { conn, bytes } => {
                 if let Some(link) = state.links.get(&conn).copied() {
-                    let bytes = if state.plan.c { as_c(&bytes) } else { bytes };
+                    let bytes = if state.plan.c_library { as_c(&bytes) } else { bytes };
                     self.net.send(self.now, link, End::Peer, &bytes);
                     self.stop_at_renewal(mover, link, &bytes);
                 }
@@ -129,7 +129,7 @@ impl World {
             Effect::EndAtLustre { item, errno } => {
                 let client = state.client;
                 let end = end_of(&item, item.fid, errno, 0);
-                self.call(client, Call::CopyEnd(end), Then::Nobody);
+                self.call(client, Call::CopyEnd(end), Continuation::Nobody);
             }
             Effect::Log { level, text } => {
                 if self.trace {
@@ -146,7 +146,7 @@ impl World {
         }
         let link = self.net.connect();
         self.link_owner.insert(link, Owner::Mover { mover, life, conn, boot: self.boots });
-        self.archives.mover_came();
+        self.archives.mover_connected();
         self.with_daemon(|daemon, clock| daemon.accept(clock, link, format!("mover{mover}:{}", link.0)))?;
         self.movers[mover].links.insert(conn, link);
         self.report.claims += u64::from(!self.movers[mover].attempts.is_empty());
@@ -154,15 +154,15 @@ impl World {
         self.shim(mover, Event::Connected { conn })
     }
 
-    /// The copytool got a list: a thread for each item.
+    /// Starts one copytool thread for each item of an action list.
     fn begin_list(&mut self, mover: usize, bytes: &[u8]) -> Result<(), String> {
-        let list =
-            ActionList::parse(bytes).map_err(|error| format!("mover{mover} got a bad list: {error}"))?;
+        let list = ActionList::parse(bytes)
+            .map_err(|error| format!("mover{mover} received an invalid action list: {error}"))?;
         for item in &list.items {
             let Some(item) = ActionItem::from_list(&list, item) else { continue };
             self.note(format_args!("mover{mover}: gets {} {}", item.action, item.key()));
-            self.is_durable(&item)?;
-            self.not_full(mover, &item)?;
+            self.check_durable(&item)?;
+            self.check_archive_not_full(mover, &item)?;
             self.lose_host_after(item.key());
             let since = self.known_since();
             let state = &mut self.movers[mover];
@@ -171,12 +171,16 @@ impl World {
                 continue;
             }
             if !state.plan.archives.is_empty() && !state.plan.archives.contains(&item.archive_id) {
-                return Err(format!("mover{mover} got {} of archive {}", item.key(), item.archive_id));
+                return Err(format!(
+                    "mover{mover} received {} for archive {}, which it does not serve",
+                    item.key(),
+                    item.archive_id
+                ));
             }
             state.last_attempt += 1;
             let number = state.last_attempt;
             let steps = 1 + self.rng.below(state.plan.steps);
-            // lhsmtool_posix returns without begin and end only where it looks for the MDT of a restore.
+            // lhsmtool_posix skips begin and end only when it cannot look up the MDT of a restore.
             let silent = item.action == Action::Restore
                 && state.plan.silent_on_missing
                 && self.fs.file(item.fid).is_none();
@@ -184,7 +188,7 @@ impl World {
                 item,
                 dead: false,
                 begun: false,
-                boot: state.heard,
+                boot: state.connection_boot,
                 cancel_acked: false,
                 cannot_cancel: false,
                 steps,
@@ -202,7 +206,9 @@ impl World {
             };
             let holding = state.holding(action, since);
             if limit.is_some_and(|limit| holding > limit as usize) {
-                return Err(format!("mover{mover} has {holding} x {action}, more than its limit {limit:?}"));
+                return Err(format!(
+                    "mover{mover} holds {holding} {action} requests, more than its limit {limit:?}"
+                ));
             }
             if silent {
                 // lhsmtool_posix: the MDT index cannot be looked up, so the thread returns without begin and end.
@@ -217,40 +223,45 @@ impl World {
         Ok(())
     }
 
-    /// A thread of the copytool goes on: begin, copy, end.
+    /// Executes the next step of a copytool thread: begin, copy or end.
     pub(super) fn step(&mut self, mover: usize, number: u64) -> Result<(), String> {
         let now = self.clock().mono;
         let state = &self.movers[mover];
         let Some(attempt) = state.attempts.get(&number).cloned() else { return Ok(()) };
         let life = state.life;
         let client = state.client;
-        let may_go_on = state.may_go_on(now, &attempt);
-        if !may_go_on {
+        let may_continue = state.may_continue(now, &attempt);
+        if !may_continue {
             self.report.lease_lapsed += u64::from(!attempt.dead && !state.lease_holds(now));
             return self.abandon(mover, number);
         }
-        self.one_mover_goes_on(mover, &attempt)?;
+        self.check_exclusive_progress(mover, &attempt)?;
         if attempt.error != 0 {
             return self.end(mover, number);
         }
         let item = &attempt.item;
         if !attempt.begun {
-            // What a stopped mover read late may be of a daemon whose successor knew nothing of it.
+            // A paused mover may read a request from an earlier daemon process that the current process has
+            // no record of. Skip the checks in that case.
             if attempt.boot >= self.known_since() {
-                self.one_mover_begins(mover, item)?;
-                self.not_bound(mover, item)?;
+                self.check_exclusive_begin(mover, item)?;
+                self.check_not_bound(mover, item)?;
             }
             self.movers[mover].attempts.entry(number).and_modify(|attempt| attempt.begun = true);
             self.shim(mover, Event::Begun { key: item.key() })?;
             match item.action {
                 Action::Archive => {
                     let start = start_of(item);
-                    self.call(client, Call::CopyStart(start), Then::Begun { mover, life, attempt: number });
+                    self.call(
+                        client,
+                        Call::CopyStart(start),
+                        Continuation::Begun { mover, life, attempt: number },
+                    );
                 }
                 Action::Restore => {
                     let file = NewFile { volatile: true, ..NewFile::default() };
                     let create = Call::Create { mdt: self.volatile_mdt(mover, item.key()), file };
-                    self.call(client, create, Then::Volatile { mover, life, attempt: number });
+                    self.call(client, create, Continuation::Volatile { mover, life, attempt: number });
                 }
                 Action::Remove | Action::Cancel => self.plan_step(mover, number),
             }
@@ -258,34 +269,39 @@ impl World {
         }
         if attempt.steps > 1 {
             let progress = state.plan.progress;
-            let c = state.plan.c;
+            let c_library = state.plan.c_library;
             self.movers[mover].attempts.entry(number).and_modify(|attempt| attempt.steps -= 1);
             if progress && item.action != Action::Remove {
-                // Ours reports a restore under the file's own FID, so that it is not bound to this mover.
-                let fid = attempt.volatile.filter(|_| c).unwrap_or(item.fid);
+                // Our library reports restore progress under the file's own FID, so that the MDT does not
+                // bind the restore to this mover.
+                let fid = attempt.volatile.filter(|_| c_library).unwrap_or(item.fid);
                 let extent = Extent { offset: attempt.steps * 10, length: 10 };
                 let report = Progress { extent, ..Progress::keepalive(fid, item.cookie) };
-                self.call(client, Call::Progress(report), Then::Progress { mover, life, attempt: number });
+                self.call(
+                    client,
+                    Call::Progress(report),
+                    Continuation::Progress { mover, life, attempt: number },
+                );
             } else {
                 self.plan_step(mover, number);
             }
             return Ok(());
         }
-        let c = state.plan.c;
+        let c_library = state.plan.c_library;
         if item.action == Action::Archive && !attempt.readable && self.blocks_archive(item.fid) {
             let read = Call::Access { fid: item.fid };
-            self.call(client, read, Then::Readable { mover, life, attempt: number });
+            self.call(client, read, Continuation::Readable { mover, life, attempt: number });
             return Ok(());
         }
-        if item.action == Action::Remove && attempt.cancel_acked && !attempt.cannot_cancel && !c {
+        if item.action == Action::Remove && attempt.cancel_acked && !attempt.cannot_cancel && !c_library {
             return Err(format!(
-                "mover{mover} carries out REMOVE {} after it acknowledged the cancel",
+                "mover{mover} executes REMOVE {} after it acknowledged the cancel",
                 item.key()
             ));
         }
-        let error = match self.cannot_write(mover, item) {
+        let error = match self.write_errno(mover, item) {
             0 if self.copy_fails(mover) => EIO,
-            0 => match self.cannot_find(mover, item) {
+            0 => match self.read_errno(mover, item) {
                 0 => self.copy(&attempt)?,
                 errno => errno,
             },
@@ -295,7 +311,7 @@ impl World {
         self.end(mover, number)
     }
 
-    /// The last step of a copy, where data really moves.
+    /// Executes the last step of a copy, which moves the data. Returns an errno, or 0.
     pub(super) fn copy(&mut self, attempt: &Attempt) -> Result<i32, String> {
         let fid = attempt.item.fid;
         Ok(match attempt.item.action {
@@ -315,7 +331,7 @@ impl World {
                 _ => ENOENT,
             },
             Action::Remove => {
-                self.removing(&attempt.item)?;
+                self.check_remove(&attempt.item)?;
                 if self.backend.remove(&fid).is_some() { 0 } else { ENOENT }
             }
             Action::Cancel => 0,
@@ -331,11 +347,17 @@ impl World {
         self.after(delay, Task::Step { mover, life, attempt });
     }
 
-    /// An MDT has answered a copytool's thread, which keeps what it `learns` and goes on.
-    pub(super) fn go_on(&mut self, mover: usize, number: u64, errno: i32, learns: impl FnOnce(&mut Attempt)) {
+    /// Stores an MDT's reply in an attempt through `update`, and schedules the next step.
+    pub(super) fn resume_attempt(
+        &mut self,
+        mover: usize,
+        number: u64,
+        errno: i32,
+        update: impl FnOnce(&mut Attempt),
+    ) {
         if let Some(attempt) = self.movers[mover].attempts.get_mut(&number) {
             attempt.error = errno;
-            learns(attempt);
+            update(attempt);
         }
         self.plan_step(mover, number);
     }
@@ -352,11 +374,11 @@ impl World {
             return Ok(());
         }
         let start = start_of(&attempt.item);
-        self.call(client, Call::CopyStart(start), Then::Begun { mover, life, attempt: number });
+        self.call(client, Call::CopyStart(start), Continuation::Begun { mover, life, attempt: number });
         Ok(())
     }
 
-    /// The copytool ends an action.
+    /// Sends the completion of an action to the MDT.
     fn end(&mut self, mover: usize, number: u64) -> Result<(), String> {
         let state = &self.movers[mover];
         let Some(attempt) = state.attempts.get(&number) else { return Ok(()) };
@@ -365,7 +387,7 @@ impl World {
         }
         let fid = attempt.volatile.filter(|_| attempt.error == 0).unwrap_or(attempt.item.fid);
         let end = end_of(&attempt.item, fid, attempt.error, attempt.data_version);
-        let then = Then::Ended { mover, life: state.life, attempt: number };
+        let then = Continuation::Ended { mover, life: state.life, attempt: number };
         self.call(state.client, Call::CopyEnd(end), then);
         Ok(())
     }
@@ -373,24 +395,26 @@ impl World {
     pub(super) fn ended(&mut self, mover: usize, number: u64, errno: i32) -> Result<(), String> {
         let state = &mut self.movers[mover];
         let client = state.client;
-        let c = state.plan.c;
+        let c_library = state.plan.c_library;
         let Some(attempt) = state.attempts.remove(&number) else { return Ok(()) };
         if let Some(volatile) = attempt.volatile {
-            self.call(client, Call::Close { fid: volatile }, Then::Nobody);
+            self.call(client, Call::Close { fid: volatile }, Continuation::Nobody);
         }
         if attempt.dead {
-            // Refused while the end was under way: what the MDT said is no business of the daemon's any more.
+            // The daemon revoked the request while the completion was in transit, so the result is not
+            // reported to it.
             return Ok(());
         }
         let refused =
-            errno != 0 && !c && attempt.item.action != Action::Restore && attempt.error != ECANCELED;
+            errno != 0 && !c_library && attempt.item.action != Action::Restore && attempt.error != ECANCELED;
         let status = match attempt.error {
             0 => errno,
             _ if refused => ENOENT,
             error => error,
         };
         self.note(format_args!("mover{mover}: ended {} with {status}", attempt.item.key()));
-        // The daemon draws no conclusion about the archive from a cancelled request, even if the copytool went on with it.
+        // The daemon draws no conclusion about the archive from a cancelled request, even if the copytool
+        // continued with it.
         let is_cancelled = attempt.cancel_acked || attempt.cannot_cancel;
         self.archive_ended(mover, &attempt.item, if is_cancelled { ECANCELED } else { status });
         let key = attempt.item.key();
@@ -399,19 +423,21 @@ impl World {
             return self.shim(mover, Event::Abandoned { key });
         }
         if (attempt.error != 0 || errno == EBUSY) && attempt.item.action != Action::Restore {
-            // It was tried and failed, or the file had changed: that the MDT forgot it is no reason to try again.
-            self.given_up.insert(key);
+            // The copy failed or the file had changed. The daemon need not resubmit the request, even if the
+            // MDT has lost it.
+            self.excused_requests.insert(key);
         }
-        // C movers cannot say it.
+        // C movers cannot report that the MDT rejected the completion.
         let refused = attempt.error == 0 && status != 0;
-        let unheard = refused && !c;
-        if refused && c {
-            self.unsaid.insert(key);
+        let unheard = refused && !c_library;
+        if refused && c_library {
+            self.unreported_refusals.insert(key);
         }
         self.shim(mover, Event::Ended(EndOf { key, dfid, status, unheard, cancel: false }))
     }
 
-    /// An attempt that lost its right to go on: descriptors are freed, the MDT hears nothing of it.
+    /// Abandons an attempt that may no longer continue. Its descriptors are closed, and nothing is reported
+    /// to the MDT.
     fn abandon(&mut self, mover: usize, number: u64) -> Result<(), String> {
         let state = &mut self.movers[mover];
         let client = state.client;
@@ -419,7 +445,7 @@ impl World {
         self.report.fenced += 1;
         self.note(format_args!("mover{mover}: abandons {}", attempt.item.key()));
         if let Some(volatile) = attempt.volatile {
-            self.call(client, Call::Close { fid: volatile }, Then::Nobody);
+            self.call(client, Call::Close { fid: volatile }, Continuation::Nobody);
         }
         if attempt.dead {
             return Ok(());
@@ -428,15 +454,15 @@ impl World {
     }
 
     fn cancel(&mut self, mover: usize, item: ActionItem) -> Result<(), String> {
-        self.given_up.insert(item.key());
+        self.excused_requests.insert(item.key());
         let state = &mut self.movers[mover];
         let errno = match state.plan.cancels {
             OnCancel::Ignore => return Ok(()),
             OnCancel::Acknowledge => ECANCELED,
             OnCancel::Unsupported => ENOSYS,
         };
-        // As `preload` does: a REMOVE that has begun is not cancelled, and a cancelled request does not begin.
-        let arbitrates = errno == ECANCELED && !state.plan.c;
+        // As in `preload`: a REMOVE that has begun is not cancelled, and a cancelled request does not begin.
+        let arbitrates = errno == ECANCELED && !state.plan.c_library;
         let is_remove = |a: &&Attempt| a.item.key() == item.key() && a.item.action == Action::Remove;
         if arbitrates && let Some(remove) = state.attempts.values().find(is_remove) {
             if remove.begun {
@@ -455,7 +481,11 @@ impl World {
         let life = state.life;
         let client = state.client;
         let end = end_of(&item, item.fid, errno, 0);
-        self.call(client, Call::CopyEnd(end), Then::CancelEnded { mover, life, item: Box::new(item) });
+        self.call(
+            client,
+            Call::CopyEnd(end),
+            Continuation::CancelEnded { mover, life, item: Box::new(item) },
+        );
         Ok(())
     }
 

@@ -1,4 +1,4 @@
-//! The daemon's process: the coordinator, its connections and its store, until it crashes.
+//! The simulated daemon process: the coordinator, its connections and its store.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -26,18 +26,16 @@ struct Conn {
     outbox: Outbox,
 }
 
-/// What the process wants of the world.
+/// An action that the simulator executes for the daemon.
 #[derive(Debug)]
 pub enum Output {
-    /// Send bytes.
     Send(LinkId, Vec<u8>),
-    /// Close a connection.
     Close(LinkId),
-    /// Anything that is not sent to a peer.
+    /// An effect other than a message to a peer.
     Effect(Effect),
 }
 
-/// The connections, and where probes of them go.
+/// The daemon's connections, and the output queue that receives connection probes.
 struct Sockets<'a>(&'a mut BTreeMap<LinkId, Conn>, &'a mut VecDeque<Output>);
 
 impl Peers for Sockets<'_> {
@@ -50,37 +48,36 @@ impl Peers for Sockets<'_> {
     }
 }
 
-/// A running daemon.
 pub struct Daemon {
-    /// Which life this is.
+    /// The number of this daemon process within the run.
     pub boot: u64,
-    /// The machine.
+    /// The coordinator's state machine.
     pub core: Coordinator,
     fsname: String,
     conns: BTreeMap<LinkId, Conn>,
     effects: Effects,
     store: Option<Backend>,
-    /// Where the snapshot that the store wants goes on.
+    /// The number and resume position of the snapshot that the store has requested.
     snapshot: Option<(u64, u32)>,
     gate: Gate<Effect>,
-    /// Requests that the store was given, and in which commit.
+    /// The requests passed to the store, each with its commit number.
     put: BTreeMap<RequestKey, u64>,
-    /// What peers queued, and the commit in which the store was given what was there of it then.
+    /// The requests that each peer has queued, with the commit that had stored each request at that time.
     queued: BTreeMap<LinkId, Vec<(RequestKey, u64)>>,
-    /// Bytes read from the pipe that are not a whole frame yet.
+    /// Bytes read from the pipe that do not form a complete frame yet.
     pipe: Vec<u8>,
-    /// What to carry out.
+    /// Outputs that the simulator has not executed yet.
     pub outputs: VecDeque<Output>,
-    /// Events handled.
+    /// Number of events handled.
     fed: u64,
     asks: u64,
-    /// Requests that their movers said were done, by cookie and data FID.
+    /// Requests that their movers reported as done, by cookie and data FID.
     pub done: BTreeSet<(u64, lustreapi_sys::Fid)>,
-    /// Requests that it has ended since the world looked last.
+    /// Requests completed since the simulator last drained this list.
     pub ended: Vec<RequestKey>,
-    /// Work that was decided on since the world looked last.
-    pub given: Vec<ActionItem>,
-    /// Names of reporting files that exist.
+    /// Requests dispatched since the simulator last drained this list.
+    pub dispatched: Vec<ActionItem>,
+    /// Names of the existing report files.
     pub reports: BTreeSet<String>,
 }
 
@@ -89,7 +86,7 @@ fn conn_id(link: LinkId) -> ConnId {
 }
 
 impl Daemon {
-    /// Starts: recovers what the store holds before anything else happens.
+    /// Starts a daemon and recovers the contents of the store before it handles any other event.
     pub fn start(
         boot: u64,
         config: &HsmConfig,
@@ -108,12 +105,12 @@ impl Daemon {
                 .map_err(|error| format!("recovery failed: {error}"))?;
             if !recovery.quarantined.is_empty() {
                 return Err(format!(
-                    "records were set aside after a plain crash: {:?}",
+                    "the store quarantined records after an ordinary crash: {:?}",
                     recovery.quarantined
                 ));
             }
             put.extend(found.iter().map(|(item, _)| (item.key(), 0)));
-            // Their files are there from before.
+            // The report files of recovered requests still exist.
             let hints = found.iter().filter_map(|(item, _)| item.data.strip_prefix(b"cr="));
             reports.extend(hints.map(|name| String::from_utf8_lossy(name).into_owned()));
             core.handle(now, Event::Recovered { requests: found, suspect: recovery.suspect }, &mut effects);
@@ -139,19 +136,19 @@ impl Daemon {
             asks: 0,
             done: BTreeSet::new(),
             ended: Vec::new(),
-            given: Vec::new(),
+            dispatched: Vec::new(),
             reports,
         };
         daemon.settle(now)?;
         Ok(daemon)
     }
 
-    /// Whether changes wait for the disk.
+    /// Returns whether any change is not durable yet.
     pub fn unsynced(&self) -> bool {
         !self.gate.all_stored()
     }
 
-    /// The disk has everything that was handed over so far.
+    /// Syncs the store and releases the outputs that were waiting for it.
     pub fn sync(&mut self, now: Now) -> Result<(), String> {
         if let Some(store) = self.store.as_mut().map(Backend::store) {
             store.sync().map_err(|error| format!("sync failed: {error}"))?;
@@ -160,10 +157,11 @@ impl Daemon {
         self.flush(now)
     }
 
-    /// Gives the store what it wants between commits. Returns whether it wants more.
-    pub fn tend(&mut self) -> Result<bool, String> {
+    /// Runs redis maintenance between commits, including one part of a snapshot. Returns whether redis is
+    /// still behind.
+    pub fn maintain_store(&mut self) -> Result<bool, String> {
         let Some(Backend::Redis(redis)) = &mut self.store else { return Ok(false) };
-        redis.look_after();
+        redis.maintain();
         let from = match (redis.wants_snapshot(), self.snapshot) {
             (Some(number), _) => Some((number, 0)),
             (None, begun) => begun,
@@ -178,7 +176,7 @@ impl Daemon {
         Ok(redis.is_behind())
     }
 
-    /// The redis server, if that is the store.
+    /// Returns the redis model if the daemon uses redis as its store.
     pub fn redis(&mut self) -> Option<&mut Redis> {
         match &mut self.store {
             Some(Backend::Redis(redis)) => Some(redis),
@@ -186,7 +184,7 @@ impl Daemon {
         }
     }
 
-    /// Stops cleanly: what was decided is made durable. Returns what is left of the store.
+    /// Stops the daemon cleanly after syncing all changes, and returns its store.
     pub fn stop(mut self, now: Now) -> Result<Option<Backend>, String> {
         self.sync(now)?;
         if let Some(store) = self.store.as_mut().map(Backend::store) {
@@ -195,18 +193,18 @@ impl Daemon {
         Ok(self.leave())
     }
 
-    /// What is left of the store, synced or not.
+    /// Returns the store without syncing it, as after a crash.
     pub fn leave(self) -> Option<Backend> {
         self.store
     }
 
-    /// A peer connected.
+    /// Accepts a connection from a peer.
     pub fn accept(&mut self, now: Now, link: LinkId, peer: String) -> Result<(), String> {
         self.conns.insert(link, Conn { decoder: Decoder::new(Limits::default()), outbox: Outbox::default() });
         self.feed(now, Event::Connected { conn: conn_id(link), peer })
     }
 
-    /// A connection is gone.
+    /// Handles a closed or broken connection.
     pub fn gone(&mut self, now: Now, link: LinkId) -> Result<(), String> {
         let Some(conn) = self.conns.remove(&link) else { return Ok(()) };
         for cursor in conn.outbox.statuses() {
@@ -215,22 +213,24 @@ impl Daemon {
         self.feed(now, Event::Disconnected { conn: conn_id(link) })
     }
 
-    /// Whether a connection is known.
-    pub fn knows(&self, link: LinkId) -> bool {
+    /// Returns whether the daemon has this connection open.
+    pub fn has_connection(&self, link: LinkId) -> bool {
         self.conns.contains_key(&link)
     }
 
-    /// Bytes from a peer.
+    /// Handles bytes from a peer.
     pub fn receive(&mut self, now: Now, link: LinkId, bytes: &[u8]) -> Result<(), String> {
         let Some(conn) = self.conns.get_mut(&link) else { return Ok(()) };
         conn.decoder.push(bytes);
         loop {
             let Some(conn) = self.conns.get_mut(&link) else { return Ok(()) };
-            let object =
-                conn.decoder.next_object().map_err(|error| format!("a mover sent rubbish: {error}"))?;
+            let object = conn
+                .decoder
+                .next_object()
+                .map_err(|error| format!("cannot decode the stream from a mover: {error}"))?;
             let Some(object) = object else { return Ok(()) };
             let message = parse_message(object).map_err(|error| {
-                format!("a mover's message was refused: {error}: {}", String::from_utf8_lossy(object))
+                format!("cannot parse a message from a mover: {error}: {}", String::from_utf8_lossy(object))
             })?;
             let done = match &message {
                 Message::Done(done) => Some((done.cookie, done.dfid)),
@@ -248,7 +248,7 @@ impl Daemon {
         }
     }
 
-    /// Bytes from the KUC pipe.
+    /// Handles bytes from the KUC pipe.
     pub fn read_pipe(&mut self, now: Now, bytes: &[u8]) -> Result<(), String> {
         self.pipe.extend_from_slice(bytes);
         let pipe = std::mem::take(&mut self.pipe);
@@ -265,14 +265,14 @@ impl Daemon {
         Ok(())
     }
 
-    /// An operator gives an order.
+    /// Handles an operator command.
     pub fn order(&mut self, now: Now, order: Order) -> Result<(), String> {
         self.asks += 1;
         let ask = AskId(self.asks);
         self.feed(now, Event::Operator { ask, who: "operator".to_owned(), order })
     }
 
-    /// A listing of the MDTs.
+    /// Reconciles the queue with a listing from the MDTs.
     pub fn reconcile(&mut self, now: Now, steps: Vec<Reconcile>) -> Result<(), String> {
         self.asks += 1;
         let ask = AskId(self.asks);
@@ -282,10 +282,10 @@ impl Daemon {
         Ok(())
     }
 
-    /// Gives the coordinator an event, and lets out what may be seen.
+    /// Passes an event to the coordinator and processes the effects.
     pub fn feed(&mut self, now: Now, event: Event) -> Result<(), String> {
         self.core.handle(now, event, &mut self.effects);
-        // The check looks at everything, so not every time.
+        // The invariant check scans all state, so run it only for every 64th event.
         self.fed += 1;
         if self.fed.is_multiple_of(64) {
             self.core.check();
@@ -293,7 +293,7 @@ impl Daemon {
         self.settle(now)
     }
 
-    /// Hands changes to the store, and queues what may be seen once they are durable.
+    /// Appends changes to the store, and holds back visible effects until those changes are durable.
     fn settle(&mut self, now: Now) -> Result<(), String> {
         let commit = if self.effects.store.is_empty() { 0 } else { self.gate.begin() };
         if commit > 0 {
@@ -319,9 +319,9 @@ impl Daemon {
             {
                 for item in list.items.iter().filter(|item| item.action != Action::Cancel) {
                     if !self.put.contains_key(&item.key()) {
-                        return Err(format!("{} is sent but was never stored", item.key()));
+                        return Err(format!("{} is dispatched but was never stored", item.key()));
                     }
-                    self.given.push(item.clone());
+                    self.dispatched.push(item.clone());
                 }
             }
             let mut peers = Sockets(&mut self.conns, &mut self.outputs);
@@ -332,49 +332,49 @@ impl Daemon {
         self.flush(now)
     }
 
-    /// Whether the store was given a request that has not ended.
+    /// Returns whether the request was passed to the store and has not completed.
     pub fn has_stored(&self, key: &RequestKey) -> bool {
         self.put.contains_key(key)
     }
 
-    /// Requests that a crash now might lose.
+    /// Returns the requests that a crash could lose now.
     pub fn not_durable(&self) -> Vec<RequestKey> {
         let late = |(_, commit): &(&RequestKey, &u64)| **commit > self.gate.durable();
         self.put.iter().filter(late).map(|(key, _)| *key).collect()
     }
 
-    /// All of these.
+    /// Returns the keys of all stored requests.
     pub fn keys(&self) -> BTreeSet<RequestKey> {
         self.put.keys().copied().collect()
     }
 
-    /// How many these are.
+    /// Returns the number of stored requests.
     pub fn stored(&self) -> usize {
         self.put.len()
     }
 
-    /// What a peer had queued that is acknowledged now, and since which commit it was there: a request that has ended since
-    /// may be there for a second time.
+    /// Takes the requests that a peer has queued and that are being acknowledged now, each with its commit.
+    /// The commit distinguishes a request from a later one with the same key.
     pub fn acknowledges(&mut self, link: LinkId) -> Vec<(RequestKey, u64)> {
         self.queued.remove(&link).unwrap_or_default()
     }
 
-    /// Whether a crash now would leave what was stored with this commit.
+    /// Returns whether this commit would survive a crash.
     pub fn has_synced(&self, commit: u64) -> bool {
         self.store.is_none() || commit <= self.gate.durable()
     }
 
-    /// Whether the request is there since this commit.
+    /// Returns whether the currently stored request with this key was stored by this commit.
     pub fn has_stored_since(&self, key: &RequestKey, commit: u64) -> bool {
         self.put.get(key) == Some(&commit)
     }
 
-    /// Whether a crash now would leave the request, or it has ended.
+    /// Returns whether the request would survive a crash or has already completed.
     pub fn is_durable(&self, key: &RequestKey) -> bool {
         self.store.is_none() || self.put.get(key).is_none_or(|commit| *commit <= self.gate.durable())
     }
 
-    /// Lets out what may be seen.
+    /// Releases the messages and effects whose commits are durable.
     fn flush(&mut self, now: Now) -> Result<(), String> {
         for (link, conn) in &mut self.conns {
             loop {

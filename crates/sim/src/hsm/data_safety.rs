@@ -1,4 +1,5 @@
-//! The oracle for rules that save data: what may be given to movers, and what movers may do to the back end.
+//! Checks the rules that prevent data loss: which requests may be dispatched, and what movers may do to the
+//! archive.
 
 use coordinatool_hsm_core::Counters;
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
@@ -7,14 +8,14 @@ use lustreapi_sys::Fid;
 use lustreapi_sys::abi::HS_DIRTY;
 
 use super::scenario::SECOND;
-use super::tasks::Then;
+use super::tasks::Continuation;
 use super::world::World;
 
-/// How old the daemon's knowledge of a file may be when it gives out a REMOVE, in nanoseconds: as documented.
-const FRESH: u64 = 10 * SECOND;
+/// The documented maximum age of the file state on which the daemon bases the dispatch of a REMOVE.
+const MAX_FILE_STATE_AGE_NS: u64 = 10 * SECOND;
 
 impl World {
-    /// What a life of the daemon came to.
+    /// Adds the counters of one daemon process to the report.
     pub(super) fn count(&mut self, counters: &Counters) {
         self.report.refused_removes += counters.refused_removes;
         self.report.needless_archives += counters.needless_archives;
@@ -26,36 +27,38 @@ impl World {
         self.report.limited += counters.limited;
     }
 
-    /// The daemon has decided to give a request to a mover.
-    pub(super) fn given(&mut self, item: &ActionItem) -> Result<(), String> {
-        self.given_at.insert(item.key(), self.now);
-        self.not_ended(item)?;
+    /// Checks a request that the daemon has decided to dispatch.
+    pub(super) fn check_dispatch(&mut self, item: &ActionItem) -> Result<(), String> {
+        self.dispatched_at.insert(item.key(), self.now);
+        self.check_not_completed(item)?;
         if item.action == Action::Remove
             && let Some(since) = self.released_since(item.fid)
-            && since + FRESH < self.now
+            && since + MAX_FILE_STATE_AGE_NS < self.now
         {
             let seconds = (self.now - since) / SECOND;
             return Err(format!(
-                "REMOVE {} is given out, and the file was released {seconds} s ago",
+                "REMOVE {} is dispatched although the file was released {seconds} s ago",
                 item.key()
             ));
         }
         Ok(())
     }
 
-    /// What movers have ended and the MDT has taken must not be begun again; a restore would only be in vain.
-    fn not_ended(&self, item: &ActionItem) -> Result<(), String> {
-        let told = self.daemon.as_ref().is_some_and(|d| d.done.contains(&(item.cookie, item.fid)));
-        if !told || item.action == Action::Restore {
+    /// Checks that a request is not dispatched again after a mover completed it and the MDT accepted the
+    /// result. Restores are exempt, because repeating one only wastes work.
+    fn check_not_completed(&self, item: &ActionItem) -> Result<(), String> {
+        let is_reported = self.daemon.as_ref().is_some_and(|d| d.done.contains(&(item.cookie, item.fid)));
+        if !is_reported || item.action == Action::Restore {
             return Ok(());
         }
         let action = super::copytool::mdt_action(item.action);
-        // The last one: an MDT that starts with an empty log may use a cookie again. What the MDT ended by itself, as it had
-        // taken a cancel, is not known here before the cancel comes.
+        // Use the last entry, because an MDT that starts with an empty log may reuse a cookie. Ignore
+        // requests that the MDT ended itself for a cancel, because the daemon cannot detect that before the
+        // cancel arrives.
         let same = |e: &&LedgerEntry| e.fid == item.fid && e.cookie == item.cookie && e.action == action;
         let last = self.fs.ledger().filter(same).last();
         if last.is_some_and(|entry| entry.status.is_final() && entry.accepted_ends > 0) {
-            return Err(format!("{} {} is given out after its end", item.action, item.key()));
+            return Err(format!("{} {} is dispatched after it has completed", item.action, item.key()));
         }
         Ok(())
     }
@@ -65,12 +68,14 @@ impl World {
         self.released_at.get(&fid).copied().filter(|_| released)
     }
 
-    /// A mover removes the copy of a file. A release between the daemon's question and this moment cannot be kept out by
-    /// anybody but Lustre, which does not look at requests when it releases.
-    pub(super) fn removing(&mut self, item: &ActionItem) -> Result<(), String> {
+    /// Checks that a mover does not remove the only copy of a file.
+    ///
+    /// A release between the daemon's state query and the removal is tolerated. Only Lustre could prevent it,
+    /// and Lustre does not check pending requests on release.
+    pub(super) fn check_remove(&mut self, item: &ActionItem) -> Result<(), String> {
         if let Some(since) = self.released_since(item.fid) {
-            let given = self.given_at.get(&item.key()).copied().unwrap_or(0);
-            if since + FRESH < given {
+            let dispatched = self.dispatched_at.get(&item.key()).copied().unwrap_or(0);
+            if since + MAX_FILE_STATE_AGE_NS < dispatched {
                 return Err(format!("REMOVE {} destroys the only copy", item.key()));
             }
             self.lost_to_a_release(item.fid);
@@ -79,33 +84,39 @@ impl World {
         Ok(())
     }
 
-    /// The daemon ends a request: with success only a REMOVE that a mover has carried out.
-    pub(super) fn may_end(&mut self, item: &ActionItem, errno: i32) -> Result<(), String> {
+    /// Checks a completion that the daemon sends itself. It may report success only for a REMOVE that a mover
+    /// has executed.
+    pub(super) fn check_daemon_completion(&mut self, item: &ActionItem, errno: i32) -> Result<(), String> {
         if errno != 0 {
             return Ok(());
         }
         self.report.removes_told += 1;
         if item.action != Action::Remove {
-            return Err(format!("the daemon ends {} {} with success", item.action, item.key()));
+            return Err(format!("the daemon itself reports {} {} as succeeded", item.action, item.key()));
         }
         if self.backend.contains_key(&item.fid) {
-            return Err(format!("the daemon ends REMOVE {} with success, and its copy is there", item.key()));
+            return Err(format!(
+                "the daemon reports REMOVE {} as succeeded, but the archive copy still exists",
+                item.key()
+            ));
         }
         Ok(())
     }
 
-    /// The MDT has answered an end: the error of an ARCHIVE makes an archived file dirty, and one that is released as well
-    /// cannot be restored any more. Movers may do that, the daemon must not.
-    pub(super) fn look_at_end(&mut self, then: &Then) -> Result<(), String> {
+    /// Checks the file after the MDT has processed a completion.
+    ///
+    /// A failed ARCHIVE marks an archived file dirty, and a file that is both dirty and released can no
+    /// longer be restored. A mover may cause this, but the daemon must not.
+    pub(super) fn check_completion_reply(&mut self, then: &Continuation) -> Result<(), String> {
         let (fid, by_daemon) = match then {
-            Then::DaemonEnd { key, .. } => (key.fid, true),
-            Then::Ended { mover, attempt, .. } => {
+            Continuation::DaemonEnd { key, .. } => (key.fid, true),
+            Continuation::Ended { mover, attempt, .. } => {
                 let attempt = self.movers.get(*mover).and_then(|m| m.attempts.get(attempt));
                 let Some(attempt) = attempt else { return Ok(()) };
                 (attempt.item.fid, false)
             }
-            Then::CancelEnded { item, .. } => (item.fid, false),
-            Then::OrphanEnded { key, .. } => (key.fid, false),
+            Continuation::CancelEnded { item, .. } => (item.fid, false),
+            Continuation::OrphanEnded { key, .. } => (key.fid, false),
             _ => return Ok(()),
         };
         let Some(file) = self.fs.file(fid) else { return Ok(()) };
@@ -113,18 +124,20 @@ impl World {
             return Ok(());
         }
         if by_daemon {
-            return Err(format!("the daemon's end made {fid} dirty, which is released"));
+            return Err(format!("a completion sent by the daemon marked the released file {fid} dirty"));
         }
         self.report.locked_by_lustre += 1;
         self.retire(fid);
         Ok(())
     }
 
-    /// A restore that is bound to another mover's volatile file can never be ended well.
+    /// Checks that a mover does not begin a restore that is bound to another mover's volatile file. Such a
+    /// restore can never succeed.
     ///
-    /// An MDT that restarts may use cookies again. A question about the request that had the cookie before binds a restore
-    /// that has it now to the wrong file, before the MDT looks whether that is its file at all: nobody can know.
-    pub(super) fn not_bound(&mut self, mover: usize, item: &ActionItem) -> Result<(), String> {
+    /// One case is unavoidable. A restarted MDT may reuse cookies. A query about the earlier request with
+    /// that cookie then binds the new restore to the wrong file, because the MDT binds before it compares the
+    /// FIDs.
+    pub(super) fn check_not_bound(&mut self, mover: usize, item: &ActionItem) -> Result<(), String> {
         if item.action != Action::Restore {
             return Ok(());
         }
@@ -135,10 +148,11 @@ impl World {
         };
         if self.fs.ledger().any(|e| e.cookie == item.cookie && e.fid == dfid) {
             self.report.bound_by_reuse += 1;
-        } else if self.scenario.redis && self.given_up.contains(&item.key())
+        } else if self.scenario.redis && self.excused_requests.contains(&item.key())
             || !self.scenario.store && self.boots > 1
         {
-            // The daemon has forgotten that another had it, who knows no leases, and `actions` does not show data FIDs.
+            // The daemon has lost the record that a mover without leases held the restore, and `actions` does
+            // not show data FIDs.
             self.bound_unknown.insert(item.key());
         } else {
             return Err(format!(
@@ -149,7 +163,7 @@ impl World {
         Ok(())
     }
 
-    /// A user released a file in the very moment in which its copy was removed: nobody can read it any more.
+    /// Records the loss of a file that a user released while its archive copy was being removed.
     pub(super) fn lost_to_a_release(&mut self, fid: Fid) {
         self.note(format_args!("{fid} is lost: it was released while its copy was removed"));
         self.report.lost_to_releases += 1;

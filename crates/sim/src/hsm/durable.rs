@@ -1,4 +1,4 @@
-//! The oracle for durability: what others have seen must survive a crash.
+//! Checks durability: a request that was acknowledged or dispatched must survive a crash.
 
 use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
 
@@ -7,62 +7,66 @@ use super::world::World;
 use crate::network::LinkId;
 
 impl World {
-    /// An operator learns that requests were queued: those that were there when he queued them. What has ended since and was
-    /// queued once more by somebody else is not what he is told of.
+    /// Checks the requests whose queuing is acknowledged to an operator. The acknowledgement does not cover a
+    /// request that has since completed and was queued again by another client.
     pub(super) fn acknowledged(&mut self, link: LinkId) -> Result<(), String> {
         let Some(daemon) = &mut self.daemon else { return Ok(()) };
         for (key, commit) in daemon.acknowledges(link) {
             if !daemon.has_synced(commit) {
                 return Err(format!("{key} is acknowledged before it is durable"));
             }
-            // It may be over by now.
+            // The request may have completed in the meantime.
             if daemon.has_stored_since(&key, commit) {
                 self.report.acknowledged += 1;
-                self.promised.insert(key);
+                self.must_survive.insert(key);
             }
         }
         Ok(())
     }
 
-    /// A mover got a request.
-    pub(super) fn is_durable(&mut self, item: &ActionItem) -> Result<(), String> {
+    /// Checks that a request that a mover has received is durable.
+    pub(super) fn check_durable(&mut self, item: &ActionItem) -> Result<(), String> {
         let Some(daemon) = self.daemon.as_ref().filter(|_| item.action != Action::Cancel) else {
             return Ok(());
         };
         let key = item.key();
         if !daemon.is_durable(&key) {
-            return Err(format!("{key} is handed out before it is durable"));
+            return Err(format!("{key} is dispatched before it is durable"));
         }
         if daemon.has_stored(&key) {
-            self.promised.insert(key);
+            self.must_survive.insert(key);
         }
         Ok(())
     }
 
-    /// The daemon is gone. What nobody had seen yet may be lost with it.
-    pub(super) fn forget_unseen(&mut self, daemon: &Daemon) {
+    /// Records the requests that were not durable when the daemon crashed. They were never visible to others,
+    /// so they may be lost.
+    pub(super) fn excuse_not_durable(&mut self, daemon: &Daemon) {
         let unseen = daemon.not_durable();
         self.report.lost_unseen += unseen.len() as u64;
-        self.given_up.extend(unseen);
+        self.excused_requests.extend(unseen);
     }
 
-    /// The daemon has ended requests: they need not be there any more.
-    pub(super) fn no_longer_promised(&mut self, ended: Vec<RequestKey>) {
+    /// Removes completed requests from the set that must survive a crash.
+    pub(super) fn forget_completed(&mut self, ended: Vec<RequestKey>) {
         for key in ended {
-            self.promised.remove(&key);
+            self.must_survive.remove(&key);
         }
     }
 
-    /// The daemon has read its store.
-    pub(super) fn judge_recovery(&mut self, daemon: &Daemon) -> Result<(), String> {
-        if let Some(key) = self.promised.iter().find(|key| !daemon.has_stored(key)) {
-            return Err(format!("{key} was acknowledged, and is gone after a crash"));
+    /// Checks the requests that a daemon has recovered from its store.
+    pub(super) fn check_recovery(&mut self, daemon: &Daemon) -> Result<(), String> {
+        if let Some(key) = self.must_survive.iter().find(|key| !daemon.has_stored(key)) {
+            return Err(format!("{key} was acknowledged or dispatched but is missing after a restart"));
         }
-        self.report.kept_over_crashes += self.promised.len() as u64;
+        self.report.kept_over_crashes += self.must_survive.len() as u64;
         let counters = daemon.core.counters();
         let known: u64 = counters.pending.iter().chain(&counters.running).sum();
         if known != daemon.stored() as u64 {
-            return Err(format!("the store held {} requests, the daemon knows {known}", daemon.stored()));
+            return Err(format!(
+                "the store held {} requests, but the daemon recovered {known}",
+                daemon.stored()
+            ));
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! The oracle for "one mover at a time", for a request and for a file, counted by leases that hold.
+//! Checks that only one mover with a valid lease works on a request or a file at a time.
 
 use std::collections::BTreeSet;
 
@@ -7,29 +7,29 @@ use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
 use super::mover::Attempt;
 use super::world::World;
 
-/// What the running daemon's life began with.
+/// The initial state of the current daemon process.
 #[derive(Debug, Default)]
-pub(super) struct Began {
-    /// When.
+pub(super) struct BootState {
+    /// The start time, in nanoseconds.
     at: u64,
-    /// What its store held.
+    /// The requests recovered from the store.
     held: BTreeSet<RequestKey>,
 }
 
 impl World {
-    /// A daemon has read its store.
-    pub(super) fn began(&mut self, held: BTreeSet<RequestKey>) {
-        self.began = Began { at: self.now, held };
+    /// Records the start of a daemon and the requests that it recovered.
+    pub(super) fn record_boot(&mut self, held: BTreeSet<RequestKey>) {
+        self.boot_state = BootState { at: self.now, held };
     }
 
-    /// Since which life the daemon knows what movers have. Without a store, one that starts cannot know what those work on
-    /// that are not back yet.
+    /// Returns the first daemon process whose dispatches the current process has a record of. Without a
+    /// store, a new process has no record of the work of movers that have not reconnected yet.
     pub(super) fn known_since(&self) -> u64 {
-        if self.scenario.store { self.amnesia } else { self.boots }
+        if self.scenario.store { self.assignments_lost_boot } else { self.boots }
     }
 
-    /// A mover begins: nobody else may be at it with a lease that holds.
-    pub(super) fn one_mover_begins(&self, mover: usize, item: &ActionItem) -> Result<(), String> {
+    /// Checks that no mover with a valid lease is doing conflicting work when `mover` begins `item`.
+    pub(super) fn check_exclusive_begin(&self, mover: usize, item: &ActionItem) -> Result<(), String> {
         let now = self.clock().mono;
         let since = self.known_since();
         for (number, other) in self.movers.iter().enumerate() {
@@ -44,41 +44,42 @@ impl World {
                 ));
             }
             if number != mover && other.conflicts_with(item, 0) == Some(item.key()) {
-                self.not_in_haste(mover, number, item)?;
+                self.check_settle_time(mover, number, item)?;
             }
         }
         Ok(())
     }
 
-    /// Whether the MDT has ended a request. A mover that slept through that may claim it from a daemon that has restarted since
-    /// and knows nothing of it; it works in vain, and nobody waits for it.
+    /// Returns whether the request has completed at the MDT. A mover that was paused meanwhile may still
+    /// claim it from a restarted daemon. That only wastes work, and other requests need not wait for it.
     fn is_over(&self, key: &RequestKey) -> bool {
         let mut entries = self.fs.ledger().filter(|e| e.fid == key.fid && e.cookie == key.cookie).peekable();
         entries.peek().is_some() && entries.all(|entry| entry.status.is_final())
     }
 
-    /// What a redis server holds that lost the assignments is not given out before those who have it could say so.
-    fn not_in_haste(&self, mover: usize, other: usize, item: &ActionItem) -> Result<(), String> {
+    /// Checks that after redis lost the assignments, the daemon gives movers time to claim a recovered
+    /// request before it dispatches the request again.
+    fn check_settle_time(&self, mover: usize, other: usize, item: &ActionItem) -> Result<(), String> {
         let key = item.key();
-        let given = self.given_at.get(&key).copied().unwrap_or(0);
-        let settled = self.began.at + self.scenario.config.settle.as_nanos() as u64;
+        let dispatched = self.dispatched_at.get(&key).copied().unwrap_or(0);
+        let settled = self.boot_state.at + self.scenario.config.settle.as_nanos() as u64;
         if !self.scenario.redis
-            || given < self.began.at
-            || given >= settled
-            || !self.began.held.contains(&key)
+            || dispatched < self.boot_state.at
+            || dispatched >= settled
+            || !self.boot_state.held.contains(&key)
         {
             return Ok(());
         }
         Err(format!(
-            "mover{mover} begins {} {key}, which mover{other} works on: the daemon's store held it, and it was given out \
-             {} ms after the daemon's start",
+            "mover{mover} begins {} {key} while mover{other} works on it: the request was \
+                 recovered from the store and dispatched only {} ms after the daemon started",
             item.action,
-            (given - self.began.at) / 1_000_000
+            (dispatched - self.boot_state.at) / 1_000_000
         ))
     }
 
-    /// A mover goes on with what it began: nobody else may have begun meanwhile.
-    pub(super) fn one_mover_goes_on(&self, mover: usize, attempt: &Attempt) -> Result<(), String> {
+    /// Checks that no other mover has begun a request that `mover` continues to work on.
+    pub(super) fn check_exclusive_progress(&self, mover: usize, attempt: &Attempt) -> Result<(), String> {
         let now = self.clock().mono;
         let since = self.known_since();
         if !attempt.begun || attempt.cancel_acked || attempt.boot < since {
@@ -89,10 +90,11 @@ impl World {
             if number == mover || !other.lease_holds(now) {
                 continue;
             }
-            // A restore does not wait for an archive of its file, whichever came first.
+            // Compare only the request key, because a restore may overlap an archive of the same file in
+            // either order.
             if let Some(key) = other.conflicts_with(item, since).filter(|key| *key == item.key()) {
                 return Err(format!(
-                    "mover{mover} goes on with {} {key}, which mover{number} has begun",
+                    "mover{mover} continues {} {key}, which mover{number} has begun",
                     item.action
                 ));
             }

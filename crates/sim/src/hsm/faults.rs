@@ -1,4 +1,4 @@
-//! What goes wrong, and when it stops.
+//! Fault injection for the HSM simulator.
 
 use coordinatool_hsm_protocol::message::Lock;
 use lustre_sim::mdt::FsEvent;
@@ -10,9 +10,9 @@ use super::tasks::Task;
 use super::world::{Owner, World};
 
 impl World {
-    /// Something goes wrong.
+    /// Injects one random fault and schedules the next.
     pub(super) fn fault(&mut self) -> Result<(), String> {
-        if self.calm {
+        if self.faults_over {
             return Ok(());
         }
         let delay = 1 + self.rng.below(2 * self.scenario.fault_every);
@@ -24,11 +24,11 @@ impl World {
             11 => self.set_clock(),
             12 => self.crash_unsynced = true,
             13 => self.slow_until = self.now + self.quirk_rng.between(5, 60) * SECOND,
-            // Somebody has it in cron.
+            // A periodic status query, as from a cron job.
             14 | 15 if self.scenario.watch.unaided => self.after(0, Task::Operator(ClientCommand::Status)),
             14 => self.after(0, Task::Operator(ClientCommand::Requeue)),
             15 => {
-                // Just when what was queued is acknowledged.
+                // Crash the daemon just before it would acknowledge the queued requests.
                 self.crash_unsynced = true;
                 self.after(0, Task::Operator(ClientCommand::Requeue));
             }
@@ -60,10 +60,10 @@ impl World {
             .collect();
         let Some((mover, link)) = self.rng.pick(&links).copied() else { return };
         self.report.cut_busy += u64::from(self.movers.get(mover).is_some_and(|m| !m.attempts.is_empty()));
-        // One side may not notice for a long time.
-        let c = self.movers.get(mover).is_some_and(|m| m.plan.c);
+        // One end may take a long time to detect the failure.
+        let c_library = self.movers.get(mover).is_some_and(|m| m.plan.c_library);
         let notice = |rng: &mut crate::rng::Rng| {
-            if !c && rng.one_in(3) { rng.below(120 * SECOND) } else { rng.below(SECOND) }
+            if !c_library && rng.one_in(3) { rng.below(120 * SECOND) } else { rng.below(SECOND) }
         };
         let peer = notice(&mut self.rng);
         let daemon = notice(&mut self.rng);
@@ -86,7 +86,8 @@ impl World {
         self.after(delay, Task::MdtStart { mdt });
     }
 
-    /// An MDT that starts evicts clients that have not recovered in time: what they ask of it fails with EIO.
+    /// Evicts random movers, as a restarting MDT evicts clients that miss recovery. Their calls to that MDT
+    /// fail with EIO.
     pub(super) fn evict_movers(&mut self, mdt: u32) {
         for mover in 0..self.movers.len() {
             if !self.eviction_rng.one_in(4) {
@@ -101,10 +102,10 @@ impl World {
         }
     }
 
-    /// From now on nothing goes wrong any more: everything must come to an end.
-    pub(super) fn calm_down(&mut self) -> Result<(), String> {
+    /// Ends fault injection and restarts all components. Every request must complete from here on.
+    pub(super) fn end_faults(&mut self) -> Result<(), String> {
         self.note(format_args!("calm"));
-        self.calm = true;
+        self.faults_over = true;
         self.redis_back(Loss::Nothing);
         self.crash_unsynced = false;
         self.stop_at_renewal = false;
@@ -128,9 +129,9 @@ impl World {
         for file in 0..self.users.len() {
             self.after(60 * SECOND, Task::User { file });
         }
-        // Movers without leases are silent when all is done.
+        // Create a late event, because movers without leases send nothing once all work is done.
         self.after(91 * SECOND, Task::Operator(ClientCommand::Status));
-        // Half-open connections of the past are noticed by keepalive.
+        // TCP keepalive detects the half-open connections of dead movers.
         for (link, owner) in &self.link_owner {
             if matches!(*owner, Owner::Mover { mover, life, .. } if !self.lives(mover, life)) {
                 self.net.cut(self.now, *link, SECOND, SECOND);

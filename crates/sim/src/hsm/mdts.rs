@@ -1,4 +1,4 @@
-//! The file system in the world: client mounts, calls, and what its MDTs want done.
+//! Connects the MDT model to the simulator: client mounts, calls and the effects of the MDTs.
 
 use coordinatool_hsm_protocol::action::ActionItem;
 use lustre_sim::mdt::{self, Call, ClientId, FsEvent, Outcome};
@@ -7,11 +7,11 @@ use lustreapi_sys::hal::ActionList;
 use lustreapi_sys::kuc::{self, Frame};
 
 use super::scenario::SECOND;
-use super::tasks::{Task, Then};
+use super::tasks::{Continuation, Task};
 use super::world::{DAEMON, World};
 
 impl World {
-    /// A new client mount.
+    /// Creates a client mount.
     pub(super) fn mount(&mut self, name: &str) -> ClientId {
         self.clients += 1;
         let client = ClientId(self.clients);
@@ -20,19 +20,19 @@ impl World {
         client
     }
 
-    /// A client mount is gone.
+    /// Removes a client mount.
     pub(super) fn unmount(&mut self, client: ClientId) {
         self.mdt_event(FsEvent::Unmount { client });
     }
 
-    /// Something happens to the file system itself.
+    /// Passes an event to the file system model.
     pub(super) fn mdt_event(&mut self, event: FsEvent) {
         let time = self.time();
         self.fs.handle(time, event, &mut self.fs_effects);
     }
 
-    /// Calls an MDT; the call and its answer take their time.
-    pub(super) fn call(&mut self, client: ClientId, call: Call, then: Then) {
+    /// Schedules a call to an MDT. The call and its reply are each delayed randomly.
+    pub(super) fn call(&mut self, client: ClientId, call: Call, then: Continuation) {
         let delay = self.rng.below(2_000_000);
         self.after(delay, Task::Call { client, call, then });
     }
@@ -42,15 +42,15 @@ impl World {
             mdt::Effect::Reply { id, result, .. } => {
                 let Some(then) = self.waiting.remove(&id) else { return Ok(()) };
                 self.note(format_args!("MDT: {then:?}: {result:?}"));
-                self.look_at_end(&then)?;
-                // What is in a file changes now, not when the user hears of it.
+                self.check_completion_reply(&then)?;
+                // The file contents change now, not when the user receives the reply.
                 match (&then, &result) {
-                    (Then::Wrote { fid }, Ok(_)) => self.new_content(*fid),
-                    (Then::Created { .. }, Ok(mdt::Answer::Fid(fid))) => self.new_content(*fid),
+                    (Continuation::Wrote { fid }, Ok(_)) => self.new_content(*fid),
+                    (Continuation::Created { .. }, Ok(mdt::Answer::Fid(fid))) => self.new_content(*fid),
                     _ => {}
                 }
                 let mut delay = self.rng.below(2_000_000);
-                if matches!(then, Then::DaemonAsk { .. }) && self.now < self.slow_until {
+                if matches!(then, Continuation::DaemonAsk { .. }) && self.now < self.slow_until {
                     self.report.slow_answers += 1;
                     delay += self.quirk_rng.below(40 * SECOND);
                 }
@@ -61,7 +61,7 @@ impl World {
                 let outcome = match boot {
                     None => Outcome::Failed(mdt::Errno::PIPE),
                     Some(boot) => {
-                        // Now and then the reader is slow, so that something dies in the pipe with it.
+                        // Sometimes read the pipe slowly, so that a daemon crash can lose unread frames.
                         let slowest = if self.rng.one_in(8) { SECOND } else { 1_000_000 };
                         self.pipe_at = self.pipe_at.max(self.now) + self.rng.below(slowest);
                         let delay = self.pipe_at - self.now;
@@ -82,7 +82,9 @@ impl World {
                 let restored = self.contents.remove(&volatile);
                 let expected = self.released.remove(&fid);
                 if restored.is_none() || restored != expected {
-                    return Err(format!("{fid} was restored with {restored:?} instead of {expected:?}"));
+                    return Err(format!(
+                        "{fid} was restored with contents {restored:?} instead of {expected:?}"
+                    ));
                 }
                 if let Some(content) = restored {
                     self.contents.insert(fid, content);
@@ -95,7 +97,7 @@ impl World {
                     self.lost_to_a_release(fid);
                 } else if content.is_none() || content != copy {
                     return Err(format!(
-                        "{fid} is released with {content:?} while the back end has {copy:?}"
+                        "{fid} is released with contents {content:?} while the archive holds {copy:?}"
                     ));
                 }
                 self.released_at.insert(fid, self.now);
@@ -111,16 +113,16 @@ impl World {
         Ok(())
     }
 
-    /// Bytes that the daemon died with before it had read them.
+    /// Records the requests in a frame that was still in the pipe when the daemon died.
     pub(super) fn lost_in_the_pipe(&mut self, bytes: &[u8]) {
-        if self.calm && self.unaided() {
+        if self.faults_over && self.unaided() {
             self.after(45 * SECOND, self.catch_up());
         }
         self.report.frames_lost += 1;
         let Ok(Some((Frame::ActionList(list), _))) = kuc::next_frame(bytes) else { return };
         let Ok(list) = ActionList::parse(list) else { return };
         let items = list.items.iter().filter_map(|item| ActionItem::from_list(&list, item));
-        self.given_up.extend(items.map(|item| item.key()));
+        self.excused_requests.extend(items.map(|item| item.key()));
     }
 
     fn new_content(&mut self, fid: Fid) {

@@ -1,6 +1,7 @@
-//! Movers that do not see the archive's copies, or see them truncated, and the check that this is not reported as lost data.
+//! Simulates a mover that sees archive copies as missing or truncated, and checks that this is not reported
+//! as data loss.
 //!
-//! All of it has a random stream of its own.
+//! This module has its own random number stream.
 
 use coordinatool_hsm_core::config::HostRule;
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
@@ -10,7 +11,7 @@ use lustre_sim::mdt::{Call, mdt_index_of};
 use lustreapi_sys::Fid;
 
 use super::scenario::SECOND;
-use super::tasks::Then;
+use super::tasks::Continuation;
 use super::world::World;
 use crate::rng::Rng;
 
@@ -18,14 +19,14 @@ use crate::rng::Rng;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct BadView {
     mover: usize,
-    /// When it begins, in nanoseconds.
+    /// The start time of the fault, in nanoseconds.
     from: u64,
     /// The copies are truncated instead of missing.
     truncated: bool,
 }
 
-/// Generates this part of a run.
-pub(super) fn draw(seed: u64, movers: usize) -> Option<BadView> {
+/// Randomly selects a mover with a wrong view of the archive, or none.
+pub(super) fn generate(seed: u64, movers: usize) -> Option<BadView> {
     let mut rng = Rng::stream(seed, "missing copies");
     let mover = rng.below(movers as u64) as usize;
     let view = BadView { mover, from: rng.below(30 * SECOND), truncated: rng.one_in(3) };
@@ -33,9 +34,9 @@ pub(super) fn draw(seed: u64, movers: usize) -> Option<BadView> {
 }
 
 impl World {
-    /// The error with which a mover fails to find the copy for `item`; 0 if it finds it.
-    pub(super) fn cannot_find(&mut self, mover: usize, item: &ActionItem) -> i32 {
-        let applies = |view: &BadView| view.mover == mover && view.from <= self.now && !self.calm;
+    /// Returns the errno with which a mover fails to read the copy for `item`, or 0.
+    pub(super) fn read_errno(&mut self, mover: usize, item: &ActionItem) -> i32 {
+        let applies = |view: &BadView| view.mover == mover && view.from <= self.now && !self.faults_over;
         let Some(view) = self.bad_view.filter(applies) else { return 0 };
         match item.action {
             Action::Restore | Action::Remove if !view.truncated => {
@@ -43,7 +44,7 @@ impl World {
                 ENOENT
             }
             // Only our library compares sizes.
-            Action::Restore if !self.movers[mover].plan.c => {
+            Action::Restore if !self.movers[mover].plan.c_library => {
                 self.report.copies_truncated += 1;
                 EBADMSG
             }
@@ -51,25 +52,26 @@ impl World {
         }
     }
 
-    /// Whether the mover library keeps the error of an attempt from the MDT, so that another mover can be tried.
+    /// Returns whether the mover library withholds an error from the MDT, so that the daemon can try another
+    /// mover.
     pub(super) fn withholds_error(&self, mover: usize, item: &ActionItem, error: i32) -> bool {
         let mdt = mdt_index_of(item.fid).and_then(|index| self.fs.mdts().get(index as usize));
         let is_active =
             mdt.is_some_and(|mdt| mdt.running().any(|running| running.record.cookie == item.cookie));
         item.action == Action::Restore
             && [ENOENT, EBADMSG].contains(&error)
-            && !self.movers[mover].plan.c
+            && !self.movers[mover].plan.c_library
             && self.fs.file(item.fid).is_some()
             && is_active
     }
 
-    /// Ends an attempt at the daemon only.
+    /// Reports a failed attempt to the daemon but not to the MDT.
     pub(super) fn withhold_error(&mut self, mover: usize, number: u64) -> Result<(), String> {
         let state = &mut self.movers[mover];
         let client = state.client;
         let Some(attempt) = state.attempts.remove(&number) else { return Ok(()) };
         if let Some(volatile) = attempt.volatile {
-            self.call(client, Call::Close { fid: volatile }, Then::Nobody);
+            self.call(client, Call::Close { fid: volatile }, Continuation::Nobody);
         }
         let key = attempt.item.key();
         let dfid = attempt.item.dfid;
@@ -79,15 +81,16 @@ impl World {
         self.shim(mover, Event::Withheld(End { key, dfid, status, unheard: false, cancel: false }))
     }
 
-    /// In a run without other faults, a copy that the first mover can restore is never reported as lost.
+    /// Checks that a copy that the first mover can restore is never reported as lost. This applies only to
+    /// runs without other faults.
     pub(super) fn check_no_false_loss(&self, fid: Fid) -> Result<(), String> {
         let scenario = &self.scenario;
         let first = &self.movers[0].plan;
-        let is_quiet = scenario.fault_every == 0 && scenario.orders.every == 0;
+        let is_quiet = scenario.fault_every == 0 && scenario.orders.mean_interval == 0;
         let is_strict =
             scenario.config.locating.as_ref().is_some_and(|locating| locating.host == HostRule::Strict);
         let first_finds_it = self.backend.contains_key(&fid)
-            && !first.strays
+            && !first.uses_wrong_mdt
             && self.bad_view.is_none_or(|view| view.mover != 0);
         let Some(daemon) = self.daemon.as_ref().filter(|_| is_quiet && !is_strict && first_finds_it) else {
             return Ok(());

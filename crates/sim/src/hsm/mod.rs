@@ -1,13 +1,13 @@
-//! The HSM coordinator in its world: daemon, movers, MDTs, store, network, users, and what goes wrong.
+//! The HSM simulator: the daemon, movers, MDTs, store, network and users under injected faults.
 
 mod archives;
+mod checker;
 mod copytool;
 mod daemon;
 mod data_safety;
 mod durable;
 mod exclusive;
 mod faults;
-mod judge;
 mod mdts;
 mod missing_copies;
 mod mover;
@@ -28,17 +28,16 @@ mod world;
 
 pub use report::Report;
 
-/// How to run.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Options {
-    /// Print everything that happens.
+    /// Print every event.
     pub trace: bool,
 }
 
-/// Runs the world of one seed until everything has come to its end.
+/// Runs one seed until all requests have completed.
 ///
 /// # Errors
-/// What the oracle found.
+/// Returns the invariant that was violated.
 pub fn run(seed: u64, options: Options) -> Result<Report, String> {
     world::World::new(seed, options.trace).run()
 }

@@ -1,4 +1,5 @@
-//! A mover: the shipped state machine of `libcoordinatool_client.so` and a copytool with quirks.
+//! The state of a simulated mover: the production state machine of `libcoordinatool_client.so` and a model of
+//! a copytool.
 
 use std::collections::BTreeMap;
 
@@ -11,58 +12,57 @@ use lustreapi_sys::Fid;
 use super::scenario::MoverPlan;
 use crate::network::LinkId;
 
-/// One mover.
 pub struct Mover {
-    /// What was drawn for it.
+    /// The generated behavior of this mover.
     pub plan: MoverPlan,
-    /// Which life this is; everything of an earlier one is void.
+    /// Incremented at each start and crash. Events for an earlier value are dropped.
     pub life: u64,
-    /// Its client mount in this life.
+    /// The Lustre client mount of the current process.
     pub client: ClientId,
-    /// The machine, while the process lives.
+    /// The state machine, while the process is running.
     pub shim: Option<Shim>,
-    /// Its connections, by the machine's number.
+    /// The connections, by the state machine's connection number.
     pub links: BTreeMap<u64, LinkId>,
-    /// Copies under way.
+    /// Copies in progress.
     pub attempts: BTreeMap<u64, Attempt>,
     /// Number of the last attempt.
     pub last_attempt: u64,
-    /// The daemon's life in which the connection was made that it last heard from.
-    pub heard: u64,
-    /// The process is stopped until then: it does nothing, and its connections stand.
+    /// The daemon process that accepted the connection on which the mover last received data.
+    pub connection_boot: u64,
+    /// The process is paused until this time. Its connections stay open.
     pub paused_until: u64,
 }
 
 /// One thread of the copytool.
 #[derive(Debug, Clone)]
 pub struct Attempt {
-    /// What it works on.
+    /// The request that the thread works on.
     pub item: ActionItem,
-    /// The daemon refused it: nothing of it may reach the MDT.
+    /// The request was revoked, so the thread must not report anything to the MDT.
     pub dead: bool,
-    /// Whether the real begin succeeded.
+    /// Whether the copytool has begun the action.
     pub begun: bool,
-    /// Which life of the daemon gave it out.
+    /// The daemon process that dispatched the request.
     pub boot: u64,
-    /// Whether a cancel was acknowledged for it, so that the daemon does not count it any more.
+    /// Whether the mover acknowledged a cancel, so that the daemon no longer counts the request.
     pub cancel_acked: bool,
-    /// Whether it was said for it that a cancel is not possible. A daemon that starts anew takes that for its end, as the
-    /// MDT does.
+    /// Whether the mover reported that it cannot cancel the request. The MDT and a restarted daemon both
+    /// treat that report as the completion of the request.
     pub cannot_cancel: bool,
-    /// Steps of the copy that are left.
+    /// Number of remaining copy steps.
     pub steps: u64,
-    /// Where a restore writes.
+    /// The volatile file that a restore writes to.
     pub volatile: Option<Fid>,
-    /// The data version that begin sampled.
+    /// The data version sampled when the action began.
     pub data_version: u64,
-    /// Its error so far, a positive errno.
+    /// The error so far as a positive errno, or 0.
     pub error: i32,
-    /// What an archive reads is in the file, not in the archive only.
+    /// For an archive: the file's data is in Lustre, so reading it does not block on a restore.
     pub readable: bool,
 }
 
 impl Mover {
-    /// A mover that has not started yet.
+    /// Creates a mover that has not started yet.
     pub fn new(plan: MoverPlan) -> Self {
         Self {
             plan,
@@ -72,12 +72,12 @@ impl Mover {
             links: BTreeMap::new(),
             attempts: BTreeMap::new(),
             last_attempt: 0,
-            heard: 0,
+            connection_boot: 0,
             paused_until: 0,
         }
     }
 
-    /// Starts its process.
+    /// Starts the mover process.
     pub fn start(&mut self, client: ClientId, fsname: &str) {
         self.life += 1;
         self.client = client;
@@ -93,12 +93,12 @@ impl Mover {
         }));
     }
 
-    /// When its machine wants to be called.
+    /// Returns the next deadline of the state machine.
     pub fn next_deadline(&self) -> Option<Mono> {
         self.shim.as_ref().and_then(Shim::next_deadline)
     }
 
-    /// The process is gone.
+    /// Discards the state of the mover process.
     pub fn crash(&mut self) {
         self.life += 1;
         self.paused_until = 0;
@@ -107,20 +107,20 @@ impl Mover {
         self.attempts.clear();
     }
 
-    /// Whether an attempt at this request may go on: the daemon gave it to us, did not take it back, and the lease holds.
-    pub fn may_go_on(&self, now: Mono, attempt: &Attempt) -> bool {
+    /// Returns whether an attempt may continue: the mover still holds the request and its lease is valid.
+    pub fn may_continue(&self, now: Mono, attempt: &Attempt) -> bool {
         let Some(shim) = &self.shim else { return false };
         !attempt.dead && shim.holds(&attempt.item.key()) && self.lease_holds(now)
     }
 
-    /// Whether the lease holds, or there is none.
+    /// Returns whether the mover is running and has either a valid lease or no lease.
     pub fn lease_holds(&self, now: Mono) -> bool {
         self.shim.as_ref().is_some_and(|shim| shim.lease_until().is_none_or(|until| until > now))
     }
 
-    /// Whether the mover works on the same request, or on the same file in a way that does not go together with `item`.
+    /// Returns a running request that is the same as `item` or conflicts with it on the same file.
     ///
-    /// Only what was given out by the daemon's life `since` or later counts.
+    /// Only requests dispatched by daemon process `since` or later count.
     pub fn conflicts_with(&self, item: &ActionItem, since: u64) -> Option<RequestKey> {
         let clash = |other: &ActionItem| {
             other.key() == item.key()
@@ -134,8 +134,8 @@ impl Mover {
             .map(|a| a.item.key())
     }
 
-    /// How many requests of a kind the copytool holds that the daemon counts: those that it was given by the daemon's life
-    /// `since` or a later one.
+    /// Returns the number of held requests of one kind that count toward the mover's limit: those dispatched
+    /// by daemon process `since` or later.
     pub fn holding(&self, action: Action, since: u64) -> usize {
         let counts = |a: &&Attempt| a.item.action == action && !a.dead && !a.cancel_acked && a.boot >= since;
         self.attempts.values().filter(counts).count()

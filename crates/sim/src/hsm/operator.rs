@@ -1,4 +1,5 @@
-//! The operator: looks at the status, locks and unlocks, and queues what the MDTs show as active.
+//! A simulated operator that uses the C-compatible client: it reads the status, locks and unlocks dispatch,
+//! and queues the MDTs' active requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,7 @@ use super::tasks::Task;
 use super::world::{Owner, World};
 use crate::network::{Arrival, End, LinkId};
 
-/// What the operator does.
+/// A client invocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClientCommand {
     /// `coordinatool-client -v -v`.
@@ -25,16 +26,16 @@ pub enum ClientCommand {
     Requeue,
 }
 
-/// Connections of the operator.
+/// The operator's open client connections.
 #[derive(Debug, Default)]
 pub struct Operator {
     sessions: BTreeMap<LinkId, (ClientCommand, Decoder)>,
-    /// What was handed in from lists.
+    /// The requests that were queued from `active_requests`.
     pub(super) listed: BTreeSet<RequestKey>,
 }
 
 impl World {
-    /// Starts a command; tries again later when the daemon is away.
+    /// Starts a client command, or retries it later if the daemon is down.
     pub(super) fn run_command(&mut self, command: ClientCommand) -> Result<(), String> {
         if self.daemon.is_none() {
             self.after(1_000_000_000, Task::Operator(command));
@@ -71,12 +72,12 @@ impl World {
         Ok(())
     }
 
-    /// Something arrives at the operator's end.
+    /// Handles data or a disconnect on an operator's connection.
     pub(super) fn operator_arrival(&mut self, link: LinkId, arrival: Arrival) -> Result<(), String> {
         let Some((command, decoder)) = self.operator.sessions.get_mut(&link) else { return Ok(()) };
         let command = *command;
         let Arrival::Bytes(bytes) = arrival else {
-            // The daemon went away in the middle.
+            // The daemon stopped before it replied. Retry the command.
             self.operator.sessions.remove(&link);
             self.after(1_000_000_000, Task::Operator(command));
             return Ok(());
@@ -91,7 +92,7 @@ impl World {
             }
             (ClientCommand::Lock(_), ServerMessage::Lock(Ok(())))
             | (ClientCommand::Requeue, ServerMessage::Queue { .. }) => {}
-            _ => return Err(format!("the answer to {command:?} is {reply:?}")),
+            _ => return Err(format!("unexpected reply to {command:?}: {reply:?}")),
         }
         self.note(format_args!("operator: {command:?} is done"));
         self.acknowledged(link)?;

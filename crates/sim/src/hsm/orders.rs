@@ -1,6 +1,7 @@
-//! Orders of operators beyond locking: drains, cancels, retries; and a mover whose work fails, so that they have reasons.
+//! Simulates operator commands such as drain, cancel and retry, and a faulty mover that produces failed
+//! requests for them.
 //!
-//! All of it has random streams of its own, so that runs without orders are what they were.
+//! This module has its own random number streams, so that it does not affect runs without these commands.
 
 use std::time::Duration;
 
@@ -14,23 +15,23 @@ use super::tasks::Task;
 use super::world::World;
 use crate::rng::Rng;
 
-/// What is drawn for the operators of a run.
+/// The generated operator behavior of a run.
 #[derive(Debug, Clone, Default)]
 pub struct OrderPlan {
-    /// Mean time between two orders, in nanoseconds; 0 for none.
-    pub every: u64,
-    /// The mover whose copies fail every third time.
+    /// Mean time between two commands, in nanoseconds; 0 for none.
+    pub mean_interval: u64,
+    /// The mover on which one in three copies fails.
     pub sick: Option<usize>,
 }
 
-/// Draws the operators' part of a run, and what the configuration says of failures and limits.
-pub(super) fn draw(seed: u64, scenario: &mut Scenario) {
+/// Generates the operator behavior and the retry, quarantine and limit settings of a scenario.
+pub(super) fn generate(seed: u64, scenario: &mut Scenario) {
     let mut rng = Rng::stream(seed, "orders");
     if rng.one_in(2) {
         return;
     }
-    scenario.orders.every = rng.between(1, 20) * SECOND;
-    // The first mover serves everything, so that everything can end.
+    scenario.orders.mean_interval = rng.between(1, 20) * SECOND;
+    // The first mover is never the faulty one, so that every request can complete.
     let movers = scenario.movers.len() as u64;
     if movers > 1 {
         scenario.orders.sick = Some(rng.between(1, movers - 1) as usize);
@@ -58,19 +59,19 @@ pub(super) fn draw(seed: u64, scenario: &mut Scenario) {
 }
 
 impl World {
-    /// Whether this copy fails for its mover's sake.
+    /// Decides randomly whether a copy fails because its mover is faulty.
     pub(super) fn copy_fails(&mut self, mover: usize) -> bool {
-        let fails = !self.calm && self.scenario.orders.sick == Some(mover) && self.order_rng.one_in(3);
+        let fails = !self.faults_over && self.scenario.orders.sick == Some(mover) && self.order_rng.one_in(3);
         self.report.sick += u64::from(fails);
         fails
     }
 
-    /// An operator gives an order; the next one comes later.
+    /// Sends one random operator command and schedules the next.
     pub(super) fn run_orders(&mut self) -> Result<(), String> {
-        if self.calm {
+        if self.faults_over {
             return self.undo_orders();
         }
-        let delay = 1 + self.order_rng.below(2 * self.scenario.orders.every);
+        let delay = 1 + self.order_rng.below(2 * self.scenario.orders.mean_interval);
         self.after(delay, Task::Orders);
         let movers = self.movers.len() as u64;
         let mover = format!("mover{}", self.order_rng.below(movers));
@@ -95,7 +96,7 @@ impl World {
             6 => Order::Retry { select: failed },
             7 => Order::Forget { select: failed },
             8 => Order::Cancel { select, preview: true, examples: 3 },
-            // All of them are to be named.
+            // Set `examples` high enough that the reply lists every cancelled request.
             _ => Order::Cancel { select, preview: false, examples: 1000 },
         };
         self.order(order)
@@ -110,12 +111,12 @@ impl World {
         Ok(())
     }
 
-    /// What came of an order.
+    /// Records the daemon's reply to an operator command.
     pub(super) fn order_answered(&mut self, reply: &OperatorReply) {
         match reply {
             OperatorReply::Cancel(report) if !report.preview => {
                 self.report.cancelled_by_operator += report.selected;
-                self.given_up.extend(report.examples.iter().map(|request| request.key));
+                self.excused_requests.extend(report.examples.iter().map(|request| request.key));
             }
             OperatorReply::Reconciled(report) => self.report.adopted += report.adopted,
             OperatorReply::Letters(count) => self.report.letters += count,
@@ -124,7 +125,7 @@ impl World {
         self.note(format_args!("operator: {reply:?}"));
     }
 
-    /// Nobody is drained any more.
+    /// Undrains all movers.
     pub(super) fn undo_orders(&mut self) -> Result<(), String> {
         let drained = self.daemon.as_ref().map(|daemon| daemon.core.drained()).unwrap_or_default();
         for mover in drained {

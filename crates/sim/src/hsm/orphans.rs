@@ -1,8 +1,8 @@
-//! Copytools that fork: when one dies, its children go on until the lease lapses that it had, and nobody tells the daemon of
-//! the ends that the MDT takes from them.
+//! Simulates copytools that fork. When the parent dies, its children continue until its lease expires. They
+//! report completions to the MDT but not to the daemon.
 //!
-//! A new process of the same name may be there long before that, and claims nothing: the daemon then gives the work to
-//! others. What two do at the same time is not held against anybody; what comes of it is.
+//! A new process with the same mover id may connect much earlier and claim nothing, so the daemon dispatches
+//! the work again. The checker tolerates the concurrent work but still verifies its results.
 
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::Action;
@@ -11,33 +11,33 @@ use lustre_sim::mdt::{Call, ClientId, Extent, Progress};
 
 use super::copytool::end_of;
 use super::mover::Attempt;
-use super::tasks::{Task, Then};
+use super::tasks::{Continuation, Task};
 use super::world::World;
 use crate::rng::Rng;
 
-/// A child whose parent is dead.
+/// A copytool child process whose parent has died.
 #[derive(Debug)]
 pub(super) struct Orphan {
     client: ClientId,
     attempt: Attempt,
-    /// Until when its lease holds, in nanoseconds.
+    /// The expiry time of the lease, in nanoseconds.
     until: u64,
-    /// Longest time of one of its steps, in nanoseconds.
+    /// Maximum duration of one copy step, in nanoseconds.
     step: u64,
     progress: bool,
 }
 
-/// Which movers fork.
-pub(super) fn draw(seed: u64, movers: &mut [super::scenario::MoverPlan]) {
+/// Randomly selects the movers that fork.
+pub(super) fn generate(seed: u64, movers: &mut [super::scenario::MoverPlan]) {
     let mut rng = Rng::stream(seed, "forks");
     for mover in movers {
-        // Children of the C version's library have no lease that would stop them.
-        mover.forks = rng.one_in(3) && !mover.c;
+        // The C library has no lease that would stop orphaned children.
+        mover.forks = rng.one_in(3) && !mover.c_library;
     }
 }
 
 impl World {
-    /// A mover's process has died. Returns whether children of it go on.
+    /// Turns the running copies of a crashed mover into orphans. Returns whether there are any.
     pub(super) fn leave_children(&mut self, mover: usize) -> bool {
         let now = self.clock().mono;
         let Some(state) = self.movers.get(mover).filter(|state| state.plan.forks) else { return false };
@@ -66,7 +66,7 @@ impl World {
         self.after(delay, Task::Orphan { number });
     }
 
-    /// A child without a parent goes on.
+    /// Executes the next step of an orphaned child.
     pub(super) fn orphan_step(&mut self, number: u64) -> Result<(), String> {
         let now = self.now;
         let Some(orphan) = self.orphans.get_mut(&number) else { return Ok(()) };
@@ -79,13 +79,13 @@ impl World {
             if orphan.progress && item.action != Action::Remove {
                 let extent = Extent { offset: orphan.attempt.steps * 10, length: 10 };
                 let report = Progress { extent, ..Progress::keepalive(item.fid, item.cookie) };
-                self.call(client, Call::Progress(report), Then::Nobody);
+                self.call(client, Call::Progress(report), Continuation::Nobody);
             }
             self.orphan_later(number);
             return Ok(());
         }
         let Some(Orphan { mut attempt, until, .. }) = self.orphans.remove(&number) else { return Ok(()) };
-        // Who cannot read its file stays there until somebody kills it.
+        // A child that cannot read its file blocks until it is killed.
         let blocked = item.action == Action::Archive && self.blocks_archive(item.fid);
         if now < until && !restores_nowhere && !blocked {
             if attempt.error == 0 {
@@ -95,19 +95,19 @@ impl World {
             let end = end_of(&item, fid, attempt.error, attempt.data_version);
             self.note(format_args!("a child ends {} with {}", item.key(), attempt.error));
             let failed = attempt.error != 0;
-            self.call(client, Call::CopyEnd(end), Then::OrphanEnded { key: item.key(), failed });
+            self.call(client, Call::CopyEnd(end), Continuation::OrphanEnded { key: item.key(), failed });
         }
         if let Some(fid) = volatile {
-            // After the end, which takes at most as long.
+            // Close the volatile file late enough that the completion reaches the MDT first.
             self.after(
                 super::scenario::SECOND,
-                Task::Call { client, call: Call::Close { fid }, then: Then::Nobody },
+                Task::Call { client, call: Call::Close { fid }, then: Continuation::Nobody },
             );
         }
         Ok(())
     }
 
-    /// The MDT has answered the end of a child without a parent.
+    /// Records the MDT's reply to a completion from an orphaned child.
     pub(super) fn orphan_ended(
         &mut self,
         key: coordinatool_hsm_protocol::action::RequestKey,
@@ -116,7 +116,7 @@ impl World {
     ) {
         self.report.orphan_ends += u64::from(errno == 0);
         if failed || errno == EBUSY {
-            self.given_up.insert(key);
+            self.excused_requests.insert(key);
         }
     }
 }

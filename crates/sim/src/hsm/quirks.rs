@@ -1,6 +1,6 @@
-//! Quirks of copytools and of the C version's library, and what processes suffer.
+//! Simulates quirks of copytools and of the C library, paused processes and clock steps.
 //!
-//! All of it has a random stream of its own.
+//! This module has its own random number streams.
 
 use coordinatool_hsm_protocol::action::{Action, RequestKey};
 use lustre_sim::mdt::{self, mdt_index_of};
@@ -13,7 +13,8 @@ use super::world::World;
 use crate::network::LinkId;
 use crate::rng::Rng;
 
-/// What the C version's library would have sent: it offers no lease, and cuts cookies in `done` to 32 bits, with their sign.
+/// Rewrites messages as the C library would send them: it offers no lease, and truncates cookies in `done` to
+/// signed 32 bits.
 pub(super) fn as_c(bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     for message in serde_json::Deserializer::from_slice(bytes).into_iter::<serde_json::Value>() {
@@ -31,28 +32,30 @@ pub(super) fn as_c(bytes: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Which movers take MDTs for one another.
-pub(super) fn draw(seed: u64, scenario: &mut Scenario) {
+/// Randomly selects the movers that sometimes create volatile files on the wrong MDT.
+pub(super) fn generate(seed: u64, scenario: &mut Scenario) {
     let mut rng = Rng::stream(seed, "strays");
     for mover in &mut scenario.movers {
-        mover.strays = rng.one_in(6) && scenario.mdts > 1;
+        mover.uses_wrong_mdt = rng.one_in(6) && scenario.mdts > 1;
     }
 }
 
 impl World {
-    /// On which MDT a copytool makes the volatile file of a restore. Where that is not the file's, the end goes to an MDT that
-    /// knows nothing of the request (its FID is the volatile file's), and the right one hears nothing. Where that MDT has, or
-    /// is going to have, a request with the same cookie it takes it for that one's end: nobody could prevent that but the
-    /// copytool, so these are left out.
+    /// Returns the MDT on which a copytool creates the volatile file of a restore.
+    ///
+    /// The completion is routed by the volatile file's FID. With the wrong MDT, it reaches an MDT that has no
+    /// such request, and the correct MDT receives nothing. If the wrong MDT has, or will have, a request with
+    /// the same cookie, it completes that request instead. Only the copytool could prevent this, so the
+    /// simulator avoids that case.
     pub(super) fn volatile_mdt(&mut self, mover: usize, key: RequestKey) -> u32 {
         let right = mdt_index_of(key.fid).unwrap_or(0);
         let wrong = (right + 1) % self.scenario.mdts;
-        let strays = self.movers.get(mover).is_some_and(|m| m.plan.strays);
-        if self.calm || !strays || !self.quirk_rng.one_in(4) {
+        let uses_wrong_mdt = self.movers.get(mover).is_some_and(|m| m.plan.uses_wrong_mdt);
+        if self.faults_over || !uses_wrong_mdt || !self.quirk_rng.one_in(4) {
             return right;
         }
         let mut there = self.fs.ledger().filter(|e| e.mdt == wrong && e.action != mdt::Action::Cancel);
-        // What was cancelled stays in its memory until it is ended.
+        // A cancelled request stays in the MDT's memory until it is completed.
         let mut has = self
             .fs
             .mdts()
@@ -70,24 +73,27 @@ impl World {
         wrong
     }
 
-    /// Whether an archive cannot read its file now: its data is in the archive only, so that reading it waits for a restore.
+    /// Returns whether an archive request blocks on reading its file, because the file is released and needs
+    /// a restore.
     pub(super) fn blocks_archive(&mut self, fid: Fid) -> bool {
         let blocked = self.fs.file(fid).is_some_and(|file| file.released());
         self.report.blocked_archives += u64::from(blocked);
         blocked
     }
 
-    /// For how long the next step of a copy hangs: a drive, a server of the archive.
+    /// Returns how long the next copy step hangs, for example on a tape drive or an archive server; usually
+    /// 0.
     pub(super) fn hangs(&mut self, mover: usize) -> u64 {
         let hangs = self.movers.get(mover).is_some_and(|m| m.plan.hangs);
-        if self.calm || !hangs || !self.quirk_rng.one_in(20) {
+        if self.faults_over || !hangs || !self.quirk_rng.one_in(20) {
             return 0;
         }
         self.report.hung += 1;
         self.quirk_rng.between(60, 300) * SECOND
     }
 
-    /// For how long a request waits inside the copytool before it begins. Some REMOVEs wait long enough for a cancel to arrive.
+    /// Returns how long a request waits inside the copytool before it begins. Some REMOVEs wait long enough
+    /// for a cancel to arrive.
     pub(super) fn time_in_copytool_queue(&mut self, action: Action) -> u64 {
         if action == Action::Remove && self.quirk_rng.one_in(2) {
             self.quirk_rng.below(8 * SECOND)
@@ -96,25 +102,27 @@ impl World {
         }
     }
 
-    /// A mover is stopped for a while; its connections stand, and its kernel answers for it.
+    /// Pauses a random mover. Its connections stay open, and its kernel still acknowledges TCP data.
     pub(super) fn pause_mover(&mut self) {
         let mover = self.quirk_rng.below(self.movers.len() as u64) as usize;
         let time = self.quirk_rng.between(1, 120) * SECOND;
         self.stop_mover(mover, time);
     }
 
-    /// Stops a mover for this long.
+    /// Pauses a mover for `time` nanoseconds.
     fn stop_mover(&mut self, mover: usize, time: u64) {
         let now = self.now;
         let Some(state) = self.movers.get_mut(mover).filter(|m| m.shim.is_some()) else { return };
-        // Nobody can take anything from a mover without a lease: while it may come back it is not to lose its work.
-        let until = now + if state.plan.c { time.min(10 * SECOND) } else { time };
+        // Work cannot be revoked from a mover without a lease, so keep its pause short enough that it keeps
+        // its work.
+        let until = now + if state.plan.c_library { time.min(10 * SECOND) } else { time };
         state.paused_until = until;
         self.report.paused += u64::from(!state.attempts.is_empty());
         self.note(format_args!("mover{mover}: stopped until {}", until / SECOND));
     }
 
-    /// An MDT is about to be up again: what ends it refuses then are told only after it has sent again what it still wants.
+    /// Pauses the movers that work for an MDT that is about to restart. They then report rejected completions
+    /// only after the MDT has resent its pending requests.
     pub(super) fn stop_movers_of(&mut self, mdt: u32) {
         let of_mdt = |fid| mdt_index_of(fid) == Some(mdt);
         for mover in 0..self.movers.len() {
@@ -127,12 +135,12 @@ impl World {
         }
     }
 
-    /// A mover has sent something. If that asks for a lease, this may be the moment in which it is stopped, to find the answer
-    /// when the lease is long over; its connection breaks meanwhile.
+    /// Possibly pauses a mover that has just requested a lease renewal, and breaks its connection. The mover
+    /// then reads the reply long after the lease has expired.
     pub(super) fn stop_at_renewal(&mut self, mover: usize, link: LinkId, bytes: &[u8]) {
         let asks = bytes.windows(7).any(|word| word == b"\"lease\"");
         let busy = |m: &Mover| m.attempts.values().any(|a| a.begun && !a.dead);
-        if self.calm || !self.stop_at_renewal || !asks || !self.movers.get(mover).is_some_and(busy) {
+        if self.faults_over || !self.stop_at_renewal || !asks || !self.movers.get(mover).is_some_and(busy) {
             return;
         }
         self.stop_at_renewal = false;
@@ -145,15 +153,16 @@ impl World {
         self.stop_mover(mover, time);
     }
 
-    /// Whether the end of an action is lost with the connection: the C version's library forgets it then.
+    /// Returns whether a completion is lost because the mover is disconnected. The C library does not resend
+    /// completions.
     pub(super) fn end_is_lost(&mut self, mover: usize) -> bool {
         let Mover { plan, shim, .. } = &self.movers[mover];
-        let lost = plan.c && !shim.as_ref().is_some_and(|shim| shim.is_ready());
+        let lost = plan.c_library && !shim.as_ref().is_some_and(|shim| shim.is_ready());
         self.report.ends_unsaid += u64::from(lost);
         lost
     }
 
-    /// Somebody sets the clock of the daemon's host.
+    /// Steps the wall clock of the daemon's host.
     pub(super) fn set_clock(&mut self) {
         const DAY: i64 = 86_400_000_000_000;
         let most = if self.quirk_rng.one_in(2) { DAY } else { 60_000_000_000 };
@@ -169,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_c_library_cuts_cookies_and_knows_no_leases() {
+    fn the_c_library_truncates_cookies_and_offers_no_lease() {
         let sent = concat!(
             r#"{"command": "ehlo", "id": "m", "coordinatool": {"lease": true}}"#,
             r#"{"command": "done", "hai_cookie": 2200000001, "status": 0}"#,

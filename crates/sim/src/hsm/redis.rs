@@ -1,6 +1,9 @@
-//! A redis server and the store on it: what `store::redis` promises, without its protocol. Changes are durable once the
-//! server has them or, while it is away, once they are in the spill on the daemon's own disk. A server that comes back as it was
-//! gets the spill; one that comes back emptied or older is written anew from a snapshot of what the coordinator knows.
+//! A model of the redis server and the redis store. It provides the guarantees of `store::redis` without the
+//! protocol.
+//!
+//! A change is durable once the server has it or, during an outage, once it is in the spill file on the
+//! daemon's disk. A server that returns intact receives the spill. A server that returns empty or outdated is
+//! rewritten from a snapshot of the coordinator's state.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +12,14 @@ use coordinatool_hsm_protocol::store_op::{SETTLING, StoreOp};
 use coordinatool_hsm_store::memory_disk::MemoryDisk;
 use coordinatool_hsm_store::{EmbeddedStore, Recovery, Snapshot, Store, StoreError};
 
-/// What a server holds.
+/// The contents of a redis server.
 #[derive(Debug, Clone, Default)]
 struct Tables {
     requests: BTreeMap<RequestKey, (ActionItem, Option<String>)>,
     notes: BTreeMap<String, String>,
-    /// The last change that it confirmed.
+    /// The number of the last confirmed commit.
     stamp: u64,
-    /// The life of the server in which a daemon stopped cleanly, after which none has begun.
+    /// The server incarnation in which a daemon last stopped cleanly, if no daemon has started since.
     clean: Option<u64>,
 }
 
@@ -43,75 +46,76 @@ impl Tables {
     }
 }
 
-/// How a server comes back.
+/// The data that a server has lost when it returns after an outage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Loss {
-    /// As it was.
+    /// The server is intact.
     Nothing,
-    /// As it was when its disk last synced.
+    /// The server has the state of its last disk sync.
     Unsynced,
-    /// As a copy of long ago.
+    /// The server was restored from an old backup.
     Older,
-    /// Empty.
+    /// The server is empty.
     Everything,
 }
 
-/// From when the server does not have everything until it has.
+/// The catch-up phase while the server lacks some changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Behind {
-    /// It was away: it gets the spill.
+    /// The server was unreachable and needs the spill.
     Spill,
-    /// It lost something: a snapshot is wanted.
+    /// The server lost data, and the store has requested a snapshot.
     Wanted,
-    /// The snapshot comes.
+    /// The snapshot is being written.
     Running,
-    /// The spill begins with the snapshot.
-    Anew,
+    /// The spill starts with a complete snapshot, which will replace the server's contents.
+    Rewrite,
 }
 
-/// The server, the spill, and the store on them. Server and spill survive the daemon.
+/// The redis server, the spill and the store's state. The server and the spill survive a daemon restart.
 #[derive(Debug, Default)]
 pub struct Redis {
     down: bool,
-    /// Counts its starts.
+    /// Incremented at each restart of the server.
     life: u64,
     tables: Tables,
-    /// As its disk has it.
+    /// The contents on the server's disk.
     synced: Tables,
-    /// Somebody's copy.
+    /// An old backup.
     copy: Tables,
-    /// The spill, and the one that will replace it.
+    /// The spill. `fresh` is the new spill that replaces it when a snapshot completes.
     spill: Vec<StoreOp>,
     fresh: Vec<StoreOp>,
-    /// What the store of the present daemon knows.
+    /// The last commit number according to the current daemon's store.
     stamp: u64,
     pending: Vec<StoreOp>,
     behind: Option<Behind>,
     snapshots: u64,
     notes: BTreeMap<String, String>,
-    /// An earlier daemon died before it had written the server anew; or after it had written all into the spill.
+    /// An earlier daemon died before its snapshot was complete. `needs_rewrite` is set instead if the snapshot was in
+    /// the spill but not yet on the server.
     unknown: bool,
-    anew: bool,
-    /// What was lost is lost.
+    needs_rewrite: bool,
+    /// Data was lost and cannot be recovered.
     lost: bool,
 }
 
 impl Redis {
-    /// The server is away.
+    /// Makes the server unreachable.
     pub fn stop(&mut self) {
         self.down = true;
     }
 
-    /// Whether it is.
+    /// Returns whether the server is unreachable.
     pub fn is_down(&self) -> bool {
         self.down
     }
 
-    /// The server is back.
+    /// Makes the server reachable again, with the given data loss.
     pub fn come_back(&mut self, loss: Loss) {
         self.down = false;
         match loss {
-            // It was only out of reach.
+            // The server was only unreachable and did not restart.
             Loss::Nothing => return,
             Loss::Unsynced => self.tables = self.synced.clone(),
             Loss::Older => self.tables = self.copy.clone(),
@@ -121,38 +125,38 @@ impl Redis {
         self.life += 1;
     }
 
-    /// The server's disk syncs.
+    /// Syncs the server's contents to its disk.
     pub fn sync_disk(&mut self) {
         if !self.down {
             self.synced = self.tables.clone();
         }
     }
 
-    /// Somebody makes a copy of it.
+    /// Takes a backup of the server's disk.
     pub fn make_copy(&mut self) {
         self.copy = self.synced.clone();
     }
 
-    /// Whether its disk has a request, and not yet who was given it.
+    /// Returns whether the server's disk has a request but not yet its assignment to a mover.
     pub fn has_only_request(&self, key: &RequestKey) -> bool {
         self.synced.requests.get(key).is_some_and(|(_, mover)| mover.is_none())
     }
 
-    /// Whether it does not have everything.
+    /// Returns whether the server lacks some changes.
     pub fn is_behind(&self) -> bool {
         self.behind.is_some() || !self.pending.is_empty()
     }
 
-    /// The daemon is gone, and with it what was only in its memory.
+    /// Discards the state that was only in the memory of a daemon that has exited.
     pub fn daemon_gone(&mut self) {
         self.pending.clear();
         self.fresh.clear();
         self.unknown |= matches!(self.behind, Some(Behind::Wanted | Behind::Running));
-        self.anew |= self.behind == Some(Behind::Anew);
+        self.needs_rewrite |= self.behind == Some(Behind::Rewrite);
         self.behind = None;
     }
 
-    /// Whether a server lost what no daemon knows any more, since this was last asked.
+    /// Returns whether data was irrecoverably lost since the last call.
     pub fn take_lost(&mut self) -> bool {
         std::mem::take(&mut self.lost)
     }
@@ -170,14 +174,14 @@ impl Redis {
         self.tables.clean = None;
     }
 
-    /// Does what is to be done between commits.
-    pub fn look_after(&mut self) {
+    /// Runs the maintenance between commits: replays the spill or requests a snapshot.
+    pub fn maintain(&mut self) {
         if self.down {
             return;
         }
         let intact = self.tables.stamp == self.stamp;
         match self.behind {
-            Some(Behind::Anew) => {
+            Some(Behind::Rewrite) => {
                 self.tables = Tables::default();
                 self.replay();
                 self.behind = None;
@@ -201,7 +205,7 @@ impl Redis {
 impl Store for Redis {
     fn recover(&mut self, found: &mut dyn FnMut(ActionItem, Option<String>)) -> Result<Recovery, StoreError> {
         let mut suspect = self.tables.clean != Some(self.life) || !self.spill.is_empty();
-        if std::mem::take(&mut self.anew) {
+        if std::mem::take(&mut self.needs_rewrite) {
             self.tables = Tables::default();
         } else {
             self.lost |= std::mem::take(&mut self.unknown) || self.tables.stamp != self.stamp;
@@ -285,7 +289,7 @@ impl Store for Redis {
             };
             self.fresh.extend(self.notes.iter().map(note));
             self.spill = std::mem::take(&mut self.fresh);
-            self.behind = Some(Behind::Anew);
+            self.behind = Some(Behind::Rewrite);
         }
         Ok(())
     }
@@ -311,7 +315,7 @@ pub enum Backend {
 }
 
 impl Backend {
-    /// What the store does.
+    /// Returns the backend as a [`Store`].
     pub fn store(&mut self) -> &mut dyn Store {
         match self {
             Self::Embedded(store) => store.as_mut(),

@@ -1,6 +1,6 @@
-//! What happens to the redis server of a run.
+//! Injects outages of the redis server.
 //!
-//! All of it has a random stream of its own.
+//! This module has its own random number streams.
 
 use std::time::Duration;
 
@@ -12,18 +12,18 @@ use super::tasks::Task;
 use super::world::World;
 use crate::rng::Rng;
 
-/// Draws this part of a run.
-pub(super) fn draw(seed: u64, scenario: &mut Scenario) {
+/// Decides whether a scenario uses redis.
+pub(super) fn generate(seed: u64, scenario: &mut Scenario) {
     let mut rng = Rng::stream(seed, "outages");
     scenario.redis = scenario.store && rng.one_in(3);
     if scenario.redis {
-        // Longer than movers take to come back.
+        // Longer than movers need to reconnect.
         scenario.config.settle = Duration::from_secs(12);
     }
 }
 
 impl World {
-    /// The server, wherever it is.
+    /// Returns the redis model, which the daemon owns while it is running.
     fn redis(&mut self) -> Option<&mut Redis> {
         match (&mut self.daemon, &mut self.redis) {
             (Some(daemon), _) => daemon.redis(),
@@ -31,7 +31,7 @@ impl World {
         }
     }
 
-    /// What a daemon leaves behind.
+    /// Keeps the store of a daemon that has exited for the next daemon.
     pub(super) fn keep(&mut self, left: Option<Backend>) {
         match left {
             Some(Backend::Embedded(store)) => self.disk = store.into_disk(),
@@ -43,8 +43,8 @@ impl World {
         }
     }
 
-    /// A mover got a request. If the server's disk has the request and not that it was given out, this may be the moment in
-    /// which its host loses its power.
+    /// Possibly schedules a power loss after a mover received a request whose assignment is not yet on the
+    /// redis server's disk.
     pub(super) fn lose_host_after(&mut self, key: RequestKey) {
         if self.lose_host_soon && self.redis().is_some_and(|redis| redis.has_only_request(&key)) {
             self.lose_host_soon = false;
@@ -53,10 +53,10 @@ impl World {
         }
     }
 
-    /// The host of both the daemon and the server loses its power: what the server had not synced is gone, and nobody is left
-    /// who could write it again.
+    /// Cuts the power of the host that runs both the daemon and redis. Unsynced redis data is lost, and no
+    /// daemon survives that could rewrite it.
     pub(super) fn lose_host(&mut self) -> Result<(), String> {
-        if self.calm {
+        if self.faults_over {
             return Ok(());
         }
         let Some(redis) = self.redis().filter(|redis| !redis.is_down()) else { return Ok(()) };
@@ -69,7 +69,7 @@ impl World {
         self.end_daemon(false)
     }
 
-    /// The server goes away, and comes back in some state.
+    /// Stops the redis server and schedules its return with a random data loss.
     pub(super) fn lose_redis(&mut self) -> Result<(), String> {
         if self.outage_rng.one_in(3) {
             self.lose_host_soon = true;
@@ -90,7 +90,7 @@ impl World {
         Ok(())
     }
 
-    /// The server is back.
+    /// Ends an outage of the redis server.
     pub(super) fn redis_back(&mut self, loss: Loss) {
         let work = self.daemon.as_ref().is_some_and(|daemon| daemon.stored() > 0);
         let Some(redis) = self.redis().filter(|redis| redis.is_down()) else { return };
@@ -103,8 +103,8 @@ impl World {
         self.note(format_args!("redis: back, {loss:?} lost"));
     }
 
-    /// The store is looked after.
-    pub(super) fn tend_redis(&mut self) -> Result<(), String> {
+    /// Runs the periodic disk sync, backup and store maintenance for redis.
+    pub(super) fn maintain_redis(&mut self) -> Result<(), String> {
         if let Some(redis) = self.redis() {
             redis.sync_disk();
         }
@@ -113,20 +113,21 @@ impl World {
         {
             redis.make_copy();
         }
-        let behind = self.daemon.as_mut().map_or(Ok(false), |daemon| daemon.tend())?;
+        let behind = self.daemon.as_mut().map_or(Ok(false), |daemon| daemon.maintain_store())?;
         let delay = if behind { SECOND / 5 } else { 2 * SECOND };
-        self.after(delay, Task::Tend);
+        self.after(delay, Task::MaintainRedis);
         Ok(())
     }
 
-    /// Server and daemon were gone at the same time: what both forgot nobody knows.
+    /// Excuses all open requests after redis lost data while the daemon was down too, because that data
+    /// cannot be recovered.
     pub(super) fn forget_with_redis(&mut self) {
         self.report.redis_lost += 1;
         self.note(format_args!("redis: what it had lost is lost"));
-        let keys = std::mem::take(&mut self.promised);
-        self.given_up.extend(keys);
+        let keys = std::mem::take(&mut self.must_survive);
+        self.excused_requests.extend(keys);
         let open = self.fs.ledger().filter(|e| !e.status.is_final());
-        self.given_up.extend(open.map(|e| RequestKey { cookie: e.cookie, fid: e.fid }));
-        self.amnesia = self.boots;
+        self.excused_requests.extend(open.map(|e| RequestKey { cookie: e.cookie, fid: e.fid }));
+        self.assignments_lost_boot = self.boots;
     }
 }

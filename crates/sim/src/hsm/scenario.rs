@@ -1,4 +1,4 @@
-//! What is drawn for one run: the site, its movers' quirks, its users, and what goes wrong.
+//! Generates the scenario of one run: the site, the movers' behavior, the users and the fault rates.
 
 use std::time::Duration;
 
@@ -9,89 +9,86 @@ use super::orders::OrderPlan;
 use super::timeouts::WatchPlan;
 use crate::rng::Rng;
 
-/// Nanoseconds of a second.
 pub const SECOND: u64 = 1_000_000_000;
-/// Nanoseconds of a millisecond.
 pub const MILLI: u64 = 1_000_000;
 
-/// A whole run.
+/// The parameters of one run.
 #[derive(Debug, Clone)]
 pub struct Scenario {
-    /// The coordinator's configuration.
     pub config: HsmConfig,
     /// Whether the daemon has a store.
     pub store: bool,
-    /// Whether that is a redis server.
+    /// Whether the store is a redis server.
     pub redis: bool,
-    /// The movers.
     pub movers: Vec<MoverPlan>,
-    /// Whether cookies, which begin with the time, do not fit into 31 bits.
+    /// Whether the run starts at a date at which cookies, which start from the current time, exceed 31 bits.
     pub late: bool,
-    /// How many MDTs.
+    /// Number of MDTs.
     pub mdts: u32,
     /// `max_requests` of each MDT.
     pub max_requests: u64,
-    /// How many files users work on.
+    /// Number of files that users work on.
     pub files: u64,
-    /// For how long users and faults go on, in nanoseconds.
-    pub busy: u64,
+    /// Duration of user activity and fault injection, in nanoseconds.
+    pub fault_period: u64,
     /// Mean time between two faults, in nanoseconds; 0 for none.
     pub fault_every: u64,
-    /// Longest delay of a chunk on the network, in nanoseconds.
+    /// Maximum network delay of a chunk, in nanoseconds.
     pub net_delay: u64,
-    /// Longest time of a sync, in nanoseconds.
+    /// Maximum duration of a sync, in nanoseconds.
     pub sync_delay: u64,
-    /// Whether archives are full now and then.
+    /// Whether archives are sometimes full.
     pub archives_fill: bool,
-    /// What operators order.
+    /// The operator commands to simulate.
     pub orders: OrderPlan,
-    /// Timeouts and comparisons.
+    /// Options for timeouts and reconciliation.
     pub watch: WatchPlan,
 }
 
-/// One mover.
+/// The generated behavior of one mover.
 #[derive(Debug, Clone)]
 pub struct MoverPlan {
-    /// Its id.
     pub id: String,
-    /// Archive ids it serves; empty for all.
+    /// The archive ids that the mover serves; empty for all.
     pub archives: Vec<u32>,
-    /// Its limits: archives, restores, removes.
+    /// The limits on concurrent archives, restores and removes.
     pub limits: [Option<u32>; 3],
-    /// What its copytool does with a cancel.
+    /// How the copytool handles a cancel.
     pub cancels: OnCancel,
-    /// Whether it has the C version's library: no lease, and progress of a restore goes under the volatile file's FID.
-    pub c: bool,
-    /// Whether its copytool reports progress.
+    /// Whether the mover uses the C library, which has no lease and reports restore progress under the
+    /// volatile file's FID.
+    pub c_library: bool,
+    /// Whether the copytool reports progress.
     pub progress: bool,
-    /// Whether it drops the request of an unlinked file without a word (lhsmtool_posix when the MDT index cannot be found).
+    /// Whether the copytool silently drops the request for an unlinked file, as lhsmtool_posix does when it
+    /// cannot find the MDT index.
     pub silent_on_missing: bool,
-    /// Whether its copies hang now and then.
+    /// Whether copies sometimes hang.
     pub hangs: bool,
-    /// Whether each of its copies has a process of its own.
+    /// Whether each copy runs in its own process.
     pub forks: bool,
-    /// Whether it now and then makes the volatile file of a restore on another MDT than the file's.
-    pub strays: bool,
-    /// Longest time of one step of a copy, in nanoseconds.
+    /// Whether the copytool sometimes creates the volatile file of a restore on the wrong MDT.
+    pub uses_wrong_mdt: bool,
+    /// Maximum duration of one copy step, in nanoseconds.
     pub step: u64,
-    /// Most steps of a copy.
+    /// Maximum number of steps of a copy.
     pub steps: u64,
 }
 
-/// What copytools do with a cancel.
+/// How a copytool handles a cancel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnCancel {
-    /// lhsmtool_posix, lhsmtool_phobos: nothing; the copy sees it at its next progress.
+    /// lhsmtool_posix and lhsmtool_phobos ignore the cancel. The copy detects it at its next progress report.
     Ignore,
-    /// lhsmtool_cmd: acknowledges it; the copy goes on and ends as well.
+    /// lhsmtool_cmd acknowledges the cancel, but the copy continues and reports its completion too.
     Acknowledge,
-    /// lemur: says that it cannot (ENOSYS).
+    /// lemur rejects the cancel with ENOSYS.
     Unsupported,
 }
 
 impl Scenario {
-    /// Draws a run.
-    pub fn draw(seed: u64) -> Self {
+    /// Generates the scenario for a seed.
+    pub fn generate(seed: u64) -> Self {
         let mut rng = Rng::stream(seed, "scenario");
         let grace = Duration::from_millis(*rng.pick(&[500, 5_000, 60_000, 600_000]).unwrap_or(&5_000));
         let mut config = HsmConfig {
@@ -101,9 +98,9 @@ impl Scenario {
             ask_lustre: true,
             ..HsmConfig::default()
         };
-        let calm = grace >= Duration::from_secs(60);
+        let long_grace = grace >= Duration::from_secs(60);
         let movers: Vec<MoverPlan> =
-            (0..rng.between(1, 4)).map(|n| MoverPlan::draw(n, calm, &mut rng)).collect();
+            (0..rng.between(1, 4)).map(|n| MoverPlan::generate(n, long_grace, &mut rng)).collect();
         if rng.one_in(2) {
             config.host_mappings = mappings(&movers, &mut rng);
         }
@@ -130,23 +127,23 @@ impl Scenario {
             mdts: rng.between(1, 3) as u32,
             max_requests: *rng.pick(&[3, 20, 1000]).unwrap_or(&20),
             files: rng.between(1, 12),
-            busy: rng.between(30, 240) * SECOND,
+            fault_period: rng.between(30, 240) * SECOND,
             fault_every: if rng.one_in(10) { 0 } else { rng.between(1, 20) * SECOND },
             net_delay: *rng.pick(&[1, MILLI, 50 * MILLI]).unwrap_or(&MILLI),
             sync_delay: *rng.pick(&[MILLI, 20 * MILLI, 500 * MILLI]).unwrap_or(&MILLI),
         };
-        super::orders::draw(seed, &mut scenario);
-        super::timeouts::draw(seed, &mut scenario);
-        super::scheduling::draw(seed, &mut scenario);
-        super::redis_outages::draw(seed, &mut scenario);
-        super::orphans::draw(seed, &mut scenario.movers);
-        super::quirks::draw(seed, &mut scenario);
-        super::archives::draw(seed, &mut scenario);
+        super::orders::generate(seed, &mut scenario);
+        super::timeouts::generate(seed, &mut scenario);
+        super::scheduling::generate(seed, &mut scenario);
+        super::redis_outages::generate(seed, &mut scenario);
+        super::orphans::generate(seed, &mut scenario.movers);
+        super::quirks::generate(seed, &mut scenario);
+        super::archives::generate(seed, &mut scenario);
         scenario
     }
 
-    /// What a user passes along with a request, so that mappings, batches and reports have something to do. At most five
-    /// bytes matter to an operator who queues `active_requests`.
+    /// Returns random request data that exercises host mappings, batches and reports. Only the first five
+    /// bytes survive when an operator queues `active_requests`.
     pub fn data(rng: &mut Rng) -> &'static [u8] {
         rng.pick::<&[u8]>(&[b"", b"", b"t=a", b"t=b", b"t=c\0", b"g=ab", b"cr=x", b"\xff\xfe"])
             .copied()
@@ -154,9 +151,9 @@ impl Scenario {
     }
 }
 
-/// Mappings only to movers that exist, so that everything can end.
+/// Generates host mappings to existing movers only, so that every request can complete.
 fn mappings(movers: &[MoverPlan], rng: &mut Rng) -> Vec<HostMapping> {
-    // Only movers for all archives, or work for another archive would wait for ever.
+    // Use only movers that serve all archives. Otherwise requests for another archive would wait forever.
     let all: Vec<String> = movers.iter().filter(|m| m.archives.is_empty()).map(|m| m.id.clone()).collect();
     if all.is_empty() {
         return Vec::new();
@@ -177,25 +174,26 @@ fn mappings(movers: &[MoverPlan], rng: &mut Rng) -> Vec<HostMapping> {
 }
 
 impl MoverPlan {
-    /// `calm`: a mover without a lease is back before its grace ends, unless it has died.
-    fn draw(number: u64, calm: bool, rng: &mut Rng) -> Self {
+    /// Generates a mover. The C library is used only with `long_grace`, because a live mover without a lease must
+    /// reconnect within the grace period.
+    fn generate(number: u64, long_grace: bool, rng: &mut Rng) -> Self {
         let limit = |rng: &mut Rng| (!rng.one_in(3)).then(|| rng.between(1, 4) as u32);
-        let c = calm && rng.one_in(3);
+        let c_library = long_grace && rng.one_in(3);
         Self {
             id: format!("mover{number}"),
-            // The first one serves everything, so that everything can end.
+            // The first mover serves all archives, so that every request can complete.
             archives: if number > 0 && rng.one_in(3) { vec![rng.between(1, 2) as u32] } else { Vec::new() },
             limits: [limit(rng), limit(rng), limit(rng)],
             cancels: *rng
                 .pick(&[OnCancel::Ignore, OnCancel::Acknowledge, OnCancel::Unsupported])
                 .unwrap_or(&OnCancel::Ignore),
-            c,
+            c_library,
             progress: !rng.one_in(3),
-            // The C version's library never notices, and its place is taken for good.
-            silent_on_missing: !c && rng.one_in(3),
+            // The C library never detects a dropped request, which would occupy a slot permanently.
+            silent_on_missing: !c_library && rng.one_in(3),
             hangs: number > 0 && rng.one_in(4),
             forks: false,
-            strays: false,
+            uses_wrong_mdt: false,
             step: rng.between(1, 4000) * MILLI,
             steps: rng.between(1, 6),
         }

@@ -1,6 +1,7 @@
-//! What a site has configured beyond movers: shares, priorities, tapes; and who answers the questions that come of them.
+//! Generates scheduling settings (fair share, priorities and tapes), and simulates the owner lookups and the
+//! locator that they need.
 //!
-//! All of it has random streams of its own.
+//! This module has its own random number streams.
 
 use std::time::Duration;
 
@@ -14,8 +15,8 @@ use super::tasks::Task;
 use super::world::World;
 use crate::rng::Rng;
 
-/// Draws this part of a run.
-pub(super) fn draw(seed: u64, scenario: &mut Scenario) {
+/// Generates the scheduling settings of a scenario.
+pub(super) fn generate(seed: u64, scenario: &mut Scenario) {
     let mut rng = Rng::stream(seed, "site");
     let config = &mut scenario.config;
     if rng.one_in(3) {
@@ -51,20 +52,21 @@ pub(super) fn draw(seed: u64, scenario: &mut Scenario) {
             retry: rng.one_in(2),
         });
         if config.locating.as_ref().is_some_and(|locating| locating.host == HostRule::Strict) {
-            // Archives that are blocked reading a released file would fill a mover's limit for ever, where their restores may
-            // go to no other mover. That is what an administrator asked for.
+            // Archives that block on reading a released file could fill a mover's limit forever, because the
+            // strict rule allows no other mover to run the restores. That deadlock would result from the
+            // configuration, so avoid it.
             config.limits.movers.clear();
         }
     }
 }
 
-/// The tape of a file.
+/// Returns the tape that holds a file, if any.
 fn tape_of(fid: Fid) -> Option<u32> {
     (!fid.oid.is_multiple_of(5)).then_some(fid.oid % 3)
 }
 
 impl World {
-    /// The daemon wants to know whose files these are. Some answers come late, in another order, or not as hoped.
+    /// Answers the daemon's owner lookups. Some replies are late, reordered or failures.
     pub(super) fn look_up(&mut self, boot: u64, keys: Vec<RequestKey>, wanted: Wanted) {
         for key in keys {
             let fails = self.fs.file(key.fid).is_none() || self.site_rng.one_in(8);
@@ -81,18 +83,18 @@ impl World {
         }
     }
 
-    /// The daemon wants to know where these lie.
+    /// Answers the daemon's queries for tape locations.
     pub(super) fn locate(&mut self, boot: u64, sought: Vec<Sought>) {
         for Sought { key, focus, .. } in sought {
-            // While nothing goes wrong the locator answers, so that everything can end.
-            let located = if !self.calm && self.site_rng.one_in(5) {
+            // After the last fault the locator always succeeds, so that every request can complete.
+            let located = if !self.faults_over && self.site_rng.one_in(5) {
                 self.report.locator_failures += 1;
                 Located::Failed
             } else {
                 self.report.located += u64::from(tape_of(key.fid).is_some());
                 Located::At(Location {
                     tape: tape_of(key.fid).map(|number| format!("tape{number}")),
-                    // The first mover serves everything.
+                    // The first mover serves all archives.
                     host: if self.site_rng.one_in(2) { focus } else { Some("mover0".to_owned()) }
                         .filter(|host| self.serves_all(host)),
                     position: self.site_rng.one_in(2).then_some(u64::from(key.fid.oid)),
@@ -111,15 +113,15 @@ impl World {
         if self.site_rng.one_in(10) { self.site_rng.below(longest) } else { self.site_rng.below(50 * MILLI) }
     }
 
-    /// The file system fills up or is emptied.
+    /// Reports a random file system usage to the daemon.
     pub(super) fn measure_space(&mut self) -> Result<(), String> {
-        let percent = if self.calm { 50 } else { self.site_rng.between(80, 100) as u8 };
+        let percent = if self.faults_over { 50 } else { self.site_rng.between(80, 100) as u8 };
         let clock = self.clock();
         if let Some(daemon) = &mut self.daemon {
             daemon.feed(clock, Event::SpaceUsed(percent))?;
             self.note(format_args!("daemon: the file system is {percent} % full"));
         }
-        if !self.calm {
+        if !self.faults_over {
             self.after(20 * SECOND, Task::Space);
         }
         Ok(())

@@ -1,4 +1,5 @@
-//! The daemon as a service in the world: it starts, registers, stops, crashes, and comes back.
+//! Drives the life cycle of the simulated daemon (start, registration, stop and crash) and executes its
+//! outputs.
 
 use coordinatool_base::time::Now;
 use coordinatool_hsm_core::{Effect, Event};
@@ -14,11 +15,11 @@ use super::copytool::mdt_action;
 use super::daemon::{Daemon, Output};
 use super::redis::{Backend, Redis};
 use super::scenario::SECOND;
-use super::tasks::{Task, Then};
+use super::tasks::{Continuation, Task};
 use super::world::{DAEMON, World};
 use crate::network::{End, LinkId};
 
-/// What the daemon asks, as the MDTs understand it.
+/// Converts a Lustre call of the daemon to a call of the MDT model.
 fn mdt_call(call: &LustreCall) -> Call {
     match call {
         LustreCall::KeepAlive { key, .. } => Call::Progress(mdt::Progress::keepalive(key.fid, key.cookie)),
@@ -46,7 +47,7 @@ fn hsm_action(action: mdt::Action) -> Option<Action> {
     }
 }
 
-/// What the MDTs say, as the daemon understands it.
+/// Converts a reply of the MDT model to the daemon's reply type.
 pub(super) fn answer_of(call: &LustreCall, result: Result<mdt::Answer, mdt::Errno>) -> LustreAnswer {
     match (call, result) {
         (call, Err(errno)) => call.answer(i32::from(errno.0)),
@@ -68,7 +69,7 @@ pub(super) fn answer_of(call: &LustreCall, result: Result<mdt::Answer, mdt::Errn
 }
 
 impl World {
-    /// Has the daemon do something now, if it runs.
+    /// Calls `act` on the daemon if it is running.
     pub(super) fn with_daemon(
         &mut self,
         act: impl FnOnce(&mut Daemon, Now) -> Result<(), String>,
@@ -77,8 +78,8 @@ impl World {
         self.daemon.as_mut().map_or(Ok(()), |daemon| act(daemon, clock))
     }
 
-    /// Gives an event to the daemon, if it is still in this life.
-    pub(super) fn tell_daemon(&mut self, boot: u64, event: Event) -> Result<(), String> {
+    /// Passes an event to the daemon if process number `boot` is still running.
+    pub(super) fn notify_daemon(&mut self, boot: u64, event: Event) -> Result<(), String> {
         self.with_daemon(|daemon, clock| if daemon.boot == boot { daemon.feed(clock, event) } else { Ok(()) })
     }
 
@@ -95,28 +96,28 @@ impl World {
                 self.after(delay, Task::Probed { boot, link: LinkId(conn.0) });
             }
             Output::Effect(Effect::EndAtLustre { item, errno }) => {
-                self.may_end(&item, errno)?;
-                // Cancelled by whomever; EALREADY where an error would harm the file, ENOSYS where the MDT would take a cancel
-                // that it knows nothing of for a success.
+                self.check_daemon_completion(&item, errno)?;
+                // These errors mean that the request was cancelled. The daemon uses EALREADY where an error
+                // would harm the file, and ENOSYS where the MDT would treat an unknown cancel as a success.
                 let refused = item.action == Action::Remove && self.released_at.contains_key(&item.fid);
                 if matches!(errno, ECANCELED | EALREADY | ENOSYS) || refused {
-                    self.given_up.insert(item.key());
+                    self.excused_requests.insert(item.key());
                 }
                 let end = super::copytool::end_of(&item, item.fid, errno, 0);
                 let mut delay = self.rng.below(2_000_000);
                 if self.now < self.slow_until {
                     delay += self.quirk_rng.below(40 * SECOND);
                 }
-                let then = Then::DaemonEnd { boot, key: item.key() };
+                let then = Continuation::DaemonEnd { boot, key: item.key() };
                 self.after(delay, Task::Call { client: DAEMON, call: Call::CopyEnd(end), then });
             }
             Output::Effect(Effect::AskLustre(call)) => {
-                self.call(DAEMON, mdt_call(&call), Then::DaemonAsk { boot, call });
+                self.call(DAEMON, mdt_call(&call), Continuation::DaemonAsk { boot, call });
             }
             Output::Effect(Effect::LookUp { keys, wanted }) => self.look_up(boot, keys, wanted),
             Output::Effect(Effect::Locate(sought)) => self.locate(boot, sought),
             Output::Effect(Effect::Operator { reply, .. }) => self.order_answered(&reply),
-            Output::Effect(other) => return Err(format!("the daemon was not asked for {other:?}")),
+            Output::Effect(other) => return Err(format!("unexpected effect from the daemon: {other:?}")),
         }
         Ok(())
     }
@@ -126,13 +127,13 @@ impl World {
             return Ok(());
         }
         if self.redis.as_ref().is_some_and(|redis| redis.is_down()) {
-            // It can neither read nor write what it is to remember.
+            // The daemon cannot start without its store.
             self.after(SECOND, Task::DaemonStart);
             return Ok(());
         }
         self.boots += 1;
         let clock = self.clock();
-        // Small segments, so that the journal turns over and compacts.
+        // Use small segments, so that the journal rotates and compacts.
         let options = JournalOptions { segment_bytes: 16 << 10, seed: self.seed ^ self.boots };
         let store = match self.redis.take() {
             Some(redis) => Some(Backend::Redis(redis)),
@@ -145,15 +146,16 @@ impl World {
         if daemon.redis().is_some_and(Redis::take_lost) {
             self.forget_with_redis();
         }
-        self.judge_recovery(&daemon)?;
-        self.began(daemon.keys());
+        self.check_recovery(&daemon)?;
+        self.record_boot(daemon.keys());
         self.daemon = Some(daemon);
         self.sync_planned = false;
         let boots = self.boots;
         self.note(format_args!("daemon: started for the {boots}. time"));
         self.register(boots);
         if self.boots > 1 && !self.unaided() {
-            // What died between the pipe and the store, or with a daemon without a store, the operator queues again.
+            // The operator requeues requests that were lost between the pipe and the store, or by a daemon
+            // without a store.
             let delay = self.rng.between(1, 5) * SECOND;
             self.after(delay, self.catch_up());
         }
@@ -161,18 +163,22 @@ impl World {
     }
 
     pub(super) fn register(&mut self, boot: u64) {
-        self.call(DAEMON, Call::Register { receiver: 1, archives: Vec::new() }, Then::Registered { boot });
+        self.call(
+            DAEMON,
+            Call::Register { receiver: 1, archives: Vec::new() },
+            Continuation::Registered { boot },
+        );
     }
 
-    /// The daemon's process is gone: cleanly, or not.
+    /// Stops the daemon cleanly or crashes it, and schedules its restart.
     pub(super) fn end_daemon(&mut self, cleanly: bool) -> Result<(), String> {
         let Some(mut daemon) = self.daemon.take() else { return Ok(()) };
-        self.no_longer_promised(std::mem::take(&mut daemon.ended));
+        self.forget_completed(std::mem::take(&mut daemon.ended));
         if !cleanly {
-            self.forget_unseen(&daemon);
+            self.excuse_not_durable(&daemon);
         }
         if !self.scenario.store {
-            self.promised.clear();
+            self.must_survive.clear();
         }
         self.report.behind_at_end += u64::from(daemon.redis().is_some_and(|redis| redis.is_behind()));
         let counters = daemon.core.counters();
@@ -206,7 +212,7 @@ impl World {
             let delay = self.rng.below(SECOND);
             self.net.cut(self.now, link, delay, 0);
         }
-        self.call(DAEMON, Call::Unregister { receiver: 1 }, Then::Nobody);
+        self.call(DAEMON, Call::Unregister { receiver: 1 }, Continuation::Nobody);
         let delay = self.rng.between(SECOND / 100, 8 * SECOND);
         self.after(delay, Task::DaemonStart);
         Ok(())

@@ -1,4 +1,4 @@
-//! What is planned to happen, and who is told when it does.
+//! The scheduled events of the HSM simulator and their dispatch.
 
 use coordinatool_hsm_core::Event;
 use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
@@ -13,104 +13,151 @@ use super::scenario::SECOND;
 use super::world::World;
 use crate::network::{Arrival, End, LinkId};
 
-/// Something that is going to happen.
+/// A scheduled event.
 #[derive(Debug)]
 pub(super) enum Task {
     /// A call reaches the MDT.
-    Call { client: ClientId, call: Call, then: Then },
-    /// An answer reaches its caller.
-    Answer { then: Then, result: Result<mdt::Answer, mdt::Errno> },
+    Call {
+        client: ClientId,
+        call: Call,
+        then: Continuation,
+    },
+    /// An MDT's reply reaches the caller.
+    Answer {
+        then: Continuation,
+        result: Result<mdt::Answer, mdt::Errno>,
+    },
     /// Bytes reach the daemon's end of the pipe.
-    Pipe { boot: u64, bytes: Vec<u8> },
-    /// The disk has synced.
-    Sync { boot: u64 },
-    /// The daemon dies, with changes that wait for the disk.
-    Crash { boot: u64 },
-    /// The daemon starts.
+    Pipe {
+        boot: u64,
+        bytes: Vec<u8>,
+    },
+    /// A sync of the store completes.
+    Sync {
+        boot: u64,
+    },
+    /// The daemon crashes with unsynced changes.
+    Crash {
+        boot: u64,
+    },
     DaemonStart,
-    /// The daemon registers again.
-    Register { boot: u64 },
-    /// The daemon has found out about a silent peer.
-    Probed { boot: u64, link: LinkId },
-    /// A mover starts.
-    MoverStart { mover: usize },
-    /// A mover's name lookup or connection attempt ends.
-    Resolved { mover: usize, life: u64 },
-    /// A mover's connection attempt ends.
-    Connecting { mover: usize, life: u64, conn: u64 },
-    /// A copytool's thread goes on.
-    Step { mover: usize, life: u64, attempt: u64 },
-    /// A child of a copytool that is dead goes on.
-    Orphan { number: u64 },
-    /// A user does something to a file.
-    User { file: usize },
-    /// The operator does something.
+    /// The daemon retries its registration with the MDTs.
+    Register {
+        boot: u64,
+    },
+    /// The daemon's probe of a silent peer completes.
+    Probed {
+        boot: u64,
+        link: LinkId,
+    },
+    MoverStart {
+        mover: usize,
+    },
+    /// A mover's name lookup completes.
+    Resolved {
+        mover: usize,
+        life: u64,
+    },
+    /// A mover's connection attempt completes.
+    Connecting {
+        mover: usize,
+        life: u64,
+        conn: u64,
+    },
+    /// A copytool thread executes its next step.
+    Step {
+        mover: usize,
+        life: u64,
+        attempt: u64,
+    },
+    /// An orphaned copytool child executes its next step.
+    Orphan {
+        number: u64,
+    },
+    /// A user acts on a file.
+    User {
+        file: usize,
+    },
+    /// The operator runs a C-compatible client command.
     Operator(ClientCommand),
-    /// An operator gives an order.
+    /// An operator sends a command such as drain or cancel.
     Orders,
-    /// What the MDTs list is compared with what the daemon has.
+    /// The daemon reconciles its queue with a listing from the MDTs.
     Compare,
-    /// Something goes wrong.
     Fault,
-    /// An MDT is up again.
-    MdtStart { mdt: u32 },
-    /// Movers that have work of an MDT are stopped for a while.
-    StopMovers { mdt: u32 },
-    /// The host of the daemon and its redis loses its power.
+    /// An MDT finishes restarting.
+    MdtStart {
+        mdt: u32,
+    },
+    /// The movers that have requests of an MDT are paused.
+    StopMovers {
+        mdt: u32,
+    },
+    /// The host of the daemon and redis loses power.
     LoseHost,
-    /// A connection breaks.
-    Cut { link: LinkId },
-    /// A mover is stopped until then: this is what comes to it meanwhile.
-    Frozen { link: LinkId, arrival: Arrival },
-    /// The redis server is back.
-    RedisBack { loss: Loss },
-    /// The store on the redis server is looked after.
-    Tend,
-    /// The daemon learns whose file it is, or where it lies.
-    Found { boot: u64, event: Event },
-    /// The daemon learns how full the file system is.
+    Cut {
+        link: LinkId,
+    },
+    /// An arrival that was deferred while its mover was paused.
+    Frozen {
+        link: LinkId,
+        arrival: Arrival,
+    },
+    /// The redis server returns after an outage.
+    RedisBack {
+        loss: Loss,
+    },
+    /// Periodic redis maintenance is due.
+    MaintainRedis,
+    /// The result of an owner lookup or a locator query reaches the daemon.
+    Found {
+        boot: u64,
+        event: Event,
+    },
+    /// The daemon receives the file system usage.
     Space,
-    /// An archive is full from now on.
+    /// An archive becomes unwritable.
     CloseArchive,
-    /// From now on nothing goes wrong any more.
-    Calm,
+    /// Fault injection ends.
+    EndFaults,
 }
 
-/// Who waits for an answer of an MDT.
+/// Identifies the caller and purpose of an MDT call, so that the reply can be routed. Its `Debug` output is
+/// part of the fingerprint.
 #[derive(Debug, Clone)]
-pub(super) enum Then {
-    /// The daemon, for the end of a request that it gave.
+pub(super) enum Continuation {
+    /// The daemon completes a request itself.
     DaemonEnd { boot: u64, key: RequestKey },
-    /// The daemon, for another call.
+    /// The daemon makes another Lustre call.
     DaemonAsk { boot: u64, call: LustreCall },
-    /// The daemon, for its registration.
+    /// The daemon registers as a copytool.
     Registered { boot: u64 },
-    /// A mover's begin.
+    /// A mover begins an action.
     Begun { mover: usize, life: u64, attempt: u64 },
-    /// A mover's volatile file.
+    /// A mover creates a volatile file.
     Volatile { mover: usize, life: u64, attempt: u64 },
-    /// A mover's read of a file that it archives.
+    /// A mover reads a file that it archives.
     Readable { mover: usize, life: u64, attempt: u64 },
-    /// A mover's progress.
+    /// A mover reports progress.
     Progress { mover: usize, life: u64, attempt: u64 },
-    /// A mover's end.
+    /// A mover completes an action.
     Ended { mover: usize, life: u64, attempt: u64 },
-    /// The end of a child whose copytool is dead.
+    /// An orphaned child completes an action.
     OrphanEnded { key: RequestKey, failed: bool },
-    /// A mover's end of a cancel.
+    /// A mover completes a cancel.
     CancelEnded { mover: usize, life: u64, item: Box<ActionItem> },
-    /// A user's new file.
+    /// A user creates a file.
     Created { file: usize },
-    /// A user's blocked read.
+    /// A user reads a file and may block on its restore.
     Read { file: usize, fid: Fid },
-    /// A user's write.
+    /// A user writes to a file.
     Wrote { fid: Fid },
-    /// Nobody cares.
+    /// The reply is ignored.
     Nobody,
 }
 
 impl World {
-    /// When the mover's process runs again that a task is for, if it is stopped.
+    /// Returns the time at which the task's mover resumes, if that mover is paused.
     fn frozen_until(&self, task: &Task) -> Option<u64> {
         let mover = match task {
             Task::Resolved { mover, .. }
@@ -118,12 +165,12 @@ impl World {
             | Task::Step { mover, .. }
             | Task::Answer {
                 then:
-                    Then::Begun { mover, .. }
-                    | Then::Volatile { mover, .. }
-                    | Then::Readable { mover, .. }
-                    | Then::Progress { mover, .. }
-                    | Then::Ended { mover, .. }
-                    | Then::CancelEnded { mover, .. },
+                    Continuation::Begun { mover, .. }
+                    | Continuation::Volatile { mover, .. }
+                    | Continuation::Readable { mover, .. }
+                    | Continuation::Progress { mover, .. }
+                    | Continuation::Ended { mover, .. }
+                    | Continuation::CancelEnded { mover, .. },
                 ..
             } => *mover,
             _ => return None,
@@ -138,13 +185,16 @@ impl World {
         }
         match task {
             Task::Frozen { link, arrival } => return self.arrival(link, End::Peer, arrival),
-            // Whoever wanted to register is dead: the kernel would end that registration, not make it after its end.
-            Task::Call { then: Then::Registered { boot }, .. } if !self.is_daemon(boot) => {}
-            // The call died with its process: it waited for the MDT, which may be down.
-            Task::Call { then: Then::DaemonEnd { boot, .. }, .. } if !self.is_daemon(boot) => {
+            // The registering daemon has died. The kernel would abort the registration instead of completing
+            // it.
+            Task::Call { then: Continuation::Registered { boot }, .. } if !self.is_daemon(boot) => {}
+            // The call is lost with its process, which was still waiting for an MDT that may be down.
+            Task::Call { then: Continuation::DaemonEnd { boot, .. }, .. } if !self.is_daemon(boot) => {
                 self.report.ends_died += 1;
             }
-            Task::Call { client, call, then: then @ Then::DaemonEnd { key, .. } } if !self.is_up(key.fid) => {
+            Task::Call { client, call, then: then @ Continuation::DaemonEnd { key, .. } }
+                if !self.is_up(key.fid) =>
+            {
                 self.after(SECOND / 4, Task::Call { client, call, then });
             }
             Task::Call { client, call, then } => {
@@ -168,7 +218,7 @@ impl World {
                     self.note(format_args!("daemon: synced"));
                 }
             }
-            // Whom it was for is gone.
+            // Drop tasks for a process that has exited.
             Task::Crash { boot } | Task::Register { boot } | Task::Probed { boot, .. }
                 if !self.is_daemon(boot) => {}
             Task::Resolved { mover, life }
@@ -179,7 +229,9 @@ impl World {
             Task::DaemonStart => return self.start_daemon(),
             Task::Register { boot } => self.register(boot),
             Task::Probed { link, .. } => {
-                if self.daemon.as_ref().is_some_and(|daemon| daemon.knows(link)) && self.net.is_cut(link) {
+                if self.daemon.as_ref().is_some_and(|daemon| daemon.has_connection(link))
+                    && self.net.is_cut(link)
+                {
                     self.with_daemon(|daemon, clock| daemon.gone(clock, link))?;
                     self.note(format_args!("daemon: the peer of {link:?} is dead"));
                 }
@@ -207,79 +259,81 @@ impl World {
                 let notice = self.quirk_rng.below(SECOND / 10);
                 self.report.late_pieces += self.net.cut(self.now, link, notice, notice);
             }
-            Task::Found { boot, event } => return self.tell_daemon(boot, event),
+            Task::Found { boot, event } => return self.notify_daemon(boot, event),
             Task::RedisBack { loss } => self.redis_back(loss),
-            Task::Tend => return self.tend_redis(),
+            Task::MaintainRedis => return self.maintain_redis(),
             Task::Space => return self.measure_space(),
             Task::CloseArchive => self.close_archive(),
-            Task::Calm => return self.calm_down(),
+            Task::EndFaults => return self.end_faults(),
         }
         Ok(())
     }
 
-    /// Whether this life of the daemon goes on.
+    /// Returns whether daemon process number `boot` is still running.
     fn is_daemon(&self, boot: u64) -> bool {
         self.daemon.as_ref().is_some_and(|daemon| daemon.boot == boot)
     }
 
-    /// Whether a file's MDT is up.
+    /// Returns whether a file's MDT is up.
     fn is_up(&self, fid: Fid) -> bool {
         let index = mdt::mdt_index_of(fid).unwrap_or(0) as usize;
         self.fs.mdts().get(index).is_none_or(|mdt| mdt.is_up())
     }
 
-    fn answer(&mut self, then: Then, result: Result<mdt::Answer, mdt::Errno>) -> Result<(), String> {
+    fn answer(&mut self, then: Continuation, result: Result<mdt::Answer, mdt::Errno>) -> Result<(), String> {
         let errno = result.as_ref().err().map_or(0, |errno| i32::from(errno.0));
         match then {
-            Then::DaemonEnd { boot, key } => self.tell_daemon(boot, Event::LustreEnded { key, errno })?,
-            Then::DaemonAsk { boot, call } => {
+            Continuation::DaemonEnd { boot, key } => {
+                self.notify_daemon(boot, Event::LustreEnded { key, errno })?
+            }
+            Continuation::DaemonAsk { boot, call } => {
                 if let (LustreCall::Request { item, .. }, Err(_)) = (&call, &result) {
-                    // Whether the MDT takes it again is not the daemon's decision.
-                    self.given_up.insert(item.key());
+                    // The daemon is not at fault if the MDT rejects a resubmitted request.
+                    self.excused_requests.insert(item.key());
                 }
                 let answer = super::service::answer_of(&call, result);
-                self.tell_daemon(boot, Event::LustreAnswered(answer))?;
+                self.notify_daemon(boot, Event::LustreAnswered(answer))?;
                 if let LustreCall::Released { key, .. } = call {
                     self.check_no_false_loss(key.fid)?;
                 }
             }
-            // No MDT was up, or the old registration was still there: the daemon tries again.
-            Then::Registered { boot } if errno != 0 => {
+            // No MDT was up, or the old registration still existed. The daemon retries.
+            Continuation::Registered { boot } if errno != 0 => {
                 self.after(SECOND, Task::Register { boot });
             }
-            Then::Begun { mover, life, attempt } if self.lives(mover, life) => {
+            Continuation::Begun { mover, life, attempt } if self.lives(mover, life) => {
                 let version = match result {
                     Ok(mdt::Answer::DataVersion(version)) => version,
                     _ => 0,
                 };
-                self.go_on(mover, attempt, errno, |attempt| attempt.data_version = version);
+                self.resume_attempt(mover, attempt, errno, |attempt| attempt.data_version = version);
             }
-            Then::Volatile { mover, life, attempt } if self.lives(mover, life) => {
+            Continuation::Volatile { mover, life, attempt } if self.lives(mover, life) => {
                 let fid = match result {
                     Ok(mdt::Answer::Fid(fid)) => Some(fid),
                     _ => None,
                 };
                 return self.volatile(mover, attempt, fid);
             }
-            Then::Readable { mover, life, attempt } if self.lives(mover, life) => {
-                self.go_on(mover, attempt, errno, |attempt| attempt.readable = true);
+            Continuation::Readable { mover, life, attempt } if self.lives(mover, life) => {
+                self.resume_attempt(mover, attempt, errno, |attempt| attempt.readable = true);
             }
-            Then::Progress { mover, life, attempt } if self.lives(mover, life) => {
-                self.go_on(mover, attempt, errno, |_| {});
+            Continuation::Progress { mover, life, attempt } if self.lives(mover, life) => {
+                self.resume_attempt(mover, attempt, errno, |_| {});
             }
-            Then::Ended { mover, life, attempt } if self.lives(mover, life) => {
+            Continuation::Ended { mover, life, attempt } if self.lives(mover, life) => {
                 return self.ended(mover, attempt, errno);
             }
-            Then::CancelEnded { mover, life, item } if self.lives(mover, life) => {
+            Continuation::CancelEnded { mover, life, item } if self.lives(mover, life) => {
                 return self.cancel_ended(mover, &item);
             }
-            Then::Created { file } => {
+            Continuation::Created { file } => {
                 if let Ok(mdt::Answer::Fid(fid)) = result {
                     self.created(file, fid);
                 }
             }
-            Then::OrphanEnded { key, failed } => self.orphan_ended(key, failed, errno),
-            Then::Read { file, fid } => self.has_read(file, fid, errno)?,
+            Continuation::OrphanEnded { key, failed } => self.orphan_ended(key, failed, errno),
+            Continuation::Read { file, fid } => self.has_read(file, fid, errno)?,
             _ => {}
         }
         Ok(())

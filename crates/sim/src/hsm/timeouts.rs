@@ -1,7 +1,7 @@
-//! What is watched over long: timeouts of the MDTs, requests that wait for longer than these, and comparing with what the
-//! MDTs list.
+//! Simulates and checks long-term behavior: MDT timeouts, requests that stay queued for longer than the
+//! timeout, and reconciliation.
 //!
-//! All of it has a random stream of its own.
+//! This module has its own random number streams.
 
 use std::time::Duration;
 
@@ -11,30 +11,32 @@ use coordinatool_lustre::feed::Feed;
 use lustre_sim::mdt::{Action, Errno, LedgerEntry, RecordStatus};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
 
-use super::judge::named;
+use super::checker::describe_entry;
 use super::operator::ClientCommand;
 use super::scenario::{SECOND, Scenario};
 use super::tasks::Task;
 use super::world::World;
 use crate::rng::Rng;
 
-/// What is drawn for one run.
+/// The generated timeout and reconciliation options of a run.
 #[derive(Debug, Clone, Default)]
 pub struct WatchPlan {
-    /// At the end everything stays locked for longer than requests may go without progress.
+    /// After the last fault, dispatch stays locked for longer than the MDTs' request timeout.
     pub long_lock: bool,
-    /// What the MDTs list is compared, instead of queueing what they show as active.
+    /// The operator recovers lost requests by reconciliation instead of queuing `active_requests`.
     pub reconcile: bool,
-    /// Nobody makes up for what the daemon loses, unless it died before it could have known or kept it.
+    /// The operator does not recover lost requests, unless the daemon died before it could read or store
+    /// them.
     pub unaided: bool,
 }
 
-/// Draws this part of a run.
-pub(super) fn draw(seed: u64, scenario: &mut Scenario) {
+/// Generates the timeout and reconciliation options of a scenario.
+pub(super) fn generate(seed: u64, scenario: &mut Scenario) {
     let mut rng = Rng::stream(seed, "watch");
-    // Longer than half-open connections go unnoticed, during which nobody keeps alive what runs behind them.
+    // The timeout must exceed the time to detect a half-open connection, because the requests of such a mover
+    // get no keepalives.
     scenario.config.request_timeout = Duration::from_secs(*rng.pick(&[600, 3600, 3600]).unwrap_or(&3600));
-    // Where leases are that short, so much would be said meanwhile that it takes a minute to simulate.
+    // With very short leases, the renewals during a long lock would take a minute to simulate.
     scenario.watch.long_lock = rng.one_in(4) && scenario.config.client_grace >= Duration::from_secs(5);
     if scenario.watch.long_lock {
         scenario.config.request_timeout = Duration::from_secs(600);
@@ -44,14 +46,15 @@ pub(super) fn draw(seed: u64, scenario: &mut Scenario) {
 }
 
 impl World {
-    /// When the operator unlocks after the last fault.
+    /// Returns the delay from the last fault until the operator unlocks dispatch, in nanoseconds.
     pub(super) fn unlock_after(&self) -> u64 {
         let timeout = u64::from(self.request_timeout());
         let long = if self.scenario.watch.long_lock { 2 * timeout } else { 0 };
         (40 + long) * SECOND
     }
 
-    /// Whether the daemon must have come to know and kept everything by itself so far.
+    /// Returns whether the daemon must have received and kept every request so far without help from an
+    /// operator.
     pub(super) fn unaided(&self) -> bool {
         let plan = &self.scenario;
         plan.watch.unaided
@@ -61,17 +64,17 @@ impl World {
             && self.report.lost_unseen == 0
     }
 
-    /// How what the daemon lost is found again.
+    /// Returns the task that recovers requests that the daemon has lost.
     pub(super) fn catch_up(&self) -> Task {
         if self.scenario.watch.reconcile { Task::Compare } else { Task::Operator(ClientCommand::Requeue) }
     }
 
-    /// `active_request_timeout` of the MDTs in seconds.
+    /// Returns the MDTs' `active_request_timeout`, in seconds.
     pub(super) fn request_timeout(&self) -> u32 {
         self.scenario.config.request_timeout.as_secs() as u32
     }
 
-    /// The daemon compares what it has with what the MDTs list.
+    /// Reconciles the daemon's queue with a listing from the MDTs.
     pub(super) fn compare(&mut self) -> Result<(), String> {
         let clock = self.clock();
         let parameter = if self.watch_rng.one_in(2) { "actions" } else { "active_requests" };
@@ -91,9 +94,9 @@ impl World {
         Ok(())
     }
 
-    /// A request that its MDT forgot and that nobody ended: it must have been requested again, unless there was nothing left
-    /// to do. Returns whether it was.
-    pub(super) fn judge_forgotten(&self, entry: &LedgerEntry) -> Result<bool, String> {
+    /// Checks that a request that its MDT lost was submitted again, unless that was unnecessary or
+    /// impossible. Returns whether it was submitted again.
+    pub(super) fn check_resubmitted(&self, entry: &LedgerEntry) -> Result<bool, String> {
         let later = |other: &LedgerEntry| other.created.mono > entry.created.mono;
         let same = |other: &LedgerEntry| {
             other.fid == entry.fid && other.mdt == entry.mdt && other.action == entry.action
@@ -104,7 +107,8 @@ impl World {
         }
         let cancelled = self.is_cancelled(entry);
         let Some(file) = self.fs.file(entry.fid) else { return Ok(false) };
-        // What was archived, or removed, after it was asked for was as good as this request; what came later undid it.
+        // Another request of the same kind that succeeded after this one was created satisfies it, even if a
+        // later action undid the result.
         let by_another = self.fs.ledger().any(|other| {
             same(other)
                 && other.status == RecordStatus::Succeed
@@ -115,7 +119,8 @@ impl World {
                 by_another || file.released() || (file.has(HS_ARCHIVED) && !file.has(HS_DIRTY))
             }
             Action::Restore => !file.released(),
-            // The only copy of a file that was released meanwhile is nothing to remove.
+            // If the file was released in the meantime, the archive holds its only copy, which must not be
+            // removed.
             _ => {
                 let since = self.released_at.get(&entry.fid).copied();
                 by_another
@@ -124,30 +129,33 @@ impl World {
                     || since.is_some_and(|since| since >= entry.created.mono)
             }
         };
-        // What died with the daemon, or on its way to it, it cannot know of; operators may throw things away, and the MDT
-        // may refuse to take them again.
+        // The daemon cannot resubmit a request that was lost with it or in the pipe. Operators may also
+        // discard requests, and the MDT may reject a resubmission.
         let key = RequestKey { cookie: entry.cookie, fid: entry.fid };
-        let excused = cancelled || self.given_up.contains(&key) || (!self.scenario.store && self.boots > 1);
-        // What is known from a list only is asked for anew if the MDT's log has it, and that tells one action of a file.
+        let excused =
+            cancelled || self.excused_requests.contains(&key) || (!self.scenario.store && self.boots > 1);
+        // A request that came only from a listing is resubmitted only if the MDT's log shows it, and that
+        // query returns just one action per file.
         let hidden = self.operator.listed.contains(&key)
             && self.fs.ledger().any(|other| {
                 other.fid == entry.fid && other.mdt == entry.mdt && other.action != entry.action
             });
-        // A file whose request was looked into after an end with ENOENT is not looked into again for a day: a copytool that
-        // always says so would be asked for ever. Only movers of the C version cannot say that it was the MDT that refused.
-        let twice = self.unsaid.contains(&key)
+        // After a completion with ENOENT, the daemon investigates a file at most once a day. Otherwise a
+        // copytool that always returns ENOENT would cause endless resubmissions. Only C movers cannot report
+        // that the error came from the MDT.
+        let twice = self.unreported_refusals.contains(&key)
             && self.fs.ledger().any(|other| {
                 let found_no_copy = other.end.as_ref().is_some_and(|end| end.errno == Some(Errno::NOENT));
                 same(other)
                     && other.cookie != entry.cookie
                     && (found_no_copy || self.forgotten.contains(&(other.mdt, other.cookie)))
             });
-        // The user had its copy removed after that: another archive would bring it back.
+        // The user removed the archive copy later, and another archive would recreate it.
         let removed = self.fs.ledger().any(|other| {
             other.fid == entry.fid
                 && other.mdt == entry.mdt
                 && other.action == Action::Remove
-                // What waited for the MDT to come up was logged in one moment.
+                // Requests that waited for the MDT to restart are logged with the same timestamp.
                 && other.created.mono >= entry.created.mono
                 && other.status == RecordStatus::Succeed
         });
@@ -155,18 +163,21 @@ impl World {
         if done || excused || hidden || twice || unwanted {
             return Ok(false);
         }
-        Err(format!("{} was forgotten by the MDT and never requested again", named(entry)))
+        Err(format!("{} was lost by the MDT and never resubmitted", describe_entry(entry)))
     }
 
-    /// The oracle for the pace of keepalives, where nothing goes wrong.
-    pub(super) fn judge_silence(&self, entry: &LedgerEntry) -> Result<(), String> {
+    /// Checks the keepalive interval of a request in a run without faults.
+    pub(super) fn check_keepalive_interval(&self, entry: &LedgerEntry) -> Result<(), String> {
         let half = u64::from(self.request_timeout()) * SECOND / 2;
         if self.scenario.fault_every == 0
             && entry.status != RecordStatus::Canceled
             && entry.longest_silence > half
         {
             let seconds = entry.longest_silence / SECOND;
-            return Err(format!("{}: nothing was heard of it for {seconds} s", named(entry)));
+            return Err(format!(
+                "{}: the MDT received no keepalive or progress for {seconds} s",
+                describe_entry(entry)
+            ));
         }
         Ok(())
     }

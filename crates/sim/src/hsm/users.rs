@@ -1,11 +1,11 @@
-//! Users: they write files, archive, release, read and remove them, and change their minds.
+//! Simulated users. They write, archive, release, read and remove files, and cancel requests.
 
 use lustre_sim::mdt::{Action, Call, NewFile, UserRequest};
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_RELEASED};
 
 use super::scenario::{SECOND, Scenario};
-use super::tasks::{Task, Then};
+use super::tasks::{Continuation, Task};
 use super::world::{USERS, World};
 
 /// One file that a user works on.
@@ -13,26 +13,30 @@ use super::world::{USERS, World};
 pub struct UserFile {
     /// The file, once it exists.
     pub fid: Option<Fid>,
-    /// A read waits for a restore.
+    /// A read is blocked on a restore.
     pub reading: bool,
-    /// The copy was asked to be removed: the user does nothing more with this file.
+    /// The user has finished with this file, for example after removing its archive copy.
     pub retired: bool,
 }
 
 impl World {
-    /// A user does the next thing to a file.
+    /// Performs a random user action on a file and schedules the next.
     pub(super) fn user(&mut self, number: usize) {
-        if !self.calm {
+        if !self.faults_over {
             let delay = self.rng.below(10 * SECOND);
             self.after(delay, Task::User { file: number });
         }
         let Some(file) = self.users.get(number).cloned() else { return };
         let Some(fid) = file.fid.filter(|_| !file.retired) else {
-            if self.calm {
+            if self.faults_over {
                 return;
             }
             let mdt = self.rng.below(u64::from(self.scenario.mdts)) as u32;
-            self.call(USERS, Call::Create { mdt, file: NewFile::default() }, Then::Created { file: number });
+            self.call(
+                USERS,
+                Call::Create { mdt, file: NewFile::default() },
+                Continuation::Created { file: number },
+            );
             return;
         };
         if file.reading {
@@ -54,8 +58,8 @@ impl World {
             request.archive_id = if action == Action::Archive { archive_id } else { 0 };
             Call::Request(request)
         };
-        if self.calm {
-            // Only what is needed to see that every file can still be read.
+        if self.faults_over {
+            // After the last fault, only verify that every file is still readable.
             if released {
                 self.read(number, fid);
             }
@@ -64,58 +68,58 @@ impl World {
         match (pending, self.rng.below(8)) {
             (true, 0) => {
                 self.report.cancels += 1;
-                self.call(USERS, request(Action::Cancel), Then::Nobody);
+                self.call(USERS, request(Action::Cancel), Continuation::Nobody);
             }
             (true, 1) if !released => {
                 self.report.changed_while_archived += u64::from(archiving);
-                self.call(USERS, Call::Write { fid, version: None }, Then::Wrote { fid });
+                self.call(USERS, Call::Write { fid, version: None }, Continuation::Wrote { fid });
             }
-            (true, 2) if !released => self.call(USERS, request(Action::Archive), Then::Nobody),
+            (true, 2) if !released => self.call(USERS, request(Action::Archive), Continuation::Nobody),
             (true, 3) if released => self.read(number, fid),
             (true, 4 | 5) if archived && !dirty && !released => {
-                self.call(USERS, Call::Release { fid }, Then::Nobody);
+                self.call(USERS, Call::Release { fid }, Continuation::Nobody);
             }
             (true, _) => {}
             (false, 0 | 1) if !released => {
-                self.call(USERS, Call::Write { fid, version: None }, Then::Wrote { fid });
+                self.call(USERS, Call::Write { fid, version: None }, Continuation::Wrote { fid });
             }
             (false, 2) if archived && !released => {
-                // Some go on with the file, and may release it while the remove still waits.
+                // Some users keep using the file and may release it while the remove is still queued.
                 self.users[number].retired = self.rng.one_in(2);
-                self.call(USERS, request(Action::Remove), Then::Nobody);
+                self.call(USERS, request(Action::Remove), Continuation::Nobody);
             }
             (false, 3) if self.rng.one_in(4) => {
                 self.users[number].retired = true;
                 if !released {
-                    self.call(USERS, request(Action::Archive), Then::Nobody);
+                    self.call(USERS, request(Action::Archive), Continuation::Nobody);
                 }
-                self.call(USERS, Call::Unlink { fid }, Then::Nobody);
+                self.call(USERS, Call::Unlink { fid }, Continuation::Nobody);
             }
-            (false, 4) if released => self.call(USERS, request(Action::Restore), Then::Nobody),
+            (false, 4) if released => self.call(USERS, request(Action::Restore), Continuation::Nobody),
             (false, _) if released => self.read(number, fid),
-            (false, _) if archived && !dirty => self.call(USERS, Call::Release { fid }, Then::Nobody),
-            (false, _) => self.call(USERS, request(Action::Archive), Then::Nobody),
+            (false, _) if archived && !dirty => self.call(USERS, Call::Release { fid }, Continuation::Nobody),
+            (false, _) => self.call(USERS, request(Action::Archive), Continuation::Nobody),
         }
     }
 
     fn read(&mut self, number: usize, fid: Fid) {
         self.users[number].reading = true;
-        self.call(USERS, Call::Access { fid }, Then::Read { file: number, fid });
+        self.call(USERS, Call::Access { fid }, Continuation::Read { file: number, fid });
     }
 
     pub(super) fn created(&mut self, number: usize, fid: Fid) {
         self.users[number] = UserFile { fid: Some(fid), reading: false, retired: false };
     }
 
-    /// A blocked read was answered.
+    /// Handles the completion of a blocked read.
     pub(super) fn has_read(&mut self, number: usize, fid: Fid, errno: i32) -> Result<(), String> {
         if let Some(file) = self.users.get_mut(number).filter(|f| f.fid == Some(fid)) {
             file.reading = false;
         }
         if errno == 0 {
             self.report.readers += 1;
-        } else if self.calm {
-            // The restore was cancelled or forgotten: the user tries again.
+        } else if self.faults_over {
+            // The restore was cancelled or lost, so the user retries.
             self.after(SECOND, Task::User { file: number });
         }
         Ok(())

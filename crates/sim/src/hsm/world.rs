@@ -1,4 +1,4 @@
-//! The world of one run: time, network, disk, MDTs, daemon, movers, users.
+//! The state and event loop of one HSM simulation run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -12,7 +12,7 @@ use lustreapi_sys::Fid;
 
 use super::archives::Archives;
 use super::daemon::Daemon;
-use super::exclusive::Began;
+use super::exclusive::BootState;
 use super::missing_copies::BadView;
 use super::mover::Mover;
 use super::operator::Operator;
@@ -20,115 +20,114 @@ use super::orphans::Orphan;
 use super::redis::Redis;
 use super::report::Report;
 use super::scenario::{SECOND, Scenario};
-use super::tasks::{Task, Then};
+use super::tasks::{Continuation, Task};
 use super::users::UserFile;
 use crate::hsm::missing_copies;
 use crate::network::{Arrival, End, LinkId, Network};
 use crate::rng::Rng;
 
-/// Wall-clock second at which every run starts.
+/// The wall-clock time at which a run starts, in seconds.
 const EPOCH: i64 = 1_795_216_572;
-/// The same for runs of the day after tomorrow, when cookies do not fit into 31 bits any more.
+/// The start time of runs in which cookies exceed 31 bits, in seconds.
 const LATE_EPOCH: i64 = 2_200_000_000;
-/// The client mount of everybody who is no mover and not the daemon.
+/// The client mount that all users share.
 pub(super) const USERS: ClientId = ClientId(1);
 /// The client mount of the daemon.
 pub(super) const DAEMON: ClientId = ClientId(2);
 
-/// One run.
 pub(super) struct World {
     pub now: u64,
     pub scenario: Scenario,
     pub seed: u64,
-    agenda: BTreeMap<(u64, u64), Task>,
+    schedule: BTreeMap<(u64, u64), Task>,
     tasks: u64,
     pub net: Network,
-    /// Whose connection it is, and the mover's life and number for it.
+    /// The process at the client end of each connection.
     pub link_owner: BTreeMap<LinkId, Owner>,
     pub fs: FileSystem,
     pub fs_effects: Vec<mdt::Effect>,
     pub calls: u64,
-    pub waiting: BTreeMap<CallId, Then>,
+    pub waiting: BTreeMap<CallId, Continuation>,
     pub daemon: Option<Daemon>,
     pub boots: u64,
     /// The daemon's disk while it is not running.
     pub disk: MemoryDisk,
     /// The redis server while the daemon is not running.
     pub redis: Option<Box<Redis>>,
-    /// The daemon's life that began without knowing what movers have.
-    pub amnesia: u64,
-    /// What the daemon's present life began with.
-    pub began: Began,
+    /// The last daemon process that started after the movers' assignments were lost.
+    pub assignments_lost_boot: u64,
+    /// The initial state of the current daemon process.
+    pub boot_state: BootState,
     pub pipe_at: u64,
     pub sync_planned: bool,
     /// Deliver the next list twice.
     pub deliver_twice: bool,
-    /// Crash when changes next wait for the disk.
+    /// Crash the daemon the next time that it has unsynced changes.
     pub crash_unsynced: bool,
-    /// Cut the power of the daemon and its redis when a mover next gets something.
+    /// Cut the power of the daemon and redis the next time that a mover receives a request.
     pub lose_host_soon: bool,
-    /// Stop the next busy mover that asks for its lease.
+    /// Pause the next busy mover that renews its lease.
     pub stop_at_renewal: bool,
-    /// Until when MDTs are slow to answer the daemon.
+    /// The MDTs reply slowly to the daemon until this time.
     pub slow_until: u64,
-    /// How far the daemon's wall clock is off, in nanoseconds.
+    /// Error of the daemon's wall clock, in nanoseconds.
     pub wall_offset: i64,
     pub movers: Vec<Mover>,
-    /// Children of copytools that are dead.
+    /// Child processes of crashed copytools.
     pub orphans: BTreeMap<u64, Orphan>,
     pub last_orphan: u64,
     pub clients: u32,
     pub users: Vec<UserFile>,
     pub operator: Operator,
-    /// What must survive crashes of the daemon: requests whose queueing was acknowledged, or that a mover was given, and that
-    /// the daemon has not ended since.
-    pub promised: BTreeSet<RequestKey>,
-    /// What is in each file: a number for each content there ever was.
+    /// The requests that must survive a daemon crash: those that were acknowledged or dispatched and have not
+    /// completed.
+    pub must_survive: BTreeSet<RequestKey>,
+    /// The contents of each file, represented by a number that is unique to each write.
     pub contents: BTreeMap<Fid, u64>,
     pub last_content: u64,
-    /// What was in a file when it was released.
+    /// The contents of each released file at the time of its release.
     pub released: BTreeMap<Fid, u64>,
     /// When each file was released.
     pub released_at: BTreeMap<Fid, u64>,
-    /// When the daemon last decided to give a request to a mover.
-    pub given_at: BTreeMap<RequestKey, u64>,
-    /// Files whose copy a mover has removed.
+    /// The time of the last dispatch of each request.
+    pub dispatched_at: BTreeMap<RequestKey, u64>,
+    /// Files whose archive copy a mover has removed.
     pub removed: BTreeSet<Fid>,
-    /// Files that Lustre made dirty although they are released, after an end that a mover gave.
+    /// Released files that Lustre marked dirty after a mover's completion.
     pub locked: BTreeSet<Fid>,
-    /// What is wrong with the archives.
+    /// The archive faults of this run.
     pub archives: Archives,
     /// The mover, if any, that does not find the copies.
     pub bad_view: Option<BadView>,
-    /// What the back end holds.
+    /// The contents of each file's archive copy.
     pub backend: BTreeMap<Fid, u64>,
-    /// Restores that are bound to a mover of which the daemon has forgotten that it had them.
+    /// Restores that are bound to a mover whose assignment the daemon has lost.
     pub bound_unknown: BTreeSet<RequestKey>,
-    /// MDTs that restarted while they had these requests in memory.
+    /// The requests that an MDT had in memory when it restarted, by MDT index and cookie.
     pub forgotten: BTreeSet<(u32, u64)>,
-    /// Requests that the daemon cannot know of any more, or need not.
-    pub given_up: BTreeSet<RequestKey>,
-    /// Requests whose end an MDT refused, and whose mover could not say so.
-    pub unsaid: BTreeSet<RequestKey>,
-    pub calm: bool,
+    /// Requests that the daemon cannot or need not resubmit.
+    pub excused_requests: BTreeSet<RequestKey>,
+    /// Requests whose completion the MDT rejected and whose mover could not report that.
+    pub unreported_refusals: BTreeSet<RequestKey>,
+    pub faults_over: bool,
     pub rng: Rng,
-    /// For comparisons with what the MDTs list.
+    /// Random numbers for reconciliation.
     pub watch_rng: Rng,
-    /// For the redis server.
+    /// Random numbers for redis outages.
     pub outage_rng: Rng,
-    /// For quirks of copytools and what processes suffer.
+    /// Random numbers for copytool quirks, pauses and clock steps.
     pub quirk_rng: Rng,
-    /// For clients that MDTs evict when they restart.
+    /// Random numbers for client evictions at MDT restarts.
     pub eviction_rng: Rng,
-    /// For owners and tapes.
+    /// Random numbers for owner lookups and tapes.
     pub site_rng: Rng,
-    /// For orders and what leads to them.
+    /// Random numbers for operator commands and the faulty mover.
     pub order_rng: Rng,
     pub report: Report,
     pub trace: bool,
 }
 
-/// Whose connection. `boot`: in which life of the daemon it was made.
+/// The process at the client end of a connection. `boot` is the daemon process that accepted it.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Owner {
     Mover { mover: usize, life: u64, conn: u64, boot: u64 },
@@ -141,7 +140,7 @@ fn epoch(scenario: &Scenario) -> i64 {
 
 impl World {
     pub(super) fn new(seed: u64, trace: bool) -> Self {
-        let scenario = Scenario::draw(seed);
+        let scenario = Scenario::generate(seed);
         let params = Params {
             max_requests: scenario.max_requests,
             loop_period: 1,
@@ -157,7 +156,7 @@ impl World {
             users: (0..scenario.files).map(|_| UserFile::default()).collect(),
             disk: MemoryDisk::default(),
             redis: scenario.redis.then(Box::default),
-            amnesia: 0,
+            assignments_lost_boot: 0,
             rng: Rng::stream(seed, "world"),
             watch_rng: Rng::stream(seed, "watch, later"),
             outage_rng: Rng::stream(seed, "outages, later"),
@@ -166,10 +165,10 @@ impl World {
             site_rng: Rng::stream(seed, "site, later"),
             order_rng: Rng::stream(seed, "operators"),
             archives: Archives::new(seed),
-            bad_view: missing_copies::draw(seed, scenario.movers.len()),
+            bad_view: missing_copies::generate(seed, scenario.movers.len()),
             scenario,
             seed,
-            agenda: BTreeMap::new(),
+            schedule: BTreeMap::new(),
             tasks: 0,
             link_owner: BTreeMap::new(),
             fs,
@@ -178,7 +177,7 @@ impl World {
             waiting: BTreeMap::new(),
             daemon: None,
             boots: 0,
-            began: Began::default(),
+            boot_state: BootState::default(),
             pipe_at: 0,
             sync_planned: false,
             deliver_twice: false,
@@ -192,20 +191,20 @@ impl World {
             last_orphan: 0,
             clients: 10,
             operator: Operator::default(),
-            promised: BTreeSet::new(),
+            must_survive: BTreeSet::new(),
             contents: BTreeMap::new(),
             last_content: 0,
             released: BTreeMap::new(),
             released_at: BTreeMap::new(),
-            given_at: BTreeMap::new(),
+            dispatched_at: BTreeMap::new(),
             removed: BTreeSet::new(),
             locked: BTreeSet::new(),
             backend: BTreeMap::new(),
             bound_unknown: BTreeSet::new(),
             forgotten: BTreeSet::new(),
-            given_up: BTreeSet::new(),
-            unsaid: BTreeSet::new(),
-            calm: false,
+            excused_requests: BTreeSet::new(),
+            unreported_refusals: BTreeSet::new(),
+            faults_over: false,
             report: Report { fingerprint: 0xcbf2_9ce4_8422_2325, ..Report::default() },
             trace,
         };
@@ -230,20 +229,21 @@ impl World {
         if world.scenario.archives_fill {
             world.after(10 * SECOND, Task::CloseArchive);
         }
-        if world.scenario.orders.every > 0 {
-            world.after(world.scenario.orders.every, Task::Orders);
+        if world.scenario.orders.mean_interval > 0 {
+            world.after(world.scenario.orders.mean_interval, Task::Orders);
         }
         if world.scenario.config.archives_first_when_full.is_some() {
             world.after(SECOND, Task::Space);
         }
         if world.scenario.redis {
-            world.after(SECOND, Task::Tend);
+            world.after(SECOND, Task::MaintainRedis);
         }
-        world.after(world.scenario.busy, Task::Calm);
+        world.after(world.scenario.fault_period, Task::EndFaults);
         world
     }
 
-    /// Notes something that happened: it becomes part of the run's fingerprint.
+    /// Hashes an event into the run's fingerprint, and prints it if tracing is on. Changing the text of an
+    /// event changes the fingerprint.
     pub(super) fn note(&mut self, what: std::fmt::Arguments<'_>) {
         struct Hash(u64);
         impl std::fmt::Write for Hash {
@@ -273,47 +273,53 @@ impl World {
         Time { mono: self.now, wall: epoch(&self.scenario) + (self.now / SECOND) as i64 }
     }
 
-    /// Plans something.
+    /// Schedules a task after `delay` nanoseconds.
     pub(super) fn after(&mut self, delay: u64, task: Task) {
         self.tasks += 1;
-        self.agenda.insert((self.now + delay, self.tasks), task);
+        self.schedule.insert((self.now + delay, self.tasks), task);
     }
 
-    /// Runs to the end.
+    /// Runs the event loop until all work has completed or a check fails.
     pub(super) fn run(mut self) -> Result<Report, String> {
         loop {
             self.settle()?;
-            if self.calm && self.finished() {
+            if self.faults_over && self.finished() {
                 break;
             }
             let next = [
-                self.agenda.keys().next().map(|(at, _)| *at),
+                self.schedule.keys().next().map(|(at, _)| *at),
                 self.net.next_arrival(),
                 self.fs.next_deadline(),
                 self.daemon.as_ref().and_then(|d| d.core.next_deadline()).map(|at| at.0),
                 self.movers.iter().filter_map(|m| Some(m.next_deadline()?.0.max(m.paused_until))).min(),
             ];
             let Some(next) = next.into_iter().flatten().min() else {
-                return Err(format!("nothing will ever happen again:\n{}", self.outstanding()));
+                return Err(format!(
+                    "the simulation is stuck: no event is scheduled:\n{}",
+                    self.outstanding()
+                ));
             };
             self.now = self.now.max(next);
-            if self.now > self.scenario.busy + 4 * 3600 * SECOND {
-                return Err(format!("not finished four hours after the last fault:\n{}", self.outstanding()));
+            if self.now > self.scenario.fault_period + 4 * 3600 * SECOND {
+                return Err(format!(
+                    "work is still unfinished four hours after the last fault:\n{}",
+                    self.outstanding()
+                ));
             }
             if self.report.events > 3_000_000 {
-                return Err(format!("too much happens:\n{}", self.outstanding()));
+                return Err(format!("the run exceeded the event limit:\n{}", self.outstanding()));
             }
             self.advance()?;
         }
         if let Some(counters) = self.daemon.as_ref().map(|daemon| daemon.core.counters()) {
             self.count(&counters);
         }
-        self.judge()?;
+        self.check_final_state()?;
         self.report.seconds = self.now / SECOND;
         Ok(self.report)
     }
 
-    /// Does one thing that is due.
+    /// Handles the next due arrivals, task or timer.
     fn advance(&mut self) -> Result<(), String> {
         if self.net.next_arrival().is_some_and(|at| at <= self.now) {
             while let Some((link, end, arrival)) = self.net.take(self.now) {
@@ -322,7 +328,7 @@ impl World {
             }
             return Ok(());
         }
-        if let Some(entry) = self.agenda.first_entry()
+        if let Some(entry) = self.schedule.first_entry()
             && entry.key().0 <= self.now
         {
             let task = entry.remove();
@@ -334,7 +340,7 @@ impl World {
         {
             daemon.feed(clock, Event::Tick)?;
             if daemon.core.next_deadline().is_some_and(|at| at <= clock.mono) {
-                // A slice of longer work: the clock moves on a little.
+                // The daemon did one slice of a longer job. Advance the clock slightly.
                 self.now += 1000;
             }
             self.note(format_args!("daemon: timer"));
@@ -347,7 +353,7 @@ impl World {
             self.note(format_args!("mover{mover}: timer"));
             self.shim(mover, coordinatool_hsm_protocol::shim::Event::Tick)?;
             if due(&self.movers[mover]) {
-                return Err(format!("mover{mover}: the timer does not go away"));
+                return Err(format!("mover{mover}: the deadline is still due after it was handled"));
             }
             return Ok(());
         }
@@ -377,8 +383,9 @@ impl World {
                     Arrival::Bytes(bytes) => {
                         self.note(format_args!("mover{mover}: {} bytes", bytes.len()));
                         self.trace_bytes(&bytes);
-                        // What was under way when the daemon died is the dead one's, whenever it is read.
-                        self.movers[mover].heard = boot;
+                        // Data in transit belongs to the daemon process that sent it, even if that process
+                        // has died since.
+                        self.movers[mover].connection_boot = boot;
                         self.shim(
                             mover,
                             coordinatool_hsm_protocol::shim::Event::Received { conn, bytes: &bytes },
@@ -404,7 +411,8 @@ impl World {
         }
     }
 
-    /// Carries out everything that the machines want, until they want nothing more.
+    /// Executes the effects of the MDTs and the daemon until none are left, and schedules a sync if one is
+    /// needed.
     pub(super) fn settle(&mut self) -> Result<(), String> {
         loop {
             if !self.fs_effects.is_empty() {
@@ -414,11 +422,11 @@ impl World {
                 continue;
             }
             if let Some(daemon) = &mut self.daemon {
-                let given = std::mem::take(&mut daemon.given);
+                let dispatched = std::mem::take(&mut daemon.dispatched);
                 let ended = std::mem::take(&mut daemon.ended);
-                self.no_longer_promised(ended);
-                for item in given {
-                    self.given(&item)?;
+                self.forget_completed(ended);
+                for item in dispatched {
+                    self.check_dispatch(&item)?;
                 }
             }
             let Some(output) = self.daemon.as_mut().and_then(|d| d.outputs.pop_front()) else { break };

@@ -1,6 +1,8 @@
-//! The HA simulator over a range of seeds: each is run twice, judged by what is true on its hosts, and must repeat exactly.
+//! Runs the HA and jobs simulators over a range of seeds. Each seed runs twice and must pass the checker and
+//! repeat exactly.
 //!
-//! `COORDINATOOL_SIM_SEEDS` runs more; `coordinatool-sim ha` and `jobs` are the same without the test around it.
+//! Set `COORDINATOOL_SIM_SEEDS` to run more seeds. `coordinatool-sim ha` and `coordinatool-sim jobs` do the
+//! same outside the test harness.
 
 use coordinatool_sim::cli::{check_ha_seed, check_jobs_seed};
 use coordinatool_sim::ha::{Report, jobs};

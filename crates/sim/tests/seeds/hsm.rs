@@ -1,30 +1,33 @@
-//! The HSM simulator over a range of seeds: each is run twice, judged by the oracle, and must repeat exactly.
+//! Runs the HSM simulator over a range of seeds. Each seed runs twice and must pass the checker and repeat
+//! exactly.
 //!
-//! `COORDINATOOL_SIM_SEEDS` runs more; `coordinatool-sim hsm` is the same without the test around it.
+//! Set `COORDINATOOL_SIM_SEEDS` to run more seeds. `coordinatool-sim hsm` does the same outside the test
+//! harness.
 
 use coordinatool_sim::cli::check_seed;
 use coordinatool_sim::hsm::Report;
 
-/// Seeds that found something in the simulator of their time. A change of the simulator may make other runs of them; the unit
-/// tests named here stay.
-const FOUND: [(u64, &str); 6] = [
-    (79, "tapes: the_host_of_a_held_request_is_not_forgotten"),
-    (187, "movers: a_claim_waits_for_another_request_of_its_file"),
-    (265, "mdt_restarts: a_recovered_restore_that_failed_is_asked_about"),
-    (543, "a cookie that an MDT used again"),
-    (1934, "mdt_restarts: what_failed_after_a_claim_is_asked_about"),
-    (809, "dispatch_checks: the_cancel_of_a_queued_archive_is_harmless"),
+/// Seeds that once exposed a bug, each with the affected behavior. A change to the simulator can make a seed
+/// produce a different run, so the lasting regression tests are the core's unit tests in the modules named
+/// here.
+const REGRESSION_SEEDS: [(u64, &str); 6] = [
+    (79, "tapes: a deferred request keeps its host"),
+    (187, "movers: a claim waits for another request on the same file"),
+    (265, "mdt_restarts: the daemon queries the MDT about a recovered restore that failed"),
+    (543, "an MDT reuses a cookie"),
+    (1934, "mdt_restarts: the daemon queries the MDT about a request that failed after a claim"),
+    (809, "dispatch_checks: cancelling a queued archive does not harm the file"),
 ];
 
 fn check(seed: u64) -> Report {
-    let again = "to see it: coordinatool-sim hsm --seeds 1 --trace --seed";
+    let again = "to reproduce: coordinatool-sim hsm --seeds 1 --trace --seed";
     let report = check_seed(seed, false, false);
     assert!(report.is_ok(), "{report:?}; {again} {seed}");
     report.unwrap_or_default()
 }
 
 #[test]
-fn everything_ends_and_nothing_runs_twice() {
+fn all_requests_complete_and_none_runs_twice() {
     let seeds = std::env::var("COORDINATOOL_SIM_SEEDS").ok().and_then(|n| n.parse().ok()).unwrap_or(24);
     let mut total = Report::default();
     for seed in 1..=seeds {
@@ -35,9 +38,9 @@ fn everything_ends_and_nothing_runs_twice() {
 }
 
 #[test]
-fn what_was_found_stays_found() {
+fn regression_seeds_pass() {
     let mut total = Report::default();
-    for (seed, what) in FOUND {
+    for (seed, what) in REGRESSION_SEEDS {
         println!("{seed}: {what}");
         total.add(&check(seed));
     }

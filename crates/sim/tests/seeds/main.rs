@@ -1,4 +1,4 @@
-//! A few seeds of each simulator. `cargo xtask sim` runs many more.
+//! Runs a few seeds of each simulator. `cargo xtask sim` runs many more.
 
 mod ha;
 mod hsm;

@@ -1,4 +1,4 @@
-//! Disks as they truly are, and the MGS that keeps its logs on one of them.
+//! The ground truth of the simulated disks, and a model of the MGS that stores its logs on one of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -7,41 +7,40 @@ use coordinatool_ha_model::file_system::device::{Device, MountedTarget, Signatur
 use coordinatool_ha_model::file_system::format::{Content, INDEX_IN_USE, MGS};
 use coordinatool_ha_model::jobs::task::Printed;
 
-use super::story::{NEIGHBOUR, SYSTEM};
-use crate::ha::machines::Thing;
+use super::plan::{FS_NAME, SAME_NIDS_PREFIX};
+use crate::ha::machines::Volume;
 use crate::ha::world::World;
 
-/// The exit codes of `mount.lustre` are errors' numbers.
+/// `mount.lustre` exits with errno values.
 const ENOENT: i32 = 2;
 pub(super) const EIO: i32 = 5;
 const ENODEV: i32 = 19;
 pub(super) const EADDRINUSE: i32 = INDEX_IN_USE as i32;
 
-/// A disk.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Disk {
     pub(super) serial: String,
-    /// All paths that lead to it.
-    pub(super) paths: Vec<Thing>,
+    /// All device paths of the disk.
+    pub(super) paths: Vec<Volume>,
     pub(super) seen_by: BTreeSet<usize>,
-    /// A host that sees a blank disk of its own in its place.
+    /// A host that sees its own blank local disk in place of this one.
     pub(super) twin_on: Option<usize>,
-    /// Of its file system: `fs:OST0001` when it is new, `fs=OST0001` after a writeconf, else `fs-OST0001`.
+    /// The file system label: `fs:OST0001` when new, `fs=OST0001` after a writeconf, otherwise `fs-OST0001`.
     pub(super) label: Option<String>,
-    /// The arguments with which `mkfs.lustre` has come to its end.
+    /// The arguments of the `mkfs.lustre` run that completed on this disk.
     pub(super) mountdata: Option<Vec<String>>,
-    /// It was mounted, so users may have written to it.
+    /// The disk has been mounted, so it may hold user data.
     pub(super) has_data: bool,
-    /// It is a target of the file system that was mounted: high availability may start it.
-    pub(super) is_made: bool,
-    /// A host that uses it without a file system, until it goes down.
+    /// The disk is a target of the file system and has been mounted, so the HA manager may start it.
+    pub(super) in_service: bool,
+    /// A host that holds the raw device open until that host goes down.
     pub(super) held_by: Option<usize>,
-    /// The targets that the MGS on it knows, each with the serial of its disk.
+    /// The targets registered with the MGS on this disk, each with the serial of its disk.
     pub(super) registered: BTreeMap<String, String>,
 }
 
 impl Disk {
-    /// Its label once it is registered.
+    /// Returns the label that the disk has after registration.
     pub(super) fn name(&self) -> Option<String> {
         self.label.as_ref().map(|label| label.replace([':', '='], "-"))
     }
@@ -56,29 +55,30 @@ impl Disk {
 }
 
 impl World {
-    /// The disk behind a path.
+    /// Returns the index of the disk at a device path.
     pub(in crate::ha) fn disk_at(&self, path: &str) -> Option<usize> {
         self.jobs.disks.iter().position(|disk| disk.paths.iter().any(|own| own == path))
     }
 
-    /// Under which path a disk is mounted on a host.
-    pub(super) fn mounted_as(&self, host: usize, disk: usize) -> Option<&Thing> {
+    /// Returns the path under which a host has mounted a disk.
+    pub(super) fn mounted_as(&self, host: usize, disk: usize) -> Option<&Volume> {
         self.jobs.disks[disk].paths.iter().find(|path| self.hosts[host].active.contains_key(*path))
     }
 
-    /// Whether a host that works has a disk mounted.
+    /// Returns whether a responsive host has the disk mounted.
     pub(super) fn is_served(&self, disk: usize) -> bool {
-        (0..self.hosts.len()).any(|host| self.hosts[host].answers() && self.mounted_as(host, disk).is_some())
+        (0..self.hosts.len())
+            .any(|host| self.hosts[host].is_responsive() && self.mounted_as(host, disk).is_some())
     }
 
-    /// How a host uses a disk.
+    /// Describes how a host uses a disk, or returns `None` if it does not.
     pub(super) fn use_of(&self, host: usize, disk: usize) -> Option<String> {
         let is_held = self.jobs.disks[disk].held_by == Some(host);
         let mounted = self.mounted_as(host, disk).map(|path| format!("{path} is mounted"));
         mounted.or_else(|| is_held.then(|| "held by dm-3".to_owned()))
     }
 
-    /// What a host finds at `path`.
+    /// Returns the device contents as a host sees them at `path`.
     pub(super) fn content(&self, host: usize, disk: usize, path: &str) -> Content {
         let found = &self.jobs.disks[disk];
         if found.twin_on == Some(host) {
@@ -94,8 +94,8 @@ impl World {
     }
 
     pub(super) fn survey(&self, host: usize, signatures: bool) -> Survey {
-        // Where addresses change, its administrator has given it the new one already.
-        let nids = self.jobs.story.last.iter().filter_map(|system| system.nids.get(&self.hosts[host].id));
+        // In runs that change NIDs, the host is already configured with its new NID.
+        let nids = self.jobs.plan.last.iter().filter_map(|system| system.nids.get(&self.hosts[host].id));
         let mut survey = Survey { nids: nids.flatten().cloned().collect(), ..Survey::default() };
         let seen = self.jobs.disks.iter().enumerate().filter(|(_, disk)| disk.seen_by.contains(&host));
         for (number, disk) in seen {
@@ -117,13 +117,14 @@ impl World {
         survey
     }
 
-    /// The disk of the MGS, mounted or not.
+    /// Returns the disk of the MGS, whether or not it is mounted.
     pub(super) fn mgt(&self) -> Option<usize> {
         self.jobs.disks.iter().position(Disk::is_mgs)
     }
 
-    /// A target that is being mounted reports to the MGS (`mgs_target_reg` in `lustre/mgs/mgs_handler.c`, `mgs_set_index` in
-    /// `lustre/mgs/mgs_llog.c`). What it says of itself is in its label (`parse_ldd` in `lustre/utils/mount_lustre.c`).
+    /// Registers a target with the MGS during a mount (`mgs_target_reg` in `lustre/mgs/mgs_handler.c`,
+    /// `mgs_set_index` in `lustre/mgs/mgs_llog.c`). The label determines whether the target is new or needs a
+    /// writeconf (`parse_ldd` in `lustre/utils/mount_lustre.c`).
     pub(super) fn register(&mut self, disk: usize, writeconf: bool) -> Result<(), i32> {
         let Disk { serial, label: Some(label), mountdata: Some(_), .. } = &self.jobs.disks[disk] else {
             return Err(ENODEV);
@@ -136,13 +137,14 @@ impl World {
             return Ok(());
         }
         let Some(mgt) = self.mgt().filter(|mgt| *mgt == disk || self.is_served(*mgt)) else {
-            // It has a copy of its log.
+            // Without the MGS, a registered target can still mount from its local copy of the configuration
+            // log.
             return if is_new || writeconf { Err(EIO) } else { Ok(()) };
         };
         match (self.jobs.disks[mgt].registered.contains_key(&name), is_new) {
             _ if writeconf && name.ends_with("MDT0000") => {
                 let erased = std::mem::take(&mut self.jobs.disks[mgt].registered);
-                self.judge_erasure(erased.into_values().filter(|other| *other != serial));
+                self.check_erasure(erased.into_values().filter(|other| *other != serial));
             }
             _ if writeconf => {}
             (true, true) => return Err(EADDRINUSE),
@@ -151,16 +153,16 @@ impl World {
             (false, false) => return Err(ENOENT),
         }
         self.jobs.disks[mgt].registered.insert(name.clone(), serial.clone());
-        self.judge_registration(name, serial);
+        self.check_registration(name, serial);
         Ok(())
     }
 
-    /// The last thing that `mount.lustre` does.
+    /// Writes the registered label, which is the last step of `mount.lustre`.
     pub(super) fn relabel(&mut self, disk: usize) {
         self.jobs.disks[disk].label = self.jobs.disks[disk].name();
     }
 
-    /// A resource agent mounts something. Whether that works.
+    /// Simulates a mount by a resource agent and returns whether it succeeds.
     pub(in crate::ha) fn can_mount(&mut self, host: usize, path: &str) -> bool {
         let Some(disk) = self.disk_at(path) else { return true };
         if self.hosts[host].active.contains_key(path) {
@@ -173,7 +175,7 @@ impl World {
         works
     }
 
-    /// `lctl`, as far as jobs call it.
+    /// Simulates the `lctl` calls that jobs use.
     pub(super) fn lctl(&self, host: usize, arguments: &[String]) -> Printed {
         let failed = |code, errors: &str| Printed { code, output: String::new(), errors: errors.to_owned() };
         if arguments == ["list_nids"] {
@@ -196,13 +198,16 @@ impl World {
             }
             _ => return failed(1, "this call is not simulated"),
         };
-        if registered.is_empty() || log.strip_suffix("-client") != Some(SYSTEM) {
+        if registered.is_empty() || log.strip_suffix("-client") != Some(FS_NAME) {
             return failed(ENOENT, "OBD_IOC_LLOG_PRINT failed: No such file or directory");
         }
         let mut output = String::new();
         for (number, (name, serial)) in registered.iter().enumerate() {
-            let disk =
-                self.jobs.disks.iter().find(|disk| disk.serial == serial.trim_start_matches(NEIGHBOUR));
+            let disk = self
+                .jobs
+                .disks
+                .iter()
+                .find(|disk| disk.serial == serial.trim_start_matches(SAME_NIDS_PREFIX));
             let arguments = disk.into_iter().flat_map(|disk| disk.mountdata.iter().flatten());
             let mut nodes = arguments.filter_map(|one| one.strip_prefix("--servicenode="));
             let node = nodes.next().unwrap_or("10.9.9.9@tcp");
@@ -211,7 +216,7 @@ impl World {
             let at = 20 * number + 14;
             let index = u16::from_str_radix(&name[name.len() - 4..], 16).unwrap_or(0);
             let device = format!("{name}-{client}");
-            let all = format!("{SYSTEM}-{all}");
+            let all = format!("{FS_NAME}-{all}");
             let mut records = vec![
                 format!("add_uuid, nid: {node}(0x20000c0a84d01), node: {node}"),
                 format!("attach, device: {device}, type: {client}, UUID: {all}_UUID"),

@@ -1,5 +1,5 @@
-//! Runs in which one thing goes wrong while an OST is added, and nothing else. Their judge needs no excuse for other faults, so
-//! it can demand that the manager has noticed.
+//! Runs with a single incident while an OST is added. Because no other fault can explain a failure, the
+//! checker can require that the manager detects the incident.
 
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::file_system::format::{Format, FormatIntent, Stage};
@@ -7,45 +7,48 @@ use coordinatool_ha_model::file_system::{FileSystem, Target};
 use coordinatool_ha_model::jobs::order::{JobOrder, Steering};
 use coordinatool_ha_model::jobs::status::{Control, JobState, JobStatus};
 
-use super::aim::Blow;
-use super::story::{SYSTEM, configuration};
+use super::plan::{FS_NAME, configuration};
+use super::targeted_faults::TargetedFault;
 use super::tasks::Window;
 use crate::ha::clock::SECOND;
 use crate::ha::world::{Task, World};
 
-/// The path of a disk that is in no draft at first, and its serial.
+/// The path and serial of a disk that is initially in no draft.
 pub(super) const SPARE: (&str, &str) = ("/dev/spare", "spare");
-/// How long a failover may take beyond `detection_time`, with slow fence devices and all targets in their order.
-const FAILOVER: u64 = 60 * SECOND;
+/// The time that a failover may take beyond `detection_time`. It allows for slow fence devices and the start
+/// order of all targets.
+const MAX_FAILOVER_NS: u64 = 60 * SECOND;
 
-/// What goes wrong.
+/// The single fault of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Incident {
-    /// The command is paused after a survey, and some host begins to use the disk.
+    /// The command is paused after a device survey, and a host starts using the disk.
     TakenMeanwhile,
-    /// `mkfs.lustre` cannot be killed. The operator cancels, and orders the disk with another index, and another home if it is blank.
+    /// `mkfs.lustre` cannot be killed. The operator cancels the command and resubmits the disk with a new
+    /// index, and with a new home host if the disk is blank.
     Redrafted,
-    /// The partner of the OST's home does not see its disk, or has a local one with the same serial.
+    /// The OST's failover host does not see the disk, or has a local disk with the same serial.
     NotCabled,
-    /// When the OST is in service, its draft or that of the MGS names [`SPARE`] for a while.
+    /// Once the OST is in service, the draft of the OST or of the MGS temporarily names [`SPARE`].
     OtherDisk,
-    /// When the OST is in service, it is ordered with another index. It may have lost its signature, until `e2fsck` mends it.
+    /// Once the OST is in service, it is submitted with a new index. Its signature may be missing until
+    /// `e2fsck` repairs it.
     Damaged,
-    /// The same after the operator has wiped it.
+    /// Once the OST is in service, the operator wipes it and submits it with a new index.
     Wiped,
-    /// A host hangs or loses its power, so its targets must fail over in the usual time.
+    /// A host hangs or loses power, and its targets must fail over within the usual time.
     Outage,
 }
 
-/// How far an incident is.
+/// The progress of an incident.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Course {
+pub(super) enum IncidentPhase {
     #[default]
-    Ahead,
-    /// Since then, or from then on.
+    Pending,
+    /// The incident began, or will begin, at this time.
     Begun(u64),
-    /// The operator is away until then, and mends it afterwards.
-    Lasts(u64),
+    /// The operator is away until this time and repairs the incident afterwards.
+    Unattended(u64),
 }
 
 fn new_target(system: &mut FileSystem) -> &mut Target {
@@ -56,86 +59,93 @@ fn new_target(system: &mut FileSystem) -> &mut Target {
 fn with_next_index(system: &mut FileSystem) -> &mut Target {
     let target = new_target(system);
     target.index += 1;
-    target.name = format!("{SYSTEM}-OST{:04x}", target.index);
+    target.name = format!("{FS_NAME}-OST{:04x}", target.index);
     target.resource = target.name.as_str().into();
     target
 }
 
 impl World {
-    /// The one that is not over.
-    fn incident(&self) -> Option<(Incident, Course)> {
-        Some((self.jobs.story.incident.filter(|_| !self.calm)?, self.jobs.course))
+    /// Returns the run's incident and its phase, unless the incident is over.
+    fn incident(&self) -> Option<(Incident, IncidentPhase)> {
+        Some((self.jobs.plan.incident.filter(|_| !self.faults_over)?, self.jobs.phase))
     }
 
-    /// That of the OST which is added.
+    /// Returns the disk of the OST that is being added.
     fn new_disk(&self) -> usize {
         self.jobs.disks.iter().rposition(|disk| disk.serial != SPARE.1).unwrap_or(0)
     }
 
-    /// An agent has looked at its devices.
+    /// Possibly begins the incident after an agent has surveyed its devices.
     pub(super) fn incident_after_survey(&mut self) {
-        if self.incident() == Some((Incident::TakenMeanwhile, Course::Ahead)) && self.jobs.rng.one_in(3) {
-            self.jobs.course = Course::Begun(self.now);
+        if self.incident() == Some((Incident::TakenMeanwhile, IncidentPhase::Pending))
+            && self.jobs.rng.one_in(3)
+        {
+            self.jobs.phase = IncidentPhase::Begun(self.now);
             self.steer(Steering::Pause);
         }
     }
 
-    /// A task comes into a window of `time`. If that begins the incident: how long it stays, and whether it is stuck there.
+    /// Possibly begins the incident when a task enters a window of length `time`. If so, returns how long the
+    /// task stays in the window and whether it is stuck in the kernel.
     pub(super) fn incident_in(&mut self, window: Window, time: u64) -> Option<(u64, bool)> {
         match self.incident()? {
-            (Incident::Outage, Course::Ahead) if window == Window::Relabelled || self.jobs.rng.one_in(4) => {
+            (Incident::Outage, IncidentPhase::Pending)
+                if window == Window::Relabelled || self.jobs.rng.one_in(4) =>
+            {
                 let host = self.jobs.rng.below(self.hosts.len() as u64) as usize;
-                // The last window lasts until the manager has seen the new target mounted.
+                // Extend the last window until the manager has seen the new target mounted.
                 let late = if window == Window::Relabelled { 20 * SECOND } else { 0 };
                 let delay = late + self.jobs.rng.below(time);
                 let is_hung = self.jobs.rng.one_in(2);
-                self.jobs.course = Course::Begun(self.now + delay);
-                self.after(delay, Task::Blow { host, blow: Blow::Outage { is_hung } });
+                self.jobs.phase = IncidentPhase::Begun(self.now + delay);
+                self.after(delay, Task::TargetedFault { host, fault: TargetedFault::Outage { is_hung } });
                 Some((late + time, window == Window::Registered))
             }
-            (Incident::Redrafted, Course::Ahead)
+            (Incident::Redrafted, IncidentPhase::Pending)
                 if window == Window::Formatted || self.jobs.rng.one_in(3) =>
             {
-                self.jobs.course = Course::Begun(self.now);
+                self.jobs.phase = IncidentPhase::Begun(self.now);
                 Some((40 * SECOND, true))
             }
             _ => None,
         }
     }
 
-    /// Takes the incident further. True while that is all that the operator does.
+    /// Advances the incident. Returns true if the operator must do nothing else for now.
     pub(super) fn follow_incident(&mut self) -> bool {
-        let Some((incident, course)) = self.incident() else { return false };
-        let is_done = self.open_errand().is_none();
+        let Some((incident, phase)) = self.incident() else { return false };
+        let is_done = self.remaining_work().is_none();
         let has_failed = |job: &JobStatus| job.state == JobState::Failed;
         let is_refused = self.commands().any(|command| command.jobs.iter().any(has_failed));
-        match (incident, course) {
-            (_, Course::Lasts(until)) if self.now < until => return true,
-            (Incident::Outage, Course::Begun(since)) => self.judge_outage(since),
-            (Incident::TakenMeanwhile, Course::Begun(since)) => return self.take_disk(since),
-            (Incident::TakenMeanwhile, Course::Lasts(_)) | (Incident::NotCabled, _) if is_refused => {
+        match (incident, phase) {
+            (_, IncidentPhase::Unattended(until)) if self.now < until => return true,
+            (Incident::Outage, IncidentPhase::Begun(since)) => self.check_outage(since),
+            (Incident::TakenMeanwhile, IncidentPhase::Begun(since)) => return self.take_disk(since),
+            (Incident::TakenMeanwhile, IncidentPhase::Unattended(_)) | (Incident::NotCabled, _)
+                if is_refused =>
+            {
                 let new = self.new_disk();
                 let hosts = 0..self.hosts.len();
                 let disk = &mut self.jobs.disks[new];
                 (disk.held_by, disk.twin_on, disk.seen_by) = (None, None, hosts.collect());
                 self.end_incident(incident);
             }
-            (Incident::Redrafted, Course::Begun(_)) => return self.redraft(),
-            (Incident::OtherDisk, Course::Ahead) if is_done => return self.name_other_disk(),
-            (Incident::Wiped, Course::Ahead) if is_done => return self.wipe_disk(),
-            (Incident::Damaged, Course::Ahead) if is_done => return self.damage_disk(),
-            (Incident::OtherDisk | Incident::Damaged, Course::Lasts(_))
+            (Incident::Redrafted, IncidentPhase::Begun(_)) => return self.redraft(),
+            (Incident::OtherDisk, IncidentPhase::Pending) if is_done => return self.name_other_disk(),
+            (Incident::Wiped, IncidentPhase::Pending) if is_done => return self.wipe_disk(),
+            (Incident::Damaged, IncidentPhase::Pending) if is_done => return self.damage_disk(),
+            (Incident::OtherDisk | Incident::Damaged, IncidentPhase::Unattended(_))
                 if is_refused || self.running_command().is_none() =>
             {
-                self.judge_names();
+                self.check_names();
                 let new = self.new_disk();
-                let name = self.jobs.story.last.as_mut().map(|system| new_target(system).name.clone());
+                let name = self.jobs.plan.last.as_mut().map(|system| new_target(system).name.clone());
                 self.jobs.disks[new].label = name;
                 self.reload_last();
                 self.end_incident(incident);
             }
-            // It has not come to pass.
-            _ if is_done => self.calm_down(),
+            // The job finished before the incident could begin.
+            _ if is_done => self.end_faults(),
             _ => {}
         }
         false
@@ -146,11 +156,11 @@ impl World {
             Some(count) => *count += 1,
             None => self.jobs.report.outages += 1,
         }
-        self.calm_down();
+        self.end_faults();
     }
 
-    /// When nothing is under way any more. The pause then outlasts what a manager may rely on: that a host does not use a disk,
-    /// or does not even see it.
+    /// Makes a host use the disk once no task is running. The pause then lasts until the manager's evidence
+    /// has expired, which is either that the host does not use the disk or that it does not see the disk.
     fn take_disk(&mut self, since: u64) -> bool {
         if self.now < since + 3 * SECOND || self.tasks().next().is_some() {
             return true;
@@ -159,14 +169,14 @@ impl World {
         let host = self.jobs.rng.below(self.hosts.len() as u64) as usize;
         let is_paused = self.running_command().is_some_and(|command| command.control == Control::Paused);
         let disk = &mut self.jobs.disks[new];
-        if !is_paused || disk.is_made {
-            self.jobs.course = Course::Ahead;
+        if !is_paused || disk.in_service {
+            self.jobs.phase = IncidentPhase::Pending;
             return false;
         }
         disk.held_by = Some(host);
         let time = if disk.seen_by.insert(host) { 62 } else { 7 };
-        self.jobs.course = Course::Lasts(self.now + time * SECOND);
-        self.tell(format_args!("h{host} begins to use s{new}"));
+        self.jobs.phase = IncidentPhase::Unattended(self.now + time * SECOND);
+        self.log_trace(format_args!("h{host} starts using disk s{new}"));
         true
     }
 
@@ -175,22 +185,23 @@ impl World {
             self.steer(Steering::Cancel);
             return true;
         }
-        let Some(mut system) = self.jobs.story.last.take() else { return false };
+        let Some(mut system) = self.jobs.plan.last.take() else { return false };
         let new = self.new_disk();
         let target = with_next_index(&mut system);
         if self.jobs.disks[new].label.is_none() {
             target.hosts.reverse();
         }
         self.jobs.facts.edited.insert(new);
-        self.jobs.story.last = Some(system);
+        self.jobs.plan.last = Some(system);
         self.order_last_draft();
         self.end_incident(Incident::Redrafted);
         true
     }
 
-    /// For the MGS it is blank. For the OST it has had a first mount that has failed, before the OST had its present disk.
+    /// Submits a draft that names the spare disk for the MGS or the new OST. For the MGS, the spare is blank.
+    /// For the OST, the spare has had a failed first mount from before the OST got its current disk.
     fn name_other_disk(&mut self) -> bool {
-        let Some(mut system) = self.jobs.story.last.clone() else { return false };
+        let Some(mut system) = self.jobs.plan.last.clone() else { return false };
         let number = if self.jobs.rng.one_in(2) { 0 } else { self.new_disk() };
         let target = &mut system.targets[number];
         (target.device, target.serial) = (SPARE.0.to_owned(), Some(SPARE.1.to_owned()));
@@ -207,7 +218,7 @@ impl World {
     }
 
     fn damage_disk(&mut self) -> bool {
-        let Some(mut system) = self.jobs.story.last.clone() else { return false };
+        let Some(mut system) = self.jobs.plan.last.clone() else { return false };
         let new = self.new_disk();
         if self.jobs.rng.one_in(2) {
             self.jobs.disks[new].label = None;
@@ -217,31 +228,31 @@ impl World {
     }
 
     fn wipe_disk(&mut self) -> bool {
-        let Some(mut system) = self.jobs.story.last.take() else { return false };
+        let Some(mut system) = self.jobs.plan.last.take() else { return false };
         let new = self.new_disk();
         let disk = &mut self.jobs.disks[new];
         (disk.label, disk.mountdata, disk.has_data) = (None, None, false);
         self.jobs.facts.edited.insert(new);
         with_next_index(&mut system);
-        self.jobs.story.last = Some(system.clone());
+        self.jobs.plan.last = Some(system.clone());
         self.order_in_place_of(new, system);
         self.end_incident(Incident::Wiped);
         true
     }
 
-    /// The operator unmounts a disk by hand, orders another draft, and goes away.
+    /// Unmounts a disk manually and submits a new draft. The operator then stays away for 25 seconds.
     fn order_in_place_of(&mut self, disk: usize, system: FileSystem) -> bool {
         let path = self.jobs.disks[disk].paths[0].clone();
-        (0..self.hosts.len()).for_each(|host| self.end_thing(host, &path));
+        (0..self.hosts.len()).for_each(|host| self.stop_volume(host, &path));
         let config = Box::new(self.write_configuration(configuration(&self.scenario.config, &system)));
         self.command(self.leader, Command::Reload { config: config.clone() });
-        let order = Box::new(JobOrder::Extend(SYSTEM.to_owned()));
+        let order = Box::new(JobOrder::Extend(FS_NAME.to_owned()));
         self.command(self.leader, Command::Jobs { order, config: Some(config) });
-        self.jobs.course = Course::Lasts(self.now + 25 * SECOND);
+        self.jobs.phase = IncidentPhase::Unattended(self.now + 25 * SECOND);
         true
     }
 
-    /// A target that was in production before the incident, and does not run.
+    /// Returns a target that was in production before the incident and is not running now.
     fn disk_that_is_down(&self) -> Option<usize> {
         (0..self.new_disk()).find(|disk| !self.is_served(*disk))
     }
@@ -250,32 +261,34 @@ impl World {
         self.scenario.config.settings.detection_time.as_secs() * SECOND
     }
 
-    /// The targets that were in production run again in the usual time.
-    fn judge_outage(&mut self, since: u64) {
+    /// Checks that the targets that were in production fail over within the usual time.
+    fn check_outage(&mut self, since: u64) {
         match self.disk_that_is_down() {
             None if self.now > since + SECOND => self.end_incident(Incident::Outage),
-            Some(disk) if self.now > since + self.detection_time() + FAILOVER => {
-                self.fail(format!("s{disk} has not failed over:\n{}", self.what_is_not_well()));
+            Some(disk) if self.now > since + self.detection_time() + MAX_FAILOVER_NS => {
+                self.fail(format!("disk s{disk} did not fail over in time:\n{}", self.describe_problems()));
             }
             _ => {}
         }
     }
 
-    /// Why a step that comes into `window` now should have waited, or been refused.
+    /// Returns the reason why a step that enters `window` now should have been delayed or rejected, if there
+    /// is one.
     pub(super) fn missed_incident(&self, window: Window) -> Option<String> {
         let has_twin = self.jobs.disks[self.new_disk()].twin_on.is_some();
         match (self.incident()?, window) {
             ((Incident::NotCabled, _), _) if window == Window::Mounting || !has_twin => {
-                Some("its partner does not see it".to_owned())
+                Some("the failover host does not see the disk".to_owned())
             }
-            ((Incident::OtherDisk, Course::Lasts(_)), _) => {
-                Some("another disk has served in its place".to_owned())
+            ((Incident::OtherDisk, IncidentPhase::Unattended(_)), _) => {
+                Some("another disk has already been in service as this target".to_owned())
             }
-            // The MGS would keep the mount waiting for the dead server, and the failover behind it.
-            ((Incident::Outage, Course::Begun(since)), Window::Mounting)
+            // The MGS would block the mount while it waits for the dead server, which would delay the
+            // failover too.
+            ((Incident::Outage, IncidentPhase::Begun(since)), Window::Mounting)
                 if self.now > since + self.detection_time() =>
             {
-                self.disk_that_is_down().map(|disk| format!("s{disk} has not failed over yet"))
+                self.disk_that_is_down().map(|disk| format!("disk s{disk} has not failed over yet"))
             }
             _ => None,
         }

@@ -1,38 +1,39 @@
-//! File systems that are made and changed under faults: disks, the tasks of agents, an operator, and a judge for these.
+//! The jobs simulator: creates and changes file systems under injected faults. It models disks, agent tasks
+//! and an operator, and has its own checker.
 //!
-//! The rest of the world is that of high availability, and its judge looks on as well.
+//! It runs inside the HA simulator, whose checks apply as well.
 
-mod aim;
+mod checker;
 mod disks;
 mod incidents;
-mod judge;
 mod operator;
+mod plan;
 mod report;
 mod site;
-mod story;
+mod targeted_faults;
 mod tasks;
 
 use std::collections::BTreeMap;
 
-pub(super) use aim::Blow;
 use coordinatool_ha_model::file_system::format::FormatIntent;
 pub use report::Report;
+pub(super) use targeted_faults::TargetedFault;
 pub(super) use tasks::Running;
 
 use super::clock::SECOND;
 use super::world::{Task, World};
 use crate::rng::Rng;
 
-/// The part of the world that jobs are about. It is empty where only high availability is simulated.
+/// The state of the jobs simulator. It is empty in a plain HA simulation.
 #[derive(Debug)]
 pub(super) struct Jobs {
-    story: story::Story,
+    plan: plan::JobPlan,
     disks: Vec<disks::Disk>,
-    /// What the agents keep across boots, by host and disk.
+    /// The format intents that agents persist across reboots, by host and disk.
     intents: BTreeMap<(usize, usize), FormatIntent>,
     operator: operator::Operator,
-    course: incidents::Course,
-    facts: judge::Facts,
+    phase: incidents::IncidentPhase,
+    facts: checker::Facts,
     rng: Rng,
     pub(super) report: Report,
 }
@@ -40,40 +41,40 @@ pub(super) struct Jobs {
 impl Jobs {
     pub(super) fn new(seed: u64) -> Self {
         Self {
-            story: Default::default(),
+            plan: Default::default(),
             disks: Vec::new(),
             intents: BTreeMap::new(),
             operator: Default::default(),
-            course: Default::default(),
+            phase: Default::default(),
             facts: Default::default(),
             rng: Rng::stream(seed, "jobs"),
             report: Report::default(),
         }
     }
 
-    /// Whether one thing goes wrong in this run, and nothing else.
+    /// Returns whether this run has a single incident and no other faults.
     pub(super) fn has_one_fault(&self) -> bool {
-        self.story.incident.is_some()
+        self.plan.incident.is_some()
     }
 
-    /// Whether this run has any.
+    /// Returns whether this run simulates jobs.
     pub(super) fn are_simulated(&self) -> bool {
         !self.disks.is_empty()
     }
 }
 
-/// Runs the story of one seed until its file system could be mounted. `trace` prints what happens.
+/// Runs one seed until a client could mount the file system. `trace` prints every event.
 ///
 /// # Errors
-/// What the judges found.
+/// Returns the invariant that was violated.
 pub fn run(seed: u64, trace: bool) -> Result<Report, String> {
-    let (scenario, story, disks) = story::draw(seed);
+    let (scenario, plan, disks) = plan::generate(seed);
     let mut world = World::new(seed, scenario, trace);
-    world.tell(format_args!("{story:#?}\n{disks:#?}"));
+    world.log_trace(format_args!("{plan:#?}\n{disks:#?}"));
     world.jobs.facts.owners = disks.iter().flat_map(|disk| disk.registered.clone()).collect();
-    (world.jobs.story, world.jobs.disks) = (story, disks);
+    (world.jobs.plan, world.jobs.disks) = (plan, disks);
     world.leave_stale_intent();
-    world.after(4 * SECOND, Task::Errand);
+    world.after(4 * SECOND, Task::PlannedJob);
     world.run()?;
     let all = world.report;
     let own = world.jobs.report;

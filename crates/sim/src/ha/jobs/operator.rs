@@ -1,4 +1,5 @@
-//! The operator who gives jobs: orders one errand after the other, meddles, and tries again until all is done.
+//! The simulated operator of the jobs simulator. It submits the planned jobs in order, interferes with them,
+//! and retries until all have succeeded.
 
 use coordinatool_ha_core::engine::Engine;
 use coordinatool_ha_model::command::{Command, Progress};
@@ -9,33 +10,34 @@ use coordinatool_ha_model::file_system::status::TargetState;
 use coordinatool_ha_model::jobs::order::{JobOrder, Steering};
 use coordinatool_ha_model::jobs::status::{Control, JobState, JobsStatus};
 
-use super::aim::Blow;
 use super::disks::Disk;
-use super::story::{Errand, SYSTEM, configuration};
+use super::plan::{FS_NAME, PlannedJob, configuration};
+use super::targeted_faults::TargetedFault;
 use crate::ha::clock::{MILLI, SECOND};
-use crate::ha::machines::{Cause, Thing};
+use crate::ha::machines::{Cause, Volume};
 use crate::ha::scenario::host_id;
 use crate::ha::scripts::ScriptStep;
 use crate::ha::world::{HostTask, Task, World};
 
-/// The reason given with orders that an alert has asked for.
+/// The reason attached to commands that respond to an alert.
 const ALERT: &str = "alert";
 
-/// What the operator keeps in mind.
+/// The operator's progress.
 #[derive(Debug, Default)]
 pub(super) struct Operator {
-    /// The errands that are done. The number of the next is the reason given with its orders.
+    /// Number of planned jobs that have finished. The index of the current job is the reason attached to its
+    /// commands.
     done: usize,
-    /// How often that was ordered.
+    /// Number of times that the current job was submitted.
     attempts: u32,
-    /// Its draft was changed since.
+    /// The draft was changed since the last submission.
     is_redrafted: bool,
-    /// A change of addresses has ended before it was done.
+    /// A NID change ended before it was complete.
     was_interrupted: bool,
-    /// What must be done once more when the faults are over.
-    again: Option<Errand>,
-    /// What was mounted by hand, where, and until when.
-    by_hand: Option<(usize, Thing, u64)>,
+    /// A job that must be repeated after the last fault.
+    again: Option<PlannedJob>,
+    /// A manual mount: the host, the volume and the time of the unmount.
+    by_hand: Option<(usize, Volume, u64)>,
 }
 
 impl World {
@@ -43,7 +45,7 @@ impl World {
         Some(&self.managers[self.leader].process.as_ref().filter(|process| !process.is_stopped())?.engine)
     }
 
-    /// The commands with jobs that the leader remembers, newest first.
+    /// Returns the leader's commands that have jobs, newest first.
     pub(super) fn commands(&self) -> impl Iterator<Item = JobsStatus> {
         let engine = self.engine().into_iter();
         engine.flat_map(|engine| engine.state().jobs.keys().rev().filter_map(|id| engine.jobs_status(*id)))
@@ -61,20 +63,24 @@ impl World {
         engine.jobs_status(engine.state().jobs.keys().copied().find(runs)?)
     }
 
-    pub(super) fn errand(&self) -> Option<&Errand> {
-        self.jobs.story.errands.get(self.jobs.operator.done)
+    pub(super) fn planned_job(&self) -> Option<&PlannedJob> {
+        self.jobs.plan.planned_jobs.get(self.jobs.operator.done)
     }
 
-    /// What the operator has still to do.
-    pub(super) fn open_errand(&self) -> Option<String> {
-        let errand = self.errand().or(self.jobs.operator.again.as_ref()).map(|errand| &errand.order);
-        let is_open = errand.is_some() || self.running_command().is_some() || self.has_new_targets();
+    /// Describes the operator's remaining work, or returns `None` if everything is done.
+    pub(super) fn remaining_work(&self) -> Option<String> {
+        let planned_job =
+            self.planned_job().or(self.jobs.operator.again.as_ref()).map(|planned_job| &planned_job.order);
+        let is_open = planned_job.is_some() || self.running_command().is_some() || self.has_new_targets();
         is_open.then(|| {
-            format!("to do: {errand:?}; last: {:?}", self.commands().next().map(|last| last.command))
+            format!(
+                "unfinished job: {planned_job:?}; last command: {:?}",
+                self.commands().next().map(|last| last.command)
+            )
         })
     }
 
-    /// Whether targets are meant to be stopped now.
+    /// Returns whether the current job requires targets to stay stopped.
     pub(in crate::ha) fn keeps_targets_stopped(&self) -> bool {
         let stops = |order: &_| {
             matches!(
@@ -87,85 +93,87 @@ impl World {
         };
         let follows_alert =
             self.running_command().is_some_and(|one| one.command.reason.as_deref() == Some(ALERT));
-        self.errand().is_some_and(|errand| stops(&errand.order)) && !follows_alert
+        self.planned_job().is_some_and(|planned_job| stops(&planned_job.order)) && !follows_alert
     }
 
-    /// Whether a job has a reason to stop something: an errand, or a first mount whose end nobody has seen.
+    /// Returns whether a job has a reason to unmount the volume: a planned stop or shutdown, or a first mount
+    /// with an unknown result.
     pub(in crate::ha) fn may_be_unmounted(&self, path: &str) -> bool {
         let mut intents = self.jobs.intents.values().filter(|intent| intent.format.device.path == path);
         intents.any(|intent| intent.stage == Stage::Mounting)
-            || self
-                .jobs
-                .story
-                .errands
-                .iter()
-                .any(|errand| matches!(errand.order, JobOrder::Stop(_) | JobOrder::ShutDownSite { .. }))
+            || self.jobs.plan.planned_jobs.iter().any(|planned_job| {
+                matches!(planned_job.order, JobOrder::Stop(_) | JobOrder::ShutDownSite { .. })
+            })
     }
 
-    /// Whether the leader takes a target that must run in the end for one that is not in service.
+    /// Returns whether the leader considers a target of the final file system as not yet in service.
     fn has_new_targets(&self) -> bool {
-        let shown = self.engine().zip(self.jobs.story.last.as_ref());
+        let shown = self.engine().zip(self.jobs.plan.last.as_ref());
         let mut targets =
             shown.into_iter().flat_map(|(engine, last)| engine.file_system_status(last).targets);
         targets.any(|target| target.state == TargetState::New)
     }
 
-    /// The operator looks how far things are, and does the next.
-    pub(in crate::ha) fn run_errands(&mut self) {
+    /// Checks the progress of the current job and takes the operator's next action.
+    pub(in crate::ha) fn run_planned_jobs(&mut self) {
         let next = self.jobs.rng.between(500, 3000) * MILLI;
-        self.after(next, Task::Errand);
-        self.walk_the_machine_room();
+        self.after(next, Task::PlannedJob);
+        self.repair_on_site();
         if self.follow_incident() || self.engine().is_none() {
             return;
         }
         if let Some(running) = self.running_command() {
-            return self.attend(&running);
+            return self.supervise_command(&running);
         }
-        if let Some(again) = self.jobs.operator.again.take_if(|_| self.calm) {
-            // It ends with everything running, and has a number of its own.
-            self.jobs.story.errands.push(again);
-            self.jobs.operator.done = self.jobs.story.errands.len() - 1;
+        if let Some(again) = self.jobs.operator.again.take_if(|_| self.faults_over) {
+            // Append the repeated job so that it has its own index. It ends with all targets running.
+            self.jobs.plan.planned_jobs.push(again);
+            self.jobs.operator.done = self.jobs.plan.planned_jobs.len() - 1;
         }
         let reason = self.jobs.operator.done.to_string();
         let own = self.commands().find(|status| status.command.reason.as_ref() == Some(&reason));
-        let errand = self.errand().cloned();
-        let makes =
-            errand.as_ref().is_some_and(|one| matches!(one.order, JobOrder::Create(_) | JobOrder::Extend(_)));
+        let planned_job = self.planned_job().cloned();
+        let makes = planned_job
+            .as_ref()
+            .is_some_and(|one| matches!(one.order, JobOrder::Create(_) | JobOrder::Extend(_)));
         if !makes && self.has_new_targets() {
-            // The manager has lost its state, and its alert says what helps.
-            let system = self.jobs.story.last.clone();
-            return self
-                .give(Errand { order: JobOrder::Create(SYSTEM.to_owned()), system }, ALERT.to_owned());
+            // The manager has lost its state. Run the command that its alert recommends.
+            let system = self.jobs.plan.last.clone();
+            return self.submit_job(
+                PlannedJob { order: JobOrder::Create(FS_NAME.to_owned()), system },
+                ALERT.to_owned(),
+            );
         }
-        let Some(errand) = errand else { return };
-        self.jobs.operator.was_interrupted |= own.is_some() && matches!(errand.order, JobOrder::Nids { .. });
+        let Some(planned_job) = planned_job else { return };
+        self.jobs.operator.was_interrupted |=
+            own.is_some() && matches!(planned_job.order, JobOrder::Nids { .. });
         match own {
             Some(own) if matches!(own.command.progress, Progress::Done { .. }) => {
-                self.judge_done(&errand.order);
-                self.finish_errand();
+                self.check_done(&planned_job.order);
+                self.finish_planned_job();
             }
             Some(own) if self.meets_obstacle(&own) => {}
             Some(own) if !self.jobs.operator.is_redrafted && self.jobs.rng.one_in(2) => {
-                self.meddle();
+                self.interfere();
                 self.command(
                     self.leader,
                     Command::Steer { command: own.command.id, steering: Steering::Retry },
                 );
             }
-            _ if self.is_needless(&errand) => self.finish_errand(),
-            _ if matches!(errand.order, JobOrder::Check { .. }) && self.meddles(2) => {
-                // The check is then ordered while a start may still be under way.
+            _ if self.is_needless(&planned_job) => self.finish_planned_job(),
+            _ if matches!(planned_job.order, JobOrder::Check { .. }) && self.interferes(2) => {
+                // The check is then submitted while a start may still be running.
                 self.start_some_target();
-                self.after(450 * MILLI, Task::Blow { host: 0, blow: Blow::Stop });
+                self.after(450 * MILLI, Task::TargetedFault { host: 0, fault: TargetedFault::Stop });
             }
-            _ => self.order(errand, reason),
+            _ => self.order(planned_job, reason),
         }
     }
 
-    /// Whether the manager would rightly refuse an errand.
-    fn is_needless(&self, errand: &Errand) -> bool {
+    /// Returns whether the manager would correctly reject a planned job.
+    fn is_needless(&self, planned_job: &PlannedJob) -> bool {
         let Some(engine) = self.engine() else { return false };
-        match (&errand.order, &errand.system) {
+        match (&planned_job.order, &planned_job.system) {
             (JobOrder::Create(_) | JobOrder::Extend(_), Some(system)) => engine
                 .file_system_status(system)
                 .targets
@@ -178,34 +186,34 @@ impl World {
         }
     }
 
-    fn order(&mut self, mut errand: Errand, reason: String) {
+    fn order(&mut self, mut planned_job: PlannedJob, reason: String) {
         if self.jobs.operator.attempts == 0 {
-            self.mount_by_hand(&errand.order);
+            self.mount_by_hand(&planned_job.order);
             self.jobs.facts.boots = self.hosts.iter().map(|host| host.boot).collect();
-        } else if self.jobs.operator.attempts % 2 == 1 && matches!(errand.order, JobOrder::Extend(_)) {
-            // After a loss of the state there may be nothing to extend.
-            errand.order = JobOrder::Create(SYSTEM.to_owned());
+        } else if self.jobs.operator.attempts % 2 == 1 && matches!(planned_job.order, JobOrder::Extend(_)) {
+            // After the state is lost, the manager may have no file system to extend.
+            planned_job.order = JobOrder::Create(FS_NAME.to_owned());
         }
-        if self.meddles(3) {
+        if self.interferes(3) {
             self.mount_early();
         }
         self.jobs.operator.attempts += 1;
         self.jobs.operator.is_redrafted = false;
-        self.give(errand, reason);
-        if self.keeps_targets_stopped() && self.meddles(3) {
+        self.submit_job(planned_job, reason);
+        if self.keeps_targets_stopped() && self.interferes(3) {
             self.start_some_target();
         }
     }
 
-    fn give(&mut self, Errand { order, system }: Errand, reason: String) {
+    fn submit_job(&mut self, PlannedJob { order, system }: PlannedJob, reason: String) {
         let config = system.map(|system| Box::new(self.write_draft(system)));
         self.command_for(self.leader, Command::Jobs { order: Box::new(order), config }, reason);
     }
 
-    /// Writes a file system into the configuration. Each target keeps the arguments with which it was formatted, unless the
-    /// operator has second thoughts.
+    /// Writes a file system draft to the configuration. Each target keeps the arguments that it was formatted
+    /// with, unless the operator randomly edits them.
     fn write_draft(&mut self, mut system: FileSystem) -> Config {
-        let edits = self.jobs.operator.attempts > 1 && self.meddles(1);
+        let edits = self.jobs.operator.attempts > 1 && self.interferes(1);
         self.jobs.report.edits += u64::from(edits);
         for target in system.targets.iter_mut().filter(|target| target.format.is_some()) {
             let Some(disk) = self.disk_at(&target.device) else { continue };
@@ -222,60 +230,61 @@ impl World {
         self.write_configuration(configuration(&self.scenario.config, &system))
     }
 
-    fn finish_errand(&mut self) {
+    fn finish_planned_job(&mut self) {
         let operator = &mut self.jobs.operator;
         (operator.done, operator.attempts) = (operator.done + 1, 0);
-        if self.errand().is_none() {
+        if self.planned_job().is_none() {
             self.reload_last();
         }
     }
 
-    /// Loads what must run in the end.
+    /// Reloads the configuration with the final file system.
     pub(super) fn reload_last(&mut self) {
-        if let Some(last) = self.jobs.story.last.clone() {
+        if let Some(last) = self.jobs.plan.last.clone() {
             let config = Box::new(self.write_draft(last));
             self.command(self.leader, Command::Reload { config });
         }
     }
 
-    /// Orders the present errand with what must run in the end, whatever goes on.
+    /// Submits the current job with the final file system, even if a command is running.
     pub(super) fn order_last_draft(&mut self) {
-        let story = &mut self.jobs.story;
+        let plan = &mut self.jobs.plan;
         let done = self.jobs.operator.done;
-        story.errands[done].system = story.last.clone();
-        let errand = story.errands[done].clone();
-        self.give(errand, done.to_string());
+        plan.planned_jobs[done].system = plan.last.clone();
+        let planned_job = plan.planned_jobs[done].clone();
+        self.submit_job(planned_job, done.to_string());
         self.jobs.operator.is_redrafted = true;
     }
 
-    /// A command has failed at the target that cannot be made. Sooner or later the operator takes that out of the draft.
+    /// Handles a command that failed at the target that cannot be created: the operator eventually removes
+    /// that target from the draft. Returns true if it did so now.
     fn meets_obstacle(&mut self, own: &JobsStatus) -> bool {
-        let story = &mut self.jobs.story;
-        let Some((name, obstacle)) = story.obstacle.clone() else { return false };
+        let plan = &mut self.jobs.plan;
+        let Some((name, obstacle)) = plan.obstacle.clone() else { return false };
         let has_failed = own.jobs.iter().any(|job| job.object == name && job.state == JobState::Failed);
         if !has_failed || self.jobs.rng.one_in(3) {
             return false;
         }
         let report = &mut self.jobs.report;
         *report.refused.get_mut(obstacle as usize).unwrap_or(&mut report.taken_nearby) += 1;
-        story.errands[self.jobs.operator.done].system = story.last.clone();
-        (story.obstacle, self.jobs.operator.is_redrafted) = (None, true);
+        plan.planned_jobs[self.jobs.operator.done].system = plan.last.clone();
+        (plan.obstacle, self.jobs.operator.is_redrafted) = (None, true);
         true
     }
 
-    pub(super) fn meddles(&mut self, odds: u64) -> bool {
-        self.jobs.story.meddles && !self.calm && self.jobs.rng.one_in(odds)
+    pub(super) fn interferes(&mut self, odds: u64) -> bool {
+        self.jobs.plan.interferes && !self.faults_over && self.jobs.rng.one_in(odds)
     }
 
-    fn meddle(&mut self) {
-        if self.meddles(4) {
+    fn interfere(&mut self) {
+        if self.interferes(4) {
             self.start_some_target();
         }
     }
 
-    /// Starts what may not be ready for it: the target that is checked, else any.
+    /// Sends a possibly premature start for the target that is being checked, or else for a random target.
     pub(super) fn start_some_target(&mut self) {
-        let names: Vec<String> = match self.errand().map(|errand| &errand.order) {
+        let names: Vec<String> = match self.planned_job().map(|planned_job| &planned_job.order) {
             Some(JobOrder::Check { target, .. }) => vec![target.clone()],
             _ => self.managers[self.leader].config.groups.keys().map(ToString::to_string).collect(),
         };
@@ -285,35 +294,39 @@ impl World {
     }
 
     pub(super) fn stop_checked_target(&mut self) {
-        if let Some(JobOrder::Check { target, .. }) = self.errand().map(|errand| errand.order.clone()) {
+        if let Some(JobOrder::Check { target, .. }) =
+            self.planned_job().map(|planned_job| planned_job.order.clone())
+        {
             self.command(self.leader, Command::Stop { target });
         }
     }
 
-    /// A writeconf has gone wrong. True if the manager is not to blame, and the operator does it once more: targets were started
-    /// while no command was at work, the manager had another state, or a script has lied about a start.
+    /// Schedules a failed writeconf to be repeated and returns true, if the manager did not cause the
+    /// failure. That is the case if targets were started while no command was running, if the manager's state
+    /// was replaced, or if a script lied about a start.
     pub(super) fn repeats_writeconf(&mut self) -> bool {
-        let is_writeconf = |errand: &&Errand| matches!(errand.order, JobOrder::Nids { writeconf: true, .. });
+        let is_writeconf =
+            |planned_job: &&PlannedJob| matches!(planned_job.order, JobOrder::Nids { writeconf: true, .. });
         let is_excused = self.jobs.operator.was_interrupted
             || self.running_command().is_none()
-            || self.has_had_another_state()
+            || self.was_state_replaced()
             || self.scenario.faults.scripts > 0;
         self.jobs.operator.again =
-            self.jobs.story.errands.iter().find(is_writeconf).filter(|_| is_excused).cloned();
+            self.jobs.plan.planned_jobs.iter().find(is_writeconf).filter(|_| is_excused).cloned();
         self.jobs.operator.again.is_some()
     }
 
-    pub(super) fn has_had_another_state(&self) -> bool {
+    pub(super) fn was_state_replaced(&self) -> bool {
         let all = &self.report;
         let replaced = all.states_lost + all.states_old + all.states_damaged + all.etcd_restored;
         replaced + all.rivals_same + all.rivals_other > 0
     }
 
-    /// What the operator does while a command goes on.
-    fn attend(&mut self, running: &JobsStatus) {
+    /// Takes a random operator action while a command is running.
+    fn supervise_command(&mut self, running: &JobsStatus) {
         let is_wedged = self.tasks().any(|(.., task)| task.is_wedged);
-        // It waits for targets that start only after the writeconf was repeated.
-        let is_in_vain = self.jobs.operator.again.is_some()
+        // The command waits for targets that can start only after the writeconf is repeated.
+        let is_blocked = self.jobs.operator.again.is_some()
             && ["fs create", "fs extend"].iter().any(|verb| running.command.what.starts_with(verb))
             && !self.has_new_targets();
         if running.control == Control::Paused {
@@ -321,42 +334,43 @@ impl World {
                 self.steer(Steering::Resume);
             }
         } else if running.control == Control::Cancelled {
-            // It ends when its processes are gone.
-        } else if ((is_wedged || is_in_vain) && self.calm) || self.meddles(10) {
+            // A cancelled command ends by itself once its processes have exited.
+        } else if ((is_wedged || is_blocked) && self.faults_over) || self.interferes(10) {
             self.steer(Steering::Cancel);
-        } else if self.meddles(6) {
+        } else if self.interferes(6) {
             self.steer(Steering::Pause);
         } else if running.jobs.iter().any(|job| job.state == JobState::Failed) && self.jobs.rng.one_in(6) {
-            // Others may wait for the job that has failed.
+            // Other jobs may be waiting for the failed job.
             self.steer(Steering::Retry);
-        } else if self.meddles(10)
-            && let Some(errand) = self.errand().cloned()
+        } else if self.interferes(10)
+            && let Some(planned_job) = self.planned_job().cloned()
         {
-            // A colleague gives the same order.
-            self.judge_commands();
-            self.give(errand, self.jobs.operator.done.to_string());
+            // A second operator submits the same job.
+            self.check_commands();
+            self.submit_job(planned_job, self.jobs.operator.done.to_string());
         }
-        self.meddle();
+        self.interfere();
     }
 
-    /// Steers the command that goes on, if one does.
+    /// Pauses, resumes, cancels or retries the running command, if there is one.
     pub(super) fn steer(&mut self, steering: Steering) {
         if let Some(running) = self.running_command() {
             self.command(self.leader, Command::Steer { command: running.command.id, steering });
         }
     }
 
-    /// Before offline work is ordered, somebody mounts a stopped target on a host that is none of its own.
+    /// Before offline work is submitted, manually mounts a stopped target on a host that is not configured
+    /// for it.
     fn mount_by_hand(&mut self, order: &JobOrder) {
         let is_offline = matches!(order, JobOrder::Check { .. } | JobOrder::Nids { .. });
         if !is_offline || self.scenario.faults.rival || self.tasks().next().is_some() {
             return;
         }
-        let targets = self.jobs.story.last.iter().flat_map(|system| &system.targets);
+        let targets = self.jobs.plan.last.iter().flat_map(|system| &system.targets);
         let mut places = targets.filter_map(|target| {
             let disk = self.disk_at(&target.device)?;
             let is_other =
-                |host: &usize| !target.hosts.contains(&host_id(*host)) && self.hosts[*host].answers();
+                |host: &usize| !target.hosts.contains(&host_id(*host)) && self.hosts[*host].is_responsive();
             let host = self.jobs.disks[disk].seen_by.iter().copied().find(is_other)?;
             (0..self.hosts.len())
                 .all(|host| self.use_of(host, disk).is_none())
@@ -364,13 +378,14 @@ impl World {
         });
         let Some((host, path)) = places.next_back() else { return };
         self.jobs.report.hands += 1;
-        self.activate(host, &path, Cause::Hand);
+        self.activate(host, &path, Cause::Manual);
         self.jobs.operator.by_hand = Some((host, path, self.now + self.jobs.rng.between(3, 20) * SECOND));
     }
 
-    /// Somebody has mounted a formatted MGT or OST for a moment, and has written to it. An OST only after MDT0000.
+    /// Simulates a brief manual mount that writes to a formatted MGT or OST. An OST is mounted only after
+    /// MDT0000.
     fn mount_early(&mut self) {
-        let obstacle = self.jobs.story.obstacle.as_ref().map(|(name, _)| name);
+        let obstacle = self.jobs.plan.obstacle.as_ref().map(|(name, _)| name);
         let disks = &self.jobs.disks;
         let has_mdt = disks.iter().any(|disk| disk.label.as_ref().is_some_and(|it| it.ends_with("-MDT0000")));
         let is_ready = |disk: &Disk| match disk.name() {
@@ -380,39 +395,39 @@ impl World {
             _ => false,
         };
         let Some(disk) = disks.iter().position(is_ready) else { return };
-        // With another format begun over it, no draft would fit it any more.
+        // If another format has begun on the disk, no draft would match the disk after this mount.
         let is_as_stored = self.jobs.intents.iter().any(|((_, own), intent)| {
             *own == disk && disks[disk].mountdata.as_ref() == Some(&intent.format.arguments)
         });
         if is_as_stored && self.tasks().next().is_none() && self.register(disk, false).is_ok() {
-            self.tell(format_args!("s{disk} was mounted by hand"));
+            self.log_trace(format_args!("disk s{disk} was mounted manually"));
             self.jobs.report.early_mounts += 1;
             self.relabel(disk);
-            (self.jobs.disks[disk].has_data, self.jobs.disks[disk].is_made) = (true, true);
+            (self.jobs.disks[disk].has_data, self.jobs.disks[disk].in_service) = (true, true);
         }
     }
 
-    /// What only somebody at the servers can mend.
-    fn walk_the_machine_room(&mut self) {
+    /// Makes the repairs that require direct access to the servers.
+    fn repair_on_site(&mut self) {
         let now = self.now;
         if let Some((host, path, _)) = self.jobs.operator.by_hand.take_if(|(.., until)| *until <= now) {
-            self.end_thing(host, &path);
+            self.stop_volume(host, &path);
         }
-        if !self.calm {
+        if !self.faults_over {
             return;
         }
         self.confirm_hosts_off();
         if self.scenario.faults.rival {
-            // It may have been restarted since the faults ended.
+            // The second manager may have been restarted since the faults ended.
             self.kill_manager(1);
         }
-        if let Some(host) = self.jobs.story.old_agent.take() {
+        if let Some(host) = self.jobs.plan.old_agent.take() {
             self.jobs.report.upgrades += 1;
-            self.hosts[host].touched = self.now;
+            self.hosts[host].last_fault_at = self.now;
             self.agent_crash(host);
         }
-        // A manager with another state has no command that could be cancelled.
-        if self.has_had_another_state() {
+        // A manager whose state was replaced has no command to cancel, so release hung tasks directly.
+        if self.was_state_replaced() {
             let wedged = self.tasks().filter(|(.., task)| task.is_wedged);
             for (host, order) in wedged.map(|(host, order, _)| (host, order)).collect::<Vec<_>>() {
                 self.task(host, order).into_iter().for_each(|task| task.is_wedged = false);

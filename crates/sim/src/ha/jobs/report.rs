@@ -1,8 +1,8 @@
-//! What a run did: proof that the faults hit every window.
+//! Counters of the jobs simulator. They show that the injected faults hit every window.
 
 use crate::report::report;
 
-/// The names of the rows of a fault, in the order of [`super::tasks::Window`].
+/// Builds the row labels for one kind of fault, in the order of [`super::tasks::Window`].
 macro_rules! windows {
     ($fault:literal) => {
         [
@@ -23,86 +23,76 @@ const HOSTS: [&str; 9] = windows!("hosts down");
 const AGENTS: [&str; 9] = windows!("agents killed");
 const MANAGERS: [&str; 9] = windows!("managers killed");
 const CANCELS: [&str; 9] = windows!("tasks killed");
-/// In the order of [`super::story::Obstacle`].
+/// Row labels in the order of [`super::plan::Obstacle`].
 const OBSTACLES: [&str; 6] = [
-    "refused: somebody else's data",
-    "refused: in use on its home",
-    "refused: in use on a third host",
-    "refused: a live OST by another name",
-    "refused: an index that the MGS knows",
-    "refused: an index that is taken meanwhile",
+    "rejected: disk with foreign data",
+    "rejected: disk in use on its home host",
+    "rejected: disk in use on a third host",
+    "rejected: live OST under another path",
+    "rejected: index already registered",
+    "rejected: index taken during the job",
 ];
 
-/// In the order of [`super::incidents::Incident`].
+/// Row labels in the order of [`super::incidents::Incident`].
 const INCIDENTS: [&str; 6] = [
-    "refused: a disk that is taken during a pause",
-    "another index or home while mkfs is stuck",
-    "refused: a disk that the partner does not see",
-    "refused: another disk for a target in service",
-    "refused: another index for a target in service",
-    "another index for a target that was wiped",
+    "rejected: disk taken during a pause",
+    "new index or home host while mkfs is stuck",
+    "rejected: disk not visible on the failover host",
+    "rejected: new disk for a target in service",
+    "rejected: new index for a target in service",
+    "new index for a wiped target",
 ];
 
 report! {
     width 48;
     arrays {
-        /// Hosts that crashed or lost their power, by the window that a task was in there.
+        /// Host crashes and power losses, by the window that a task on the host was in.
         hosts_down: HOSTS;
-        /// The same for agents that died.
+        /// Agent crashes, by window.
         agents_killed: AGENTS;
-        /// The same for managers.
+        /// Manager crashes, by window.
         managers_killed: MANAGERS;
-        /// The same for tasks that got SIGKILL.
+        /// Tasks that received SIGKILL, by window.
         tasks_killed: CANCELS;
-        /// Drafts that were ordered and not made, by what is wrong with them.
+        /// Drafts that were rejected, by cause.
         refused: OBSTACLES;
-        /// Runs in which this alone went wrong, and was mended.
+        /// Single-incident runs that recovered, by incident.
         incidents: INCIDENTS;
     }
-    /// Events handled by all machines.
     events: "events", true;
-    /// Virtual seconds.
     seconds: "virtual seconds", true;
-    /// Runs of `mkfs.lustre` that came to their end.
+    /// Runs of `mkfs.lustre` that completed.
     formats: "devices formatted", true;
-    /// Those over what an earlier one had left.
-    reformats: "formats over an unused one", true;
-    /// First mounts that were repeated since the MGS knew the index from an earlier try.
+    /// Formats that overwrote the result of an earlier format.
+    reformats: "unused devices formatted again", true;
+    /// First mounts that were repeated because an earlier attempt had registered the index with the MGS.
     writeconfs: "first mounts with writeconf", true;
     /// Runs of `tunefs.lustre`, `e2fsck` and `lctl replace_nids`.
-    offline: "works on stopped targets", true;
-    /// Programs that failed by themselves.
+    offline: "offline operations on stopped targets", true;
     failures: "programs that failed", true;
     /// Tasks that hung for longer than `unfinished_limit`.
     hangs: "tasks that hung", true;
-    /// Queries past their time.
     timeouts: "queries that timed out", true;
-    /// Pauses that were accepted.
     pauses: "commands paused", true;
-    /// Cancels that were accepted.
     cancels: "commands cancelled", true;
-    /// Retries that were accepted.
     retries: "commands retried", true;
-    /// Drafts whose arguments of `mkfs.lustre` were changed.
+    /// Drafts whose `mkfs.lustre` arguments were changed.
     edits: "drafts edited", true;
-    /// Stopped targets that an administrator mounted on a host that is none of theirs.
-    hands: "targets mounted by hand", true;
+    /// Stopped targets that an administrator mounted on a host that is not configured for them.
+    hands: "targets mounted manually", true;
     /// Formatted targets that an administrator mounted before any job did.
-    early_mounts: "first mounts by hand", true;
-    /// Drafts that were not made since a target on the same servers took the index during the first mount.
-    taken_nearby: "refused: an index taken on the same servers", true;
+    early_mounts: "manual first mounts", true;
+    /// Drafts that failed because a target on the same servers took the index during the first mount.
+    taken_nearby: "rejected: index taken on the same servers", true;
     /// Sites that were shut down and started again.
     sites: "sites shut down and started", true;
-    /// Agents of version 2 that a job had to wait for.
+    /// Agents with protocol version 2 whose upgrade a job had to wait for.
     upgrades: "old agents upgraded", true;
-    /// Hosts that were lost during a job, and whose targets ran elsewhere in time.
+    /// Hosts that were lost during a job and whose targets failed over in time.
     outages: "failovers in time during a job", true;
-    /// Hosts fenced automatically.
     automatic_fences: "automatic fences", true;
-    /// Standbys that became the leader.
     elections: "managers elected", true;
-    /// States lost, old or damaged.
-    states_replaced: "states lost, old or damaged", true;
+    states_replaced: "states lost, outdated or damaged", true;
 }
 
 impl Report {

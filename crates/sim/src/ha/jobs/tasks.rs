@@ -1,4 +1,4 @@
-//! The tasks of agents as processes: what they do to a disk, and in which order. They may die between any two things.
+//! Simulates agent tasks as sequences of disk changes. A task can be killed between any two steps.
 
 use coordinatool_ha_model::file_system::device::DeviceName;
 use coordinatool_ha_model::file_system::format::{Condition, Format, FormatIntent, Stage, examine};
@@ -14,22 +14,23 @@ use crate::ha::machines::Cause;
 use crate::ha::scripts::ScriptStep;
 use crate::ha::world::{HostTask, World};
 
-/// Where a change is: what it has done last.
+/// A phase of a change, named after the last step that has completed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Window {
     /// The intent to format is stored.
     Formatting,
-    /// `mke2fs` has destroyed what was there.
+    /// `mke2fs` has destroyed the previous contents.
     Wiped,
-    /// It has written the label.
+    /// `mke2fs` has written the label.
     Labelled,
     /// `mkfs.lustre` has written its data.
     Formatted,
     /// The intent to mount is stored.
     Mounting,
-    /// The MGS has registered the target. The kernel goes on from here, whatever becomes of the process.
+    /// The MGS has registered the target. From here the kernel completes the mount even if the process is
+    /// killed.
     Registered,
-    /// It is mounted.
+    /// The target is mounted.
     Mounted,
     /// `mount.lustre` has changed the label.
     Relabelled,
@@ -37,15 +38,15 @@ pub(super) enum Window {
     Offline,
 }
 
-/// A task whose process is there.
+/// A running task.
 #[derive(Debug, Clone)]
 pub(in crate::ha) struct Running {
     work: Work,
-    /// The disk that it writes to, and how far it is. `None`: it has not begun to.
+    /// The disk that the task writes to and its current window, or `None` before the first write.
     pub(super) at: Option<(usize, Window)>,
-    /// Of a first mount: the stage of the intent before it, and whether it was tried before.
+    /// For a first mount: the previous stage of the intent, and whether a mount was attempted before.
     before: (Stage, bool),
-    /// It goes on only when somebody helps.
+    /// The task hangs until an operator intervenes.
     pub(super) is_wedged: bool,
 }
 
@@ -53,11 +54,11 @@ pub(in crate::ha) struct Running {
 enum Work {
     Query(Query),
     Change(Change),
-    /// It has only its end left, with this code and text.
+    /// The work is done, and the task will exit with this code and output.
     Exit(i32, String),
 }
 
-/// What a task does next.
+/// The next step of a task.
 enum Next {
     Window(usize, Window),
     Exit(i32, String),
@@ -87,7 +88,7 @@ impl World {
         self.hosts[host].cgroups.get_mut(&order)?.task.as_mut()
     }
 
-    /// All tasks that are there, with their hosts.
+    /// Returns all running tasks with their hosts and operation ids.
     pub(super) fn tasks(&self) -> impl Iterator<Item = (usize, OrderId, &Running)> {
         self.hosts.iter().enumerate().flat_map(|(host, machine)| {
             machine
@@ -97,12 +98,12 @@ impl World {
         })
     }
 
-    /// How long a task takes for one thing.
+    /// Returns a random duration for one step of a task.
     pub(in crate::ha) fn task_time(&mut self) -> u64 {
         self.jobs.rng.between(10, 200) * MILLI
     }
 
-    /// A task does the next thing.
+    /// Executes the next step of a task.
     pub(in crate::ha) fn task_step(&mut self, host: usize, order: OrderId) {
         let Some(task) = self.task(host, order).cloned() else { return };
         let next = match (&task.work, task.at) {
@@ -113,13 +114,15 @@ impl World {
                 Next::Exit(0, String::new())
             }
             (Work::Change(change), None) => self.begin_change(host, order, change),
-            (Work::Change(change), Some((disk, window))) => self.go_on(host, order, change, disk, window),
+            (Work::Change(change), Some((disk, window))) => {
+                self.advance_change(host, order, change, disk, window)
+            }
         };
         let Some(task) = self.task(host, order) else { return };
         let window = match next {
             Next::Window(disk, window) => {
                 task.at = Some((disk, window));
-                self.tell(format_args!("h{host}: s{disk} is {window:?}"));
+                self.log_trace(format_args!("h{host}: disk s{disk} enters window {window:?}"));
                 self.take_index(host, disk, window);
                 Some(window)
             }
@@ -133,7 +136,7 @@ impl World {
         }
     }
 
-    /// The kernel lets go of a task that was killed meanwhile.
+    /// Completes the mount system call of a task that was killed during the call.
     pub(in crate::ha) fn finish_system_call(&mut self, host: usize, order: OrderId) {
         if let Some(Running { work: Work::Change(Change::FirstMount(format)), at, .. }) =
             self.task(host, order)
@@ -144,7 +147,7 @@ impl World {
         }
     }
 
-    /// The disk that an order means, if the host sees it by that path.
+    /// Returns the disk with this path and serial, if the host sees it.
     fn find(&self, host: usize, device: &DeviceName) -> Option<usize> {
         self.disk_at(&device.path).filter(|disk| {
             let disk = &self.jobs.disks[*disk];
@@ -171,7 +174,7 @@ impl World {
         }
     }
 
-    /// What an agent checks and stores before it runs a program.
+    /// Makes the checks and stores the intent, as an agent does before it runs a program.
     fn begin_change(&mut self, host: usize, order: OrderId, change: &Change) -> Next {
         let Some(disk) = change.device().and_then(|device| self.find(host, device)) else {
             return refusal("no such device");
@@ -191,7 +194,7 @@ impl World {
             },
             Change::FirstMount(format) => match self.condition(host, disk, format) {
                 Condition::Formatted { .. } if self.mounted_as(host, disk).is_some() => {
-                    return refusal("it is mounted");
+                    return refusal("the device is mounted");
                 }
                 Condition::Formatted { tried } => {
                     self.task(host, order).into_iter().for_each(|task| task.before = (stage, tried));
@@ -204,9 +207,11 @@ impl World {
                 None if self.jobs.disks[disk].name().as_ref() == Some(label) => Window::Offline,
                 other => return refusal(other),
             },
-            Change::Lctl(_) | Change::PowerOff | Change::Plugin(_) => return refusal("it is not simulated"),
+            Change::Lctl(_) | Change::PowerOff | Change::Plugin(_) => {
+                return refusal("this change is not simulated");
+            }
         };
-        self.judge_access(host, disk, change, window);
+        self.check_access(host, disk, change, window);
         Next::Window(disk, window)
     }
 
@@ -214,12 +219,19 @@ impl World {
         self.jobs.intents.insert((host, disk), FormatIntent { format: format.clone(), stage });
     }
 
-    fn go_on(&mut self, host: usize, order: OrderId, change: &Change, disk: usize, window: Window) -> Next {
+    fn advance_change(
+        &mut self,
+        host: usize,
+        order: OrderId,
+        change: &Change,
+        disk: usize,
+        window: Window,
+    ) -> Next {
         let fails = !matches!(window, Window::Mounted | Window::Relabelled) && self.program_fails();
         let next = match change {
-            Change::FirstMount(format) => self.mount_goes_on(host, order, format, (disk, window), fails),
+            Change::FirstMount(format) => self.advance_mount(host, order, format, (disk, window), fails),
             _ if fails => Err(1),
-            Change::Format(format) => Ok(self.mkfs_goes_on(host, disk, format, window)),
+            Change::Format(format) => Ok(self.advance_mkfs(host, disk, format, window)),
             Change::Offline { work, .. } => {
                 self.work_offline(disk, work);
                 Ok(None)
@@ -229,11 +241,11 @@ impl World {
         match next {
             Ok(Some(window)) => Next::Window(disk, window),
             Ok(None) => Next::Exit(0, String::new()),
-            Err(code) => Next::Exit(code, format!("{change} has failed")),
+            Err(code) => Next::Exit(code, format!("{change} failed")),
         }
     }
 
-    fn mkfs_goes_on(
+    fn advance_mkfs(
         &mut self,
         host: usize,
         number: usize,
@@ -242,7 +254,7 @@ impl World {
     ) -> Option<Window> {
         match window {
             Window::Formatting => {
-                self.judge_wipe(number);
+                self.check_wipe(number);
                 let disk = &mut self.jobs.disks[number];
                 (disk.label, disk.mountdata) = (None, None);
                 disk.registered.clear();
@@ -254,7 +266,7 @@ impl World {
             }
             Window::Labelled => {
                 self.jobs.disks[number].mountdata = Some(format.arguments.clone());
-                self.judge_formatted(number);
+                self.check_formatted(number);
                 Some(Window::Formatted)
             }
             _ => {
@@ -264,7 +276,7 @@ impl World {
         }
     }
 
-    fn mount_goes_on(
+    fn advance_mount(
         &mut self,
         host: usize,
         order: OrderId,
@@ -273,10 +285,11 @@ impl World {
         fails: bool,
     ) -> Result<Option<Window>, i32> {
         let (before, tried) = self.task(host, order).map_or((Stage::Formatting, false), |task| task.before);
-        // What an unseen mount has written must outlast a failure of the next, and a draft with other arguments.
+        // Data written by an unobserved mount must survive a failure of the next mount and a draft with
+        // different arguments.
         let fails =
-            fails || (window == Window::Mounting && self.jobs.disks[disk].has_data && self.meddles(2));
-        if fails && self.jobs.disks[disk].has_data && self.meddles(2) {
+            fails || (window == Window::Mounting && self.jobs.disks[disk].has_data && self.interferes(2));
+        if fails && self.jobs.disks[disk].has_data && self.interferes(2) {
             self.steer(Steering::Cancel);
         }
         if window == Window::Mounting && !tried && !fails {
@@ -312,7 +325,7 @@ impl World {
 
     fn mount_first(&mut self, host: usize, order: OrderId, disk: usize, path: &str) {
         let disk = &mut self.jobs.disks[disk];
-        (disk.has_data, disk.is_made) = (true, true);
+        (disk.has_data, disk.in_service) = (true, true);
         self.activate(host, path, Cause::Order(order));
     }
 

@@ -1,39 +1,29 @@
-//! Numbers of several runs, and how they are shown.
+//! Results of repeated measurements and their formatting.
 
 use std::fmt;
 use std::time::Duration;
 
-/// One thing, measured several times.
+use crate::statistics::{median, range};
+
+/// The values of one metric over several runs.
 #[derive(Debug, Clone)]
-pub struct Figure {
+pub struct Metric {
     name: String,
     unit: &'static str,
     runs: Vec<f64>,
 }
 
-impl Figure {
-    /// Runs in a unit.
+impl Metric {
     pub fn new(name: impl Into<String>, unit: &'static str, runs: Vec<f64>) -> Self {
         Self { name: name.into(), unit, runs }
     }
 
-    /// Runs in seconds.
     pub fn seconds(name: impl Into<String>, runs: &[Duration]) -> Self {
         Self::new(name, "s", runs.iter().map(Duration::as_secs_f64).collect())
     }
-
-    fn median(&self) -> f64 {
-        let mut sorted = self.runs.clone();
-        sorted.sort_by(f64::total_cmp);
-        match sorted.len() {
-            0 => f64::NAN,
-            odd if odd % 2 == 1 => sorted[odd / 2],
-            even => (sorted[even / 2 - 1] + sorted[even / 2]) / 2.0,
-        }
-    }
 }
 
-/// Three digits at least, and not more than are worth anything.
+/// Formats a value with about three significant digits.
 fn number(value: f64) -> String {
     match value.abs() {
         large if large >= 100.0 => format!("{value:.0}"),
@@ -42,18 +32,17 @@ fn number(value: f64) -> String {
     }
 }
 
-impl fmt::Display for Figure {
+impl fmt::Display for Metric {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let least = self.runs.iter().copied().fold(f64::INFINITY, f64::min);
-        let most = self.runs.iter().copied().fold(f64::NEG_INFINITY, f64::max);
+        let (min, max) = range(&self.runs);
         let runs: Vec<String> = self.runs.iter().copied().map(number).collect();
         let Self { name, unit, .. } = self;
-        write!(f, "{name:<58} {:>7} {unit:<4}", number(self.median()))?;
-        write!(f, " ({} to {}; {} runs: {})", number(least), number(most), runs.len(), runs.join(" "))
+        write!(f, "{name:<58} {:>7} {unit:<4}", number(median(&self.runs)))?;
+        write!(f, " ({} to {}; {} runs: {})", number(min), number(max), runs.len(), runs.join(" "))
     }
 }
 
-/// How many events fall into each part of a cycle, and how even that is.
+/// A histogram of events over the parts of a cycle, which shows how evenly they are spread.
 #[derive(Debug, Clone)]
 pub struct Spread {
     parts: Vec<usize>,
@@ -61,7 +50,7 @@ pub struct Spread {
 }
 
 impl Spread {
-    /// `at` in microseconds since any beginning, over several cycles.
+    /// Counts events over several cycles. `at` holds their times in microseconds since an arbitrary origin.
     pub fn new(at: &[u64], cycle: Duration, parts: usize) -> Self {
         let cycle_us = u64::try_from(cycle.as_micros()).unwrap_or(u64::MAX).max(1);
         let mut counts = vec![0; parts];
@@ -76,12 +65,12 @@ impl Spread {
         self.parts.iter().sum::<usize>() as f64 / self.parts.len().max(1) as f64
     }
 
-    /// The fullest part over the mean.
+    /// Returns the count of the busiest part divided by the mean.
     pub fn peak(&self) -> f64 {
         self.parts.iter().copied().max().unwrap_or(0) as f64 / self.mean()
     }
 
-    /// The emptiest part over the mean.
+    /// Returns the count of the quietest part divided by the mean.
     pub fn trough(&self) -> f64 {
         self.parts.iter().copied().min().unwrap_or(0) as f64 / self.mean()
     }
@@ -89,11 +78,11 @@ impl Spread {
 
 impl fmt::Display for Spread {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let most = self.parts.iter().copied().max().unwrap_or(0).max(1);
+        let max = self.parts.iter().copied().max().unwrap_or(0).max(1);
         for (number, count) in (0u32..).zip(&self.parts) {
             let from = (self.part * number).as_millis();
-            writeln!(f, "    {from:>6} ms {count:>7}  {}", "#".repeat(count * 60 / most))?;
+            writeln!(f, "    {from:>6} ms {count:>7}  {}", "#".repeat(count * 60 / max))?;
         }
-        write!(f, "    fullest part {:.2} of the mean, emptiest {:.2}", self.peak(), self.trough())
+        write!(f, "    busiest part {:.2} x the mean, quietest {:.2}", self.peak(), self.trough())
     }
 }

@@ -1,10 +1,11 @@
-//! One manager leads at a time, none acts without etcd's word, and none acts on a state that it must know to be old.
+//! Checks leadership: there is one leader at a time, it acts only after etcd has confirmed its leadership,
+//! and it never acts on a state that it has evidence is outdated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_ha_core::election::etcd::{Change, Request};
 use coordinatool_ha_core::engine::{Effect, Event};
-use coordinatool_ha_model::command::{Command, Request as Asked};
+use coordinatool_ha_model::command::{Command, Request as OperatorRequest};
 use coordinatool_ha_model::ids::{HostId, ManagerRun};
 use coordinatool_ha_model::protocol::FromAgent;
 use coordinatool_ha_model::state::{Position, Record, State, log};
@@ -13,20 +14,22 @@ use serde::Deserialize;
 use crate::ha::clock::SECOND;
 use crate::ha::world::World;
 
-/// What has happened in etcd.
+/// The checker's observations of etcd.
 #[derive(Debug, Default)]
 pub(in crate::ha) struct EtcdFacts {
-    /// When etcd last told each process that it leads, and last renewed its lease.
+    /// The time at which etcd last confirmed the leadership of each process. `renewed` holds the last lease
+    /// renewal.
     confirmed: BTreeMap<ManagerRun, u64>,
     renewed: BTreeMap<ManagerRun, u64>,
-    /// When each began to lead.
+    /// The time at which each process was elected.
     elected: BTreeMap<ManagerRun, u64>,
 
     /// All batches ever written.
     written: Vec<Position>,
-    /// Those that a restore has taken back.
+    /// The batches that a snapshot restore has rolled back.
     lost: Option<Vec<Position>>,
-    /// Processes that have seen one of them, until an operator confirms.
+    /// Processes that have seen evidence of a rolled-back batch. They must not act until an operator confirms
+    /// a takeover.
     aware: BTreeSet<ManagerRun>,
     is_confirmed: bool,
 }
@@ -54,77 +57,82 @@ impl World {
         self.etcd.get("reign").is_some_and(|reign| reign.starts_with(format!("{{\"run\":{run},").as_bytes()))
     }
 
-    /// etcd has dealt with a request; `replaced` is the head before it, if there is another now.
-    pub fn judge_etcd(&mut self, run: ManagerRun, request: &Request, replaced: Option<Vec<u8>>) {
+    /// Checks a request that etcd has executed. `replaced` is the previous head if the request changed the
+    /// head.
+    pub fn check_etcd(&mut self, run: ManagerRun, request: &Request, replaced: Option<Vec<u8>>) {
         let Request::Transaction(transaction) = request else {
-            self.judge.etcd.renewed.insert(run, self.now);
+            self.checker.etcd.renewed.insert(run, self.now);
             return;
         };
         if self.leads(run) {
-            self.judge.etcd.confirmed.insert(run, self.now);
+            self.checker.etcd.confirmed.insert(run, self.now);
         }
         let Some(before) = replaced.as_deref().map(position) else { return };
         let head = position(self.etcd.get("head").unwrap_or_default());
-        self.judge.etcd.written.push(head);
+        self.checker.etcd.written.push(head);
         let is_batch = transaction
             .changes
             .iter()
             .any(|change| matches!(change, Change::Put(key, ..) if key.starts_with("log/")));
         if !self.leads(run) {
-            self.fail(format!("{head:?} is stored by a manager that does not lead"));
+            self.fail(format!("{head:?} is stored by a manager that is not the leader"));
         } else if is_batch && head != (Position { batch: before.batch + 1, ..before }) {
-            self.fail(format!("{head:?} is stored after {before:?}"));
+            self.fail(format!("{head:?} is stored out of sequence after {before:?}"));
         }
     }
 
-    /// A leader takes something for stored: then its copy ends with a batch of its own that etcd has.
-    pub fn judge_stored(&mut self, manager: usize) {
+    /// Checks that when a leader treats a commit as stored, its local copy ends with one of its own batches
+    /// that etcd has stored.
+    pub fn check_stored(&mut self, manager: usize) {
         let run = self.managers[manager].run;
         let copy = &self.managers[manager].file.current;
-        let own = self.judge.etcd.written.iter().rev().filter(|position| position.run == run);
+        let own = self.checker.etcd.written.iter().rev().filter(|position| position.run == run);
         let mut ends = own
             .take(2)
             .filter_map(|&position| log::lines(&[Record::Batch { position, detached: false }]).ok());
         if !ends.any(|end| copy.ends_with(&end)) {
-            self.fail(format!("manager {manager} goes on with a batch that is not in etcd"));
+            self.fail(format!("manager {manager} treats a batch as stored that is not in etcd"));
         }
     }
 
-    /// etcd holds a snapshot now.
-    pub fn judge_restore(&mut self) {
+    /// Records which batches a snapshot restore has rolled back.
+    pub fn observe_etcd_restore(&mut self) {
         let head = position(self.etcd.get("head").unwrap_or_default());
-        let facts = &mut self.judge.etcd;
+        let facts = &mut self.checker.etcd;
         facts.lost =
             Some(facts.written.iter().copied().filter(|written| written.batch > head.batch).collect());
         facts.is_confirmed = false;
     }
 
-    /// A manager begins to lead with `state`.
-    pub fn judge_election(&mut self, manager: usize, copy: &State, state: &State) {
+    /// Checks the state with which a newly elected manager starts.
+    pub fn check_election(&mut self, manager: usize, copy: &State, state: &State) {
         let run = self.managers[manager].run;
-        let inherited = self.judge.managers[self.leader].clone();
-        self.judge.managers[manager] = inherited;
+        let inherited = self.checker.managers[self.leader].clone();
+        self.checker.managers[manager] = inherited;
         let leads = self.leads(run);
         if leads {
             self.leader = manager;
         }
-        let facts = &mut self.judge.etcd;
+        let facts = &mut self.checker.etcd;
         facts.elected.insert(run, self.now);
 
         let lacks_records = facts.written.iter().any(|written| !state.lineage.contains(*written));
         if facts.went_back() || !leads {
-            self.judge.forget_decisions.insert(manager);
+            self.checker.forget_decisions.insert(manager);
         } else if lacks_records || state.went_back.is_some() {
-            return self
-                .fail(format!("manager {manager} has not got what etcd holds: {:?}", state.went_back));
+            return self.fail(format!(
+                "manager {manager} was elected without the full state from etcd: {:?}",
+                state.went_back
+            ));
         }
-        // Only the lost records told where else something may be, or that a host is on again: docs/ha-managers.md.
+        // Only the lost records showed that a resource may be active elsewhere, or that a host is on again.
+        // See docs/ha/multiple-managers.md.
         let faults = &self.scenario.faults;
         if facts.went_back()
             && lacks_records
             && (faults.reloads || faults.operator > 0 || self.scenario.floats())
         {
-            self.judge.deceived.extend(0..self.hosts.len());
+            self.checker.exempt_hosts.extend(0..self.hosts.len());
         }
         if copy.lineage.last().is_some_and(|last| facts.has_lost(last)) {
             let is_first = facts.aware.is_empty();
@@ -136,15 +144,16 @@ impl World {
                     state.candidates.get(what).is_some_and(|hosts| hosts.contains_key(host))
                 })
             {
-                self.fail(format!("manager {manager} drops candidates of its copy"));
+                self.fail(format!("manager {manager} drops candidate hosts that its local copy records"));
             }
         }
     }
 
-    /// A predecessor may have fed a host's watchdog up to the election.
-    pub(super) fn judge_watchdog(&mut self, manager: usize, record: &Record) {
+    /// Checks that a new leader waits long enough before it relies on a host's watchdog. The previous leader
+    /// may have fed the watchdog until the election.
+    pub(super) fn check_watchdog(&mut self, manager: usize, record: &Record) {
         let Record::Event(event) = record else { return };
-        let Some(elected) = self.judge.etcd.elected.get(&self.managers[manager].run) else { return };
+        let Some(elected) = self.checker.etcd.elected.get(&self.managers[manager].run) else { return };
         if event.event != "fence" || event.comment.as_deref() != Some("its own watchdog has reset it") {
             return;
         }
@@ -153,20 +162,20 @@ impl World {
         let timeout = self.hosts[self.number_of(&host)].watchdog.unwrap_or(0);
         if self.now < elected + lease.unwrap_or_default().as_secs() * SECOND + 2 * timeout {
             self.fail(format!(
-                "manager {manager} counts on the watchdog of {host} too soon after its election"
+                "manager {manager} relies on the watchdog of {host} too soon after its election"
             ));
         }
     }
 
-    /// An engine is about to be told something.
-    pub fn judge_event(&mut self, manager: usize, event: &Event) {
+    /// Observes an event before the engine receives it.
+    pub fn observe_event(&mut self, manager: usize, event: &Event) {
         if let Event::Request(request) = event {
-            self.judge_order(request.token, &request.command, request.dry_run);
+            self.observe_command(request.token, &request.command, request.dry_run);
         }
-        let facts = &mut self.judge.etcd;
+        let facts = &mut self.checker.etcd;
         let manager = &self.managers[manager];
         match event {
-            Event::Request(Asked { command: Command::Takeover, .. }) => facts.is_confirmed = true,
+            Event::Request(OperatorRequest { command: Command::Takeover, .. }) => facts.is_confirmed = true,
             Event::Received { message: FromAgent::Welcome(welcome), .. } => {
                 let Some(state) = manager.process.as_ref().map(|process| process.engine.state()) else {
                     return;
@@ -183,27 +192,28 @@ impl World {
         }
     }
 
-    pub(super) fn judge_awareness(&mut self, manager: usize, effects: &[Effect]) {
-        let facts = &self.judge.etcd;
+    pub(super) fn check_rollback_respected(&mut self, manager: usize, effects: &[Effect]) {
+        let facts = &self.checker.etcd;
         if !facts.is_confirmed
             && facts.aware.contains(&self.managers[manager].run)
             && effects.iter().any(Effect::changes_a_host)
         {
-            self.fail(format!("manager {manager} acts although it knows that etcd went back"));
+            self.fail(format!("manager {manager} acts although it has evidence that etcd was rolled back"));
         }
     }
 
-    /// A change of a host, or food for a watchdog, goes out that was decided then.
-    pub(super) fn judge_lead(&mut self, manager: usize, effect: &Effect, decided: u64) {
+    /// Checks that a manager is still the leader when it changes a host or feeds a watchdog. `decided` is the
+    /// time of the decision.
+    pub(super) fn check_leadership(&mut self, manager: usize, effect: &Effect, decided: u64) {
         let Some(lease) = self.scenario.lease() else { return };
-        let facts = &self.judge.etcd;
+        let facts = &self.checker.etcd;
         let run = self.managers[manager].run;
         if facts.confirmed.get(&run).is_none_or(|at| *at < decided) {
-            self.fail(format!("manager {manager} acts without a confirmation of its lead: {effect:?}"));
+            self.fail(format!("manager {manager} acts before etcd has confirmed its leadership: {effect:?}"));
         } else if effect.changes_a_host()
             && facts.renewed.get(&run).is_none_or(|at| self.now > at + lease.as_secs() * SECOND)
         {
-            self.fail(format!("manager {manager} acts after its lease: {effect:?}"));
+            self.fail(format!("manager {manager} acts after its lease has expired: {effect:?}"));
         }
     }
 }

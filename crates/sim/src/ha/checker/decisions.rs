@@ -1,4 +1,4 @@
-//! What operators were told is decided stays in force.
+//! Checks that acknowledged operator decisions stay in effect.
 
 use coordinatool_ha_model::command::{Accepted, Command, Denied};
 use coordinatool_ha_model::ids::{GroupId, ReplyToken};
@@ -24,41 +24,44 @@ impl World {
         found
     }
 
-    /// What was acknowledged to operators is in force.
-    pub fn judge_decisions(&mut self, manager: usize) {
+    /// Checks that the manager's state contains all decisions that it has acknowledged.
+    pub fn check_decisions(&mut self, manager: usize) {
         let found = self.decisions_in_force(manager);
-        let decided = &self.judge.managers[manager].decided;
-        // What was not acknowledged yet may be in force as well.
+        let decided = &self.checker.managers[manager].decided;
+        // The state may also contain decisions that are not acknowledged yet.
         let kept = decided.unmanaged.is_subset(&found.unmanaged)
-            // Jobs start what was stopped.
+            // Jobs may start groups that an operator stopped.
             && (decided.stopped.is_subset(&found.stopped) || self.jobs.are_simulated())
             && decided.deactivated.is_subset(&found.deactivated);
-        if !kept && self.judge.asked.is_empty() {
-            let why = format!("manager {manager} forgot decisions: {decided:?} became {found:?}");
+        if !kept && self.checker.unanswered.is_empty() {
+            let why = format!(
+                "manager {manager} lost acknowledged decisions: expected {decided:?}, found {found:?}"
+            );
             self.fail(why);
         }
     }
 
-    /// An operator has an answer.
-    pub fn judge_reply(&mut self, manager: usize, token: ReplyToken, answer: Result<Accepted, Denied>) {
-        let Some(command) = self.judge.asked.remove(&token) else { return };
+    /// Records the manager's reply to an operator command.
+    pub fn observe_reply(&mut self, manager: usize, token: ReplyToken, answer: Result<Accepted, Denied>) {
+        let Some(command) = self.checker.unanswered.remove(&token) else { return };
         match &answer {
             Ok(_) => self.report.commands += 1,
             Err(denied) => {
                 self.report.denied += 1;
-                self.tell(format_args!("denied: {denied}"));
+                self.log_trace(format_args!("command rejected: {denied}"));
                 return;
             }
         }
         if self.scenario.lease().is_some() && manager != self.leader {
-            // The late answer of a predecessor: its successor began with this in force.
-            self.judge.managers[self.leader].decided = Decisions::default();
+            // This is a late reply from a former leader. Its successor started with this decision already in
+            // effect.
+            self.checker.managers[self.leader].decided = Decisions::default();
         }
-        let decided = &mut self.judge.managers[manager].decided;
+        let decided = &mut self.checker.managers[manager].decided;
         match command {
             Command::Takeover => {
                 let state = self.managers[manager].process.as_ref().map(|process| process.engine.state());
-                self.judge.takeovers.extend(state.and_then(|state| state.manager));
+                self.checker.takeovers.extend(state.and_then(|state| state.manager));
             }
             Command::Manage { group } => {
                 decided.unmanaged.remove(&group);
@@ -75,7 +78,7 @@ impl World {
             Command::Stop { target } => {
                 let group = GroupId::from(target);
                 if self.managers[manager].config.groups.contains_key(&group) {
-                    self.judge.managers[manager].decided.stopped.insert(group);
+                    self.checker.managers[manager].decided.stopped.insert(group);
                 }
             }
             Command::Start { target } => {
@@ -85,11 +88,11 @@ impl World {
                     .get(target.as_str())
                     .map(|resource| resource.group.clone());
                 if let Some(group) = group {
-                    self.judge.managers[manager].decided.stopped.remove(&group);
+                    self.checker.managers[manager].decided.stopped.remove(&group);
                 }
             }
-            Command::ConfirmOff { host } => self.judge_confirmed_off(manager, &host),
-            Command::Steer { command, steering } => self.judge_steering(manager, token, command, steering),
+            Command::ConfirmOff { host } => self.check_confirmed_off(manager, &host),
+            Command::Steer { command, steering } => self.observe_steering(manager, token, command, steering),
             _ => {}
         }
     }

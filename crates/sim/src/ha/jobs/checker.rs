@@ -1,4 +1,5 @@
-//! The judge of jobs: it knows what is on every disk and who has it open, and shares no rule with the engine or with `examine`.
+//! The checker of the jobs simulator. It tracks the contents and users of every disk, and shares no logic
+//! with the engine or with `examine`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,41 +16,42 @@ use coordinatool_ha_model::protocol::{Action, Operation, ToAgent};
 use super::tasks::Window;
 use crate::ha::world::World;
 
-/// What the judge knows beside the disks.
+/// The checker's state in addition to the disks.
 #[derive(Debug, Default)]
 pub(super) struct Facts {
-    /// The serials of the targets that an operator has ordered to be made.
+    /// The serials of the disks that an operator has asked to format.
     ordered: BTreeSet<String>,
-    /// The disks that were formatted to the end.
+    /// The disks on which a format has completed.
     formatted: BTreeSet<usize>,
-    /// Those whose drafts were given other arguments: they may be formatted again, until they hold data.
+    /// The disks whose draft arguments were changed. They may be formatted again as long as they hold no
+    /// data.
     pub(super) edited: BTreeSet<usize>,
-    /// The disk that each index belongs to, by the name of the target.
+    /// The serial of the disk that owns each index, by target name.
     pub(super) owners: BTreeMap<String, String>,
-    /// The boot of each host when the present errand was first ordered.
+    /// The boot number of each host when the current planned job was first submitted.
     pub(super) boots: Vec<u64>,
-    /// What an engine was told last about each command.
+    /// The token of the latest pause, resume, cancel or retry request for each command.
     steered: BTreeMap<CommandId, ReplyToken>,
 }
 
 impl World {
-    /// An agent is about to write to a disk: nobody else may have it.
-    pub(super) fn judge_access(&mut self, host: usize, disk: usize, change: &Change, window: Window) {
+    /// Checks that an agent may write to a disk: the disk must be unused and hold no foreign data.
+    pub(super) fn check_access(&mut self, host: usize, disk: usize, change: &Change, window: Window) {
         if let Some(other) = self.other_user(host, disk).or_else(|| self.missed_incident(window)) {
             return self.fail(format!("h{host} runs `{change}` while {other}"));
         }
         let found = &self.jobs.disks[disk];
         match change {
             Change::Format(_) if !self.jobs.facts.ordered.contains(&found.serial) => {
-                self.fail(format!("h{host} runs `{change}`, which nobody has ordered"));
+                self.fail(format!("h{host} runs `{change}`, which no operator requested"));
             }
             Change::Format(_) => {}
-            _ if found.has_data && !found.is_made => {
-                self.fail(format!("h{host} runs `{change}` on somebody else's data"));
+            _ if found.has_data && !found.in_service => {
+                self.fail(format!("h{host} runs `{change}` on a disk with foreign data"));
             }
             Change::FirstMount(format) if found.mountdata.as_ref() != Some(&format.arguments) => {
                 self.fail(format!(
-                    "h{host} runs `{change}` on what was formatted with {:?}",
+                    "h{host} runs `{change}` on a disk that was formatted with {:?}",
                     found.mountdata
                 ));
             }
@@ -57,63 +59,66 @@ impl World {
         }
     }
 
-    /// Who has a disk mounted, is mounting it, or writes to it. Hosts whose fence devices have lied do not count.
+    /// Describes a host that has the disk mounted, is mounting it or is writing to it. Hosts whose fence
+    /// devices have lied are ignored.
     fn other_user(&self, host: usize, disk: usize) -> Option<String> {
-        let counts = |other: usize| other == host || self.judge.deceived.is_disjoint(&[host, other].into());
+        let counts =
+            |other: usize| other == host || self.checker.exempt_hosts.is_disjoint(&[host, other].into());
         let mounts = (0..self.hosts.len()).filter(|other| counts(*other)).find_map(|other| {
             let is_starting =
                 self.jobs.disks[disk].paths.iter().any(|path| self.hosts[other].is_starting(path));
             let how = self.use_of(other, disk).or_else(|| is_starting.then(|| "being started".to_owned()))?;
-            Some(format!("it is in use on h{other}: {how}"))
+            Some(format!("the disk is in use on h{other}: {how}"))
         });
         mounts.or_else(|| self.writer(host, disk))
     }
 
     fn writer(&self, host: usize, disk: usize) -> Option<String> {
-        let counts = |other: usize| other == host || self.judge.deceived.is_disjoint(&[host, other].into());
+        let counts =
+            |other: usize| other == host || self.checker.exempt_hosts.is_disjoint(&[host, other].into());
         self.tasks().filter(|(other, ..)| counts(*other)).find_map(|(other, order, task)| {
             let (_, window) = task.at.filter(|(own, _)| *own == disk)?;
-            Some(format!("{order} has it open on h{other} ({window:?})"))
+            Some(format!("operation {order} has the disk open on h{other} ({window:?})"))
         })
     }
 
-    /// An agent runs a start.
-    pub(in crate::ha) fn judge_mount(&mut self, host: usize, path: &str) {
+    /// Checks that a start mounts only a target that is in service and that no task is writing to.
+    pub(in crate::ha) fn check_mount(&mut self, host: usize, path: &str) {
         let Some(disk) = self.disk_at(path) else { return };
-        if !self.jobs.disks[disk].is_made || self.jobs.disks[disk].paths[0] != path {
+        if !self.jobs.disks[disk].in_service || self.jobs.disks[disk].paths[0] != path {
             self.fail(format!("h{host} starts {path}, which is not in service"));
         } else if let Some(writer) = self.writer(host, disk) {
             self.fail(format!("h{host} starts {path} while {writer}"));
         }
     }
 
-    /// What is on a disk is destroyed.
-    pub(super) fn judge_wipe(&mut self, disk: usize) {
+    /// Checks that a format destroys no data.
+    pub(super) fn check_wipe(&mut self, disk: usize) {
         let found = &self.jobs.disks[disk];
         self.jobs.report.reformats += u64::from(found.label.is_some());
         if found.has_data {
-            self.fail(format!("s{disk} is formatted although it holds data: {:?}", found.label));
+            self.fail(format!("disk s{disk} is formatted although it holds data: {:?}", found.label));
         }
     }
 
-    pub(super) fn judge_formatted(&mut self, disk: usize) {
+    pub(super) fn check_formatted(&mut self, disk: usize) {
         self.jobs.report.formats += 1;
         let facts = &mut self.jobs.facts;
         if !facts.formatted.insert(disk) && !facts.edited.contains(&disk) {
-            self.fail(format!("s{disk} is formatted to completion once more"));
+            self.fail(format!("disk s{disk} is fully formatted a second time"));
         }
     }
 
-    /// The MGS gives an index to a disk.
-    pub(super) fn judge_registration(&mut self, name: String, serial: String) {
+    /// Checks that the MGS does not assign an index that another disk owns.
+    pub(super) fn check_registration(&mut self, name: String, serial: String) {
         let owner = self.jobs.facts.owners.entry(name.clone()).or_insert_with(|| serial.clone()).clone();
         if owner != serial {
-            self.fail(format!("{serial} takes the index of {name} from {owner}"));
+            self.fail(format!("disk {serial} takes the index of {name} from disk {owner}"));
         }
     }
 
-    /// The MGS forgets the targets with these serials. Each must be about to register anew.
-    pub(super) fn judge_erasure(&mut self, mut serials: impl Iterator<Item = String>) {
+    /// Checks that each target that the MGS erases, given by serial, is about to register again.
+    pub(super) fn check_erasure(&mut self, mut serials: impl Iterator<Item = String>) {
         let comes_back = |serial: &String| {
             let disk = self.jobs.disks.iter().find(|disk| disk.serial == *serial);
             disk.is_some_and(|disk| disk.label != disk.name())
@@ -121,23 +126,27 @@ impl World {
         if let Some(lost) = serials.find(|serial| !comes_back(serial))
             && !self.repeats_writeconf()
         {
-            self.fail(format!("MDT0000 makes the MGS forget {lost}, which will not register again"));
+            self.fail(format!(
+                "the writeconf of MDT0000 erases disk {lost} from the MGS, and that disk will not \
+                 register again"
+            ));
         }
     }
 
-    /// Whether a fencing could be for the sake of any target.
+    /// Returns whether any target is in service, so that fencing could be justified.
     pub(in crate::ha) fn is_anything_in_service(&self) -> bool {
-        !self.jobs.are_simulated() || self.jobs.disks.iter().any(|disk| disk.is_made)
+        !self.jobs.are_simulated() || self.jobs.disks.iter().any(|disk| disk.in_service)
     }
 
-    /// An agent reads a message. One of version 2 says so, since it speaks the lower of both versions.
+    /// Returns a message as the host's agent interprets it. An old agent negotiates protocol version 2, the
+    /// lower of the two versions, and must not receive job tasks.
     pub(in crate::ha) fn as_agent_reads(&mut self, host: usize, mut message: ToAgent) -> ToAgent {
-        if self.jobs.story.old_agent == Some(host) {
+        if self.jobs.plan.old_agent == Some(host) {
             match &mut message {
                 ToAgent::Hello(hello) => hello.version = 2,
                 ToAgent::Order(order) if matches!(order.operation.action, Action::Query | Action::Change) => {
                     self.fail(format!(
-                        "the agent of h{host} speaks version 2, and gets {:?}",
+                        "the agent on h{host} supports only protocol version 2 but receives {:?}",
                         order.operation
                     ));
                 }
@@ -147,14 +156,14 @@ impl World {
         message
     }
 
-    /// An engine is about to be given a command.
-    pub(in crate::ha) fn judge_order(&mut self, token: ReplyToken, command: &Command, dry_run: bool) {
+    /// Records an operator's command before the engine receives it.
+    pub(in crate::ha) fn observe_command(&mut self, token: ReplyToken, command: &Command, dry_run: bool) {
         match command {
             _ if dry_run => {}
             Command::Steer { command, steering } => {
                 self.jobs.facts.steered.insert(*command, token);
                 if matches!(steering, Steering::Resume | Steering::Retry) {
-                    self.judge.managers.iter_mut().for_each(|facts| _ = facts.halted.remove(command));
+                    self.checker.managers.iter_mut().for_each(|facts| _ = facts.halted.remove(command));
                 }
             }
             Command::Jobs { order, config }
@@ -168,8 +177,8 @@ impl World {
         }
     }
 
-    /// An operator is told that a command was paused, resumed, cancelled or is tried again.
-    pub(in crate::ha) fn judge_steering(
+    /// Records that the manager has acknowledged a pause, resume, cancel or retry.
+    pub(in crate::ha) fn observe_steering(
         &mut self,
         manager: usize,
         token: ReplyToken,
@@ -184,16 +193,17 @@ impl World {
             Steering::Resume => return,
         }
         if self.jobs.facts.steered.get(&command) == Some(&token) {
-            self.judge.managers[manager].halted.insert(command);
+            self.checker.managers[manager].halted.insert(command);
         }
     }
 
-    /// An engine has decided these. It is asked only which command an order belongs to.
-    pub(in crate::ha) fn judge_steps(&mut self, manager: usize, effects: &[Effect]) {
+    /// Checks that new effects contain no change for a paused or cancelled command. The engine is queried
+    /// only to map operations to commands.
+    pub(in crate::ha) fn check_steps(&mut self, manager: usize, effects: &[Effect]) {
         for effect in effects {
             let Effect::Send { message: ToAgent::Order(order), link } = effect else { continue };
             if order.operation.action == Action::Change {
-                self.judge_host_of_step(manager, *link, &order.operation);
+                self.check_host_of_step(manager, *link, &order.operation);
             }
             let Some(process) = &self.managers[manager].process else { continue };
             let owns = |command: &&CommandId| {
@@ -201,48 +211,49 @@ impl World {
                 jobs.flat_map(|job| job.steps).any(|step| step.order == order.id)
             };
             if order.operation.action == Action::Change
-                && let Some(command) = self.judge.managers[manager].halted.iter().find(owns)
+                && let Some(command) = self.checker.managers[manager].halted.iter().find(owns)
             {
                 self.fail(format!(
-                    "command {command} was paused or cancelled, and orders {:?}",
+                    "command {command} is paused or cancelled but still sends {:?}",
                     order.operation
                 ));
             }
         }
     }
 
-    /// Nothing is written to a device on a host of which an operator was told that it is deactivated.
-    fn judge_host_of_step(&mut self, manager: usize, link: LinkId, operation: &Operation) {
-        let life = self.managers[manager].life;
+    /// Checks that no device is written on a host whose deactivation the manager has acknowledged.
+    fn check_host_of_step(&mut self, manager: usize, link: LinkId, operation: &Operation) {
+        let incarnation = self.managers[manager].incarnation;
         let mut all = self.net.links.values().map(|link| &link.ends);
-        let ends =
-            all.find(|ends| (ends.manager, ends.manager_life, ends.manager_link) == (manager, life, link));
+        let ends = all.find(|ends| {
+            (ends.manager, ends.manager_incarnation, ends.manager_link) == (manager, incarnation, link)
+        });
         let Some(host) = ends.map(|ends| self.hosts[ends.host].id.clone()) else { return };
         if self.jobs.disks.iter().any(|disk| operation_on(&disk.serial) == operation.resource.id)
-            && self.judge.managers[manager].decided.deactivated.contains(&host)
-            && !self.judge.asked.values().any(|command| matches!(command, Command::Activate { .. }))
+            && self.checker.managers[manager].decided.deactivated.contains(&host)
+            && !self.checker.unanswered.values().any(|command| matches!(command, Command::Activate { .. }))
         {
-            self.fail(format!("{host} is deactivated, and gets {operation:?}"));
+            self.fail(format!("{host} is deactivated but receives {operation:?}"));
         }
     }
 
-    /// What counts as in service has its name on its disk.
-    pub(super) fn judge_names(&mut self) {
-        let is_there = |(name, serial): &(&String, &String)| {
+    /// Checks that each target that the manager records as in service has the matching label on its disk.
+    pub(super) fn check_names(&mut self) {
+        let label_matches = |(name, serial): &(&String, &String)| {
             self.jobs
                 .disks
                 .iter()
                 .any(|disk| disk.serial == **serial && disk.name().is_none_or(|own| own == **name))
         };
         let wrong =
-            self.engine().and_then(|engine| engine.state().in_service.iter().find(|one| !is_there(one)));
+            self.engine().and_then(|engine| engine.state().in_service.iter().find(|one| !label_matches(one)));
         if let Some((name, serial)) = wrong {
-            self.fail(format!("{serial} counts as {name}, and has another label"));
+            self.fail(format!("disk {serial} is recorded as {name} but has a different label"));
         }
     }
 
-    /// No two commands are at work on one object.
-    pub(super) fn judge_commands(&mut self) {
+    /// Checks that no two commands work on the same object.
+    pub(super) fn check_commands(&mut self) {
         let running = self.commands().filter(|all| matches!(all.command.progress, Progress::Running { .. }));
         let open = running.flat_map(|all| {
             let left =
@@ -252,24 +263,25 @@ impl World {
         let mut seen = BTreeSet::new();
         let twice = open.filter(|object| !seen.insert(object.clone())).last();
         if let Some(object) = twice {
-            self.fail(format!("two commands are at work on {object}"));
+            self.fail(format!("two commands work on {object} at the same time"));
         }
     }
 
-    /// Why a client could not mount the file system, now or after a failover. That its targets run is judged like all groups.
-    pub(in crate::ha) fn what_clients_miss(&self) -> Vec<String> {
-        let targets = self.jobs.story.last.iter().flat_map(|system| &system.targets);
+    /// Lists the reasons why a client could not mount the file system, now or after a failover. The HA
+    /// checker verifies separately that the targets are running.
+    pub(in crate::ha) fn client_mount_problems(&self) -> Vec<String> {
+        let targets = self.jobs.plan.last.iter().flat_map(|system| &system.targets);
         let missing = targets.filter_map(|target| {
             let disk = &self.jobs.disks[self.disk_at(&target.device)?];
             let known = self.mgt().and_then(|mgt| self.jobs.disks[mgt].registered.get(&target.name));
             if disk.label.as_deref() != Some(label(target)) {
                 Some(format!("{} has the label {:?}", target.name, disk.label))
             } else if target.role != Role::Mgt && known != Some(&disk.serial) {
-                Some(format!("the MGS does not know {}", target.name))
+                Some(format!("{} is not registered with the MGS", target.name))
             } else {
                 None
             }
         });
-        missing.chain(self.open_errand()).collect()
+        missing.chain(self.remaining_work()).collect()
     }
 }

@@ -1,4 +1,4 @@
-//! The oracle at the end of a run: what must be true once nothing goes wrong any more.
+//! The checks at the end of a run, after the last fault.
 
 use std::fmt::Write as _;
 
@@ -8,18 +8,18 @@ use super::scenario::SECOND;
 use super::users::UserFile;
 use super::world::World;
 
-/// A request as failures name it.
-pub(super) fn named(entry: &LedgerEntry) -> String {
+/// Formats a request for a failure message.
+pub(super) fn describe_entry(entry: &LedgerEntry) -> String {
     format!("MDT{} {:?} {} cookie {:#x}", entry.mdt, entry.action, entry.fid, entry.cookie)
 }
 
 impl World {
-    /// Whether everything has come to its end.
+    /// Returns whether all work has completed, so that the run can end.
     pub(super) fn finished(&self) -> bool {
-        // The last things that calm brings are a minute away.
-        self.now > self.scenario.busy + 90 * SECOND
+        // `end_faults` schedules user actions up to a minute after the last fault.
+        self.now > self.scenario.fault_period + 90 * SECOND
             && self.fs.ledger().all(|entry| entry.status.is_final() || self.only_times_out(entry))
-            && self.users.iter().all(|file| self.is_content(file))
+            && self.users.iter().all(|file| self.is_satisfied(file))
             && self
                 .movers
                 .iter()
@@ -30,22 +30,23 @@ impl World {
             })
     }
 
-    /// Whether a user wants nothing more of a file, or can have nothing.
-    fn is_content(&self, file: &UserFile) -> bool {
+    /// Returns whether a user has nothing left to wait for on this file.
+    fn is_satisfied(&self, file: &UserFile) -> bool {
         let released = file.fid.and_then(|fid| self.fs.file(fid)).is_some_and(|f| f.released());
         if file.reading { self.hangs_in_lustre(file) } else { file.retired || !released }
     }
 
-    /// Whether nobody but its MDT can end a request, when its time is over: an archive or a remove that was running when
-    /// the MDT restarted, or a cancel whose victim is gone. Nothing else happens until then, so there is nothing to wait for.
+    /// Returns whether only the MDT's timeout can end a request. This applies to an archive or remove that
+    /// was running when the MDT restarted, and to a cancel whose target request is gone. The run does not
+    /// wait for that timeout.
     fn only_times_out(&self, entry: &LedgerEntry) -> bool {
         let mdt = self.fs.mdts().get(entry.mdt as usize);
         entry.status == RecordStatus::Started
             && mdt.is_some_and(|mdt| mdt.is_up() && mdt.running().all(|r| r.record.cookie != entry.cookie))
     }
 
-    /// Whether a reader hangs because Lustre gave up a cancelled restore: it keeps the layout locked until its coordinator
-    /// is shut down, as the model says.
+    /// Returns whether a reader hangs because Lustre abandoned a cancelled restore. In the MDT model, the
+    /// layout stays locked until the MDT's coordinator is shut down.
     fn hangs_in_lustre(&self, file: &UserFile) -> bool {
         file.fid.is_some_and(|fid| {
             self.fs.ledger().any(|entry| {
@@ -54,11 +55,17 @@ impl World {
         })
     }
 
-    /// What is not finished, for the report of a failure.
+    /// Describes the unfinished work for a failure report.
     pub(super) fn outstanding(&self) -> String {
         let mut text = String::new();
         for entry in self.fs.ledger().filter(|entry| !entry.status.is_final()) {
-            let _ = writeln!(text, "{}: {:?}, sent {} times", named(entry), entry.status, entry.sent.len());
+            let _ = writeln!(
+                text,
+                "{}: {:?}, sent {} times",
+                describe_entry(entry),
+                entry.status,
+                entry.sent.len()
+            );
         }
         for file in self.users.iter().filter(|file| file.reading) {
             let _ = writeln!(text, "the reader of {:?} is blocked", file.fid);
@@ -74,19 +81,20 @@ impl World {
         text
     }
 
-    /// Whether a user has cancelled a request.
+    /// Returns whether a user has cancelled the request.
     pub(super) fn is_cancelled(&self, entry: &LedgerEntry) -> bool {
         self.fs.ledger().any(|e| e.action == Action::Cancel && e.mdt == entry.mdt && e.cookie == entry.cookie)
     }
 
-    /// Whether nobody could end a restore well any more, nor know why.
+    /// Returns whether a restore cannot succeed because it is bound to a mover that the daemon has no record
+    /// of.
     fn is_bound_unknown(&self, entry: &LedgerEntry) -> bool {
         self.bound_unknown
             .contains(&coordinatool_hsm_protocol::action::RequestKey { cookie: entry.cookie, fid: entry.fid })
     }
 
-    /// Judges the run by the MDTs' ledger and by what is in the files.
-    pub(super) fn judge(&mut self) -> Result<(), String> {
+    /// Checks the result of the run against the MDTs' ledger and the state of the files.
+    pub(super) fn check_final_state(&mut self) -> Result<(), String> {
         for entry in self.fs.ledger() {
             self.report.requests += 1;
             let forgotten = self.forgotten.contains(&(entry.mdt, entry.cookie));
@@ -97,21 +105,24 @@ impl World {
                 RecordStatus::Canceled => {
                     if forgotten {
                         self.report.forgotten_by_mdt += 1;
-                        self.report.requested_again += u64::from(self.judge_forgotten(entry)?);
+                        self.report.requested_again += u64::from(self.check_resubmitted(entry)?);
                     } else if self.is_cancelled(entry)
                         || entry.action == Action::Cancel
                         || self.is_bound_unknown(entry)
                     {
                         self.report.cancelled += 1;
                     } else {
-                        return Err(format!("{} timed out: nobody worked on it for an hour", named(entry)));
+                        return Err(format!(
+                            "{} timed out at the MDT because it made no progress",
+                            describe_entry(entry)
+                        ));
                     }
                 }
-                status => return Err(format!("{} has not ended: {status:?}", entry.fid)),
+                status => return Err(format!("the request for {} has not completed: {status:?}", entry.fid)),
             }
-            self.judge_silence(entry)?;
+            self.check_keepalive_interval(entry)?;
             if entry.accepted_ends > entry.started.max(1) {
-                return Err(format!("{} cookie {:#x} was ended more than once", entry.fid, entry.cookie));
+                return Err(format!("{} cookie {:#x} was completed more than once", entry.fid, entry.cookie));
             }
         }
         self.report.unaided += u64::from(self.unaided());
@@ -119,7 +130,7 @@ impl World {
             self.users.iter().filter(|f| f.reading && self.hangs_in_lustre(f)).count() as u64;
         for file in self.users.iter().filter(|file| !file.retired && !file.reading) {
             if let Some(fid) = file.fid.filter(|fid| self.fs.file(*fid).is_some_and(|f| f.released())) {
-                return Err(format!("{fid} is still released although its user wanted to read it"));
+                return Err(format!("{fid} is still released although its user tried to read it"));
             }
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! A host without power: nothing answers at its address, not even a kernel that refuses.
+//! Simulates the address of a powered-off host, where connection attempts time out instead of being refused.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -6,18 +6,19 @@ use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
 
-/// The port of an agent that is gone, as if its whole host was: who dials it hears nothing.
+/// Occupies the port of a dead agent and silently drops connection attempts.
 #[derive(Debug)]
-pub struct Dark {
+pub struct BlackHole {
     _listener: TcpListener,
     _filling: TcpStream,
 }
 
-impl Dark {
-    /// A listener that nobody accepts from: once its queue is full, Linux drops what arrives (`tcp_abort_on_overflow` 0).
+impl BlackHole {
+    /// Binds a listener that never accepts. Once its queue is full, Linux drops new connection attempts
+    /// (`tcp_abort_on_overflow` 0).
     ///
     /// # Errors
-    /// When the agent still listens.
+    /// Fails if the agent is still listening on the address.
     pub fn at(address: SocketAddr) -> io::Result<Self> {
         let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
         socket.set_reuse_address(true)?;

@@ -1,4 +1,5 @@
-//! Long questions: a status with every request, and a list of requests through `coordinatool-client -Q`.
+//! Measures bulk operations: a status that lists every request, and queuing a list with `coordinatool-client
+//! -Q`.
 
 use std::fs::File;
 use std::io::{BufWriter, Read, Write};
@@ -12,12 +13,13 @@ use harness::known;
 
 use crate::bench::{Bench, rate};
 use crate::load::{self, mover};
-use crate::machine::Watched;
+use crate::machine::ProcessStats;
 use crate::messages::{self, FSNAME, Reader, ten_bytes};
 use crate::server::{Core, Server, Store};
-use crate::table::{Line, median};
+use crate::statistics::median;
+use crate::table::Line;
 
-/// What a mover waits while somebody reads a status with every request.
+/// Measures a mover's round-trip time while another client reads a status with every request.
 pub fn status(bench: &mut Bench) -> Result<(), String> {
     let mut alone = vec![];
     let mut beside = vec![];
@@ -40,7 +42,7 @@ pub fn status(bench: &mut Bench) -> Result<(), String> {
             });
             let most = requests as usize / 2;
             let waits = worker.exchange_until(|count| count >= most || ended.load(Ordering::Relaxed));
-            (waits, reading.join().expect("it says what is wrong"))
+            (waits, reading.join().expect("the status reader panicked"))
         });
         let waits = waits?;
         let (time, length) = read?;
@@ -62,14 +64,14 @@ fn millis(time: Duration) -> f64 {
     time.as_secs_f64() * 1e3
 }
 
-/// Reads a status with every request; how long that took, and how long it was.
+/// Reads a status with every request, and returns the duration and the length in bytes.
 fn read_status(address: SocketAddr) -> Result<(Duration, usize), String> {
     let mut stream = TcpStream::connect(address).map_err(|error| error.to_string())?;
     let mut question = Vec::new();
     write_status(6, &mut question);
     let begun = Instant::now();
     stream.write_all(&question).map_err(|error| error.to_string())?;
-    // Nothing more is asked, so that the daemon closes the connection when all is sent.
+    // Shut down the sending side, so that the daemon closes the connection after the reply.
     stream.shutdown(std::net::Shutdown::Write).map_err(|error| error.to_string())?;
     let mut buffer = vec![0; 1 << 20];
     let mut length = 0;
@@ -84,10 +86,10 @@ fn read_status(address: SocketAddr) -> Result<(Duration, usize), String> {
             Err(error) => return Err(error.to_string()),
         }
     }
-    if last == b'}' { Ok((begun.elapsed(), length)) } else { Err("the status was cut".to_owned()) }
+    if last == b'}' { Ok((begun.elapsed(), length)) } else { Err("the status is truncated".to_owned()) }
 }
 
-/// A mover that runs one request after the other.
+/// A mover that runs one request at a time.
 struct Worker {
     stream: TcpStream,
     reader: Reader,
@@ -99,7 +101,7 @@ impl Worker {
         Self { stream: mover(address, "worker"), reader: Reader::new(), held: Vec::new() }
     }
 
-    /// Ends its request and asks for another, again and again. How long each took, sorted.
+    /// Repeatedly completes a request and fetches the next. Returns the sorted round-trip times.
     fn exchange_until(&mut self, enough: impl Fn(usize) -> bool) -> Result<Vec<Duration>, String> {
         let mut out = Vec::new();
         let mut buffer = vec![0; 64 << 10];
@@ -129,7 +131,8 @@ impl Worker {
     }
 }
 
-/// `coordinatool-client -Q`: how fast it is, and whether its memory depends on how long the list is.
+/// Measures the throughput of `coordinatool-client -Q`, and whether its memory grows with the length of the
+/// list.
 pub fn list(bench: &mut Bench) -> Result<(), String> {
     let lines = bench.requests;
     let mut rates = vec![];
@@ -145,14 +148,14 @@ pub fn list(bench: &mut Bench) -> Result<(), String> {
         memory.push(most);
         let known = known(&server.status());
         if known != u64::from(lines) {
-            return Err(format!("{known} requests are known of {lines}"));
+            return Err(format!("the daemon has {known} of {lines} requests"));
         }
     }
     let growth = median(&memory) / median(&small);
     bench.add(Line::new(format!("coordinatool-client -Q, {lines} lines"), "/s", rates));
-    bench.add(Line::new("coordinatool-client -Q: its memory", "MiB", memory));
+    bench.add(Line::new("coordinatool-client -Q: peak memory", "MiB", memory));
     bench.add(Line::new(
-        "coordinatool-client -Q: its memory, of that for a 100th of the lines",
+        "coordinatool-client -Q: peak memory, ratio to a list 1/100 as long",
         "",
         vec![growth],
     ));
@@ -161,7 +164,7 @@ pub fn list(bench: &mut Bench) -> Result<(), String> {
 
 fn write_list(bench: &Bench, lines: u32) -> std::path::PathBuf {
     let path = bench.directory.join(format!("active_requests-{lines}"));
-    let mut file = BufWriter::new(File::create(&path).expect("a file can be made"));
+    let mut file = BufWriter::new(File::create(&path).expect("cannot create the request list"));
     for number in 0..lines {
         let fid = messages::fid(number);
         writeln!(
@@ -170,13 +173,13 @@ fn write_list(bench: &Bench, lines: u32) -> std::path::PathBuf {
              extent=0x0-0xffffffffffffffff gid=0x0 data=[] canceled=0 uuid=u done=0",
             messages::cookie(number)
         )
-        .expect("room");
+        .expect("cannot write the request list");
     }
-    file.flush().expect("room");
+    file.flush().expect("cannot write the request list");
     path
 }
 
-/// How long it took, and the most memory of the client in MiB.
+/// Queues a list, and returns the duration and the client's peak memory in MiB.
 fn send_list(server: &Server, list: &std::path::Path) -> Result<(Duration, f64), String> {
     let mut command = Core::Load.command(env!("CARGO_BIN_EXE_coordinatool-client"));
     command.args(["-Q", "-H", "127.0.0.1", "-p"]).arg(server.address().port().to_string());
@@ -187,7 +190,7 @@ fn send_list(server: &Server, list: &std::path::Path) -> Result<(Duration, f64),
     let mut child = child.map_err(|error| error.to_string())?;
     let mut most = 0.0_f64;
     while child.try_wait().map_err(|error| error.to_string())?.is_none() {
-        most = most.max(Watched(child.id()).memory().1);
+        most = most.max(ProcessStats(child.id()).memory().1);
         std::thread::sleep(Duration::from_millis(2));
     }
     let took = begun.elapsed();

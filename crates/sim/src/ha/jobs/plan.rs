@@ -1,4 +1,4 @@
-//! What is drawn for one run: a file system, its disks, what is wrong with its draft, and what the operator is up to.
+//! Generates the plan of one run: a file system, its disks, errors in its draft, and the operator's jobs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,61 +16,61 @@ use crate::ha::scenario::{Faults, Scenario, Wiring, add_host, host_id, resource,
 use crate::rng::Rng;
 
 /// The name of the file system.
-pub(super) const SYSTEM: &str = "fs";
-/// The serial of an OST that is in no configuration.
-pub(super) const STRANGER: &str = "another";
-/// Before the serial of a disk: one of an OST that is in no configuration, and has the same NIDs.
-pub(super) const NEIGHBOUR: &str = "beside ";
+pub(super) const FS_NAME: &str = "fs";
+/// The serial of a foreign OST that is in no configuration.
+pub(super) const FOREIGN_SERIAL: &str = "another";
+/// A prefix for a disk's serial. The result names a foreign OST that has the same NIDs as that disk.
+pub(super) const SAME_NIDS_PREFIX: &str = "beside ";
 
-/// What happens in a run, beside the faults of its [`Scenario`].
+/// The events of a run, in addition to the faults of its [`Scenario`].
 #[derive(Debug, Clone, Default)]
-pub(super) struct Story {
-    /// What the operator orders, one after the other.
-    pub(super) errands: Vec<Errand>,
-    /// What must run in the end.
+pub(super) struct JobPlan {
+    /// The jobs that the operator submits, in order.
+    pub(super) planned_jobs: Vec<PlannedJob>,
+    /// The file system that must be running at the end.
     pub(super) last: Option<FileSystem>,
-    /// The target of a draft that must be refused, and why.
+    /// The draft target that must be rejected, and the reason.
     pub(super) obstacle: Option<(String, Obstacle)>,
-    /// Once in how many windows a fault is aimed at one; 0 for never.
-    pub(super) aim: u64,
-    /// Once in how many windows a task hangs or fails; 0 for never.
-    pub(super) trouble: u64,
-    /// The operator pauses, cancels, edits drafts and starts what is not ready.
-    pub(super) meddles: bool,
-    /// What goes wrong, if nothing else does.
+    /// A targeted fault hits one of this many windows; 0 for never.
+    pub(super) fault_odds: u64,
+    /// A task hangs or fails in one of this many windows; 0 for never.
+    pub(super) failure_odds: u64,
+    /// The operator pauses and cancels commands, edits drafts, and starts targets prematurely.
+    pub(super) interferes: bool,
+    /// The only fault of the run, if it is a single-incident run.
     pub(super) incident: Option<Incident>,
-    /// The host whose agent speaks version 2 until it is upgraded.
+    /// The host whose agent supports only protocol version 2 until it is upgraded.
     pub(super) old_agent: Option<usize>,
 }
 
-/// An order, and the configuration that comes with it.
+/// A job request and the file system draft that is submitted with it.
 #[derive(Debug, Clone)]
-pub(super) struct Errand {
+pub(super) struct PlannedJob {
     pub(super) order: JobOrder,
     pub(super) system: Option<FileSystem>,
 }
 
-/// What is wrong with a target of a draft.
+/// The reason why a draft target cannot be created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Obstacle {
-    /// Its disk holds somebody else's file system.
+    /// The disk holds a foreign file system.
     ForeignData,
-    /// Its disk looks blank, but its home uses it.
+    /// The disk looks blank, but the home host uses it.
     HeldAtHome,
-    /// Its disk looks blank, but a host that is none of its own uses it.
+    /// The disk looks blank, but a host that is not configured for the target uses it.
     HeldElsewhere,
-    /// Its disk is that of a live OST, by another path.
+    /// The disk is a live OST under a different path.
     LiveTarget,
-    /// The MGS knows its index.
+    /// The index is already registered with the MGS.
     IndexInUse,
-    /// Somebody else registers with its index while it is made.
+    /// A foreign target registers with the index while the job is running.
     IndexTakenMeanwhile,
-    /// A target on the same servers does so, during the first try of its first mount.
+    /// A foreign target on the same servers registers with the index during the first mount attempt.
     IndexTakenNearby,
 }
 
-/// Draws a run.
-pub(super) fn draw(seed: u64) -> (Scenario, Story, Vec<Disk>) {
+/// Generates the scenario, the plan and the disks for a seed.
+pub(super) fn generate(seed: u64) -> (Scenario, JobPlan, Vec<Disk>) {
     let mut rng = Rng::stream(seed, "story");
     let incident = match rng.below(48) {
         0..4 => Some(Incident::Outage),
@@ -84,65 +84,69 @@ pub(super) fn draw(seed: u64) -> (Scenario, Story, Vec<Disk>) {
     let is_quiet = incident.is_some();
     let hosts = if rng.one_in(3) { 3 } else { 2 };
     let mut scenario = site(hosts, is_quiet, &mut rng);
-    let mut author = Author { rng, hosts, targets: Vec::new(), disks: Vec::new() };
-    let is_imported = is_quiet || author.rng.one_in(3);
-    let first = author.first_system(is_imported);
-    let mut errands = Vec::new();
+    let mut generator = TargetGenerator { rng, hosts, targets: Vec::new(), disks: Vec::new() };
+    let is_imported = is_quiet || generator.rng.one_in(3);
+    let first = generator.first_system(is_imported);
+    let mut planned_jobs = Vec::new();
     if is_imported {
         scenario.config = configuration(&scenario.config, &first);
     } else {
-        errands.push(Errand { order: JobOrder::Create(SYSTEM.to_owned()), system: Some(first.clone()) });
+        planned_jobs
+            .push(PlannedJob { order: JobOrder::Create(FS_NAME.to_owned()), system: Some(first.clone()) });
     }
     let mut last = first;
-    if is_imported || author.rng.one_in(6) {
-        author.add(Role::Ost, false);
-        let extended = author.system();
-        if !is_quiet && is_imported && author.rng.one_in(6) {
-            // A draft that is loaded, and never ordered.
+    if is_imported || generator.rng.one_in(6) {
+        generator.add(Role::Ost, false);
+        let extended = generator.system();
+        if !is_quiet && is_imported && generator.rng.one_in(6) {
+            // Load a draft without ever submitting a job for it.
             scenario.config = configuration(&scenario.config, &extended);
         } else {
-            errands
-                .push(Errand { order: JobOrder::Extend(SYSTEM.to_owned()), system: Some(extended.clone()) });
+            planned_jobs.push(PlannedJob {
+                order: JobOrder::Extend(FS_NAME.to_owned()),
+                system: Some(extended.clone()),
+            });
             last = extended;
         }
     }
     let mut obstacle = None;
-    if let Some(errand) = errands.last_mut().filter(|_| !is_quiet && author.rng.one_in(3)) {
-        let kind = author.obstacle(is_imported);
-        obstacle = author.targets.last().map(|target| (target.name.clone(), kind));
-        errand.system = Some(author.system());
+    if let Some(planned_job) = planned_jobs.last_mut().filter(|_| !is_quiet && generator.rng.one_in(3)) {
+        let kind = generator.obstacle(is_imported);
+        obstacle = generator.targets.last().map(|target| (target.name.clone(), kind));
+        planned_job.system = Some(generator.system());
     }
-    if !is_quiet && obstacle.is_none() && (errands.is_empty() || author.rng.one_in(3)) {
-        errands.extend(author.maintenance(&mut last));
+    if !is_quiet && obstacle.is_none() && (planned_jobs.is_empty() || generator.rng.one_in(3)) {
+        planned_jobs.extend(generator.maintenance(&mut last));
     }
-    author.prepare(incident);
-    let Author { mut rng, disks, .. } = author;
-    scenario.busy = if is_quiet { 200 } else { rng.between(10, 35) + 8 * errands.len() as u64 } * SECOND;
-    let story = Story {
-        errands,
+    generator.prepare(incident);
+    let TargetGenerator { mut rng, disks, .. } = generator;
+    scenario.fault_period =
+        if is_quiet { 200 } else { rng.between(10, 35) + 8 * planned_jobs.len() as u64 } * SECOND;
+    let plan = JobPlan {
+        planned_jobs,
         last: Some(last),
         obstacle,
-        aim: if is_quiet || rng.one_in(6) { 0 } else { rng.between(3, 9) },
-        trouble: if incident.is_none_or(|one| one == Incident::Outage) && rng.one_in(2) {
+        fault_odds: if is_quiet || rng.one_in(6) { 0 } else { rng.between(3, 9) },
+        failure_odds: if incident.is_none_or(|one| one == Incident::Outage) && rng.one_in(2) {
             rng.between(6, 20)
         } else {
             0
         },
-        meddles: !is_quiet && rng.one_in(2),
+        interferes: !is_quiet && rng.one_in(2),
         incident,
         old_agent: (!is_quiet && rng.one_in(12)).then(|| rng.below(hosts as u64) as usize),
     };
-    (scenario, story, disks)
+    (scenario, plan, disks)
 }
 
-/// Hosts without resources, and their faults. A quiet site has none.
+/// Generates hosts without resources, and their faults. If `is_quiet` is set, there are no faults.
 fn site(hosts: usize, is_quiet: bool, rng: &mut Rng) -> Scenario {
     let with_etcd = !is_quiet && rng.one_in(10);
-    let mut faults = Faults::draw(hosts, rng);
+    let mut faults = Faults::generate(hosts, rng);
     (faults.hands, faults.reloads) = (false, false);
     faults.rival &= !with_etcd && !is_quiet;
     if is_quiet || rng.one_in(3) {
-        (faults.every, faults.scripts) = (0, 0);
+        (faults.mean_interval, faults.scripts) = (0, 0);
         faults.victims.clear();
         faults.manager = false;
     }
@@ -150,7 +154,7 @@ fn site(hosts: usize, is_quiet: bool, rng: &mut Rng) -> Scenario {
         faults.operator = 0;
     }
     let mut config = Config { settings: settings(rng), ..Config::default() };
-    // Heartbeats are most of what a run costs.
+    // Use a long interval, because heartbeats account for most of the CPU time of a run.
     let beat = Duration::from_secs(2);
     let settings = &mut config.settings;
     (settings.heartbeat_interval, settings.fresh_time) = (beat, 3 * beat);
@@ -160,7 +164,7 @@ fn site(hosts: usize, is_quiet: bool, rng: &mut Rng) -> Scenario {
         settings.etcd = Some(Etcd { members: Vec::new(), certificate: None, lease: 4 * beat });
         config.source = Some(" ".into());
     }
-    let mut wiring: Vec<Wiring> = (0..hosts).map(|number| Wiring::draw(number, hosts, rng)).collect();
+    let mut wiring: Vec<Wiring> = (0..hosts).map(|number| Wiring::generate(number, hosts, rng)).collect();
     for (number, wiring) in wiring.iter_mut().enumerate() {
         wiring.watchdog = wiring.watchdog.filter(|_| !faults.rival).map(|time| time + 2 * SECOND);
         wiring.wrong_plug = wiring.wrong_plug.filter(|_| !is_quiet);
@@ -173,15 +177,15 @@ fn site(hosts: usize, is_quiet: bool, rng: &mut Rng) -> Scenario {
         config,
         manage: true,
         faults,
-        busy: 0,
-        patience: 6 * SECOND,
+        fault_period: 0,
+        stable_time: 6 * SECOND,
         net_delay: *rng.pick(&[MILLI / 2, 2 * MILLI, 100 * MILLI]).unwrap_or(&MILLI),
         sync_delay: *rng.pick(&[MILLI / 2, 5 * MILLI, 300 * MILLI]).unwrap_or(&MILLI),
         wiring,
     }
 }
 
-/// The hosts and settings of `site`, with a group for each target of `system`.
+/// Returns a configuration with the hosts and settings of `site` and one group per target of `system`.
 pub(super) fn configuration(site: &Config, system: &FileSystem) -> Config {
     let mut config = Config {
         settings: site.settings.clone(),
@@ -192,7 +196,7 @@ pub(super) fn configuration(site: &Config, system: &FileSystem) -> Config {
     };
     for (position, target) in system.targets.iter().enumerate() {
         let id = GroupId::from(target.name.as_str());
-        // The same target is the same resource in every configuration.
+        // Seed by target name, so that a target has identical settings in every configuration.
         let mut mount = resource(&target.name, &target.device, &id, None, &mut Rng::stream(0, &target.name));
         let before = system.targets.iter().filter(|other| other.rank() < target.rank());
         mount.targets_before = before.map(|other| other.resource.clone()).collect();
@@ -215,26 +219,26 @@ pub(super) fn configuration(site: &Config, system: &FileSystem) -> Config {
     config
 }
 
-/// Makes up targets and their disks.
-struct Author {
+/// Generates targets and their disks.
+struct TargetGenerator {
     rng: Rng,
     hosts: usize,
     targets: Vec<Target>,
     disks: Vec<Disk>,
 }
 
-impl Author {
+impl TargetGenerator {
     fn system(&self) -> FileSystem {
         let nids = (0..self.hosts).map(|host| (host_id(host), vec![format!("10.0.0.{host}@tcp")])).collect();
         FileSystem {
-            name: SYSTEM.to_owned(),
+            name: FS_NAME.to_owned(),
             targets: self.targets.clone(),
             mgs: self.targets[0].clone(),
             nids,
         }
     }
 
-    /// An MGS, an MDT and an OST. Those that are imported are in production.
+    /// Generates an MGS, an MDT and an OST. Imported targets are already in production.
     fn first_system(&mut self, is_imported: bool) -> FileSystem {
         let is_combined = self.rng.one_in(2);
         if !is_combined {
@@ -249,7 +253,7 @@ impl Author {
                 let disk = &mut self.disks[number];
                 disk.label = Some(label(target).to_owned());
                 disk.mountdata = Some(target.is_mgs.then(|| "--mgs".to_owned()).into_iter().collect());
-                (disk.has_data, disk.is_made) = (true, true);
+                (disk.has_data, disk.in_service) = (true, true);
                 if target.role != Role::Mgt {
                     let serial = disk.serial.clone();
                     self.disks[0].registered.insert(target.name.clone(), serial);
@@ -259,13 +263,13 @@ impl Author {
         self.system()
     }
 
-    /// A new target on a blank disk, for two hosts. A third one may see it.
+    /// Adds a target on a blank disk with two hosts. A third host may see the disk too.
     fn add(&mut self, role: Role, is_mgs: bool) {
         let index = self.targets.iter().filter(|target| target.role == role).count() as u16;
         let name = match role {
-            Role::Mgt => format!("{SYSTEM}-MGT"),
-            Role::Mdt => format!("{SYSTEM}-MDT{index:04x}"),
-            Role::Ost => format!("{SYSTEM}-OST{index:04x}"),
+            Role::Mgt => format!("{FS_NAME}-MGT"),
+            Role::Mdt => format!("{FS_NAME}-MDT{index:04x}"),
+            Role::Ost => format!("{FS_NAME}-OST{index:04x}"),
         };
         let home = self.rng.below(self.hosts as u64) as usize;
         let hosts = [home, (home + 1) % self.hosts];
@@ -293,7 +297,7 @@ impl Author {
         });
     }
 
-    /// One more OST, which cannot be made.
+    /// Adds an OST that cannot be created, and returns the reason.
     fn obstacle(&mut self, is_imported: bool) -> Obstacle {
         self.add(Role::Ost, false);
         let new = self.disks.len() - 1;
@@ -309,7 +313,7 @@ impl Author {
                 let alias = self.disks.remove(new);
                 self.disks[live].paths.extend(alias.paths);
                 self.disks[live].seen_by.extend(alias.seen_by);
-                // With one serial twice the configuration would not be loaded.
+                // A configuration with a duplicate serial would not load.
                 self.targets[new].serial = self.targets[live].serial.take();
                 Obstacle::LiveTarget
             }
@@ -321,11 +325,11 @@ impl Author {
                 Obstacle::HeldAtHome
             }
             (1 | 3, _, Some(_)) => {
-                self.disks[0].registered.insert(self.targets[new].name.clone(), STRANGER.to_owned());
+                self.disks[0].registered.insert(self.targets[new].name.clone(), FOREIGN_SERIAL.to_owned());
                 Obstacle::IndexInUse
             }
             _ => {
-                // Also what looks as if it were this target, made by somebody else.
+                // Include foreign file systems whose label matches this target.
                 let own = &self.targets[new].name;
                 let labels =
                     ["home".to_owned(), "old-OST0007".to_owned(), own.clone(), own.replace('-', ":")];
@@ -338,7 +342,7 @@ impl Author {
         }
     }
 
-    /// The disks that an incident needs. It is about the last target.
+    /// Sets up the disks for an incident, which always concerns the last target.
     fn prepare(&mut self, incident: Option<Incident>) {
         let new = self.disks.len() - 1;
         match incident {
@@ -360,9 +364,10 @@ impl Author {
         }
     }
 
-    /// A check or new addresses, while everything is stopped; or work on the power.
-    fn maintenance(&mut self, system: &mut FileSystem) -> Vec<Errand> {
-        let plain = |order| Errand { order, system: None };
+    /// Generates maintenance jobs: a check or NID change while the file system is stopped, or a site shutdown
+    /// and start.
+    fn maintenance(&mut self, system: &mut FileSystem) -> Vec<PlannedJob> {
+        let plain = |order| PlannedJob { order, system: None };
         if self.rng.one_in(4) {
             let orders =
                 [JobOrder::ShutDownSite { except: Vec::new() }, JobOrder::StartSite { except: Vec::new() }];
@@ -373,9 +378,9 @@ impl Author {
             plain(JobOrder::Check { target, repair: self.rng.one_in(2) })
         } else {
             system.nids.values_mut().flatten().for_each(|nid| nid.push('1'));
-            let order = JobOrder::Nids { file_system: SYSTEM.to_owned(), writeconf: self.rng.one_in(2) };
-            Errand { order, system: Some(system.clone()) }
+            let order = JobOrder::Nids { file_system: FS_NAME.to_owned(), writeconf: self.rng.one_in(2) };
+            PlannedJob { order, system: Some(system.clone()) }
         };
-        vec![plain(JobOrder::Stop(SYSTEM.to_owned())), work, plain(JobOrder::Start(SYSTEM.to_owned()))]
+        vec![plain(JobOrder::Stop(FS_NAME.to_owned())), work, plain(JobOrder::Start(FS_NAME.to_owned()))]
     }
 }
