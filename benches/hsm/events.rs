@@ -164,7 +164,9 @@ pub fn mdts(bench: &mut Bench) -> Result<(), String> {
                     .find_map(|answer| answer.get("hsm_action_list").map(|list| list["list"].clone()));
                 let items =
                     list.as_ref().and_then(Value::as_array).ok_or("the reply contains no requests")?;
-                left = left.checked_sub(items.len()).ok_or("more requests than files")?;
+                left = left
+                    .checked_sub(items.len())
+                    .ok_or("the mover received more requests than the number of files")?;
                 items.iter().for_each(|item| mover.done(item, 0));
             }
             site.check(files as usize, false)?;

@@ -65,11 +65,11 @@ impl World {
                 StoreOp::Assign { key, .. } | StoreOp::Unassign { key } => {
                     assert!(
                         self.stored.contains(&key),
-                        "the assignment of a request changes that is not stored"
+                        "an assignment refers to a request that is not stored"
                     );
                 }
                 StoreOp::Remove { key } => {
-                    assert!(self.stored.remove(&key), "a request is removed that is not stored")
+                    assert!(self.stored.remove(&key), "a removal refers to a request that is not stored")
                 }
                 StoreOp::Note { .. } => {}
             }

@@ -149,7 +149,9 @@ impl World {
         let trouble = self.checker.hosts[number].stop_trouble.is_some()
             || scripts.any(|cgroup| cgroup.timed_out || !cgroup.main)
             || self.scenario.faults.scripts > 0;
-        let stop_failed = reason.contains("could not be stopped") || reason.contains("does not end");
+        // These texts must match the reasons that the engine passes to `fence_for`.
+        let stop_failed =
+            reason.contains("could not be stopped") || reason.contains("did not finish in time");
         // Ignore a host that recovered only moments ago, because the manager may have declared it lost just
         // before.
         let beats = facts

@@ -154,7 +154,8 @@ impl World {
     pub(super) fn check_watchdog(&mut self, manager: usize, record: &Record) {
         let Record::Event(event) = record else { return };
         let Some(elected) = self.checker.etcd.elected.get(&self.managers[manager].run) else { return };
-        if event.event != "fence" || event.comment.as_deref() != Some("its own watchdog has reset it") {
+        // This text must match `OffEvidence::Watchdog` in the engine. If it does not, the check is skipped.
+        if event.event != "fence" || event.comment.as_deref() != Some("reset by its watchdog") {
             return;
         }
         let host = HostId::from(event.object.as_str());
