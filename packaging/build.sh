@@ -1,10 +1,11 @@
 #!/bin/bash
-# Builds packages from the tree, or only the programs that they hold (for packaging/install.sh).
+# Builds packages from the source tree, or only the programs (for packaging/install.sh).
 #
-#   packaging/build.sh deb|rpm|programs [--profile dist|release|dev] [--out DIR]
+#     packaging/build.sh deb|rpm|programs [--profile dist|release|dev] [--out DIR]
 #
-# Needs Rust 1.88 or later (of rustup: no distribution's is new enough for all), a C compiler, and for `deb` debhelper and
-# dpkg-dev, for `rpm` rpm-build (on Debian: rpm). The packages end in DIR (default: target/packages).
+# Requires Rust 1.88 or later (from rustup; not every distribution has it) and a C compiler. `deb` also
+# requires debhelper and dpkg-dev, and `rpm` requires rpm-build (on Debian: rpm). The packages are written to
+# DIR (default: target/packages).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -15,11 +16,11 @@ while (($#)); do
 	case $1 in
 	--profile) profile=${2:?--profile needs a name}; shift 2 ;;
 	--out) out=${2:?--out needs a directory}; shift 2 ;;
-	*) echo "$0: what is \`$1\`?" >&2; exit 2 ;;
+	*) echo "$0: unknown argument \`$1\`" >&2; exit 2 ;;
 	esac
 done
 
-# Before minutes go by. A command, and the package that has it: Debian's, then that of RPM distributions.
+# Check for tools before the long build. `need` takes a command, its Debian package and its RPM package.
 missing=()
 need() {
 	command -v "$1" >/dev/null && return
@@ -33,17 +34,17 @@ esac
 if ((${#missing[@]})); then
 	installer=dnf
 	! command -v apt-get >/dev/null || installer=apt-get
-	echo "$0: first, as root: $installer install ${missing[*]}" >&2
+	echo "$0: build tools are missing; run as root: $installer install ${missing[*]}" >&2
 	exit 1
 fi
-command -v cargo >/dev/null || { echo "$0: first install Rust 1.88 or later (https://rustup.rs)" >&2; exit 1; }
+command -v cargo >/dev/null || { echo "$0: cargo was not found; install Rust 1.88 or later (https://rustup.rs)" >&2; exit 1; }
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 built=$target/$profile
 [[ $profile != dev ]] || built=$target/debug
-# In the tree, so that the next build is short.
+# Build in the source tree, so that the next build is incremental.
 if [[ $profile == dev ]]; then
-	# As the tests build it: with other features everything would be built anew.
+	# Use the same package selection as the tests. Another one changes the features and rebuilds everything.
 	cargo build --locked --workspace --lib --bins --examples
 else
 	cargo build --locked --profile "$profile" -p coordinatool -p coordinatool-preload -p coordinatool-observer -p coordinatool-web \
@@ -60,12 +61,12 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 source=$work/coordinatool-$version
 mkdir "$source"
-# What is committed or about to be, not what lies about.
+# Copy tracked and new files, but not ignored ones.
 git ls-files -z --cached --others --exclude-standard | tar --null --files-from=- -cf - | tar -xf - -C "$source"
 
 echo "Packing (log: $out/$kind.log) ..." >&2
 export COORDINATOOL_BUILT=$built
-# What is only tried need not be small.
+# Development packages need not be small, so skip the compression.
 [[ $profile != dev ]] || export COORDINATOOL_QUICK=1
 case $kind in
 deb)
@@ -92,6 +93,6 @@ cat >&2 <<END
 As root, in $out:
   the HSM node:    $install $(of coordinatool) $(of coordinatool-client)
   each mover:      $install $(of coordinatool-lib)
-  Lustre servers:  $install $(of coordinatool-agent)    (high availability, figures)
-  the page's host: $install $(of coordinatool-web)
+  Lustre servers:  $install $(of coordinatool-agent)    (high availability, metrics)
+  the web UI host: $install $(of coordinatool-web)
 END

@@ -1,15 +1,16 @@
 #!/bin/bash
-# Installs what was built, or removes it again: the packages use it, and so can you.
+# Installs or removes the built programs. The packages use this script, and you can also run it directly.
 #
-#   packaging/install.sh [--from DIR] [--part daemon|client|lib|agent|halo|web]... [--uninstall]
+#     packaging/install.sh [--from DIR] [--part daemon|client|lib|agent|halo|web]... [--uninstall]
 #
-# --from DIR   where cargo put the programs (default: target/dist)
-# --part NAME  only this part (repeatable; default: all)
-# --uninstall  removes what it installs with the same environment; configuration and state (/var/lib/coordinatool) stay
+#     --from DIR   directory of the built programs (default: target/dist)
+#     --part NAME  install only this part (repeatable; default: all)
+#     --uninstall  remove the files that the same environment installs; configuration and state (/var/lib/coordinatool) stay
 #
-# Environment, with defaults: DESTDIR (none), PREFIX=/usr, UNITDIR=$PREFIX/lib/systemd/system, SYSCONFDIR=/etc, and, as this
-# distribution's loader and shells look for them, LIBDIR (the movers' library), ZSHDIR and FISHDIR (completions).
-# Configuration files that exist are left as they are.
+# Environment variables and their defaults: DESTDIR (none), PREFIX=/usr, UNITDIR=$PREFIX/lib/systemd/system,
+# SYSCONFDIR=/etc. LIBDIR (for the mover library), ZSHDIR and FISHDIR (for completions) default to the
+# directories that this distribution's loader and shells search. Existing configuration files are never
+# overwritten.
 set -euo pipefail
 here=$(cd "$(dirname "$0")/.." && pwd)
 
@@ -20,16 +21,16 @@ while (($#)); do
 	--part) parts+=("${2:?--part needs a name}"); shift 2 ;;
 	--uninstall) uninstall=1; shift ;;
 	-h | --help) sed -n '2,/^set/{/^set/d;s/^# \{0,1\}//;p}' "$0"; exit 0 ;;
-	*) echo "$0: what is \`$1\`? (--help tells)" >&2; exit 2 ;;
+	*) echo "$0: unknown argument \`$1\`; see --help" >&2; exit 2 ;;
 	esac
 done
 ((${#parts[@]})) || parts=(daemon client lib agent halo web)
 if [[ -z $uninstall && ! -d $from ]]; then
-	echo "$0: $from is not there: build first (cargo build --profile dist), or say --from" >&2
+	echo "$0: $from does not exist; run packaging/build.sh programs first, or pass --from DIR" >&2
 	exit 1
 fi
 from=$(realpath -m "$from")
-# What is given by pattern below is in the tree, from wherever this is run.
+# The globs below are relative to the source tree.
 cd "$here"
 
 PATH=$PATH:/usr/sbin:/sbin # ldconfig
@@ -37,18 +38,19 @@ PREFIX=${PREFIX:-/usr}
 UNITDIR=${UNITDIR:-$PREFIX/lib/systemd/system}
 SYSCONFDIR=${SYSCONFDIR:-/etc}
 if [[ -z ${LIBDIR:-} ]]; then
-	# Beside the C library: /lib/x86_64-linux-gnu on Debian, /lib64 on RHEL. Below PREFIX only if the loader looks there.
+	# Use the C library's directory: /lib/x86_64-linux-gnu on Debian, /lib64 on RHEL. Use its counterpart below
+	# PREFIX only if the loader searches there.
 	libc=$(ldd "$BASH" | sed -n 's|.*=> \(/usr\)\{0,1\}\(/.*\)/libc\.so.*|\2|p')
 	LIBDIR=$PREFIX$libc
 	ldconfig -NXv 2>&1 | grep -E "(^| )$LIBDIR:" >/dev/null || LIBDIR=/usr$libc
 fi
 if [[ -z ${ZSHDIR:-} ]]; then
-	# Debian's zsh leaves site-functions to /usr/local.
+	# Debian's zsh searches site-functions only below /usr/local.
 	ZSHDIR=$PREFIX/share/zsh/site-functions
 	[[ $PREFIX != /usr || ! -e /etc/debian_version ]] || ZSHDIR=$PREFIX/share/zsh/vendor-completions
 fi
 if [[ -z ${FISHDIR:-} ]]; then
-	# fish reads no vendor's directory but that below its own prefix.
+	# fish searches vendor_completions.d only below its own prefix.
 	FISHDIR=$SYSCONFDIR/fish/completions
 	[[ $PREFIX != /usr ]] || FISHDIR=$PREFIX/share/fish/vendor_completions.d
 fi
@@ -58,9 +60,12 @@ put() { # FILE DESTINATION [MODE]
 	if [[ $uninstall ]]; then rm -f "$root$2"; else install -D -m "${3:-644}" "$1" "$root$2"; fi
 }
 program() { put "$from/$1" "$PREFIX/bin/$1" 755; }
-page() { put "docs/man/$1" "$PREFIX/share/man/man${1##*.}/$1"; }
+alias_of() { # PROGRAM NAME
+	if [[ $uninstall ]]; then rm -f "$root$PREFIX/bin/$2"; else ln -sfn "$1" "$root$PREFIX/bin/$2"; fi
+}
+page() { put "docs/reference/man/$1" "$PREFIX/share/man/man${1##*.}/$1"; }
 unit() { put <(sed "s|/usr/bin/coordinatool|$PREFIX/bin/coordinatool|" "systemd/$1") "$UNITDIR/$1"; }
-config() { # FROM TO: never over an administrator's own
+config() { # FROM TO; never overwrites an existing file
 	[[ $uninstall || -e $root$SYSCONFDIR/$2 ]] || put "conf/$1" "$SYSCONFDIR/$2"
 }
 doc() { # PACKAGE FILE...
@@ -72,24 +77,30 @@ doc() { # PACKAGE FILE...
 	fi
 	for file in "$@"; do put "$file" "$dir/${file##*/}"; done
 }
-completions() { # PROGRAM ARGUMENT...
+manual() { # PACKAGE DIRECTORY; keeps the subdirectories, so that links between the pages work. `doc` removes them.
+	local file
+	[[ -z $uninstall ]] || return 0
+	while IFS= read -r file; do
+		put "$file" "$PREFIX/share/doc/$1/$file"
+	done < <(find "$2" -name '*.md')
+}
+completions() { # PROGRAM
 	local name=$1 shell
 	local -A to=(
 		[bash]=$PREFIX/share/bash-completion/completions/$name
 		[zsh]=$ZSHDIR/_$name
 		[fish]=$FISHDIR/$name.fish
 	)
-	shift
 	for shell in "${!to[@]}"; do
-		put <([[ $uninstall ]] || "$from/coordinatool-client" ha completion "$shell" "$@") "${to[$shell]}"
+		put <([[ $uninstall ]] || "$from/coordinatool-client" completion "$shell" --program "$name") "${to[$shell]}"
 	done
 }
-idle() { # UNIT...: what runs is not taken away
+idle() { # UNIT...; fails an uninstallation while one of the units is running
 	[[ $uninstall && -z $root && -d /run/systemd/system ]] || return 0
 	local running
 	running=$(systemctl list-units --plain --no-legend --state=active,activating "$@" | cut -d ' ' -f 1 | xargs)
 	[[ -z $running ]] || {
-		echo "$0: still running; first: systemctl disable --now $running" >&2
+		echo "$0: cannot uninstall while units are running; first run: systemctl disable --now $running" >&2
 		exit 1
 	}
 }
@@ -99,8 +110,8 @@ for part in "${parts[@]}"; do
 	daemon)
 		idle coordinatool.service 'coordinatool@*' coordinatool-ha.service
 		program coordinatool
-		# The C version's name.
-		if [[ $uninstall ]]; then rm -f "$root$PREFIX/bin/lhsmd_coordinatool"; else ln -sfn coordinatool "$root$PREFIX/bin/lhsmd_coordinatool"; fi
+		# The name of the C version's daemon.
+		alias_of coordinatool lhsmd_coordinatool
 		unit coordinatool@.service
 		unit coordinatool.service
 		unit coordinatool-ha.service
@@ -110,12 +121,16 @@ for part in "${parts[@]}"; do
 		config coordinatool.conf coordinatool.conf
 		config coordinatool.sysconfig sysconfig/coordinatool
 		[[ $uninstall || -d $root$SYSCONFDIR/coordinatool/ha.d ]] || install -d "$root$SYSCONFDIR/coordinatool/ha.d"
-		doc coordinatool README.md CHANGELOG.md LICENSE-MIT LICENSE-APACHE conf/ha.yaml conf/ha.d/*.sample docs/*.md
+		doc coordinatool README.md CHANGELOG.md LICENSE-MIT LICENSE-APACHE conf/ha.yaml conf/ha.d/*.sample
+		manual coordinatool docs
 		;;
 	client)
 		program coordinatool-client
+		alias_of coordinatool-client ctool
+		page ctool.1
 		page coordinatool-client.1
 		page coordinatool-client-ha.1
+		completions ctool
 		completions coordinatool-client
 		doc coordinatool-client LICENSE-MIT LICENSE-APACHE
 		;;
@@ -132,7 +147,7 @@ for part in "${parts[@]}"; do
 		program coordinatool-agent
 		program coordinatool-observer
 		unit coordinatool-agent.service
-		# Where all resource agents are, whatever the prefix.
+		# Resource agents must be below the OCF root, regardless of PREFIX.
 		for kind in systemd exec lnet; do
 			put "conf/ocf/$kind" "/usr/lib/ocf/resource.d/coordinatool/$kind" 755
 		done
@@ -145,7 +160,7 @@ for part in "${parts[@]}"; do
 	halo)
 		program halo
 		page halo.1
-		completions halo --halo
+		completions halo
 		doc coordinatool-halo LICENSE-MIT LICENSE-APACHE
 		;;
 	web)
@@ -156,10 +171,11 @@ for part in "${parts[@]}"; do
 		config web.conf coordinatool-web/web.conf
 		put systemd/coordinatool-web.sysusers "$PREFIX/lib/sysusers.d/coordinatool-web.conf"
 		[[ $root || $uninstall ]] || systemd-sysusers "$PREFIX/lib/sysusers.d/coordinatool-web.conf" ||
-			echo "$0: add the user coordinatool-web before you start the page" >&2
-		doc coordinatool-web docs/web.md docs/web-access.md conf/grafana/lustre.json LICENSE-MIT LICENSE-APACHE
+			echo "$0: cannot create the user coordinatool-web; add it before you start the web UI" >&2
+		doc coordinatool-web conf/grafana/lustre.json LICENSE-MIT LICENSE-APACHE
+		manual coordinatool-web docs
 		;;
-	*) echo "$0: there is no part \`$part\` (--help tells)" >&2; exit 2 ;;
+	*) echo "$0: unknown part \`$part\`; see --help" >&2; exit 2 ;;
 	esac
 done
 
@@ -168,7 +184,7 @@ done
 if [[ " ${parts[*]} " == *" lib "* ]]; then
 	ldconfig
 	if [[ -z $uninstall ]] && ! LD_PRELOAD=libcoordinatool_client.so grep -q libcoordinatool_client /proc/self/maps 2>/dev/null; then
-		echo "$0: the loader does not look into $LIBDIR: add it to /etc/ld.so.conf.d, or copytools ignore LD_PRELOAD" >&2
+		echo "$0: the dynamic loader does not search $LIBDIR, so copytools would ignore LD_PRELOAD; add the directory to /etc/ld.so.conf.d" >&2
 		exit 1
 	fi
 fi

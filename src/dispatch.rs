@@ -1,4 +1,5 @@
-//! The program `coordinatool`: chooses between the HSM daemon, the HA manager and the web UI.
+//! The program `coordinatool`: starts the HSM daemon, the HA manager or the web UI, according to its
+//! arguments.
 
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -9,8 +10,8 @@ use coordinatool_ha_manager::process::main as ha_manager;
 use coordinatool_hsm_daemon::locator::phobos;
 use coordinatool_hsm_daemon::options::{self, Command};
 
-/// Reads the command line and runs until it is stopped. The exit code is 0 after a clean stop, 1 if it cannot start or is
-/// stopped twice, 69 if another daemon serves the file system, and 70 after a panic.
+/// Runs the selected program until it is stopped. The exit code is 0 after a clean stop, 1 if it cannot start
+/// or gets a second stop signal, 69 if another daemon serves the file system, and 70 after a panic.
 pub fn main() -> ExitCode {
     let mut arguments = std::env::args_os().skip(1);
     match arguments.next().unwrap_or_default().to_str() {
@@ -21,7 +22,7 @@ pub fn main() -> ExitCode {
             let words: Vec<_> = arguments.map(|word| word.to_string_lossy().into_owned()).collect();
             return phobos::main(&words);
         }
-        // A file system may be mounted on a directory of that name.
+        // `web` can also be the relative path of a Lustre mount point.
         Some("web") if !Path::new("web/.lustre").exists() => return web(),
         _ => {}
     }
@@ -47,12 +48,15 @@ pub fn main() -> ExitCode {
 fn web() -> ExitCode {
     let program = std::env::current_exe().unwrap_or_default().with_file_name("coordinatool-web");
     let error = std::process::Command::new(&program).args(std::env::args_os().skip(2)).exec();
-    eprintln!("coordinatool: {}: {error} (it is in the package coordinatool-web)", program.display());
+    eprintln!(
+        "coordinatool: cannot run {}: {error}; install the package coordinatool-web",
+        program.display()
+    );
     ExitCode::FAILURE
 }
 
 #[cfg(not(feature = "daemon"))]
 fn ha_manager(_: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
-    eprintln!("coordinatool: this build has no HA manager: that takes the feature `daemon`");
+    eprintln!("coordinatool: this build has no HA manager; rebuild it with the cargo feature `daemon`");
     ExitCode::FAILURE
 }

@@ -1,4 +1,4 @@
-//! The agent on each server.
+//! `coordinatool-agent`: the HA agent, which runs on each Lustre server.
 
 use std::process::ExitCode;
 

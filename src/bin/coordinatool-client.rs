@@ -1,4 +1,4 @@
-//! The command line of coordinatool.
+//! `coordinatool-client`: the command line, under the name and with the defaults of the C client.
 
 use std::process::ExitCode;
 

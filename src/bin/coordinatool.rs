@@ -1,4 +1,4 @@
-//! The daemon.
+//! `coordinatool`: the HSM daemon and the HA manager.
 
 use std::process::ExitCode;
 

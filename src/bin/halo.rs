@@ -1,4 +1,4 @@
-//! HALO's command line, answered by coordinatool.
+//! `halo`: a HALO-compatible command line for the HA manager.
 
 use std::process::ExitCode;
 

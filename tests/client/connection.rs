@@ -1,4 +1,4 @@
-//! How `coordinatool-client` finds a server, and what it says when it does not.
+//! Tests how the C-compatible client connects to a server and reports connection errors.
 
 use std::io::Write;
 use std::net::{SocketAddr, TcpListener};
@@ -11,11 +11,11 @@ use socket2::{Domain, Socket, Type};
 
 fn failed(got: &Run, reason: &str) {
     assert_eq!((got.code, got.stdout.as_str()), (Some(1), ""), "{got:?}");
-    let said = got.stderr.lines().find_map(|line| line.strip_prefix("coordinatool-client: "));
-    assert!(said.is_some_and(|said| said.contains(reason)), "{}", got.stderr);
+    let printed = got.stderr.lines().find_map(|line| line.strip_prefix("coordinatool-client: "));
+    assert!(printed.is_some_and(|printed| printed.contains(reason)), "{}", got.stderr);
 }
 
-/// A socket with a port of its own on which it does not listen yet.
+/// Returns a socket that is bound to a free port but not listening yet.
 fn silent_socket() -> (Socket, u16) {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
@@ -24,7 +24,7 @@ fn silent_socket() -> (Socket, u16) {
 }
 
 #[test]
-fn a_server_that_is_not_there_is_named() {
+fn the_error_names_an_unreachable_server() {
     let (_socket, port) = silent_socket();
     let got = run(port, &["--timeout", "0"], b"");
     failed(
@@ -36,12 +36,12 @@ fn a_server_that_is_not_there_is_named() {
         "{got:?}"
     );
     let got = run(port, &["-H", "no.such.host.invalid", "--timeout", "0"], b"");
-    failed(&got, "cannot find `no.such.host.invalid` port");
+    failed(&got, "cannot resolve host `no.such.host.invalid` port");
     let got = run(port, &["-p", "no-such-service"], b"");
-    failed(&got, "cannot find `127.0.0.1` port `no-such-service`");
+    failed(&got, "cannot resolve host `127.0.0.1` port `no-such-service`");
 }
 
-/// As the C client does: a request piped in while the server restarts is not lost.
+/// As with the C client, a command that is run during a server restart is not lost.
 #[test]
 fn a_server_that_starts_later_is_waited_for() {
     let (socket, port) = silent_socket();
@@ -64,16 +64,16 @@ fn a_server_that_starts_later_is_waited_for() {
     server.join().unwrap();
 }
 
-/// Once for each reason, not once for each of its attempts.
+/// Each cause is logged once, not once for each attempt.
 #[test]
-fn what_is_waited_for_is_said_once() {
+fn a_connection_failure_is_logged_once() {
     let (_socket, port) = silent_socket();
     let got = run(port, &["--timeout", "3"], b"");
     failed(&got, "gave up after 3 s");
-    assert_eq!(got.stderr.matches("trying again for up to 3 s").count(), 1, "{}", got.stderr);
+    assert_eq!(got.stderr.matches("retrying for up to 3 s").count(), 1, "{}", got.stderr);
 }
 
-/// The name may have several addresses; the server listens on one of them only.
+/// `localhost` may have several addresses, and the server listens on only one.
 #[test]
 fn names_are_looked_up_and_all_addresses_tried() {
     let server = Server::answering(json!({"lock": {"command": "lock"}}));
@@ -81,7 +81,7 @@ fn names_are_looked_up_and_all_addresses_tried() {
     assert_eq!(got, Run { code: Some(0), stdout: "ok\n".into(), stderr: String::new() });
 }
 
-/// The C client tries again for ever: it takes the answer with the wrong command for a broken connection.
+/// The C client retries forever here, because it takes the `done` reply for a broken connection.
 #[test]
 fn archive_ids_that_the_server_refuses_end_the_client() {
     let refusal = json!({"command": "done", "status": 22, "error": "Bad archive id in list"});
@@ -98,21 +98,21 @@ fn an_id_in_use_is_tried_again_until_the_timeout() {
     failed(&got, "id already used by another client");
 }
 
-/// The C client waits for ever for a server that hangs, which one slow peer makes the C server do.
+/// The C client waits forever for a hung server, and one slow peer is enough to hang the C server.
 #[test]
-fn a_server_that_does_not_answer_is_given_up() {
+fn a_silent_server_causes_a_timeout() {
     let server = Server::answering(json!({}));
-    failed(&run(server.port, &["--timeout", "1"], b""), "no answer from 127.0.0.1");
+    failed(&run(server.port, &["--timeout", "1"], b""), "no reply from 127.0.0.1");
 }
 
 #[test]
 fn a_server_that_stops_in_the_middle_of_an_answer_is_reported() {
     for (answer, reason) in [
         ((|| Act::Close) as fn() -> Act, "closed the connection"),
-        (|| Act::Reply("{\"command\": \"stat".into()), "no answer from"),
+        (|| Act::Reply("{\"command\": \"stat".into()), "no reply from"),
         (|| Act::Reply("{\"command\": \"status\", }".into()), "invalid JSON"),
-        (|| Act::Reply("3".into()), "does not speak our protocol"),
-        (|| reply(&json!({"command": "queue"})), "unexpected answer to status"),
+        (|| Act::Reply("3".into()), "does not use the coordinatool protocol"),
+        (|| reply(&json!({"command": "queue"})), "unexpected reply to `status`"),
         (|| reply(&json!({"clients": []})), "unknown command"),
     ] {
         let server = Server::start(move |message, _| match message["command"].as_str() {
@@ -124,7 +124,7 @@ fn a_server_that_stops_in_the_middle_of_an_answer_is_reported() {
 }
 
 #[test]
-fn something_else_on_the_port_is_told_apart() {
+fn another_protocol_on_the_port_is_detected() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     thread::spawn(move || {
@@ -132,10 +132,10 @@ fn something_else_on_the_port_is_told_apart() {
         stream.write_all(b"SSH-2.0-OpenSSH_9.2\r\n").unwrap();
         stream
     });
-    failed(&run(port, &[], b""), "does not speak our protocol");
+    failed(&run(port, &[], b""), "does not use the coordinatool protocol");
 }
 
-/// White space between answers blocks the C client.
+/// White space between replies blocks the C client.
 #[test]
 fn white_space_between_answers_does_no_harm() {
     let server = Server::start(|message, _| match message["command"].as_str() {

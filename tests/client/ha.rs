@@ -1,18 +1,18 @@
-//! `coordinatool-client ha` against a played manager: what it asks, what it says, how it ends.
+//! Tests the requests, output and exit codes of the HA commands against a mock manager.
 
 use std::io::Read;
 use std::os::unix::process::ExitStatusExt;
 
 use crate::ha_support::{
-    Asked, Manager, Ran, Say, accepted, command, done, good, program, refused, run, run_at_terminal, running,
-    start, terminal,
+    Manager, Request, Response, RunResult, accepted, command, done, good, program, refused, run,
+    run_at_terminal, running, start, terminal,
 };
 use harness::{Signal, patience, poll};
 use serde_json::{Value, json};
 
-/// Accepts everything; commands are done at once.
-fn obedient() -> Manager {
-    Manager::start(|asked: &Asked, _| match (asked.method.as_str(), asked.path.as_str()) {
+/// Returns a manager that accepts every command and completes it immediately.
+fn accepting_manager() -> Manager {
+    Manager::start(|request: &Request, _| match (request.method.as_str(), request.path.as_str()) {
         ("GET", "/api/v1/ha/status") => good(status()),
         ("GET", _) => command(7, done("it is so")),
         _ => accepted(7, &["something happens"]),
@@ -44,7 +44,7 @@ fn status() -> Value {
 }
 
 #[test]
-fn each_command_asks_for_what_it_says() {
+fn each_command_sends_the_right_request() {
     let both = |verb: &str| vec![format!("hosts/oss1/{verb}"), format!("hosts/oss2/{verb}")];
     let one = |path: &str| vec![path.to_owned()];
     let cases: Vec<(&[&str], Vec<String>, Value)> = vec![
@@ -73,12 +73,12 @@ fn each_command_asks_for_what_it_says() {
         (&["reset", "oss1", "--dry-run"], one("hosts/oss1/reset"), json!({"dry_run": true})),
     ];
     for (arguments, paths, body) in cases {
-        let manager = obedient();
+        let manager = accepting_manager();
         let ran = manager.ha(arguments);
         assert_eq!((ran.code, ran.err.as_str()), (Some(0), ""), "{arguments:?}: {ran:?}");
-        let wanted: Vec<Asked> = paths
+        let wanted: Vec<Request> = paths
             .iter()
-            .map(|path| Asked {
+            .map(|path| Request {
                 method: "POST".into(),
                 path: format!("/api/v1/ha/{path}"),
                 body: body.clone(),
@@ -89,7 +89,7 @@ fn each_command_asks_for_what_it_says() {
 }
 
 #[test]
-fn without_a_manager_it_fails_at_once_and_names_the_socket() {
+fn a_missing_manager_is_an_immediate_error() {
     let directory = tempfile::tempdir().unwrap();
     let socket = directory.path().join("nobody.sock");
     let socket = socket.to_str().unwrap();
@@ -108,15 +108,16 @@ fn without_a_manager_it_fails_at_once_and_names_the_socket() {
         command.arg("ha").args(arguments).args(["--socket", socket]);
         let ran = run(command);
         assert_eq!(ran.code, Some(1), "{arguments:?}: {ran:?}");
-        let wanted = format!("coordinatool-client: no manager listens on {socket}: No such file");
+        let wanted =
+            format!("coordinatool-client: cannot connect to the HA manager at {socket}: No such file");
         assert!(ran.err.starts_with(&wanted), "{arguments:?}: {ran:?}");
         assert_eq!(ran.err.lines().count(), 1, "{arguments:?}: {ran:?}");
     }
 }
 
 #[test]
-fn the_end_is_waited_for_and_changes_are_shown() {
-    let manager = Manager::start(|asked, before| match (asked.method.as_str(), before) {
+fn progress_is_printed_until_the_command_completes() {
+    let manager = Manager::start(|request, before| match (request.method.as_str(), before) {
         ("POST", _) => accepted(12, &["ost1 is stopped on oss1", "ost1 is started on oss2"]),
         (_, 1 | 2) => command(12, running("stopping ost1")),
         (_, 3) => command(12, running("starting\nost1")),
@@ -125,16 +126,16 @@ fn the_end_is_waited_for_and_changes_are_shown() {
     let ran = manager.ha(&["move", "ost1", "--to", "oss2"]);
     let wanted = "ost1 is stopped on oss1\nost1 is started on oss2\n... stopping ost1\n... starting; ost1\n\
                   done: ost1 runs on oss2\n";
-    assert_eq!(ran, Ran { code: Some(0), out: wanted.into(), err: String::new() });
-    let paths: Vec<String> = manager.asked().into_iter().skip(1).map(|asked| asked.path).collect();
+    assert_eq!(ran, RunResult { code: Some(0), out: wanted.into(), err: String::new() });
+    let paths: Vec<String> = manager.requests().into_iter().skip(1).map(|request| request.path).collect();
     assert_eq!(paths[0], "/api/v1/ha/commands/12");
     assert!(paths[1..].iter().all(|path| path == "/api/v1/ha/commands/12?wait=5"), "{paths:?}");
 }
 
 #[test]
-fn a_failure_is_a_failure() {
-    let manager = Manager::start(|asked, _| match asked.method.as_str() {
-        "POST" if asked.path.contains("oss3") => {
+fn failed_and_rejected_commands_exit_with_1() {
+    let manager = Manager::start(|request, _| match request.method.as_str() {
+        "POST" if request.path.contains("oss3") => {
             refused(409, &["Could not reset 'oss3': Host has not been fenced."])
         }
         "POST" => accepted(5, &[]),
@@ -142,8 +143,8 @@ fn a_failure_is_a_failure() {
     });
     let ran = manager.ha(&["fence", "oss1"]);
     let wanted = "coordinatool-client: command 5 failed: the device is silent\n";
-    assert_eq!(ran, Ran { code: Some(1), out: String::new(), err: wanted.into() });
-    // One that is refused does not keep the others from being done.
+    assert_eq!(ran, RunResult { code: Some(1), out: String::new(), err: wanted.into() });
+    // A rejection for one host does not stop the commands for the others.
     let ran = manager.ha(&["reset", "oss[3-4]"]);
     assert_eq!(ran.code, Some(1));
     assert_eq!(
@@ -154,9 +155,9 @@ fn a_failure_is_a_failure() {
 }
 
 #[test]
-fn scripts_can_read_everything() {
-    let manager = obedient();
-    let lines = |ran: Ran| -> Vec<Value> {
+fn results_and_errors_are_available_as_json() {
+    let manager = accepting_manager();
+    let lines = |ran: RunResult| -> Vec<Value> {
         ran.out.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     };
     let end = json!({"object": "pool1", "command": 7, "progress": {"state": "done", "result": "it is so"}});
@@ -173,8 +174,8 @@ fn scripts_can_read_everything() {
 }
 
 #[test]
-fn what_is_not_waited_for_and_what_would_happen() {
-    let manager = obedient();
+fn no_wait_and_dry_run_print_the_consequences() {
+    let manager = accepting_manager();
     let ran = manager.ha(&["fence", "oss1", "--no-wait"]);
     assert_eq!((ran.code, ran.out.as_str()), (Some(0), "something happens\ncommand 7\n"));
     let dry = Manager::start(|_, _| good(json!({"command": null, "consequences": ["oss1 is powered off"]})));
@@ -184,52 +185,55 @@ fn what_is_not_waited_for_and_what_would_happen() {
     assert_eq!(dry.ha(&["activate", "oss1", "--dry-run"]).out, "would change nothing\n");
 }
 
-/// Ctrl-C ends the client, not the command.
+/// Ctrl-C ends the client, but not the command.
 #[test]
-fn an_interrupted_command_goes_on_at_the_manager() {
-    let manager = Manager::start(|asked, before| match (asked.method.as_str(), before) {
+fn an_interrupted_command_continues_on_the_manager() {
+    let manager = Manager::start(|request, before| match (request.method.as_str(), before) {
         ("POST", _) => accepted(31, &[]),
         (_, 1) => command(31, running("powering off oss1")),
-        _ => Say::Nothing,
+        _ => Response::Nothing,
     });
     let child = start(manager.ha_command(&["fence", "oss1"]));
-    poll(patience(), || (manager.asked().len() >= 3).then_some(())).expect("it waits");
+    poll(patience(), || (manager.requests().len() >= 3).then_some(()))
+        .expect("the client should poll the command");
     rustix::process::kill_process(rustix::process::Pid::from_child(&child), Signal::INT).unwrap();
-    let ran: Ran = child.wait_with_output().unwrap().into();
-    let wanted = "coordinatool-client: command 31 goes on at the manager; `coordinatool-client ha wait 31` waits for it\n";
-    assert_eq!(ran, Ran { code: Some(130), out: "... powering off oss1\n".into(), err: wanted.into() });
+    let ran: RunResult = child.wait_with_output().unwrap().into();
+    let wanted =
+        "coordinatool-client: command 31 continues on the manager; wait for it with `ctool job wait 31`\n";
+    assert_eq!(ran, RunResult { code: Some(130), out: "... powering off oss1\n".into(), err: wanted.into() });
     assert_eq!(manager.posts().len(), 1);
 }
 
 #[test]
 fn a_manager_that_restarts_is_waited_for() {
-    let manager = Manager::start(|asked, before| match (asked.method.as_str(), before) {
+    let manager = Manager::start(|request, before| match (request.method.as_str(), before) {
         ("POST", _) => accepted(8, &[]),
         (_, 1) => command(8, running("a")),
-        (_, 2) => Say::Break,
+        (_, 2) => Response::Break,
         (_, 3) => refused(503, &["the manager stops"]),
         _ => command(8, done("b")),
     });
     let ran = manager.ha(&["stop", "ost1"]);
-    let wanted = "... a\n... the manager is gone; waiting for it to come back\ndone: b\n";
-    assert_eq!(ran, Ran { code: Some(0), out: wanted.into(), err: String::new() });
+    let wanted = "... a\n... lost the connection to the HA manager; reconnecting\ndone: b\n";
+    assert_eq!(ran, RunResult { code: Some(0), out: wanted.into(), err: String::new() });
 }
 
 #[test]
-fn what_cannot_be_asked_back_is_not_done() {
+fn a_prompt_without_a_terminal_aborts_the_command() {
     for arguments in [&["confirm-off", "oss1"][..], &["takeover"]] {
-        let manager = obedient();
+        let manager = accepting_manager();
         let ran = manager.ha(arguments);
         assert_eq!(ran.code, Some(2), "{ran:?}");
         assert!(ran.err.contains("standard input is not a terminal"), "{ran:?}");
-        assert_eq!(manager.asked(), [], "{arguments:?}");
+        assert_eq!(manager.requests(), [], "{arguments:?}");
     }
 }
 
-/// Whoever answers for a host being off types its name once more; what the manager refuses is not even asked.
+/// `confirm-off` requires the host's name as the reply. A command that the manager rejects fails before the
+/// prompt.
 #[test]
-fn who_is_asked_back_must_answer() {
-    let acts = |manager: &Manager| manager.posts().iter().filter(|asked| asked.body == json!({})).count();
+fn a_prompt_requires_the_right_reply() {
+    let acts = |manager: &Manager| manager.posts().iter().filter(|request| request.body == json!({})).count();
     let end = done("it is so");
     for (arguments, line, acted) in [
         (&["confirm-off", "oss1"][..], "oss1", true),
@@ -241,7 +245,7 @@ fn who_is_asked_back_must_answer() {
         (&["reload"], "no", false),
     ] {
         let end = end.clone();
-        let manager = Manager::start(move |asked, _| match asked.method.as_str() {
+        let manager = Manager::start(move |request, _| match request.method.as_str() {
             "POST" => good(json!({"difference": ["x"], "command": 7, "consequences": ["something happens"]})),
             _ => command(7, end.clone()),
         });
@@ -257,27 +261,27 @@ fn who_is_asked_back_must_answer() {
 
 #[test]
 fn a_question_stays_out_of_the_json_and_ctrl_c_ends_it() {
-    let manager = obedient();
+    let manager = accepting_manager();
     let (_keyboard, theirs) = terminal();
     let client = manager.ha_command(&["fs", "create", "fs", "--json"]);
-    // A shell has what it runs in the background ignore the signal, and these tests may run so.
+    // A shell makes background jobs ignore SIGINT, and the tests may run as one.
     let mut command = program("env");
     command.arg("--default-signal=INT").arg(client.get_program()).args(client.get_args());
     command.env("COORDINATOOL_HA_SOCKET", manager.socket()).stdin(theirs);
     let mut child = start(command);
-    let wanted = "coordinatool-client: would: something happens\nGo on? [y/N] ";
-    let mut said = vec![0; wanted.len()];
-    child.stderr.as_mut().unwrap().read_exact(&mut said).unwrap();
+    let wanted = "coordinatool-client: would: something happens\nContinue? [y/N] ";
+    let mut printed = vec![0; wanted.len()];
+    child.stderr.as_mut().unwrap().read_exact(&mut printed).unwrap();
     rustix::process::kill_process(rustix::process::Pid::from_child(&child), Signal::INT).unwrap();
-    let ended = poll(patience(), || child.try_wait().unwrap()).expect("it ends");
-    assert_eq!((ended.signal(), &*said), (Some(Signal::INT.as_raw()), wanted.as_bytes()));
+    let ended = poll(patience(), || child.try_wait().unwrap()).expect("the client should exit");
+    assert_eq!((ended.signal(), &*printed), (Some(Signal::INT.as_raw()), wanted.as_bytes()));
     assert_eq!(child.wait_with_output().unwrap().stdout, b"");
 }
 
-/// It would be given without a drain.
+/// Otherwise the stop would be submitted without draining HSM work.
 #[test]
-fn a_stop_whose_dry_run_fails_is_not_given() {
-    let manager = Manager::start(|asked, before| match (asked.method.as_str(), before) {
+fn a_stop_whose_dry_run_fails_is_not_submitted() {
+    let manager = Manager::start(|request, before| match (request.method.as_str(), before) {
         (_, 0) => refused(409, &["oss1 says \x1b[2J"]),
         ("POST", _) => accepted(7, &[]),
         _ => command(7, done("")),
@@ -288,8 +292,8 @@ fn a_stop_whose_dry_run_fails_is_not_given() {
 }
 
 #[test]
-fn who_steers_a_command_hears_of_that_command() {
-    let manager = Manager::start(|asked, _| match asked.method.as_str() {
+fn retry_and_resume_report_the_original_command() {
+    let manager = Manager::start(|request, _| match request.method.as_str() {
         "POST" => accepted(7, &[]),
         _ => good(json!({"output": "a\n"})),
     });
@@ -307,9 +311,9 @@ fn who_steers_a_command_hears_of_that_command() {
 
 #[test]
 fn a_reload_shows_the_difference_first() {
-    let script = |asked: &Asked, _| match asked.method.as_str() {
+    let script = |request: &Request, _| match request.method.as_str() {
         "POST" => {
-            let dry = asked.body["dry_run"] == json!(true);
+            let dry = request.body["dry_run"] == json!(true);
             good(json!({
                 "difference": ["+ host oss3"], "warnings": ["f:1: odd"], "command": if dry { None } else { Some(4) },
                 "consequences": ["nothing moves"],
@@ -319,14 +323,14 @@ fn a_reload_shows_the_difference_first() {
     };
     let manager = Manager::start(script);
     let ran = manager.ha(&["reload", "--dry-run"]);
-    let wanted = Ran {
+    let wanted = RunResult {
         code: Some(0),
         out: "+ host oss3\nwould: nothing moves\n".into(),
         err: "coordinatool-client: warning: f:1: odd\n".into(),
     };
     assert_eq!(ran, wanted);
     assert_eq!(manager.ha(&["reload"]).code, Some(2));
-    assert!(manager.posts().iter().all(|asked| asked.body == json!({"dry_run": true})));
+    assert!(manager.posts().iter().all(|request| request.body == json!({"dry_run": true})));
     let ran = manager.ha(&["reload", "-y", "--reason", "new server"]);
     assert_eq!((ran.code, ran.out.as_str()), (Some(0), "nothing moves\ndone: loaded\n"));
     assert_eq!(manager.posts().last().unwrap().body, json!({"reason": "new server"}));
@@ -340,40 +344,40 @@ fn a_reload_shows_the_difference_first() {
 
 #[test]
 fn a_status_is_readable() {
-    let ran = obedient().ha(&["status"]);
+    let ran = accepting_manager().ha(&["status"]);
     let wanted = "Cluster lab: managed (epoch 3)\n\nGROUP  KIND     STATE    HOST\npool1  lab/res  running  oss1\n\n\
                   HOST      STATE      POWER\noss[1-2]  connected  on\n";
-    assert_eq!(ran, Ran { code: Some(0), out: wanted.into(), err: String::new() });
-    let ran = obedient().ha(&["status", "-x"]);
-    assert_eq!(ran, Ran { code: Some(0), out: String::new(), err: String::new() });
-    let odd = Manager::start(|_, _| Say::Answer(200, "<html>".into()));
+    assert_eq!(ran, RunResult { code: Some(0), out: wanted.into(), err: String::new() });
+    let ran = accepting_manager().ha(&["status", "-x"]);
+    assert_eq!(ran, RunResult { code: Some(0), out: String::new(), err: String::new() });
+    let odd = Manager::start(|_, _| Response::Answer(200, "<html>".into()));
     let ran = odd.ha(&["status"]);
     assert_eq!(ran.code, Some(1));
-    assert!(ran.err.starts_with("coordinatool-client: the manager's answer cannot be read: "), "{ran:?}");
+    assert!(ran.err.starts_with("coordinatool-client: invalid response from the HA manager: "), "{ran:?}");
 }
 
 #[test]
 fn events_are_listed_and_followed() {
     let event = |at: i64, object: &str| json!({"at": at, "event": "start", "object": object, "host": "oss1", "by": "manager", "comment": "why"});
-    let manager = Manager::start(move |asked, before| {
-        if asked.path.starts_with("/api/v1/ha/events/stream") {
+    let manager = Manager::start(move |request, before| {
+        if request.path.starts_with("/api/v1/ha/events/stream") {
             if before > 3 {
-                return Say::Nothing;
+                return Response::Nothing;
             }
             let data = format!(": hello\n\ndata: {}\n\ndata: {}\n\n", event(2, "ost1"), event(3, "ost2"));
-            return Say::Answer(200, data);
+            return Response::Answer(200, data);
         }
         good(json!([event(1_000_000_000, "ost1")]))
     });
     let ran = manager.ha(&["events", "--object", "ost1", "--limit", "5"]);
     let line = "1970-01-01 00:00:01  start           ost1 on oss1: why\n";
-    assert_eq!(ran, Ran { code: Some(0), out: line.into(), err: String::new() });
-    assert_eq!(manager.asked()[0].path, "/api/v1/ha/events?object=ost1&limit=5");
+    assert_eq!(ran, RunResult { code: Some(0), out: line.into(), err: String::new() });
+    assert_eq!(manager.requests()[0].path, "/api/v1/ha/events?object=ost1&limit=5");
     let mut child = start(manager.ha_command(&["events", "--follow", "--json", "--object", "ost1"]));
-    // The stream has ended twice, and was asked for again.
-    poll(patience(), || (manager.asked().len() >= 5).then_some(())).expect("it follows");
+    // After five requests, the stream has ended twice and the client has reconnected.
+    poll(patience(), || (manager.requests().len() >= 5).then_some(())).expect("the client should reconnect");
     child.kill().unwrap();
-    let ran: Ran = child.wait_with_output().unwrap().into();
+    let ran: RunResult = child.wait_with_output().unwrap().into();
     let times: Vec<Value> = ran
         .out
         .lines()
@@ -385,9 +389,9 @@ fn events_are_listed_and_followed() {
 }
 
 #[test]
-fn a_history_has_the_failures_that_count() {
-    let manager = Manager::start(|asked, _| {
-        if asked.path.starts_with("/api/v1/ha/events") {
+fn the_history_lists_uncleared_failures() {
+    let manager = Manager::start(|request, _| {
+        if request.path.starts_with("/api/v1/ha/events") {
             return good(json!([]));
         }
         let mut status = status();
@@ -396,18 +400,18 @@ fn a_history_has_the_failures_that_count() {
         good(status)
     });
     let ran = manager.ha(&["history", "pool1"]);
-    let wanted = "\nFailures that still count:\n1970-01-01 00:00:00  start of pool1 on oss1: exit code 1\n\
-                  `coordinatool-client ha clear pool1` forgets them\n";
-    assert_eq!(ran, Ran { code: Some(0), out: wanted.into(), err: String::new() });
-    assert_eq!(manager.asked()[0].path, "/api/v1/ha/events?object=pool1&since=0");
+    let wanted = "\nFailures that have not been cleared:\n1970-01-01 00:00:00  start of pool1 on oss1: exit \
+         code 1\nclear them with `ctool ha clear pool1`\n";
+    assert_eq!(ran, RunResult { code: Some(0), out: wanted.into(), err: String::new() });
+    assert_eq!(manager.requests()[0].path, "/api/v1/ha/events?object=pool1&since=0");
     let ran = manager.ha(&["history", "nothing"]);
     assert_eq!(ran.code, Some(1));
     assert!(ran.err.contains("'nothing'"), "{ran:?}");
 }
 
 #[test]
-fn wrong_calls_end_with_2() {
-    let manager = obedient();
+fn usage_errors_exit_with_2() {
+    let manager = accepting_manager();
     for arguments in [
         &["fence"][..],
         &["fence", "oss[1-"],
@@ -420,7 +424,7 @@ fn wrong_calls_end_with_2() {
     ] {
         let ran = manager.ha(arguments);
         assert_eq!(ran.code, Some(2), "{arguments:?}: {ran:?}");
-        assert_eq!((manager.asked(), ran.out.as_str()), (Vec::new(), ""), "{arguments:?}");
+        assert_eq!((manager.requests(), ran.out.as_str()), (Vec::new(), ""), "{arguments:?}");
     }
     assert_eq!(manager.ha(&["--help"]).code, Some(0));
 }

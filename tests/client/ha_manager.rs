@@ -1,10 +1,11 @@
-//! The command lines against the real manager. Its hosts are not there; what needs agents is tested elsewhere.
+//! Tests the command lines against a real manager whose agents are unreachable. Tests that need agents are in
+//! `tests/ha`.
 
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use crate::ha_support::{Ran, program, run};
+use crate::ha_support::{RunResult, program, run};
 use harness::{Process, patience, poll};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -20,11 +21,11 @@ resource_groups:
 - {root: pool1, home_host: oss1, failover_hosts: [oss2]}
 ";
 
-/// A manager and where it lives.
+/// A running manager and its directory.
 struct Live {
     directory: TempDir,
     manager: Process,
-    /// Nobody else gets the ports while these are held; nobody answers there either.
+    /// Reserves the agents' ports. Nothing responds on them.
     _ports: [TcpListener; 2],
 }
 
@@ -53,14 +54,14 @@ impl Live {
 
     fn wait(&self) {
         poll(patience(), || (self.ha(&["status"]).code == Some(0)).then_some(()))
-            .expect("the manager answers");
+            .expect("the manager should respond");
     }
 
     fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
-    fn ha(&self, arguments: &[&str]) -> Ran {
+    fn ha(&self, arguments: &[&str]) -> RunResult {
         let mut command = program("coordinatool-client");
         command.arg("ha").args(arguments).env("COORDINATOOL_HA_SOCKET", self.path("ha.sock"));
         run(command)
@@ -72,7 +73,7 @@ impl Live {
         ran.out
     }
 
-    fn halo(&self, arguments: &[&str]) -> Ran {
+    fn halo(&self, arguments: &[&str]) -> RunResult {
         let mut command = program("halo");
         command.args(arguments).env("HALO_SOCKET", self.path("ha.sock"));
         run(command)
@@ -80,7 +81,7 @@ impl Live {
 }
 
 #[test]
-fn what_is_done_is_seen() {
+fn commands_show_up_in_status_and_events() {
     let live = Live::start();
     let status = live.good(&["status"]);
     assert!(
@@ -91,7 +92,7 @@ fn what_is_done_is_seen() {
     assert!(out.ends_with("\ndone\n"), "{out}");
     assert!(live.good(&["status", "-x"]).contains("unmanaged"));
     assert!(live.good(&["history", "pool1"]).contains("unmanage        pool1: a test (by "));
-    // Refused, each for its own reason.
+    // Each command is rejected for a different reason.
     for (arguments, words) in [
         (&["fence", "oss9"][..], "'oss9'"),
         (&["reset", "oss1"], "Could not reset 'oss1': Host has not been fenced."),
@@ -119,14 +120,14 @@ fn what_is_done_is_seen() {
     assert!(events.iter().any(|event| event["event"] == "unmanage" && event["object"] == "pool1"));
     assert!(live.good(&["events", "--object", "oss7"]).is_empty());
     live.good(&["events", "clear"]);
-    assert!(!live.good(&["events"]).contains("unmanage"), "they are cleared");
-    assert!(live.good(&["history", "pool1"]).contains("unmanage"), "but not lost");
+    assert!(!live.good(&["events"]).contains("unmanage"), "cleared events are hidden");
+    assert!(live.good(&["history", "pool1"]).contains("unmanage"), "the history keeps cleared events");
 }
 
 #[test]
 fn a_file_that_changed_is_loaded_or_refused() {
     let live = Live::start();
-    assert!(live.ha(&["reload", "--dry-run"]).out.contains("what is in use already"));
+    assert!(live.ha(&["reload", "--dry-run"]).out.contains("the configuration is unchanged"));
     let text = std::fs::read_to_string(live.path("ha.yaml")).unwrap();
     std::fs::write(live.path("ha.yaml"), text.replace("name: b}", "name: c}")).unwrap();
     let ran = live.ha(&["reload", "--dry-run"]);
@@ -134,16 +135,16 @@ fn a_file_that_changed_is_loaded_or_refused() {
     assert!(ran.out.contains("ost1"), "{ran:?}");
     let ran = live.ha(&["reload", "-y"]);
     assert!(ran.code == Some(0) && ran.out.ends_with("done\n"), "{ran:?}");
-    assert!(live.ha(&["reload", "--dry-run"]).out.contains("what is in use already"));
+    assert!(live.ha(&["reload", "--dry-run"]).out.contains("the configuration is unchanged"));
     std::fs::write(live.path("ha.yaml"), text.replace("oss1, failover", "oss3, failover")).unwrap();
     let ran = live.ha(&["reload"]);
     assert_eq!(ran.code, Some(64), "{ran:?}");
     assert!(ran.err.contains("ha.yaml:8: ") && ran.err.contains("oss3"), "{ran:?}");
-    assert_eq!(live.ha(&["reload", "-y"]).code, Some(64), "not asking makes no difference");
+    assert_eq!(live.ha(&["reload", "-y"]).code, Some(64), "-y does not change the exit code");
 }
 
 #[test]
-fn halo_gets_what_halo_gives() {
+fn halo_output_matches_the_original() {
     let live = Live::start();
     let ran = live.halo(&["status"]);
     let lines: Vec<&str> = ran.out.lines().collect();
@@ -155,7 +156,7 @@ fn halo_gets_what_halo_gives() {
         "{ran:?}"
     );
     let ran = live.halo(&["unmanage", "pool1", "--reason", "a test"]);
-    assert_eq!(ran, Ran { code: Some(0), out: String::new(), err: String::new() });
+    assert_eq!(ran, RunResult { code: Some(0), out: String::new(), err: String::new() });
     let shown = live.halo(&["status", "-e", "1"]).out;
     assert!(shown.contains(" (Unmanaged)\n"), "{shown}");
     assert!(shown.ends_with(" event=unmanage object=pool1 comment=\"a test\"\n"), "{shown}");
@@ -164,14 +165,14 @@ fn halo_gets_what_halo_gives() {
         (&["fence", "x"], "Could not fence 'x': host not found.\n"),
         (&["reset", "oss1"], "Could not reset 'oss1': Host has not been fenced.\n"),
     ] {
-        assert_eq!(live.halo(arguments), Ran { code: Some(1), out: String::new(), err: words.into() });
+        assert_eq!(live.halo(arguments), RunResult { code: Some(1), out: String::new(), err: words.into() });
     }
     assert_eq!(live.halo(&["events", "clear"]).code, Some(0));
     assert!(!live.halo(&["status"]).out.contains("event=unmanage"));
     assert!(live.halo(&["events", "show"]).out.contains("event=unmanage"));
 }
 
-/// Who waits for a command waits for the manager as well; who follows events goes on following.
+/// `events --follow` reconnects after a manager restart, and repeats no event.
 #[test]
 fn a_manager_may_restart() {
     let mut live = Live::start();
@@ -180,11 +181,12 @@ fn a_manager_may_restart() {
     let follow = Process::spawn("follow", command, &live.path("followed"));
     let file = live.path("followed");
     let followed = || std::fs::read_to_string(&file).unwrap_or_default();
-    poll(patience(), || followed().contains("epoch 1").then_some(())).expect("it shows what was");
+    poll(patience(), || followed().contains("epoch 1").then_some(())).expect("past events should be shown");
     live.manager.signal(harness::Signal::KILL);
-    poll(patience(), || followed().contains("lost the manager").then_some(())).expect("it notices");
+    poll(patience(), || followed().contains("lost the connection to the HA manager").then_some(()))
+        .expect("the lost connection should be reported");
     let again = Live::spawn(&live.directory);
-    poll(patience(), || followed().contains("epoch 2").then_some(())).expect("it goes on");
+    poll(patience(), || followed().contains("epoch 2").then_some(())).expect("new events should be shown");
     assert_eq!(followed().matches("epoch 1").count(), 1, "{}", followed());
     drop((follow, again));
 }

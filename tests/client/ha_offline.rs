@@ -1,18 +1,18 @@
-//! Commands of `coordinatool-client ha` and `halo` that need no manager: validate, discover, certificates.
+//! Tests the HA commands that need no manager: validation, discovery, import and certificates.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use crate::ha_support::{Ran, program, run, script};
+use crate::ha_support::{RunResult, program, run, script};
 use tempfile::tempdir;
 
-fn ha(arguments: &[&str]) -> Ran {
+fn ha(arguments: &[&str]) -> RunResult {
     let mut command = program("coordinatool-client");
     command.arg("ha").args(arguments);
     run(command)
 }
 
-fn halo(arguments: &[&str]) -> Ran {
+fn halo(arguments: &[&str]) -> RunResult {
     let mut command = program("halo");
     command.args(arguments);
     run(command)
@@ -47,7 +47,7 @@ fn a_good_configuration_is_summed_up() {
 }
 
 #[test]
-fn all_that_is_wrong_is_told_with_its_place() {
+fn all_problems_are_reported_with_their_location() {
     let directory = tempdir().unwrap();
     let file = directory.path().join("halo.conf");
     std::fs::write(
@@ -76,7 +76,7 @@ fn all_that_is_wrong_is_told_with_its_place() {
 }
 
 #[test]
-fn what_is_not_installed_here_is_told() {
+fn missing_agents_are_reported() {
     let directory = tempdir().unwrap();
     let file = directory.path().join("ha.yaml");
     std::fs::write(&file, GOOD.replace("fence_agent: powerman", "fencing: [{agent: fence_nowhere}]"))
@@ -98,7 +98,7 @@ fn what_is_not_installed_here_is_told() {
     assert!(!ran.err.contains("ZFS"), "{ran:?}");
 }
 
-/// HALO's own test: whatever is malformed is said to be so.
+/// Ported from HALO's test suite.
 #[test]
 fn malformed_nodesets_are_refused() {
     for set in ["node[", "node]", "node[1-", "node[a-b]"] {
@@ -109,7 +109,7 @@ fn malformed_nodesets_are_refused() {
     }
 }
 
-/// Stands for `ssh`: each host is a directory of programs.
+/// Creates a fake `ssh`. Each host is a directory of fake programs.
 fn fake_ssh(directory: &Path) -> String {
     for (host, tool, says) in [
         ("oss1", "mount", "echo 'a/ost0 on /mnt/ost0 type lustre (ro,svname=lab-OST0000,osd=osd-zfs)'"),
@@ -129,7 +129,7 @@ fn fake_ssh(directory: &Path) -> String {
         script(&directory.join(host), tool, &format!("{says}\n"));
     }
     let here = directory.display();
-    // The options and the host come first: -o X -o Y HOST sh -s.
+    // The arguments are: -o X -o Y HOST sh -s.
     let text = format!(
         "[ \"$1 $3 $6 $7\" = '-o -o sh -s' ] || exit 99\n\
          [ -d {here}/$5 ] || {{ echo \"ssh: no such host $5\" >&2; exit 255; }}\n\
@@ -139,7 +139,7 @@ fn fake_ssh(directory: &Path) -> String {
 }
 
 #[test]
-fn servers_are_looked_at() {
+fn discovery_builds_a_valid_configuration() {
     let directory = tempdir().unwrap();
     let ssh = fake_ssh(directory.path());
     let ran = ha(&["discover", "oss[1-2]", "--ssh-command", &ssh]);
@@ -162,7 +162,7 @@ fn servers_are_looked_at() {
 }
 
 #[test]
-fn a_host_that_cannot_be_asked_is_named_and_the_others_are_shown() {
+fn discovery_continues_after_an_unreachable_host() {
     let directory = tempdir().unwrap();
     let ssh = fake_ssh(directory.path());
     let ran = ha(&["discover", "oss[2-3]", "--ssh-command", &ssh]);
@@ -184,7 +184,7 @@ fn an_ldev_conf_is_enough() {
     let file = directory.path().join("ldev.conf");
     std::fs::write(&file, "mds1 mds2 MGS /dev/mgs\nbad line\noss1 oss2 lab-OST0000 zfs:a/ost0\n").unwrap();
     let ran = ha(&["discover", "--ldev", file.to_str().unwrap()]);
-    // The bad line may have been a target.
+    // The invalid line may have described a target, so the result may be incomplete.
     assert_eq!(ran.code, Some(1), "{ran:?}");
     assert!(ran.err.contains("ldev.conf:2: not four fields"), "{ran:?}");
     assert!(
@@ -194,7 +194,7 @@ fn an_ldev_conf_is_enough() {
     );
 }
 
-/// Servers as their ldev.conf, HALO and Pacemaker describe them: each becomes a configuration, and so do all together.
+/// ldev.conf, HALO and Pacemaker files each convert to a valid configuration, also in combination.
 #[test]
 fn configurations_of_others_are_imported() {
     let directory = tempdir().unwrap();
@@ -219,7 +219,7 @@ fn configurations_of_others_are_imported() {
                      p: {kind: heartbeat/ZFS, parameters: {pool: p}, requires: null}\n\
                      - {hostname: oss2, fence_agent: powerman, resources: {}}\nfailover_pairs: [[oss1, oss2]]\n";
     let old = write("halo.conf", halo_conf);
-    // It needs no import: it is read as it is.
+    // A HALO configuration is also valid without an import.
     assert_eq!(halo(&["--config", &old, "validate"]).code, Some(0));
     let secrets = directory.path().join("secrets");
     let ran = ha(&["import", &old, &ldev, "--secrets", secrets.to_str().unwrap()]);
@@ -231,7 +231,7 @@ fn configurations_of_others_are_imported() {
     let password = secrets.join("oss1-password");
     assert_eq!(std::fs::read_to_string(&password).unwrap(), "geheim\n");
     assert_eq!(std::fs::metadata(&password).unwrap().permissions().mode() & 0o777, 0o600);
-    // Secrets that are there are never written over.
+    // Existing secret files are never overwritten.
     assert_eq!(ha(&["import", &old, "--secrets", secrets.to_str().unwrap()]).code, Some(1));
 
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/pacemaker");
@@ -272,14 +272,14 @@ fn certificates_are_issued_and_shown() {
     let dir = dir.to_str().unwrap();
     let ran = ha(&["ca", "issue", "oss1", "--dir", dir]);
     assert_eq!(ran.code, Some(1));
-    assert!(ran.err.contains("ca init"), "{ran:?}");
+    assert!(ran.err.contains("cert init"), "{ran:?}");
     assert_eq!(ha(&["ca", "init", "--dir", dir, "--name", "lab"]).code, Some(0));
     let ran = ha(&["ca", "init", "--dir", dir, "--name", "lab"]);
     assert_eq!(ran.code, Some(1), "an authority is not overwritten: {ran:?}");
     assert_eq!(ha(&["ca", "issue", "oss[1-2]", "--dir", dir]).code, Some(0));
     assert_eq!(ha(&["ca", "issue", "oss1", "--dir", dir]).code, Some(1));
     assert_eq!(ha(&["ca", "issue", "oss1", "--dir", dir, "--renew", "--also", "10.0.0.1"]).code, Some(0));
-    // A mistyped name is no new certificate.
+    // `--renew` with a mistyped name does not issue a new certificate.
     let ran = ha(&["ca", "issue", "osss1", "--dir", dir, "--renew"]);
     assert_eq!(ran.code, Some(1), "{ran:?}");
     assert!(ran.err.contains("osss1.crt") && ran.err.contains("nothing to renew"), "{ran:?}");
@@ -291,15 +291,15 @@ fn certificates_are_issued_and_shown() {
     let roles: Vec<_> = rows.iter().skip(1).map(|row| (row[0], row[1])).collect();
     assert_eq!(roles, [("ca", "authority"), ("mgmt", "manager"), ("oss1", "agent"), ("oss2", "agent")]);
     assert_eq!(rows[3].last(), Some(&"10.0.0.1"));
-    // On a server, where the authority's key is not.
+    // A server has the CA certificate but not the CA key.
     std::fs::remove_file(Path::new(dir).join("ca.key")).unwrap();
     assert_eq!(ha(&["ca", "show", "--dir", dir]).code, Some(0));
 }
 
-/// What a program finds out about a file is the same as what people read, with the same exit code.
+/// The JSON report has the same content and exit code as the text report.
 #[test]
 fn reports_come_as_json() {
-    let json = |ran: &Ran| serde_json::from_str::<serde_json::Value>(&ran.out).unwrap();
+    let json = |ran: &RunResult| serde_json::from_str::<serde_json::Value>(&ran.out).unwrap();
     let directory = tempdir().unwrap();
     let file = directory.path().join("ha.yaml");
     std::fs::write(&file, GOOD).unwrap();

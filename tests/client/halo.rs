@@ -1,13 +1,14 @@
-//! `halo` against a played manager: HALO's output, messages and exit codes.
+//! Tests that `halo` has HALO's output, messages and exit codes, against a mock manager.
 
 use std::os::unix::fs::symlink;
 
 use crate::ha_support::{
-    Asked, Manager, Ran, Say, accepted, command, done, good, program, refused, run, running, script,
+    Manager, Request, Response, RunResult, accepted, command, done, good, program, refused, run, running,
+    script,
 };
 use serde_json::{Value, json};
 
-/// The state in which the sample in HALO's columns was printed.
+/// Returns the cluster state for which HALO's reference output was recorded.
 fn status() -> String {
     let resource = |id: &str, home: &str, on: &str, managed: bool, dependents: &[&str]| {
         let there = |host: &str| if host == on { "Running" } else { "Stopped" };
@@ -37,7 +38,7 @@ fn status() -> String {
 
 #[test]
 fn the_status_is_halos_byte_for_byte() {
-    let manager = Manager::start(|_, _| Say::Answer(200, status()));
+    let manager = Manager::start(|_, _| Response::Answer(200, status()));
     let wanted = "pool0               \t(lab/res)\tRunning on h0\n \
                   ost0               \t(lab/res)\tRunning on h0\n\
                   pool1               \t(lab/res)\tRunning (Failed Over) on h0\n \
@@ -48,10 +49,10 @@ fn the_status_is_halos_byte_for_byte() {
                   Events: \n\
                   2026-11-20 23:20:48.000000001 event=deactivate object=h1 comment=\"\"\n\
                   2026-11-20 23:20:49.698872423 event=fence object=h1 comment=\"testing\"\n";
-    let whole = Ran { code: Some(0), out: wanted.into(), err: String::new() };
+    let whole = RunResult { code: Some(0), out: wanted.into(), err: String::new() };
     assert_eq!(manager.halo(&["status"]), whole);
-    assert_eq!(manager.asked()[0].path, "/status");
-    // Flags that HALO's command line takes and does not use.
+    assert_eq!(manager.requests()[0].path, "/status");
+    // HALO's command line accepts and ignores these options.
     assert_eq!(manager.halo(&["--statefile", "x", "--mtls", "status"]), whole);
     let one = manager.halo(&["status", "-e", "1"]).out;
     assert!(!one.contains("deactivate ") && one.contains("event=fence"), "{one}");
@@ -65,10 +66,10 @@ fn the_status_is_halos_byte_for_byte() {
     );
 }
 
-/// `coordinatool-client` is HALO's command line when it is called so.
+/// `coordinatool-client` behaves as `halo` when it is called through a link of that name.
 #[test]
 fn a_link_called_halo_is_halo() {
-    let manager = Manager::start(|_, _| Say::Answer(200, status()));
+    let manager = Manager::start(|_, _| Response::Answer(200, status()));
     let link = manager.directory.path().join("halo");
     symlink(env!("CARGO_BIN_EXE_coordinatool-client"), &link).unwrap();
     let mut called = std::process::Command::new(&link);
@@ -77,7 +78,7 @@ fn a_link_called_halo_is_halo() {
 }
 
 #[test]
-fn commands_are_handed_in_and_only_a_fence_is_waited_for() {
+fn only_fence_waits_for_completion() {
     let cases: &[(&[&str], &str, Value)] = &[
         (&["manage", "pool1", "--reason", "r"], "groups/pool1/manage", json!({"reason": "r"})),
         (&["unmanage", "pool1"], "groups/pool1/unmanage", json!({})),
@@ -90,17 +91,18 @@ fn commands_are_handed_in_and_only_a_fence_is_waited_for() {
         (&["fence", "h1", "--force"], "hosts/h1/fence", json!({"force": true})),
     ];
     for (arguments, path, body) in cases {
-        let manager = Manager::start(|asked, before| match (asked.method.as_str(), before) {
+        let manager = Manager::start(|request, before| match (request.method.as_str(), before) {
             ("POST", _) => accepted(3, &["something"]),
             (_, 1) => command(3, running("powering off")),
             _ => command(3, done("h1 is off")),
         });
         let ran = manager.halo(arguments);
-        assert_eq!(ran, Ran { code: Some(0), out: String::new(), err: String::new() }, "{arguments:?}");
-        let asked = manager.asked();
-        let wanted = Asked { method: "POST".into(), path: format!("/api/v1/ha/{path}"), body: body.clone() };
-        assert_eq!(asked[0], wanted);
-        assert_eq!(asked.len() > 1, arguments[0] == "fence", "{arguments:?}");
+        assert_eq!(ran, RunResult { code: Some(0), out: String::new(), err: String::new() }, "{arguments:?}");
+        let requests = manager.requests();
+        let wanted =
+            Request { method: "POST".into(), path: format!("/api/v1/ha/{path}"), body: body.clone() };
+        assert_eq!(requests[0], wanted);
+        assert_eq!(requests.len() > 1, arguments[0] == "fence", "{arguments:?}");
     }
 }
 
@@ -160,15 +162,15 @@ fn refusals_are_in_halos_words() {
         let ran = manager.halo(arguments);
         assert_eq!(
             ran,
-            Ran { code: Some(1), out: String::new(), err: format!("{wanted}\n") },
+            RunResult { code: Some(1), out: String::new(), err: format!("{wanted}\n") },
             "{arguments:?}"
         );
     }
 }
 
 #[test]
-fn a_fence_that_fails_is_told() {
-    let manager = Manager::start(|asked, _| match asked.method.as_str() {
+fn a_failed_fence_is_reported() {
+    let manager = Manager::start(|request, _| match request.method.as_str() {
         "POST" => accepted(3, &[]),
         _ => command(
             3,
@@ -185,14 +187,14 @@ fn a_fence_that_fails_is_told() {
 
 #[test]
 fn power_goes_through_the_manager() {
-    let host = |id: &str, said: &str| {
+    let host = |id: &str, printed: &str| {
         json!({
             "id": id, "address": "", "state": "connected", "detail": "", "since": 0, "active": true, "fenced": false,
-            "power": {"said": said, "at": 0}, "maintenance_until": null, "agent_version": null, "isolation": null,
+            "power": {"said": printed, "at": 0}, "maintenance_until": null, "agent_version": null, "isolation": null,
             "fencing": "", "self_protected": false,
         })
     };
-    let manager = Manager::start(move |asked, _| match (asked.method.as_str(), asked.path.as_str()) {
+    let manager = Manager::start(move |request, _| match (request.method.as_str(), request.path.as_str()) {
         ("GET", "/api/v1/ha/status") => good(json!({
             "cluster": "lab", "managed": true, "epoch": 3, "superseded": false, "maintenance_until": null, "groups": [],
             "alerts": [], "commands": [],
@@ -204,7 +206,7 @@ fn power_goes_through_the_manager() {
     });
     let ran = manager.halo(&["power", "status"]);
     let err = "Could not determine power status for h2, no answer\n";
-    assert_eq!(ran, Ran { code: Some(1), out: "h0 is on\nh1 is off\n".into(), err: err.into() });
+    assert_eq!(ran, RunResult { code: Some(1), out: "h0 is on\nh1 is off\n".into(), err: err.into() });
     let ran = manager.halo(&["power", "off", "h[0,3]"]);
     assert_eq!(ran.code, Some(1));
     assert_eq!(ran.err, "h0 Fence: Success\nh3 Fence result: Failure: no fence device\n");
@@ -215,7 +217,8 @@ fn power_goes_through_the_manager() {
     );
 }
 
-/// `-f` needs no manager: the agent gets its parameters on standard input, and says with its exit code whether a host is on.
+/// `-f` needs no manager. The fence agent reads its parameters from standard input, and its exit code is the
+/// power state.
 #[test]
 fn a_fence_agent_can_be_run_here() {
     let directory = tempfile::tempdir().unwrap();
@@ -238,15 +241,15 @@ fn a_fence_agent_can_be_run_here() {
     };
     let input = || std::fs::read_to_string(directory.path().join("input")).unwrap();
     let ran = halo("on", &["status", "h1", "-f", "powerman"]);
-    assert_eq!(ran, Ran { code: Some(0), out: "h1 is on\n".into(), err: String::new() });
+    assert_eq!(ran, RunResult { code: Some(0), out: "h1 is on\n".into(), err: String::new() });
     assert_eq!(input(), "ipaddr=localhost\naction=status\nplug=h1\n");
     assert_eq!(halo("off", &["status", "h1", "-f", "powerman"]).out, "h1 is off\n");
     let ran = halo("on", &["off", "h[1-2]", "-f", "redfish", "-l", "root", "-p", "secret"]);
     assert_eq!((ran.code, ran.err.as_str()), (Some(0), "h1 Fence: Success\nh2 Fence: Success\n"));
     assert_eq!(input(), "ipaddr=h2\naction=off\nusername=root\npassword=secret\nssl-insecure=true\n");
-    // Nobody is there to give it.
+    // Standard input is empty.
     let ran = halo("on", &["off", "h1", "-f", "redfish", "-l", "root", "-p", "-"]);
-    assert_eq!((ran.code, ran.err.as_str()), (Some(2), "halo: there is no password on standard input\n"));
+    assert_eq!((ran.code, ran.err.as_str()), (Some(2), "halo: no password was given on standard input\n"));
     let mut called = program("sh");
     called.args([
         "-c",
@@ -259,13 +262,13 @@ fn a_fence_agent_can_be_run_here() {
     let ran = halo("bad", &["off", "h1", "-f", "powerman"]);
     assert_eq!(ran.code, Some(1));
     assert_eq!(ran.err, "h1 Fence result: Failure: exit status: 1: bad\n");
-    // 2 means off only as an answer to `status`.
+    // Exit code 2 means "off" only for the action `status`.
     assert_eq!(halo("off", &["off", "h1", "-f", "powerman"]).code, Some(1));
     assert_eq!(halo("on", &["off", "h1", "-f", "redfish"]).code, Some(2));
     assert_eq!(halo("on", &["off", "h1", "-f", "other"]).code, Some(2));
     let ran = halo("on", &["off", "h1"]);
     assert_eq!(ran.code, Some(1));
-    assert!(ran.err.contains("no manager listens on /no/such/socket"), "{ran:?}");
+    assert!(ran.err.contains("cannot connect to the HA manager at /no/such/socket"), "{ran:?}");
 }
 
 #[test]
@@ -277,6 +280,6 @@ fn without_a_manager_the_socket_is_named() {
         called.args(arguments).args(["--socket", "/no/such/socket"]);
         let ran = run(called);
         assert_eq!(ran.code, Some(1), "{ran:?}");
-        assert!(ran.err.starts_with("halo: no manager listens on /no/such/socket"), "{ran:?}");
+        assert!(ran.err.starts_with("halo: cannot connect to the HA manager at /no/such/socket"), "{ran:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! The command lines `coordinatool-client` and `halo`, mostly against mock servers.
+//! Tests of `ctool`, `coordinatool-client` and `halo`, mostly against mock servers.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod connection;

@@ -1,4 +1,4 @@
-//! Standard output of `coordinatool-client`, byte for byte, on pipes and terminals.
+//! Checks the standard output of `coordinatool-client` byte for byte, on pipes and terminals.
 
 use crate::support::{Act, Run, Server, client, reply, run, run_on_terminal};
 use serde_json::{Value, json};
@@ -18,7 +18,7 @@ fn ok(stdout: String) -> Run {
     Run { code: Some(0), stdout, stderr: String::new() }
 }
 
-/// Answers with the text of a recorded session, members in their order.
+/// Returns a server that replies with a recorded status, in its original member order.
 fn recorded() -> Server {
     Server::start(|message, _| match message["command"].as_str() {
         Some("status") => Act::Reply(STATUS_REPLY.trim_end().to_owned()),
@@ -44,7 +44,7 @@ fn status_on_a_terminal_has_its_title_first() {
 }
 
 #[test]
-fn lock_says_ok_or_why_not_and_ends_well() {
+fn lock_prints_the_result_and_exits_with_0() {
     let cases = [("--unlock", 0), ("--lock", 1), ("--lock-quit", 2)];
     for (option, locked) in cases {
         let server = Server::answering(json!({"lock": {"command": "lock"}}));
@@ -103,7 +103,8 @@ const WORK_SHOWN: &str = r#"{
 }"#;
 const DONE_SHOWN: &str = "{\n  \"command\": \"done\"\n}";
 
-/// Gives work once, then closes the connection when it is asked for more and everything given is done.
+/// Returns a server that dispatches one list of requests. On the next `recv` it closes the connection if
+/// `items` is 0, and otherwise stays silent.
 fn one_list(items: usize) -> Server {
     Server::start(move |message, before| match (message["command"].as_str(), before) {
         (Some("recv"), 1) => Act::Reply(WORK.to_owned()),
@@ -140,7 +141,7 @@ fn iterations_count_answers() {
     assert_eq!(run(server.port, &["--lock", "-i", "0"], b""), ok(String::new()));
 }
 
-/// C movers cut the cookie of `done` to 32 bits, so that such a request stays "running" for ever.
+/// C movers truncate the cookie in `done` to 32 bits, so that such a request stays "running" forever.
 #[test]
 fn drain_reports_everything_done_with_the_whole_cookie() {
     let server = one_list(1);

@@ -1,4 +1,4 @@
-//! `coordinatool-client -Q`: what becomes of each kind of input.
+//! Tests how `coordinatool-client -Q` handles each kind of input.
 
 use std::io::{Read, Write};
 use std::thread;
@@ -36,11 +36,11 @@ fn an_item_carries_every_field() {
     assert_eq!(items, [item]);
 }
 
-/// C 0.4 refuses all of these inputs, the whole batch with them: "trailing text at end of file" for a missing last newline,
-/// "Keyword fid=[ not found in "mdt.x.hsm.active_requests=fid=[..." for a header on the record's line, "Keyword data=[ not
-/// found" for a blank line.
+/// The C client 0.4 rejects each of these inputs, together with the rest of the batch. It reports "trailing
+/// text at end of file" for a missing final newline, "Keyword fid=[ not found" for a header on the record's
+/// line, and "Keyword data=[ not found" for a blank line.
 #[test]
-fn whatever_lctl_prints_is_taken() {
+fn every_lctl_output_format_is_accepted() {
     let header = "mdt.x.hsm.active_requests=";
     for (input, count) in [
         (LINE.to_owned(), 1),
@@ -71,7 +71,7 @@ fn nothing_to_queue_needs_no_server() {
     }
 }
 
-/// C 0.4: `Unknown action CANCEL archive#=1 ...`, and nothing at all is queued.
+/// The C client 0.4 fails with `Unknown action CANCEL archive#=1 ...` and queues nothing.
 #[test]
 fn cancels_are_counted_and_not_queued() {
     let cancel = LINE.replace("action=ARCHIVE", "action=CANCEL");
@@ -82,7 +82,7 @@ fn cancels_are_counted_and_not_queued() {
     assert_eq!(items.len(), 1);
 }
 
-/// C 0.4: one bad line, and nothing at all is queued.
+/// The C client 0.4 queues nothing if one line is invalid.
 #[test]
 fn bad_lines_are_numbered_and_the_good_ones_queued() {
     let torn = &LINE[..LINE.len() / 2];
@@ -93,17 +93,17 @@ fn bad_lines_are_numbered_and_the_good_ones_queued() {
     let want = "ERROR line 2: expected words of `key=value`, found `garbage`\n\
                 ERROR line 5: `done=` is missing: the line was cut off, or wrapped by an editor or a mail program\n\
                 ERROR line 6: longer than 16384 bytes\n \
-                WARN 3 bad lines not queued\n";
+                WARN 3 invalid lines not queued\n";
     assert_eq!(got.stderr, want);
     assert_eq!(items.len(), 3);
 
     let (got, items) = queue("\u{0}\n".repeat(5000).as_bytes());
     assert_eq!((got.code, got.stdout.as_str(), items.len()), (Some(1), "", 0));
     assert_eq!(got.stderr.lines().count(), 101, "only the first hundred are shown");
-    assert!(got.stderr.ends_with("WARN 5000 bad lines not queued\n"));
+    assert!(got.stderr.ends_with("WARN 5000 invalid lines not queued\n"));
 }
 
-/// C 0.4 queues `data=[6461207461]` as `da ta\0\0\0`, as if that were all of the data.
+/// The C client 0.4 queues `data=[6461207461]` as `da ta\0\0\0`, as if the data were complete.
 #[test]
 fn data_that_may_be_cut_is_marked_and_not_padded() {
     let mark = json!(true);
@@ -124,9 +124,9 @@ fn data_that_may_be_cut_is_marked_and_not_padded() {
     }
 }
 
-/// C 0.4: "Could not pack hai to json", and nothing at all is queued.
+/// The C client 0.4 fails with "Could not pack hai to json" and queues nothing.
 #[test]
-fn data_that_is_no_text_is_sent_exactly_beside() {
+fn binary_data_is_also_sent_as_base64() {
     let (got, items) = queue(LINE.replace("data=[]", "data=[74FF80]").as_bytes());
     assert_eq!((got.code, got.stdout), (Some(0), queued(1)));
     assert_eq!(items[0]["hai_data"], "t\u{fffd}\u{fffd}");
@@ -134,7 +134,7 @@ fn data_that_is_no_text_is_sent_exactly_beside() {
 }
 
 #[test]
-fn what_a_real_lustre_printed_is_queued() {
+fn recorded_lustre_output_is_queued() {
     let cases = [
         (include_str!("../data/lustre/running_t5.active_requests.txt"), 3, ""),
         (
@@ -145,13 +145,13 @@ fn what_a_real_lustre_printed_is_queued() {
         (
             include_str!("../data/lustre/queued_no_copytool_after_cancel_a3.actions.txt"),
             0,
-            " WARN 1 cancel record not queued\n WARN 6 ended requests not queued\n \
-             WARN 8 waiting requests not queued: the MDT will hand over what waits\n",
+            " WARN 1 cancel record not queued\n WARN 6 completed requests not queued\n \
+             WARN 8 waiting requests not queued: the MDT will send waiting requests itself\n",
         ),
         (
             include_str!("../data/lustre/canceled.actions.txt"),
             6,
-            " WARN 4 cancel records not queued\n WARN 2 ended requests not queued\n",
+            " WARN 4 cancel records not queued\n WARN 2 completed requests not queued\n",
         ),
     ];
     for (input, count, notes) in cases {
@@ -162,9 +162,9 @@ fn what_a_real_lustre_printed_is_queued() {
     }
 }
 
-/// Lists as people save them: of several hosts, with paths, from a mail, in the encodings of other systems.
+/// Lists may come from several hosts, have path prefixes, be quoted in a mail, or use another encoding.
 #[test]
-fn what_other_programs_put_into_a_list_does_not_matter() {
+fn prefixes_from_other_programs_are_ignored() {
     let parameter = |mdt: u32| format!("mdt.testfs0-MDT{mdt:04}.hsm.active_requests=");
     let path = |mdt: u32| format!("/sys/kernel/debug/lustre/mdt/testfs0-MDT{mdt:04}/hsm/active_requests");
     let cases = [
@@ -186,7 +186,7 @@ fn what_other_programs_put_into_a_list_does_not_matter() {
     }
 }
 
-/// Pieces of records could make up a request that nobody has asked for.
+/// Joining the fragments could create a request that was never submitted.
 #[test]
 fn wrapped_lines_are_refused_with_the_cause() {
     let wrapped = LINE.replace(" compound", "\ncompound").replace(" extent", "\nextent");
@@ -195,7 +195,7 @@ fn wrapped_lines_are_refused_with_the_cause() {
     assert_eq!(got.stderr.matches("wrapped by an editor or a mail program").count(), 3, "{}", got.stderr);
 }
 
-/// One server of metadata may serve several file systems, whose files have the same FIDs.
+/// One metadata server can serve several file systems, whose files have the same FIDs.
 #[test]
 fn requests_of_other_file_systems_are_left_out() {
     let of = |fsname: &str| format!("mdt.{fsname}-MDT0000.hsm.active_requests=\n{LINE}\n{LINE}\n");
@@ -209,12 +209,12 @@ fn requests_of_other_file_systems_are_left_out() {
             _ => reply(&json!({"command": "ehlo"})),
         });
         let got = run(server.port, options, input.as_bytes());
-        let stderr = " WARN 6 requests not queued: of other file systems\n";
+        let stderr = " WARN 6 requests not queued: the server does not serve that file system\n";
         assert_eq!(got, Run { code: Some(0), stdout: queued(2), stderr: stderr.into() }, "{options:?}");
     }
 }
 
-/// The C client sends the name as `hal_fsname`, which no server reads, and aborts when it ends.
+/// The C client sends the name as `hal_fsname`, which no server reads, and then aborts at exit.
 #[test]
 fn the_file_system_is_sent_where_servers_look_for_it() {
     let refusal = json!({"command": "queue", "status": 22, "error": "Bad fsname"});
@@ -226,13 +226,13 @@ fn the_file_system_is_sent_where_servers_look_for_it() {
     assert_eq!(server.received()[1]["fsname"], "other");
 }
 
-/// A line with another cookie each time.
+/// Returns an input line with the cookie `number`.
 fn numbered(number: usize) -> String {
     format!("{}\n", LINE.replace("0x617d23ef", &format!("{number:#x}")))
 }
 
-/// More requests than fit into one message of C's go through in bounded messages, and their answers come as one. The first
-/// messages are sent while the input is still being written: nothing waits for its end.
+/// An input that is too large for one message of the C version is sent in bounded messages, and the replies
+/// are merged. The first messages are sent before the input ends.
 #[test]
 fn a_large_input_streams() {
     const COUNT: usize = 100_000;
@@ -258,7 +258,7 @@ fn a_large_input_streams() {
         }
         cookies.len()
     };
-    // Whole messages' worth of these lines is on its way although the input has not ended.
+    // Full messages arrive although standard input is still open.
     while take(server.next()) < 4000 {}
     write(5000..COUNT);
     drop(stdin);
@@ -273,7 +273,7 @@ fn a_large_input_streams() {
 }
 
 #[test]
-fn a_server_that_goes_away_midway_is_reported_with_what_it_acknowledged() {
+fn a_disconnect_reports_the_acknowledged_count() {
     let server = Server::start(|message, before| match (message["command"].as_str(), before) {
         (Some("queue"), 1) => {
             reply(&json!({"command": "queue", "enqueued": items(message).len() - 10, "skipped": 10}))
@@ -288,17 +288,17 @@ fn a_server_that_goes_away_midway_is_reported_with_what_it_acknowledged() {
     let got = finish(child);
     writer.join().unwrap();
     assert_eq!((got.code, got.stdout.as_str()), (Some(1), ""));
-    let acknowledged = "2000 requests were acknowledged (1990 queued, 10 known already)";
+    let acknowledged = "2000 requests were acknowledged (1990 queued, 10 already known)";
     assert!(got.stderr.contains(acknowledged), "{}", got.stderr);
 }
 
-/// After -22 (items that it cannot read) a server has taken the other ones, and the C client ends with 0. After any
-/// other failure the rest is kept back.
+/// After -EINVAL (unparsable items) the server has accepted the other items, and the C client exits with 0.
+/// After any other failure, the remaining input is not sent.
 #[test]
 fn failures_of_the_server_end_in_a_failure() {
     let cases = [
-        (-22, "Error while parsing hsm action items", 3, "the server could not take all requests"),
-        (-28, "No space left", 1, "the server took no more requests"),
+        (-22, "Error while parsing hsm action items", 3, "the server rejected some requests"),
+        (-28, "No space left", 1, "the server stopped accepting requests"),
     ];
     for (status, error, least, complaint) in cases {
         let server = Server::start(move |message, before| match (message["command"].as_str(), before) {
@@ -322,9 +322,9 @@ fn failures_of_the_server_end_in_a_failure() {
     }
 }
 
-/// A reader of standard output that goes away is no reason to lose requests.
+/// A closed standard output must not cause requests to be lost.
 #[test]
-fn requests_are_queued_even_if_nobody_reads_the_reply() {
+fn requests_are_queued_even_if_stdout_is_closed() {
     let server = Server::counting();
     let mut child = spawn(server.port, &["-Q"]);
     drop(child.stdout.take());

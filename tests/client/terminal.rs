@@ -1,8 +1,8 @@
-//! What a person meets at a terminal: tables that fit it, help, colours, and completion by the shells themselves.
+//! Tests interactive use: table widths, help, colors, progress bars, and completion in real shells.
 
 use std::process::Command;
 
-use crate::ha_support::{Manager, Say, good, program, run, shown_at_terminal};
+use crate::ha_support::{Manager, Response, good, program, run, shown_at_terminal};
 use serde_json::{Value, json};
 
 fn movers() -> Value {
@@ -20,9 +20,9 @@ fn ended() -> Value {
             "status": 5, "mover": "mover-a.example.org", "queued": 1, "sent": 2, "ended": 3, "data": {"text": "tag=a"}}])
 }
 
-/// Answers what the daemon and the manager answer.
+/// Returns a mock that serves the APIs of both the HSM daemon and the HA manager.
 fn daemon() -> Manager {
-    Manager::start(|asked, _| match asked.path.split('?').next().unwrap_or_default() {
+    Manager::start(|request, _| match request.path.split('?').next().unwrap_or_default() {
         "/api/v1/hsm/movers" => good(movers()),
         "/api/v1/hsm/status" => good(json!({"fsname": "fs", "version": "1", "movers": movers()})),
         "/api/v1/hsm/history" => good(ended()),
@@ -34,7 +34,7 @@ fn daemon() -> Manager {
                 "location": "oss1", "stopped_by_operator": false, "maintenance_until": null, "resources": [],
             }],
         })),
-        _ => Say::Answer(404, String::new()),
+        _ => Response::Answer(404, String::new()),
     })
 }
 
@@ -50,7 +50,7 @@ fn tables_fit_the_terminal_and_lose_nothing() {
     let daemon = daemon();
     for arguments in [&["movers"][..], &["status"], &["history"]] {
         let piped = run(client(&daemon, arguments)).out;
-        assert!(piped.lines().any(|line| line.len() > 100), "a row is a line: {piped}");
+        assert!(piped.lines().any(|line| line.len() > 100), "piped rows must not wrap: {piped}");
         for columns in [60, 80, 120] {
             let shown = shown_at_terminal(client(&daemon, arguments), columns);
             for line in shown.lines() {
@@ -63,9 +63,9 @@ fn tables_fit_the_terminal_and_lose_nothing() {
     }
 }
 
-/// no-color.org
+/// See no-color.org.
 #[test]
-fn colours_can_be_forbidden() {
+fn no_color_disables_colors() {
     let daemon = daemon();
     for arguments in [&["status", "--help"][..], &["ha", "--help"], &["ha", "stats"]] {
         let mut command = client(&daemon, arguments);
@@ -75,7 +75,7 @@ fn colours_can_be_forbidden() {
         command.env("TERM", "xterm").env("NO_COLOR", "1");
         assert!(!shown_at_terminal(command, 80).contains('\x1b'), "{arguments:?}");
     }
-    // The daemon's log.
+    // `NO_COLOR` also applies to the daemon's log.
     let log = |forbidden: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_coordinatool"));
         command.args(["-c", "/dev/null", "/no/such/mount"]).env("NO_COLOR", forbidden);
@@ -85,9 +85,9 @@ fn colours_can_be_forbidden() {
     assert!(log("1").contains("/no/such/mount") && !log("1").contains('\x1b'), "{}", log("1"));
 }
 
-/// What a command has of its own comes before what many have.
+/// A command's own options come before the shared ones.
 #[test]
-fn help_begins_with_what_is_special() {
+fn help_lists_specific_options_first() {
     let daemon = daemon();
     for (arguments, own, common) in [
         (&["drain", "--help"][..], "--wait", "--socket"),
@@ -114,7 +114,7 @@ fn a_mistyped_subcommand_gets_the_nearest() {
     }
 }
 
-/// What each shell offers behind some words.
+/// Returns the candidates that `shell` offers at the end of `line`.
 fn offered(daemon: &Manager, shell: &str, line: &str) -> Vec<String> {
     let name = line.split(' ').next().unwrap();
     let mut halo = vec!["ha", "completion", shell];
@@ -132,7 +132,7 @@ fn offered(daemon: &Manager, shell: &str, line: &str) -> Vec<String> {
             "source {file}; line='{line}'; COMP_WORDS=($line); [[ $line != *' ' ]] || COMP_WORDS+=('')\n\
              COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1)); {function} {name}; printf '%s\\n' \"${{COMPREPLY[@]}}\""
         )),
-        // _describe is zsh's own way to show what an array holds; here it only prints it.
+        // Replace zsh's `_describe` with a function that prints the candidates.
         "zsh" => command.args(["-f", "-c"]).arg(format!(
             "compdef() {{ }}; _files() {{ print files }}; _describe() {{ print -l -- ${{(P)4}} }}; source {file}\n\
              words=(${{(s: :)${{:-{line}}}}}); [[ '{line}' != *' ' ]] || words+=(''); CURRENT=$#words; {function}"
@@ -170,7 +170,7 @@ fn shells_complete_words_options_and_names() {
             assert_eq!(offered(&daemon, shell, line), wanted, "{shell}: {line}");
         }
     }
-    // Nobody answers: no names, and no word about it.
-    let nobody = Manager::start(|_, _| Say::Nothing);
+    // If the daemon does not respond, completion offers nothing and prints no error.
+    let nobody = Manager::start(|_, _| Response::Nothing);
     assert_eq!(offered(&nobody, "bash", "coordinatool-client drain m"), Vec::<String>::new());
 }

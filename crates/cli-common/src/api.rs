@@ -1,4 +1,4 @@
-//! HTTP with the manager, over its unix socket or TLS.
+//! HTTP client for the API of an HA manager or HSM daemon, over a Unix socket or TLS.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,49 +20,38 @@ use tokio::sync::mpsc;
 use crate::console::complain;
 use crate::remote::Remote;
 
-/// No answer is longer: thousands of hosts with all that is known of them are a few MiB.
-const MAX_ANSWER: usize = 256 << 20;
-/// No event is longer.
-const MAX_EVENT: usize = 1 << 20;
-/// How long an answer may take that does not wait for anything.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Size limit of a response body. The status of thousands of hosts takes a few MiB.
+const MAX_RESPONSE_BYTES: usize = 256 << 20;
+/// Size limit of one line of a streamed response.
+const MAX_LINE_BYTES: usize = 1 << 20;
+/// Timeout for a request that the server completes without waiting for anything.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long it is waited for that a standby takes over, and how often that is looked at.
-const TAKEOVER: Duration = Duration::from_secs(20);
-const AGAIN: Duration = Duration::from_millis(250);
+/// How long a request is retried while no manager is the leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
+const LEADER_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// What went wrong with a request.
+/// An API request failed. The messages name the HA manager; the HSM commands format their own.
 #[derive(Debug, thiserror::Error)]
 pub enum ApiError {
-    /// Nobody to ask.
-    #[error("no manager listens on {}: {why}", socket.display())]
+    /// The connection could not be established.
+    #[error("cannot connect to the HA manager at {}: {why}", socket.display())]
     NoManager {
-        /// Where.
+        /// The socket path, or the remote host and port.
         socket: PathBuf,
-        /// Why not.
         why: io::Error,
     },
-    /// This user may not ask.
-    #[error("cannot reach the manager on {}: {why}; the socket is for its owner, root as a rule", socket.display())]
-    Forbidden {
-        /// Where.
-        socket: PathBuf,
-        /// What the system says.
-        why: io::Error,
-    },
-    /// The connection broke, or took too long.
-    #[error("lost the manager: {0}")]
+    /// The socket's permissions exclude this user.
+    #[error("cannot connect to the HA manager at {}: {why}; only the socket's owner (usually root) has access", socket.display())]
+    Forbidden { socket: PathBuf, why: io::Error },
+    /// The connection broke or timed out.
+    #[error("lost the connection to the HA manager: {0}")]
     Lost(String),
-    /// The manager said no.
+    /// The server rejected the request. `errors` has at least one entry.
     #[error("{}", errors.join("\n"))]
-    Refused {
-        /// With this code.
-        status: StatusCode,
-        /// For these reasons, at least one.
-        errors: Vec<String>,
-    },
-    /// The answer makes no sense.
-    #[error("the manager's answer cannot be read: {0}")]
+    Refused { status: StatusCode, errors: Vec<String> },
+    /// The response could not be parsed.
+    #[error("invalid response from the HA manager: {0}")]
     Strange(String),
 }
 
@@ -95,17 +84,17 @@ struct Envelope {
     response: Value,
 }
 
-/// The manager.
+/// A client for the API of one HA manager or HSM daemon.
 #[derive(Debug, Clone)]
-pub struct Api(Way);
+pub struct Api(Transport);
 
 #[derive(Debug, Clone)]
-enum Way {
+enum Transport {
     Socket(PathBuf),
     Remote(Remote),
 }
 
-impl Way {
+impl Transport {
     async fn connect(&self) -> Result<Box<dyn Stream>, ApiError> {
         match self {
             Self::Socket(socket) => match UnixStream::connect(socket).await {
@@ -117,36 +106,38 @@ impl Way {
             },
             Self::Remote(remote) => match remote.connect().await {
                 Ok(stream) => Ok(Box::new(stream)),
-                Err(why) if is_distrust(&why) => Err(distrust(&why)),
+                Err(why) if is_distrust(&why) => Err(certificate_error(&why)),
                 Err(why) => Err(ApiError::NoManager { socket: remote.to_string().into(), why }),
             },
         }
     }
 }
 
-fn distrust(why: &io::Error) -> ApiError {
-    let errors = vec![format!("no trust between this certificate and the server's: {why}")];
+fn certificate_error(why: &io::Error) -> ApiError {
+    let errors =
+        vec![format!("TLS certificate verification failed between this client and the server: {why}")];
     ApiError::Refused { status: StatusCode::FORBIDDEN, errors }
 }
 
-/// That our certificate is refused shows only at the first read.
-fn lost(error: client::Error) -> ApiError {
+/// Converts a transport error. A rejected client certificate is detected here, because TLS 1.3 reports it
+/// only at the first read.
+fn transport_error(error: client::Error) -> ApiError {
     let cause = error.io_cause().filter(|cause| is_distrust(cause));
-    cause.map_or_else(|| ApiError::Lost(error.to_string()), distrust)
+    cause.map_or_else(|| ApiError::Lost(error.to_string()), certificate_error)
 }
 
 impl Api {
-    /// The manager that listens there.
+    /// Returns a client for the API on a local Unix socket.
     pub fn new(socket: &Path) -> Self {
-        Self(Way::Socket(socket.to_owned()))
+        Self(Transport::Socket(socket.to_owned()))
     }
 
-    /// One on another host.
+    /// Returns a client for the API on another host.
     pub fn remote(remote: Remote) -> Self {
-        Self(Way::Remote(remote))
+        Self(Transport::Remote(remote))
     }
 
-    /// `GET`, and what is in the envelope.
+    /// Sends a `GET` request and returns the envelope's `response`.
     ///
     /// # Errors
     /// See [`ApiError`].
@@ -154,7 +145,7 @@ impl Api {
         Ok(self.request(Method::GET, path, None, Duration::ZERO).await?)
     }
 
-    /// `GET` of something that is answered after `time` at the latest.
+    /// Like [`Self::get`], for a request that the server may hold for up to `time`.
     ///
     /// # Errors
     /// See [`ApiError`].
@@ -162,7 +153,7 @@ impl Api {
         Ok(self.request(Method::GET, path, None, time).await?)
     }
 
-    /// `POST`, and what is in the envelope.
+    /// Sends a `POST` request and returns the envelope's `response`.
     ///
     /// # Errors
     /// See [`ApiError`].
@@ -170,7 +161,7 @@ impl Api {
         Ok(self.request(Method::POST, path, Some(body), Duration::ZERO).await?)
     }
 
-    /// `POST` of something that is answered after `time` at the latest.
+    /// Like [`Self::post`], for a request that the server may hold for up to `time`.
     ///
     /// # Errors
     /// See [`ApiError`].
@@ -183,14 +174,14 @@ impl Api {
         Ok(self.request(Method::POST, path, Some(body), time).await?)
     }
 
-    /// `GET` of an answer without an envelope: HALO's.
+    /// Sends a `GET` request to one of the HALO-compatible endpoints, whose responses have no envelope.
     ///
     /// # Errors
     /// See [`ApiError`].
     pub async fn get_plain<T: DeserializeOwned>(&self, path: &str) -> Result<T, ApiError> {
-        let (status, body) = self.whole(Method::GET, path, None, PATIENCE).await?;
+        let (status, body) = self.exchange(Method::GET, path, None, RESPONSE_TIMEOUT).await?;
         if !status.is_success() {
-            return Err(refusal(status, &body).error);
+            return Err(parse_rejection(status, &body).error);
         }
         serde_json::from_slice(&body).map_err(|error| ApiError::Strange(error.to_string()))
     }
@@ -206,31 +197,31 @@ impl Api {
         body: Option<&Value>,
         time: Duration,
     ) -> Result<T, Failure> {
-        let (status, body) = self.whole(method, path, body, PATIENCE + time).await?;
-        read(status, &body)
+        let (status, body) = self.exchange(method, path, body, RESPONSE_TIMEOUT + time).await?;
+        parse_envelope(status, &body)
     }
 
-    async fn whole(
+    async fn exchange(
         &self,
         method: Method,
         path: &str,
         body: Option<&Value>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<(StatusCode, Bytes), ApiError> {
-        let whole = async {
+        let exchange = async {
             let response = self.send(method, path, body).await?;
             let status = response.status();
-            match read_body(response.into_body(), MAX_ANSWER).await {
+            match read_body(response.into_body(), MAX_RESPONSE_BYTES).await {
                 Ok(body) => Ok((status, body)),
                 Err(client::Error::TooLong) => {
-                    Err(ApiError::Strange(format!("it is longer than {MAX_ANSWER} bytes")))
+                    Err(ApiError::Strange(format!("the body is longer than {MAX_RESPONSE_BYTES} bytes")))
                 }
                 Err(error) => Err(ApiError::Lost(error.to_string())),
             }
         };
-        tokio::time::timeout(patience, whole)
+        tokio::time::timeout(timeout, exchange)
             .await
-            .unwrap_or_else(|_| Err(ApiError::Lost(format!("no answer for {} s", patience.as_secs()))))
+            .unwrap_or_else(|_| Err(ApiError::Lost(format!("no response within {} s", timeout.as_secs()))))
     }
 
     async fn send(
@@ -241,40 +232,44 @@ impl Api {
     ) -> Result<Response<Incoming>, ApiError> {
         let kind = body.map(|_| "application/json");
         let body = body.map_or_else(Full::default, |body| Full::new(Bytes::from(body.to_string())));
-        let until = Instant::now() + TAKEOVER;
-        let mut waits = false;
+        let until = Instant::now() + LEADER_TIMEOUT;
+        let mut is_waiting = false;
         loop {
             let mut answer = self.send_body(method.clone(), path, kind, body.clone()).await;
             let leader = answer.as_ref().ok().and_then(|answer| self.redirected(answer));
             if let Some(leader) = &leader {
                 answer = leader.send_body(method.clone(), path, kind, body.clone()).await;
             }
-            let several =
-                waits || leader.is_some() || matches!(&self.0, Way::Remote(remote) if remote.has_standbys());
-            // Only what cannot have been done is sent again.
-            let again = match &answer {
+            let has_standbys = is_waiting
+                || leader.is_some()
+                || matches!(&self.0, Transport::Remote(remote) if remote.has_standbys());
+            // Retry only if the request cannot have changed anything.
+            let should_retry = match &answer {
                 Ok(answer) => {
                     answer.status() == StatusCode::TEMPORARY_REDIRECT
                         || (answer.status() == StatusCode::SERVICE_UNAVAILABLE
                             && answer.headers().contains_key(header::RETRY_AFTER))
                 }
                 Err(ApiError::NoManager { .. }) => leader.is_some(),
-                Err(ApiError::Lost(_)) => several && method == Method::GET,
+                Err(ApiError::Lost(_)) => has_standbys && method == Method::GET,
                 Err(_) => false,
             };
-            if !again || Instant::now() >= until {
+            if !should_retry || Instant::now() >= until {
                 return answer;
             }
-            if !std::mem::replace(&mut waits, true) {
-                complain(&format!("no manager leads: waiting up to {} s for one", TAKEOVER.as_secs()));
+            if !std::mem::replace(&mut is_waiting, true) {
+                complain(&format!(
+                    "no HA manager is the leader; waiting up to {} s for an election",
+                    LEADER_TIMEOUT.as_secs()
+                ));
             }
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(LEADER_RETRY_INTERVAL).await;
         }
     }
 
-    /// The leader that a standby names.
+    /// Returns a client for the leader if `answer` is a redirect from a standby.
     fn redirected(&self, answer: &Response<Incoming>) -> Option<Self> {
-        let (Way::Remote(remote), StatusCode::TEMPORARY_REDIRECT) = (&self.0, answer.status()) else {
+        let (Transport::Remote(remote), StatusCode::TEMPORARY_REDIRECT) = (&self.0, answer.status()) else {
             return None;
         };
         remote.redirected(answer.headers().get(header::LOCATION)?.to_str().ok()?).map(Self::remote)
@@ -291,16 +286,17 @@ impl Api {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        let connection = Connection::start(self.0.connect().await?).await.map_err(lost)?;
+        let connection = Connection::start(self.0.connect().await?).await.map_err(transport_error)?;
         let mut request = Request::builder().method(method).uri(path).header("host", "coordinatool");
         if let Some(kind) = kind {
             request = request.header("content-type", kind);
         }
         let request = request.body(body).map_err(|error| ApiError::Strange(error.to_string()))?;
-        connection.send(request).await.map_err(lost)
+        connection.send(request).await.map_err(transport_error)
     }
 
-    /// `POST` of a long text as it comes: an error in `parts` breaks it off.
+    /// Sends a `POST` request whose text body is streamed from `parts`. An error in `parts` aborts the
+    /// request.
     ///
     /// # Errors
     /// See [`ApiError`].
@@ -309,17 +305,18 @@ impl Api {
         path: &str,
         parts: mpsc::Receiver<io::Result<Bytes>>,
     ) -> Result<T, ApiError> {
-        let response = self.send_body(Method::POST, path, Some("text/plain"), Parts(parts)).await?;
+        let response = self.send_body(Method::POST, path, Some("text/plain"), StreamedBody(parts)).await?;
         let status = response.status();
-        let body = read_body(response.into_body(), MAX_ANSWER).await;
+        let body = read_body(response.into_body(), MAX_RESPONSE_BYTES).await;
         let body = body.map_err(|error| ApiError::Lost(error.to_string()))?;
-        Ok(read(status, &body)?)
+        Ok(parse_envelope(status, &body)?)
     }
 
-    /// A stream of events (`text/event-stream`): calls `each` with the data of each of them, until the manager ends it.
+    /// Calls `each` with the data of every event of a `text/event-stream`, until the server closes the
+    /// stream.
     ///
     /// # Errors
-    /// See [`ApiError`]; what `each` returns ends the stream as well.
+    /// See [`ApiError`]. An error from `each` also ends the stream.
     pub async fn follow(
         &self,
         path: &str,
@@ -332,10 +329,11 @@ impl Api {
         self.lines(path, &mut data).await
     }
 
-    /// A long answer: calls `each` with each of its lines as they come.
+    /// Calls `each` with every line of a response as the line arrives.
     ///
     /// # Errors
-    /// See [`ApiError`]; what `each` returns ends it as well. An answer that is cut off is [`ApiError::Lost`].
+    /// See [`ApiError`]. An error from `each` also ends the request. A truncated response is
+    /// [`ApiError::Lost`].
     pub async fn lines(
         &self,
         path: &str,
@@ -345,8 +343,8 @@ impl Api {
         let status = response.status();
         let mut body = response.into_body();
         if !status.is_success() {
-            let text = read_body(body, MAX_EVENT).await.unwrap_or_default();
-            return Err(refusal(status, &text).error);
+            let text = read_body(body, MAX_LINE_BYTES).await.unwrap_or_default();
+            return Err(parse_rejection(status, &text).error);
         }
         let mut rest: Vec<u8> = Vec::new();
         while let Some(frame) = body.frame().await {
@@ -360,29 +358,29 @@ impl Api {
                 each(line.trim_end_matches('\r'))?;
             }
             rest.drain(..begin);
-            if rest.len() > MAX_EVENT {
-                return Err(ApiError::Strange(format!("a line is longer than {MAX_EVENT} bytes")));
+            if rest.len() > MAX_LINE_BYTES {
+                return Err(ApiError::Strange(format!("a line is longer than {MAX_LINE_BYTES} bytes")));
             }
         }
         if rest.is_empty() { Ok(()) } else { each(&String::from_utf8_lossy(&rest)) }
     }
 }
 
-/// What is in the envelope.
-fn read<T: DeserializeOwned>(status: StatusCode, body: &[u8]) -> Result<T, Failure> {
+/// Parses a response body and returns the envelope's `response`.
+fn parse_envelope<T: DeserializeOwned>(status: StatusCode, body: &[u8]) -> Result<T, Failure> {
     if !status.is_success() {
-        return Err(refusal(status, body));
+        return Err(parse_rejection(status, body));
     }
     let envelope: Envelope =
         serde_json::from_slice(body).map_err(|error| ApiError::Strange(error.to_string()))?;
     serde_json::from_value(envelope.response).map_err(|error| ApiError::Strange(error.to_string()).into())
 }
 
-/// A body that comes in parts.
+/// A request body that is streamed from a channel.
 #[derive(Debug)]
-struct Parts(mpsc::Receiver<io::Result<Bytes>>);
+struct StreamedBody(mpsc::Receiver<io::Result<Bytes>>);
 
-impl Body for Parts {
+impl Body for StreamedBody {
     type Data = Bytes;
     type Error = io::Error;
 
@@ -394,8 +392,8 @@ impl Body for Parts {
     }
 }
 
-/// The reasons in a refusal, whatever form they have.
-fn refusal(status: StatusCode, body: &[u8]) -> Failure {
+/// Builds the error for a rejected request from a JSON or plain-text response body.
+fn parse_rejection(status: StatusCode, body: &[u8]) -> Failure {
     let ErrorResponse { kind, mut errors } = ErrorResponse::parse(status, body).unwrap_or_else(|| {
         let text = String::from_utf8_lossy(&body[..body.len().min(4096)]);
         let text = text.trim();
@@ -403,7 +401,7 @@ fn refusal(status: StatusCode, body: &[u8]) -> Failure {
         ErrorResponse { kind: None, errors }
     });
     if errors.is_empty() {
-        errors.push(format!("the manager answered {status}"));
+        errors.push(format!("the server returned HTTP status {status}"));
     }
     Failure { error: ApiError::Refused { status, errors }, kind }
 }
@@ -413,14 +411,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reasons_are_found() {
-        let errors = |body: &str| match refusal(StatusCode::CONFLICT, body.as_bytes()).error {
+    fn errors_are_extracted_from_any_response_body() {
+        let errors = |body: &str| match parse_rejection(StatusCode::CONFLICT, body.as_bytes()).error {
             ApiError::Refused { errors, .. } => errors,
             other => panic!("{other}"),
         };
         assert_eq!(errors(r#"{"errors":["a","b"],"success":false}"#), ["a", "b"]);
         assert_eq!(errors("Partner is deactivated.\n"), ["Partner is deactivated."]);
-        assert_eq!(errors(""), ["the manager answered 409 Conflict"]);
-        assert_eq!(errors("{}"), ["the manager answered 409 Conflict"]);
+        assert_eq!(errors(""), ["the server returned HTTP status 409 Conflict"]);
+        assert_eq!(errors("{}"), ["the server returned HTTP status 409 Conflict"]);
     }
 }

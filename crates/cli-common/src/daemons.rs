@@ -1,13 +1,13 @@
-//! The HSM daemons of this host: each has sockets that carry the name of its file system.
+//! Finds the HSM daemons on this host by their sockets, which are named after their file systems.
 //!
-//! Where nobody says which daemon is meant, the only one is. One that was killed or that is only about to start counts as
-//! well, so that another one never takes its place.
+//! A command that selects no daemon uses the only one. Daemons that were killed or have not started yet also
+//! count, so that a command never reaches the daemon of another file system by accident.
 
 use std::io;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
-/// Where systemd has what starts with the host (systemd.unit(5), `.wants/`).
+/// The directory in which systemd links the units that start at boot (see `.wants/` in systemd.unit(5)).
 pub const ENABLED: &str = "/etc/systemd/system/multi-user.target.wants";
 
 /// A daemon's socket.
@@ -15,24 +15,22 @@ pub const ENABLED: &str = "/etc/systemd/system/multi-user.target.wants";
 pub struct Socket {
     /// The file system that the daemon serves.
     pub fsname: String,
-    /// Where the socket is.
     pub path: PathBuf,
-    /// Whether anybody listens on it: not after a daemon was killed.
+    /// False for a socket that a killed daemon left behind.
     pub listens: bool,
 }
 
-/// Which daemon is meant where nobody says it.
+/// The result of searching for the only daemon on this host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Only {
-    /// There is none.
+    /// No daemon is running.
     Nobody,
-    /// This one.
     One(PathBuf),
-    /// It could be several: which, as a sentence.
+    /// The choice is ambiguous. The message lists the candidates.
     Several(String),
 }
 
-/// The sockets in a directory whose names are `prefix`, the file system, `.sock`; sorted.
+/// Returns the sockets named `PREFIX` + `FSNAME` + `.sock` in `directory`, sorted by file system.
 pub fn sockets(directory: &Path, prefix: &str) -> Vec<Socket> {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     let mut found: Vec<Socket> = entries
@@ -49,34 +47,35 @@ pub fn sockets(directory: &Path, prefix: &str) -> Vec<Socket> {
     found
 }
 
-/// Names of file systems for a message: `one`, `two` (does not run).
+/// Formats the file system names for a message: `one`, `two` (not running).
 pub fn list(sockets: &[Socket]) -> String {
     let name = |socket: &Socket| {
-        let note = if socket.listens { "" } else { " (does not run)" };
+        let note = if socket.listens { "" } else { " (not running)" };
         format!("`{}`{note}", socket.fsname)
     };
     sockets.iter().map(name).collect::<Vec<_>>().join(", ")
 }
 
-/// The only daemon with a socket in `directory`, where `enabled` has the units that start with the host.
+/// Finds the only daemon with a socket in `directory`. `enabled` is the directory of the units that start at
+/// boot.
 pub fn only(directory: &Path, prefix: &str, enabled: &Path) -> Only {
     let found = sockets(directory, prefix);
     let live: Vec<&Socket> = found.iter().filter(|socket| socket.listens).collect();
-    let units = instances(enabled);
+    let units = enabled_instances(enabled);
     match live.as_slice() {
         [] => Only::Nobody,
         [one] if found.len() == 1 && units.len() < 2 => Only::One(one.path.clone()),
         [_] if found.len() == 1 => Only::Several(format!(
-            "only the daemon of {} runs, and this host is to run several: {}",
+            "only the HSM daemon for {} is running, but several are enabled on this host: {}",
             list(&found),
             units.join(", ")
         )),
-        _ => Only::Several(format!("this host has daemons of several file systems: {}", list(&found))),
+        _ => Only::Several(format!("this host has HSM daemons for several file systems: {}", list(&found))),
     }
 }
 
-/// The instances of `coordinatool@.service` that start with the host, one for each mount; sorted.
-fn instances(enabled: &Path) -> Vec<String> {
+/// Returns the sorted names of the enabled `coordinatool@.service` instances. There is one for each mount.
+pub fn enabled_instances(enabled: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(enabled).into_iter().flatten().flatten();
     let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
     let mut names: Vec<String> =
@@ -92,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_that_is_away_is_not_replaced_by_another() {
+    fn a_stopped_daemon_keeps_the_choice_ambiguous() {
         let directory = tempfile::tempdir().unwrap();
         let enabled = tempfile::tempdir().unwrap();
         let at = |name: &str| directory.path().join(name);
@@ -106,12 +105,12 @@ mod tests {
 
         std::fs::write(enabled.path().join("coordinatool@mnt-two.service"), "").unwrap();
         let Only::Several(text) = only() else { panic!("{:?}", only()) };
-        assert!(text.contains("`one` runs") && text.contains("coordinatool@mnt-two.service"), "{text}");
+        assert!(text.contains("`one` is running") && text.contains("coordinatool@mnt-two.service"), "{text}");
         std::fs::remove_file(enabled.path().join("coordinatool@mnt-two.service")).unwrap();
 
         let _two = UnixListener::bind(at("hsm-two.sock")).unwrap();
         drop(one);
         let Only::Several(text) = only() else { panic!("{:?}", only()) };
-        assert!(text.ends_with("`one` (does not run), `two`"), "{text}");
+        assert!(text.ends_with("`one` (not running), `two`"), "{text}");
     }
 }

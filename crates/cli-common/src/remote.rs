@@ -12,46 +12,51 @@ use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
-/// Time to connect and shake hands.
-const PATIENCE: Duration = Duration::from_secs(15);
-const HEADING: &str = "On another host";
+/// Timeout for the TCP connection and the TLS handshake together.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+const HEADING: &str = "Remote access";
 
-/// Which host, and as who.
+/// The options that select a remote server and the client certificate.
 #[derive(Debug, Clone, Default, Args)]
 pub struct RemoteOptions {
-    /// Ask this host over TLS; of several with commas, the first that answers
+    /// Connect to this host over TLS; with a comma-separated list, use the first host that responds
     #[arg(long, global = true, value_name = "HOST[:PORT]", conflicts_with = "socket", help_heading = HEADING)]
     pub server: Option<String>,
-    /// Your NAME.crt, with NAME.key and ca.crt beside it [default: $COORDINATOOL_CERTIFICATE, /etc/coordinatool/tls/client.crt]
+    /// Client certificate NAME.crt, with NAME.key and ca.crt in the same directory [default:
+    /// $COORDINATOOL_CERTIFICATE, /etc/coordinatool/tls/client.crt]
     #[arg(long, global = true, value_name = "FILE", help_heading = HEADING)]
     pub certificate: Option<PathBuf>,
 }
 
 impl RemoteOptions {
-    /// The server that is named, if one is. `port` is the usual one.
+    /// Returns the server given with `--server`, if any. `port` is the default port.
     ///
     /// # Errors
-    /// When it is no host and port, or the certificate cannot be used.
+    /// Fails if the address is invalid or the certificate cannot be loaded.
     pub fn open(&self, port: u16) -> Result<Option<Remote>, String> {
         let Some(server) = &self.server else { return Ok(None) };
         let parse = |one: &str| {
-            split(one.trim(), port).ok_or_else(|| format!("--server: {one:?} is not HOST or HOST:PORT"))
+            split(one.trim(), port)
+                .ok_or_else(|| format!("invalid --server {one:?}: expected HOST or HOST:PORT"))
         };
         let servers = server.split(',').map(parse).collect::<Result<_, _>>()?;
-        let told = self
+        let configured = self
             .certificate
             .clone()
             .or_else(|| std::env::var_os("COORDINATOOL_CERTIFICATE").map(PathBuf::from));
-        let certificate = told.unwrap_or_else(|| "/etc/coordinatool/tls/client.crt".into());
+        let certificate = configured.unwrap_or_else(|| "/etc/coordinatool/tls/client.crt".into());
         let paths = Paths::beside(&certificate);
         let identity = Identity::load(&paths).map_err(|error| {
-            format!("{error} (`coordinatool-client ca issue NAME --role admin` makes a certificate, --certificate FILE names it)")
+            format!(
+                "{error}; create a client certificate with `ctool cert issue NAME --role admin` and \
+                 pass it with --certificate FILE"
+            )
         })?;
         Ok(Some(Remote { servers, identity }))
     }
 }
 
-/// An API on another host.
+/// The addresses of a remote API, and the certificate to present to it.
 #[derive(Debug, Clone)]
 pub struct Remote {
     servers: Vec<(ServerName<'static>, u16)>,
@@ -59,19 +64,19 @@ pub struct Remote {
 }
 
 impl Remote {
-    /// Where a standby says that the leader is.
+    /// Returns the leader that a standby named in its `Location` header.
     pub(super) fn redirected(&self, location: &str) -> Option<Self> {
         let server = split(location.strip_prefix("https://")?.split('/').next()?, HA_PORT)?;
         Some(Self { servers: vec![server], identity: self.identity.clone() })
     }
 
-    /// Whether it names several managers.
+    /// Returns whether several managers were given.
     pub(super) fn has_standbys(&self) -> bool {
         self.servers.len() > 1
     }
 
     pub(super) async fn connect(&self) -> io::Result<TlsStream<TcpStream>> {
-        let patience = if self.has_standbys() { PATIENCE / 5 } else { PATIENCE };
+        let timeout = if self.has_standbys() { CONNECT_TIMEOUT / 5 } else { CONNECT_TIMEOUT };
         let mut failed = io::ErrorKind::NotFound.into();
         for (host, port) in &self.servers {
             let connect = async {
@@ -79,7 +84,7 @@ impl Remote {
                 let stream = connect_tcp((&*host.to_str(), *port)).await?;
                 connect_tls(stream, host.clone(), config).await
             };
-            failed = match tokio::time::timeout(patience, connect).await {
+            failed = match tokio::time::timeout(timeout, connect).await {
                 Ok(Ok(stream)) => return Ok(stream),
                 Ok(Err(error)) => error,
                 Err(_) => io::ErrorKind::TimedOut.into(),

@@ -1,20 +1,21 @@
-//! Tables and sentences that fit the terminal.
+//! Lays out tables and text for the width of the terminal.
 //!
-//! Into a pipe or a file everything goes as it is, a row a line. On a terminal nothing is cut either: what is too wide goes
-//! on in the next line, between words.
+//! Output to a pipe or file has one row per line. On a terminal, text that is too wide wraps between words;
+//! tables never truncate it.
 
 use std::io;
 
 use super::text::{moment, now};
 
-/// Blanks between two columns.
+/// Spaces between two columns.
 const GAP: usize = 2;
-/// A last column that has less room than this goes beneath its row.
-const LAST: usize = 24;
-/// By how much a line is indented that belongs to the one above.
+/// If the last column would be narrower than this, it moves below its row.
+const MIN_WRAP_WIDTH: usize = 24;
+/// Indentation of a continuation line.
 const INDENT: usize = 4;
 
-/// How many columns the terminal has that is standard output. [`usize::MAX`] if it is none, or does not say.
+/// Returns the width of the terminal on standard output, or [`usize::MAX`] if there is no terminal or its
+/// width is unknown.
 pub fn columns() -> usize {
     match rustix::termios::tcgetwinsize(io::stdout()) {
         Ok(size) if size.ws_col > 0 => size.ws_col.into(),
@@ -22,24 +23,25 @@ pub fn columns() -> usize {
     }
 }
 
-/// A text in lines of at most `columns`, the first one of `first`, broken between words; a longer word has a line of its own.
+/// Wraps `text` between words. The first line holds `first` characters and the others `columns`. A longer
+/// word gets its own line.
 fn wrapped(text: &str, first: usize, columns: usize) -> Vec<String> {
     let words = text.trim_start_matches(' ');
-    // Blanks in front are an indentation.
+    // Keep the indentation.
     let mut lines = vec![text[..text.len() - words.len()].to_owned()];
     let mut begun = false;
-    let mut room = first;
+    let mut available = first;
     for word in words.split(' ') {
         let more = word.chars().count();
         match lines.last_mut() {
             Some(line) if !begun => line.push_str(word),
-            Some(line) if line.chars().count() + 1 + more <= room => {
+            Some(line) if line.chars().count() + 1 + more <= available => {
                 line.push(' ');
                 line.push_str(word);
             }
             _ => {
                 lines.push(word.to_owned());
-                room = columns;
+                available = columns;
             }
         }
         begun = true;
@@ -47,21 +49,22 @@ fn wrapped(text: &str, first: usize, columns: usize) -> Vec<String> {
     lines
 }
 
-/// A line that goes on below itself where it is longer than `columns`, indented by `hang`.
+/// Wraps a line that is longer than `columns`, and indents the continuation lines by `hang`.
 pub fn folded(line: &str, hang: usize, columns: usize) -> String {
-    // A terminal that is too narrow for words folds better than we do.
-    let room = columns.saturating_sub(hang).max(LAST);
-    wrapped(line, columns.max(LAST), room).join(&format!("\n{:hang$}", ""))
+    // If the terminal is too narrow for whole words, let it wrap the lines itself.
+    let available = columns.saturating_sub(hang).max(MIN_WRAP_WIDTH);
+    wrapped(line, columns.max(MIN_WRAP_WIDTH), available).join(&format!("\n{:hang$}", ""))
 }
 
-/// A text whose lines go on below themselves where they are longer than `columns`.
+/// Wraps every line of `text` that is longer than `columns`.
 pub fn page(text: &str, columns: usize) -> String {
     let line =
         |line: &str| folded(line, line.len() - line.trim_start_matches(' ').len() + INDENT, columns) + "\n";
     text.lines().map(line).collect()
 }
 
-/// A text with the time over it, on a terminal in place of what was shown before: as many lines as it has.
+/// Formats one frame of a `--watch` display: the current time, then `text`. On a terminal, the frame replaces
+/// the previous one and is truncated to the screen size.
 pub fn screen(text: &str, terminal: bool) -> String {
     let text = format!("{}\n{text}", moment(now()));
     if !terminal {
@@ -71,19 +74,19 @@ pub fn screen(text: &str, terminal: bool) -> String {
     format!("\x1b[H\x1b[J{}", fitted(&text, rows, columns()))
 }
 
-/// What fits on a terminal of this size; 0 rows where it is not known.
+/// Truncates `text` to the size of a terminal. `rows` is 0 if the height is unknown.
 fn fitted(text: &str, rows: usize, columns: usize) -> String {
     let lines: Vec<String> = text.lines().map(|line| line.chars().take(columns).collect()).collect();
     // The cursor needs the last row.
-    let most = if rows > 2 { rows - 1 } else { lines.len() };
-    if lines.len() <= most {
+    let max_lines = if rows > 2 { rows - 1 } else { lines.len() };
+    if lines.len() <= max_lines {
         return lines.join("\n") + "\n";
     }
-    let left = lines.len() + 1 - most;
-    format!("{}\n({left} more lines)\n", lines[..most - 1].join("\n"))
+    let left = lines.len() + 1 - max_lines;
+    format!("{}\n({left} more lines)\n", lines[..max_lines - 1].join("\n"))
 }
 
-/// Rows of cells, printed with a width for each column.
+/// A text table with aligned columns.
 #[derive(Debug)]
 pub struct Table {
     header: Vec<String>,
@@ -96,16 +99,16 @@ enum Row {
     Line(String),
 }
 
-/// How a table is laid out: the columns that are not empty.
+/// The placement of a table's non-empty columns.
 struct Layout {
-    /// Index and width of those that stand beside each other.
+    /// Index and width of the columns that fit side by side.
     beside: Vec<(usize, usize)>,
-    /// Those that go beneath, each behind its title.
+    /// Indexes of the columns that are printed below their row, each after its title.
     beneath: Vec<usize>,
 }
 
 impl Table {
-    /// With these words over the columns.
+    /// Creates a table with these column titles.
     pub fn new(header: &[&str]) -> Self {
         Self { header: header.iter().map(ToString::to_string).collect(), rows: Vec::new() }
     }
@@ -115,17 +118,17 @@ impl Table {
         self.rows.push(Row::Cells(cells));
     }
 
-    /// Appends a line that is no row: no column is as wide as it.
+    /// Appends a line of free text, which does not affect the column widths.
     pub fn line(&mut self, line: String) {
         self.rows.push(Row::Line(line));
     }
 
-    /// Whether there is nothing under the header.
+    /// Returns whether the table has no rows.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
 
-    /// Columns that have anything under the header, with their widths.
+    /// Returns the index and width of each column that has a non-empty cell.
     fn widths(&self) -> Vec<(usize, usize)> {
         let mut widths: Vec<Option<usize>> = vec![None; self.header.len()];
         for row in &self.rows {
@@ -143,18 +146,19 @@ impl Table {
     fn layout(&self, columns: usize) -> Layout {
         let mut beside = self.widths();
         let mut end = 0;
-        // The first column is always there.
+        // The first column always stays in its row.
         let fits = beside.iter().skip(1).take_while(|(_, width)| {
             end += GAP + width;
             beside.first().is_none_or(|first| first.1.saturating_add(end) <= columns)
         });
         let fits = 1 + fits.count();
         if fits + 1 == beside.len() {
-            // Only the last one is too wide, a text as a rule: it goes on in its own column if that is not too narrow.
+            // Only the last column is too wide, and it usually holds free text. Wrap it in place if there is
+            // enough space.
             let before: usize = beside[..fits].iter().map(|(_, width)| width + GAP).sum();
-            let room = columns.saturating_sub(before);
-            if room >= LAST {
-                beside[fits].1 = room;
+            let available = columns.saturating_sub(before);
+            if available >= MIN_WRAP_WIDTH {
+                beside[fits].1 = available;
                 return Layout { beside, beneath: Vec::new() };
             }
         }
@@ -163,8 +167,8 @@ impl Table {
         Layout { beside, beneath }
     }
 
-    /// The rows, two blanks between the columns. Columns without anything under the header are left out. What `columns` of a
-    /// terminal do not hold goes beneath, with its title in front.
+    /// Appends the table to `out`, without its empty columns. Cells that do not fit a terminal of width
+    /// `columns` are printed below their row, each after its title.
     pub fn print(&self, columns: usize, out: &mut String) {
         let Layout { beside, beneath } = self.layout(columns);
         let put = |cells: &[String], out: &mut String| {
@@ -199,7 +203,7 @@ impl Table {
         }
     }
 
-    /// `MOVER m0  RAN 3 s`, in as many lines as it takes.
+    /// Prints the cells that did not fit their row, as in `MOVER m0  RAN 3 s`.
     fn put_beneath(&self, cells: &[String], beneath: &[usize], columns: usize, out: &mut String) {
         let indent = cells.first().map_or(0, |cell| cell.len() - cell.trim_start_matches(' ').len()) + INDENT;
         let mut line = String::new();
@@ -249,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_goes_beneath_and_nothing_is_lost() {
+    fn columns_that_do_not_fit_move_below_their_row() {
         let mut table = Table::new(&["FILE", "STATE", "MOVER", "NOTE"]);
         table.row(vec![
             "0x200000401".into(),
@@ -263,7 +267,7 @@ mod tests {
                     \x20 0x1        queued\n";
         assert_eq!(printed(&table, usize::MAX), wide);
         assert_eq!(printed(&table, 58), wide);
-        // The text has a column of its own as long as that is not too narrow.
+        // The last column wraps in place while it is wide enough.
         let text = "FILE         STATE    MOVER  NOTE\n\
                     0x200000401  running  m0     ended with an error two\n\
                     \x20                            times\n\
@@ -281,14 +285,14 @@ mod tests {
     }
 
     #[test]
-    fn lines_go_on_below_themselves() {
+    fn long_lines_wrap_with_a_hanging_indent() {
         assert_eq!(
-            folded("CRITICAL  3 requests wait for nobody", 10, 40),
-            "CRITICAL  3 requests wait for nobody"
+            folded("CRITICAL  3 requests have no mover", 10, 40),
+            "CRITICAL  3 requests have no mover"
         );
         assert_eq!(
-            folded("CRITICAL  3 requests wait for nobody in here", 10, 36),
-            "CRITICAL  3 requests wait for nobody\n          in here"
+            folded("CRITICAL  3 requests have no mover at all", 10, 36),
+            "CRITICAL  3 requests have no mover\n          at all"
         );
     }
 

@@ -1,4 +1,4 @@
-//! Times and names for people.
+//! Parses and formats times, sizes and host names.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,13 +17,13 @@ pub use crate::table::Table;
 /// A message with examples, if the text is not a duration.
 pub fn duration(text: &str) -> Result<Duration, String> {
     coordinatool_base::duration::parse(text)
-        .ok_or_else(|| format!("{text:?} is not a time; write it like 90s, 30m, 1h30m or 2d"))
+        .ok_or_else(|| format!("{text:?} is not a duration; use a form such as 90s, 30m, 1h30m or 2d"))
 }
 
-/// All hosts of some nodesets (`oss1`, `oss[1-4]`), each once, in the order in which they were given.
+/// Expands nodesets (`oss1`, `oss[1-4]`) to host names, in order and without duplicates.
 ///
 /// # Errors
-/// Says which one cannot be read, in HALO's words.
+/// Names the invalid nodeset. The message starts like HALO's.
 pub fn hosts(sets: &[String]) -> Result<Vec<String>, String> {
     let mut hosts: Vec<String> = Vec::new();
     let mut known = BTreeSet::new();
@@ -31,7 +31,7 @@ pub fn hosts(sets: &[String]) -> Result<Vec<String>, String> {
     for text in sets {
         let set: NodeSet = text.parse().map_err(|why: String| wrong(text, &why))?;
         if set.is_empty() {
-            return Err(wrong(text, "it names no host"));
+            return Err(wrong(text, "the nodeset is empty"));
         }
         for host in set.names() {
             if known.insert(host.clone()) {
@@ -42,7 +42,8 @@ pub fn hosts(sets: &[String]) -> Result<Vec<String>, String> {
     Ok(hosts)
 }
 
-/// Names folded into a nodeset. Names that no nodeset can hold are listed as they are.
+/// Folds host names into a nodeset. If a name is not valid in a nodeset, the names are only joined with
+/// commas.
 pub fn fold(names: &[&str]) -> String {
     let is_one = |name: &&str| name.parse::<NodeSet>().is_ok_and(|set| set.len() == 1);
     let joined = names.join(",");
@@ -52,7 +53,7 @@ pub fn fold(names: &[&str]) -> String {
     }
 }
 
-/// A moment in local time, to the second. Nanoseconds since the epoch.
+/// Formats nanoseconds since the epoch as local time, to the second.
 pub fn moment(wall: i64) -> String {
     match Timestamp::from_nanosecond(wall.into()) {
         Ok(at) => at.to_zoned_datetime(TimeZone::system()).strftime("%Y-%m-%d %H:%M:%S").to_string(),
@@ -60,17 +61,17 @@ pub fn moment(wall: i64) -> String {
     }
 }
 
-/// ` for 3 min`, or nothing where it is not known since when (0).
+/// Returns a suffix such as ` for 3 min`, or an empty string if `since` is 0 (unknown).
 pub fn lasting(now: i64, since: i64) -> String {
     if since <= 0 { String::new() } else { format!(" for {}", ago(now, since)) }
 }
 
-/// The wall clock, in nanoseconds since the epoch.
+/// Returns the wall-clock time in nanoseconds since the epoch.
 pub fn now() -> i64 {
     i64::try_from(Timestamp::now().as_nanosecond()).unwrap_or(i64::MAX)
 }
 
-/// A number of bytes, as `ls -h` has it.
+/// Formats a byte count with a binary unit, like `ls -h`.
 pub fn size(bytes: u64) -> String {
     let mut value = bytes as f64;
     let mut units = ["B", "KiB", "MiB", "GiB", "TiB"].into_iter();
@@ -84,7 +85,7 @@ pub fn size(bytes: u64) -> String {
     if unit == "B" || value >= 10.0 { format!("{value:.0} {unit}") } else { format!("{value:.1} {unit}") }
 }
 
-/// A number of things: `1 request`, `2 requests`.
+/// Formats a count with its noun: `1 request`, `2 requests`.
 pub fn count(number: u64, one: &str) -> String {
     if number == 1 { format!("1 {one}") } else { format!("{number} {one}s") }
 }
@@ -94,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_read() {
+    fn durations_are_parsed() {
         for (text, seconds) in [
             ("90", 90),
             ("30s", 30),
@@ -140,9 +141,9 @@ mod tests {
     proptest::proptest! {
         #![proptest_config(proptest::prelude::ProptestConfig::with_cases(3000))]
 
-        /// Whatever is typed is read or refused, and what is read can be folded again.
+        /// The parsers never panic, and every expanded nodeset can be folded again.
         #[test]
-        fn no_text_breaks_the_readers(text in "[a-c0-9\\[\\],/!^&@*{}: -]{0,16}", any in ".{0,40}") {
+        fn arbitrary_input_does_not_panic(text in "[a-c0-9\\[\\],/!^&@*{}: -]{0,16}", any in ".{0,40}") {
             for text in [text, any] {
                 let _ = duration(&text);
                 if let Ok(names) = hosts(std::slice::from_ref(&text)) {

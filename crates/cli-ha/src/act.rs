@@ -1,4 +1,4 @@
-//! Commands that change something: handed in, then waited for.
+//! Submits commands to the HA manager, waits for them and reports their progress.
 
 use std::collections::VecDeque;
 use std::io::{self, IsTerminal, Write};
@@ -20,30 +20,30 @@ use tokio::time::{Instant, sleep};
 use super::Outcome;
 use super::options::Acting;
 
-/// How long the manager may take over a question for news. What changed between two questions is only seen with the answer
-/// to the next, so not too long.
-const NEWS: Duration = Duration::from_secs(5);
-/// How long a manager that was lost while we wait may take to come back, a restart for instance.
-const ABSENCE: Duration = Duration::from_secs(60);
+/// How long the manager may hold a long poll for progress. This is short, because a change between two polls
+/// is seen only when the next poll returns.
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a wait continues while the manager is unreachable, for example during a restart.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// One request to the manager.
+/// A command to submit to the manager.
 #[derive(Debug, Clone)]
 pub struct Order {
-    /// Where it is handed in.
+    /// The API path to post it to.
     pub path: String,
-    /// Its parameters.
+    /// The JSON request body.
     pub body: Map<String, Value>,
-    /// What it is about, for when there are several.
+    /// The name of the affected object. It prefixes the output if several commands are submitted.
     pub about: String,
 }
 
 impl Order {
-    /// A request without parameters.
+    /// Creates a command without parameters.
     pub fn new(path: String, about: &str) -> Self {
         Self { path, body: Map::new(), about: about.to_owned() }
     }
 
-    /// One to this path of the manager's API.
+    /// Creates a command for a path below `/api/v1/ha/`.
     pub(super) fn at(path: &str, about: &str) -> Self {
         Self::new(format!("/api/v1/ha/{path}"), about)
     }
@@ -56,18 +56,18 @@ impl Order {
         Self::at(&format!("groups/{}/{verb}", segment(group)), group)
     }
 
-    /// With a parameter, if there is a value for it.
+    /// Adds a parameter if `value` is set.
     pub(super) fn with_some(mut self, key: &str, value: Option<impl Into<Value>>) -> Self {
         self.body.extend(value.map(|value| (key.to_owned(), value.into())));
         self
     }
 
-    /// Hands it in.
+    /// Submits the command and returns the manager's response.
     pub(super) async fn post<T: DeserializeOwned>(self, api: &Api) -> Result<T, Failure> {
         api.request(Method::POST, &self.path, Some(&self.body.into()), Duration::ZERO).await
     }
 
-    /// With a parameter.
+    /// Adds a parameter.
     #[must_use]
     pub fn with(mut self, key: &str, value: impl Into<Value>) -> Self {
         self.body.insert(key.to_owned(), value.into());
@@ -75,16 +75,16 @@ impl Order {
     }
 }
 
-/// How a command ended, or that it was not waited for.
+/// The result of a completed command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum End {
-    /// It ended well: what came of it.
+    /// The command succeeded, with this result text.
     Done(String),
-    /// It did not: why.
+    /// The command failed, for this reason.
     Failed(String),
 }
 
-/// Where progress is told.
+/// Prints the progress and results of commands.
 trait Reporter {
     fn accepted(&mut self, about: &str, accepted: &Accepted, acting: &Acting);
     /// What a command does from now on; `None`: time passes.
@@ -95,31 +95,34 @@ trait Reporter {
 
 fn reporter(json: bool, several: bool) -> Box<dyn Reporter> {
     let terminal = io::stderr().is_terminal() && io::stdout().is_terminal();
-    let people = People { several, terminal, doing: String::new(), turn: 0, since: Instant::now() };
-    if json { Box::new(Machine) } else { Box::new(people) }
+    let people = TextReporter { several, terminal, doing: String::new(), turn: 0, since: Instant::now() };
+    if json { Box::new(JsonReporter) } else { Box::new(people) }
 }
 
-/// Hands in `orders` and waits for their ends, unless that is not wanted.
+/// Submits `orders` and waits until they complete, unless `--no-wait` or `--dry-run` is set.
 pub async fn carry_out(api: &Api, orders: &[Order], acting: &Acting) -> Outcome {
     carry_out_for(api, orders, acting, None).await
 }
 
-/// What the manager would make of an order; a refusal is told. Unlike [`carry_out`] this leaves Ctrl-C alone, which once caught
-/// never ends the program again.
-pub(super) async fn try_out(api: &Api, order: &Order, acting: &Acting) -> Result<Accepted, Outcome> {
+/// Submits `order` as a dry run, and prints the error if the manager rejects it.
+///
+/// Unlike [`carry_out`], this installs no Ctrl-C handler. Once a handler is installed, Ctrl-C no longer
+/// terminates the process, not even at a later prompt.
+pub(super) async fn submit_dry_run(api: &Api, order: &Order, acting: &Acting) -> Result<Accepted, Outcome> {
     let trial = order.clone().with_some("reason", acting.reason.clone()).with("dry_run", true);
     trial.post(api).await.map_err(|failure| {
         reporter(acting.json, false).failed(&order.about, &failure.error);
-        if is_misread(&failure) { Outcome::BadConfiguration } else { Outcome::Failed }
+        if is_invalid_configuration(&failure) { Outcome::BadConfiguration } else { Outcome::Failed }
     })
 }
 
-/// A line for people. With `--json` standard output is not theirs.
-pub(super) fn tell(acting: &Acting, text: &str) {
+/// Prints an informational line: to standard output, or to standard error with `--json`.
+pub(super) fn print_notice(acting: &Acting, text: &str) {
     if acting.json { complain(text) } else { say(text) }
 }
 
-/// [`carry_out`] for orders that let another command go on: that one is named and waited for.
+/// Like [`carry_out`], but reports and waits for the command `other`, if given. Used to resume or retry that
+/// command.
 pub(super) async fn carry_out_for(
     api: &Api,
     orders: &[Order],
@@ -129,8 +132,8 @@ pub(super) async fn carry_out_for(
     let mut pending: VecDeque<(&str, CommandId)> = VecDeque::new();
     let mut reporter = reporter(acting.json, orders.len() > 1);
     let work = async {
-        let mut good = true;
-        let mut misread = false;
+        let mut all_succeeded = true;
+        let mut invalid_configuration = false;
         for order in orders {
             let full = order.clone().with_some("reason", acting.reason.clone());
             match full.with_some("dry_run", acting.dry_run.then_some(true)).post::<Accepted>(api).await {
@@ -140,10 +143,10 @@ pub(super) async fn carry_out_for(
                     pending.extend(accepted.command.map(|id| (order.about.as_str(), id)));
                 }
                 Err(failure) => {
-                    good = false;
-                    misread |= is_misread(&failure);
+                    all_succeeded = false;
+                    invalid_configuration |= is_invalid_configuration(&failure);
                     reporter.failed(&order.about, &failure.error);
-                    if nobody(&failure.error) {
+                    if is_unreachable(&failure.error) {
                         break;
                     }
                 }
@@ -152,12 +155,14 @@ pub(super) async fn carry_out_for(
         while let Some((about, id)) = pending.front().copied().filter(|_| !acting.no_wait) {
             let done = report_end(api, about, id, &mut *reporter).await;
             if done.is_none() {
-                complain(&format!("command {id} may go on; `coordinatool-client ha wait {id}` waits for it"));
+                complain(&format!(
+                    "command {id} may still be running; wait for it with `ctool job wait {id}`"
+                ));
             }
-            good &= done == Some(true);
+            all_succeeded &= done == Some(true);
             pending.pop_front();
         }
-        match (good, misread) {
+        match (all_succeeded, invalid_configuration) {
             (true, _) => Outcome::Done,
             (false, true) => Outcome::BadConfiguration,
             (false, false) => Outcome::Failed,
@@ -168,21 +173,20 @@ pub(super) async fn carry_out_for(
     }
     if pending.is_empty() {
         complain(
-            "interrupted before the manager answered; `coordinatool-client ha status -v` shows whether the command goes on",
+            "interrupted before the manager responded; check with `ctool job list` whether the \
+                 command is running",
         );
     }
     for (_, id) in pending {
-        complain(&format!(
-            "command {id} goes on at the manager; `coordinatool-client ha wait {id}` waits for it"
-        ));
+        complain(&format!("command {id} continues on the manager; wait for it with `ctool job wait {id}`"));
     }
     Outcome::Interrupted
 }
 
-/// Waits for a command that was given before.
+/// Waits for a command that was submitted earlier.
 pub async fn wait_for(api: &Api, id: CommandId, json: bool) -> Outcome {
     let mut reporter = reporter(json, false);
-    // Later it is waited for a manager that restarts; but who calls must learn at once that there is none.
+    // The wait below tolerates a manager restart. Fail immediately if no manager is running to begin with.
     if let Err(error) = api.get::<CommandStatus>(&format!("/api/v1/ha/commands/{id}")).await {
         reporter.failed("", &error);
         return Outcome::Failed;
@@ -191,13 +195,13 @@ pub async fn wait_for(api: &Api, id: CommandId, json: bool) -> Outcome {
         Some(Some(true)) => Outcome::Done,
         Some(_) => Outcome::Failed,
         None => {
-            complain(&format!("command {id} goes on at the manager"));
+            complain(&format!("command {id} continues on the manager"));
             Outcome::Interrupted
         }
     }
 }
 
-/// `None` after Ctrl-C, which leaves the line of a terminal clear.
+/// Runs `work`. Returns `None` if Ctrl-C interrupts it.
 pub(super) async fn unless_interrupted<T>(work: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
         result = work => return Some(result),
@@ -206,7 +210,8 @@ pub(super) async fn unless_interrupted<T>(work: impl Future<Output = T>) -> Opti
     None
 }
 
-/// Reports a command to its end: whether that is a good one; `None` if it is not known.
+/// Reports a command's progress until it completes. Returns whether it succeeded, or `None` if the result is
+/// unknown.
 async fn report_end(api: &Api, about: &str, id: CommandId, reporter: &mut dyn Reporter) -> Option<bool> {
     let end = wait(api, id, |doing| reporter.doing(about, doing)).await;
     let end = end.map_err(|error| reporter.failed(about, &error)).ok()?;
@@ -214,53 +219,62 @@ async fn report_end(api: &Api, about: &str, id: CommandId, reporter: &mut dyn Re
     Some(matches!(end, End::Done(_)))
 }
 
-/// Waits for the end of a command: tells each change of what it does, and `None` several times a second.
+/// Waits until a command completes. Calls `on_progress` with each new activity of the command, and with
+/// `None` several times per second.
 ///
 /// # Errors
-/// Fails if the manager says that there is no such command, or is gone for longer than a restart takes.
-pub async fn wait(api: &Api, id: CommandId, mut tell: impl FnMut(Option<&str>)) -> Result<End, ApiError> {
+/// Fails if the command does not exist, or if the manager is unreachable for longer than a restart takes.
+pub async fn wait(
+    api: &Api,
+    id: CommandId,
+    mut on_progress: impl FnMut(Option<&str>),
+) -> Result<End, ApiError> {
     let mut last = None;
-    let mut gone: Option<Instant> = None;
+    let mut unreachable_since: Option<Instant> = None;
     let path = format!("/api/v1/ha/commands/{id}");
     loop {
-        // The first answer comes at once, so that nothing is missed that happened before.
-        let ask = if last.is_none() { path.clone() } else { format!("{path}?wait={}", NEWS.as_secs()) };
-        let answer = api.get_waiting::<CommandStatus>(&ask, NEWS);
+        // The first request is not a long poll, so that the current activity is reported immediately.
+        let poll_path = if last.is_none() {
+            path.clone()
+        } else {
+            format!("{path}?wait={}", LONG_POLL_TIMEOUT.as_secs())
+        };
+        let answer = api.get_waiting::<CommandStatus>(&poll_path, LONG_POLL_TIMEOUT);
         tokio::pin!(answer);
         let answer = loop {
             tokio::select! {
                 answer = &mut answer => break answer,
-                () = sleep(Duration::from_millis(200)) => tell(None),
+                () = sleep(Duration::from_millis(200)) => on_progress(None),
             }
         };
         match answer {
             Ok(status) => {
-                gone = None;
+                unreachable_since = None;
                 match status.progress {
                     Progress::Done { result } => return Ok(End::Done(result)),
                     Progress::Failed { reason } => return Ok(End::Failed(reason)),
                     Progress::Running { doing } => {
                         if last.as_ref() != Some(&doing) {
-                            tell(Some(&doing));
+                            on_progress(Some(&doing));
                             last = Some(doing);
                         }
                     }
                 }
             }
             Err(error) => {
-                let away = match &error {
+                let is_transient = match &error {
                     ApiError::NoManager { .. } | ApiError::Lost(_) => true,
-                    // It starts, or has not read its journal yet.
+                    // The manager is starting, or has not loaded its journal yet.
                     ApiError::Refused { status, .. } => *status == StatusCode::SERVICE_UNAVAILABLE,
                     ApiError::Strange(_) | ApiError::Forbidden { .. } => false,
                 };
-                let since = *gone.get_or_insert_with(Instant::now);
-                if !away || since.elapsed() > ABSENCE {
+                let since = *unreachable_since.get_or_insert_with(Instant::now);
+                if !is_transient || since.elapsed() > RECONNECT_TIMEOUT {
                     return Err(error);
                 }
-                if last.as_deref() != Some(LOST) {
-                    tell(Some(LOST));
-                    last = Some(LOST.to_owned());
+                if last.as_deref() != Some(RECONNECTING) {
+                    on_progress(Some(RECONNECTING));
+                    last = Some(RECONNECTING.to_owned());
                 }
                 sleep(Duration::from_millis(500)).await;
             }
@@ -268,17 +282,17 @@ pub async fn wait(api: &Api, id: CommandId, mut tell: impl FnMut(Option<&str>)) 
     }
 }
 
-/// Whether it is of no use to ask for anything else.
-pub(super) fn nobody(error: &ApiError) -> bool {
+/// Returns whether the manager is unreachable, so that further requests are pointless.
+pub(super) fn is_unreachable(error: &ApiError) -> bool {
     matches!(error, ApiError::NoManager { .. } | ApiError::Forbidden { .. })
 }
 
-/// Whether the manager rejected its configuration files.
-pub(super) fn is_misread(failure: &Failure) -> bool {
+/// Returns whether the manager rejected its configuration files.
+pub(super) fn is_invalid_configuration(failure: &Failure) -> bool {
     failure.kind == Some(ErrorKind::InvalidConfiguration)
 }
 
-const LOST: &str = "the manager is gone; waiting for it to come back";
+const RECONNECTING: &str = "lost the connection to the HA manager; reconnecting";
 
 fn clear_line(terminal: bool) {
     if terminal {
@@ -287,8 +301,8 @@ fn clear_line(terminal: bool) {
     }
 }
 
-/// Lines for people on standard output, a turning bar on a terminal.
-struct People {
+/// Reports as text on standard output.
+struct TextReporter {
     several: bool,
     terminal: bool,
     doing: String,
@@ -296,7 +310,7 @@ struct People {
     since: Instant,
 }
 
-impl People {
+impl TextReporter {
     fn line(&self, about: &str, text: &str) {
         clear_line(self.terminal);
         let text = one_line(text);
@@ -304,7 +318,7 @@ impl People {
     }
 }
 
-impl Reporter for People {
+impl Reporter for TextReporter {
     fn accepted(&mut self, about: &str, accepted: &Accepted, acting: &Acting) {
         let would = if acting.dry_run { "would: " } else { "" };
         if accepted.consequences.is_empty() && accepted.command.is_none() {
@@ -346,16 +360,16 @@ impl Reporter for People {
     fn failed(&mut self, about: &str, error: &ApiError) {
         clear_line(self.terminal);
         let text = error.to_string();
-        // The manager's reasons name what they are about as a rule.
-        let general = text.contains(about) || nobody(error);
+        // Most errors from the manager already name their object.
+        let general = text.contains(about) || is_unreachable(error);
         complain(&if self.several && !general { format!("{about}: {text}") } else { text });
     }
 }
 
-/// JSON on standard output, one object a line.
-struct Machine;
+/// Reports on standard output as one JSON object per line.
+struct JsonReporter;
 
-impl Reporter for Machine {
+impl Reporter for JsonReporter {
     fn accepted(&mut self, about: &str, accepted: &Accepted, acting: &Acting) {
         if accepted.command.is_none() || acting.no_wait {
             let Accepted { command, consequences } = accepted;

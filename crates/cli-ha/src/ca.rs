@@ -1,4 +1,4 @@
-//! `ca`: certificates for agents and managers, and for the HSM daemon, its movers and its clients.
+//! `ctool cert`: a certificate authority for agents, managers, HSM daemons, movers and clients.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -17,92 +17,93 @@ use super::Outcome;
 /// Where agents, managers and the HSM daemon read their certificates by default.
 const TLS_DIRECTORY: &str = "/etc/coordinatool/tls";
 
-/// What to do with certificates.
+/// The subcommands of `ctool cert`.
 #[derive(Debug, Subcommand)]
 pub enum CaCommand {
-    /// Make a certificate authority for the cluster
+    /// Create a certificate authority (CA) for the cluster
     Init {
-        /// Where it is kept. Its key (ca.key) signs: keep it off the servers
+        /// Directory for the CA. Its key, ca.key, can sign any certificate; keep it off the servers
         #[arg(long, value_name = "DIR", default_value = "/etc/coordinatool/ca")]
         dir: PathBuf,
-        /// The cluster's name
+        /// Name of the cluster
         #[arg(long, value_name = "CLUSTER")]
         name: String,
     },
-    /// Issue certificates: NAME.crt and NAME.key beside the authority's
+    /// Issue certificates, as NAME.crt and NAME.key in the CA's directory
+    ///
+    /// An agent's certificate is named after its host, and a mover's after its id.
     Issue(Issue),
-    /// Show what is in a directory of certificates
+    /// List the certificates in a directory with their roles and expiry dates
     Show {
-        /// Which directory
+        /// Directory to list
         #[arg(long, value_name = "DIR", default_value = "/etc/coordinatool/ca")]
         dir: PathBuf,
-        /// All of it as JSON
+        /// Print JSON: a list of objects with name, role, until (nanoseconds since the epoch), also and notes
         #[arg(long)]
         json: bool,
     },
 }
 
-/// `ca issue`.
+/// Options of `ctool cert issue`.
 #[derive(Debug, Args)]
 pub struct Issue {
-    /// For these hosts: oss1, oss[1-4]
+    /// Names to issue certificates for, such as oss1 or `oss[1-4]`
     #[arg(required = true, value_name = "HOST")]
     pub hosts: Vec<String>,
-    /// Where the authority is
+    /// Directory of the CA
     #[arg(long, value_name = "DIR", default_value = "/etc/coordinatool/ca")]
     pub dir: PathBuf,
-    /// What it may be used for
+    /// Role that the certificate grants
     #[arg(long, value_enum, default_value = "agent")]
     pub role: RoleName,
-    /// Another name or address of the host (one host only); repeatable
+    /// Additional DNS name or IP address, for a single host (repeatable)
     #[arg(long = "also", value_name = "NAME")]
     pub also: Vec<String>,
-    /// For how many days
+    /// Validity in days
     #[arg(long, value_name = "DAYS", default_value = "730", value_parser = clap::value_parser!(u64).range(1..=36_500))]
     pub days: u64,
-    /// Replace a certificate that is there
+    /// Replace an existing certificate
     #[arg(long)]
     pub renew: bool,
 }
 
-/// A role on the command line.
+/// The values of `--role`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum RoleName {
-    /// The agent of that host
+    /// HA agent
     Agent,
-    /// A manager on that host
+    /// HA manager
     Manager,
-    /// The HSM daemon, or an API, on that host
+    /// HSM daemon, or the TLS API of a daemon or manager
     Server,
-    /// An administrator
+    /// Administrator, with full access
     Admin,
-    /// The mover of that name
+    /// Mover with this id
     Mover,
-    /// Somebody who may only look
+    /// Viewer, with read-only access
     #[value(name = "read_only", alias = "read-only")]
     ReadOnly,
-    /// A page that uses the APIs for people
+    /// Web UI, which calls the APIs on behalf of its users
     Web,
 }
 
-/// Does it.
+/// Runs a `cert` subcommand.
 pub fn run(command: &CaCommand) -> Outcome {
     match command {
         CaCommand::Init { dir, name } => match Authority::create(dir, name) {
             Ok(_) => {
                 let paths = Authority::paths(dir);
-                say(&format!("{}: the authority's certificate, for every host", paths.certificate.display()));
-                say(&format!("{}: its key; keep it secret, and off the servers", paths.key.display()));
+                say(&format!("{}: the CA certificate; copy it to every host", paths.certificate.display()));
+                say(&format!("{}: the CA key; keep it secret and off the servers", paths.key.display()));
                 if is_for_etcd(dir) {
-                    say(
-                        "next: `ca issue manager --role manager` with this --dir; etcd_certificate in ha.yaml names that certificate",
-                    );
+                    say("next: run `ctool cert issue manager --role manager` with the same --dir, \
+                             and set etcd_certificate in ha.yaml to that certificate");
                     return Outcome::Done;
                 }
-                say("next: `ca issue manager --role manager`, and `ca issue` with the names of all servers;");
-                say(
-                    "for HSM: `ca issue HOST --role server`, and `ca issue --role mover` with the ids of all movers",
-                );
+                say("next, for HA: run `ctool cert issue manager --role manager`, and `ctool cert \
+                     issue HOST...` for all servers");
+                say("for HSM: run `ctool cert issue HOST --role server`, and `ctool cert issue \
+                         ID... --role mover` for all movers");
                 Outcome::Done
             }
             Err(error) => Outcome::failed(error),
@@ -118,12 +119,14 @@ fn issue(options: &Issue) -> Outcome {
         Err(error) => return Outcome::usage(&error),
     };
     if names.len() > 1 && !options.also.is_empty() {
-        return Outcome::usage("--also is for one host at a time");
+        return Outcome::usage("--also requires exactly one host");
     }
     let authority = match Authority::open(&options.dir) {
         Ok(authority) => authority,
         Err(error) => {
-            return Outcome::failed(format!("{error}; `coordinatool-client ha ca init` makes an authority"));
+            return Outcome::failed(format!(
+                "{error}; create a certificate authority with `ctool cert init`"
+            ));
         }
     };
     let role = match options.role {
@@ -136,9 +139,11 @@ fn issue(options: &Issue) -> Outcome {
         RoleName::Web => Role::Web,
     };
     let destination = if is_for_etcd(&options.dir) {
-        "a directory for etcd's certificates there, such as /etc/coordinatool/etcd; they must not replace those that the agents trust".to_owned()
+        "a separate directory on that host, such as /etc/coordinatool/etcd; do not replace the \
+             certificates that the agents trust"
+            .to_owned()
     } else {
-        format!("{TLS_DIRECTORY} there")
+        format!("{TLS_DIRECTORY} on that host")
     };
     let mut outcome = Outcome::Done;
     for name in names {
@@ -163,7 +168,8 @@ fn issue(options: &Issue) -> Outcome {
     outcome
 }
 
-/// Whether an authority is the separate one for etcd, judged by the word "etcd" in its name or in that of its directory.
+/// Returns whether a CA is the separate one for etcd, judged by the word "etcd" in its name or in its
+/// directory's name.
 fn is_for_etcd(dir: &Path) -> bool {
     let has_word = |name: &str| {
         name.split(|c: char| !c.is_ascii_alphabetic()).any(|word| word.eq_ignore_ascii_case("etcd"))
@@ -173,23 +179,28 @@ fn is_for_etcd(dir: &Path) -> bool {
             .is_ok_and(|identity| identity.peer().names.iter().any(|name| has_word(name)))
 }
 
-/// A certificate as `ca show` shows it.
+/// One row of `ctool cert show`.
 #[derive(Debug, Default, Serialize)]
-struct Shown {
+struct CertificateInfo {
     name: String,
     role: Option<String>,
-    /// When it ends, in nanoseconds since the epoch.
+    /// The expiry time, in nanoseconds since the epoch.
     until: Option<i64>,
     also: Vec<String>,
     notes: Vec<String>,
 }
 
-fn look(dir: &Path, name: &str) -> Result<Shown, String> {
+fn inspect(dir: &Path, name: &str) -> Result<CertificateInfo, String> {
     let name = name.to_owned();
     let paths = Paths::in_directory(dir, &name);
     if name == "ca" && !paths.key.exists() {
-        let notes = vec!["no key here".to_owned()];
-        return Ok(Shown { name, role: Some("authority".to_owned()), notes, ..Shown::default() });
+        let notes = vec!["ca.key is not in this directory".to_owned()];
+        return Ok(CertificateInfo {
+            name,
+            role: Some("authority".to_owned()),
+            notes,
+            ..CertificateInfo::default()
+        });
     }
     let identity = Identity::load(&paths).map_err(|error| error.to_string())?;
     let peer = identity.peer();
@@ -203,13 +214,13 @@ fn look(dir: &Path, name: &str) -> Result<Shown, String> {
     let mut also: Vec<String> = peer.dns_names.iter().filter(|other| **other != name).cloned().collect();
     also.extend(peer.addresses.iter().map(ToString::to_string));
     let notes = identity.warnings(SystemTime::now());
-    Ok(Shown { name, role: Some(role), until, also, notes })
+    Ok(CertificateInfo { name, role: Some(role), until, also, notes })
 }
 
 fn show(dir: &Path, json: bool) -> Outcome {
     let entries = match std::fs::read_dir(dir).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
         Ok(entries) => entries,
-        Err(error) => return Outcome::failed(format!("{}: {error}", dir.display())),
+        Err(error) => return Outcome::failed(format!("cannot list {}: {error}", dir.display())),
     };
     let mut names: Vec<String> = entries
         .iter()
@@ -217,14 +228,14 @@ fn show(dir: &Path, json: bool) -> Outcome {
         .collect();
     names.sort();
     if names.is_empty() {
-        return Outcome::failed(format!("{}: no certificates", dir.display()));
+        return Outcome::failed(format!("no certificates found in {}", dir.display()));
     }
     let mut outcome = Outcome::Done;
     let mut found = Vec::new();
     for name in names {
-        found.push(look(dir, &name).unwrap_or_else(|error| {
+        found.push(inspect(dir, &name).unwrap_or_else(|error| {
             outcome = Outcome::Failed;
-            Shown { name, notes: vec![error], ..Shown::default() }
+            CertificateInfo { name, notes: vec![error], ..CertificateInfo::default() }
         }));
     }
     if json {
@@ -232,7 +243,7 @@ fn show(dir: &Path, json: bool) -> Outcome {
         return outcome;
     }
     let mut table = Table::new(&["NAME", "ROLE", "UNTIL", "ALSO", "NOTES"]);
-    for Shown { name, role, until, also, notes } in found {
+    for CertificateInfo { name, role, until, also, notes } in found {
         let until = until.map(moment).unwrap_or_default();
         table.row(vec![name, role.unwrap_or_default(), until, also.join(" "), notes.join("; ")]);
     }

@@ -1,4 +1,4 @@
-//! Commands that are asked back about.
+//! Confirmation prompts for dangerous commands.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
@@ -9,105 +9,111 @@ use coordinatool_ha_model::command::Accepted;
 use serde::Deserialize;
 
 use super::Outcome;
-use super::act::{Order, carry_out, is_misread, tell, try_out};
+use super::act::{Order, carry_out, is_invalid_configuration, print_notice, submit_dry_run};
 use super::options::{Asking, EtcdCommand};
 
-const WITHOUT: &str = "-y goes on without asking";
+const YES_HINT: &str = "pass -y to proceed without confirmation";
 
-/// Whether there is somebody to ask; says so if not.
-fn can_ask(without: &str) -> bool {
+/// Returns whether standard input is a terminal. If it is not, prints an error with `hint`.
+fn can_prompt(hint: &str) -> bool {
     let can = io::stdin().is_terminal();
     if !can {
-        complain(&format!("standard input is not a terminal, so nobody can be asked; {without}"));
+        complain(&format!("cannot prompt for confirmation: standard input is not a terminal; {hint}"));
     }
     can
 }
 
-/// Says what a command would do, and carries it out if the operator `agrees`. What the manager refuses is refused before
-/// anybody is asked.
-async fn ask_first(
+/// Shows the consequences of a command, and submits it if `prompt` returns true. A command that the manager
+/// would reject fails before the prompt.
+async fn confirm_and_submit(
     api: &Api,
     order: Order,
     asking: Asking,
-    without: &str,
-    agrees: impl Fn() -> bool,
+    hint: &str,
+    prompt: impl Fn() -> bool,
 ) -> Outcome {
-    match agreement(api, &order, &asking, without, agrees).await {
+    match preview_and_prompt(api, &order, &asking, hint, prompt).await {
         Ok(()) => carry_out(api, &[order], &asking.acting).await,
         Err(outcome) => outcome,
     }
 }
 
-async fn agreement(
+async fn preview_and_prompt(
     api: &Api,
     order: &Order,
     asking: &Asking,
-    without: &str,
-    agrees: impl Fn() -> bool,
+    hint: &str,
+    prompt: impl Fn() -> bool,
 ) -> Result<(), Outcome> {
     if asking.yes || asking.acting.dry_run {
         return Ok(());
     }
-    if !can_ask(without) {
+    if !can_prompt(hint) {
         return Err(Outcome::Usage);
     }
-    let consequences = try_out(api, order, &asking.acting).await?.consequences;
+    let consequences = submit_dry_run(api, order, &asking.acting).await?.consequences;
     if consequences.is_empty() {
-        tell(&asking.acting, "would change nothing");
+        print_notice(&asking.acting, "would change nothing");
     }
-    consequences.iter().for_each(|line| tell(&asking.acting, &format!("would: {}", one_line(line))));
-    if agrees() { Ok(()) } else { Err(Outcome::Usage) }
+    consequences.iter().for_each(|line| print_notice(&asking.acting, &format!("would: {}", one_line(line))));
+    if prompt() { Ok(()) } else { Err(Outcome::Usage) }
 }
 
-/// Says what a command would do, and asks whether to go on. The error is how the program ends if not.
-pub(super) async fn agreed(api: &Api, order: &Order, asking: &Asking) -> Result<(), Outcome> {
-    agreement(api, order, asking, WITHOUT, go_on).await
+/// Shows the consequences of a command and prompts for confirmation. The error is the outcome to exit with.
+pub(super) async fn require_confirmation(api: &Api, order: &Order, asking: &Asking) -> Result<(), Outcome> {
+    preview_and_prompt(api, order, asking, YES_HINT, prompt_to_continue).await
 }
 
-/// The same, and carries it out.
+/// Like [`require_confirmation`], and then submits the command.
 pub(super) async fn confirm(api: &Api, order: Order, asking: Asking) -> Outcome {
-    ask_first(api, order, asking, WITHOUT, go_on).await
+    confirm_and_submit(api, order, asking, YES_HINT, prompt_to_continue).await
 }
 
-/// Whether the line that is typed is one of those that are `right`; says `otherwise` if it is another.
-fn ask(question: &str, right: &[&str], otherwise: &str) -> bool {
-    // Standard output may be a file. Who does not see the question does not agree.
+/// Prompts with `question` and returns whether the reply is in `accepted`. Prints `otherwise` if it is not.
+fn read_reply(question: &str, accepted: &[&str], otherwise: &str) -> bool {
+    // Prompt on standard error, because standard output may be redirected. If the write fails, the operator
+    // sees no question and will not confirm.
     let _ = write!(io::stderr(), "{question}");
     let mut answer = String::new();
     if io::stdin().lock().read_line(&mut answer).is_err() {
         return false;
     }
-    let is_right = right.contains(&answer.trim());
-    if !is_right {
+    let is_accepted = accepted.contains(&answer.trim());
+    if !is_accepted {
         complain(otherwise);
     }
-    is_right
+    is_accepted
 }
 
-fn go_on() -> bool {
-    ask("Go on? [y/N] ", &["y", "Y", "yes"], "nothing was done")
+fn prompt_to_continue() -> bool {
+    read_reply("Continue? [y/N] ", &["y", "Y", "yes"], "aborted; nothing was changed")
 }
 
-/// Whether there is somebody to ask, who says yes.
-pub(super) fn agrees() -> bool {
-    can_ask(WITHOUT) && go_on()
+/// Prompts for confirmation. Returns false if there is no terminal.
+pub(super) fn prompt() -> bool {
+    can_prompt(YES_HINT) && prompt_to_continue()
 }
 
-/// Has the operator answer for a host being off.
+/// Runs `ha confirm-off`, with which the operator vouches that a host is powered off.
 pub(super) async fn confirm_off(api: &Api, host: &str, asking: Asking) -> Outcome {
-    let agrees = || {
+    let prompt = || {
         complain(&format!(
-            "you are about to say that {host} is powered off although no device can tell.\n\
-             Its groups are then started on other hosts. If {host} still runs, two servers mount one target,\n\
-             and that destroys it. Make sure with your own eyes, or pull its power cords."
+            "you are about to confirm that {host} is powered off, although no fence device has \
+                 verified it.\nIts resource groups will then start on other hosts. If {host} is still \
+                 running, two servers will mount\nthe same target and destroy it. Check the host in \
+                 person, or unplug its power cords."
         ));
-        ask("Type the name of the host that is off: ", &[host], "that is another name; nothing was done")
+        read_reply(
+            "To confirm, type the name of the host that is off: ",
+            &[host],
+            "the name does not match; nothing was changed",
+        )
     };
-    let without = "--yes-it-is-off says that you have made sure";
-    ask_first(api, Order::host(host, "confirm_off"), asking, without, agrees).await
+    let hint = "if you have verified that the host is off, pass --yes-it-is-off";
+    confirm_and_submit(api, Order::host(host, "confirm_off"), asking, hint, prompt).await
 }
 
-/// What the manager says of the new file.
+/// The manager's response to a dry run of `reload`.
 #[derive(Debug, Deserialize)]
 pub(super) struct Difference {
     #[serde(default)]
@@ -118,7 +124,7 @@ pub(super) struct Difference {
     accepted: Accepted,
 }
 
-/// Shows what is different in the file, asks, and has the manager use it.
+/// Runs `ha reload`: shows the configuration changes, prompts, and makes the manager load them.
 pub(super) async fn reload(api: &Api, asking: Asking) -> Outcome {
     let order = Order::at("reload", "configuration");
     let show = !asking.acting.json;
@@ -131,7 +137,7 @@ pub(super) async fn reload(api: &Api, asking: Asking) -> Outcome {
         });
         let (value, difference) = match parsed {
             Ok(answer) => answer,
-            Err(failure) if is_misread(&failure) => {
+            Err(failure) if is_invalid_configuration(&failure) => {
                 complain(&failure.error.to_string());
                 return Outcome::BadConfiguration;
             }
@@ -145,7 +151,7 @@ pub(super) async fn reload(api: &Api, asking: Asking) -> Outcome {
                 say(&one_line(line));
             }
             if difference.difference.is_empty() {
-                say("the file says what is in use already");
+                say("the configuration is unchanged");
             }
             for consequence in &difference.accepted.consequences {
                 say(&format!("would: {}", one_line(consequence)));
@@ -156,26 +162,27 @@ pub(super) async fn reload(api: &Api, asking: Asking) -> Outcome {
         if asking.acting.dry_run || (difference.difference.is_empty() && show) {
             return Outcome::Done;
         }
-        if !agrees() {
+        if !prompt() {
             return Outcome::Usage;
         }
     }
     carry_out(api, &[order], &asking.acting).await
 }
 
-/// Asks, and has all agents obey this manager.
+/// Runs `ha takeover`: prompts, and makes this manager take control of all agents.
 pub(super) async fn takeover(api: &Api, asking: Asking) -> Outcome {
-    let agrees = || {
+    let prompt = || {
         complain(
-            "after a takeover the agents obey this manager, and no longer the one that they obeyed until now.\n\
-             Make sure that the other one is gone, and that the state of this one is not a copy of it.",
+            "after a takeover, the agents accept operations only from this manager and reject the \
+                 previous one.\nMake sure that the previous manager is stopped, and that this \
+                 manager's state is not a copy of its state.",
         );
-        go_on()
+        prompt_to_continue()
     };
-    ask_first(api, Order::at("takeover", "cluster"), asking, WITHOUT, agrees).await
+    confirm_and_submit(api, Order::at("takeover", "cluster"), asking, YES_HINT, prompt).await
 }
 
-/// Asks, and has a manager go on without etcd, or with it again.
+/// Runs `ha etcd detach` or `ha etcd attach` after a prompt.
 pub(super) async fn etcd(api: &Api, command: EtcdCommand) -> Outcome {
     let (path, asking) = match command {
         EtcdCommand::Detach(asking) => ("etcd/detach", asking),

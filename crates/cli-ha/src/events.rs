@@ -1,4 +1,4 @@
-//! `events` and `history`.
+//! `ctool ha events` and `ctool ha history`.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use coordinatool_http_client::address::segment;
 use super::Outcome;
 use super::options::EventsOptions;
 
-/// How long to wait before a stream that broke is asked for again.
-const AGAIN: Duration = Duration::from_secs(1);
+/// Delay before reconnecting to a broken event stream.
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
-/// An event on a line: when, what, about what, and why.
+/// Formats an event as one line: time, kind, object and comment.
 fn line(event: &Event) -> String {
     let mut line = format!("{}  {:<15} {}", moment(event.at), event.event, event.object);
     if let Some(host) = &event.host {
@@ -48,9 +48,9 @@ fn path(object: Option<&str>, since: Option<i64>, limit: Option<u64>) -> String 
     format!("/api/v1/ha/events{}{query}", if query.is_empty() { "" } else { "?" })
 }
 
-/// Shows events, and goes on if that is wanted.
+/// Prints past events, and with `--follow` also new ones.
 pub async fn run(api: &Api, options: &EventsOptions) -> Outcome {
-    // The manager gives what is later than `since`.
+    // The manager returns the events that are later than `since`.
     let since = options.since.map(|time| now().saturating_sub(nanoseconds(time)));
     let object = options.object.as_deref();
     let mut last = since.unwrap_or_else(now);
@@ -73,9 +73,9 @@ fn nanoseconds(time: Duration) -> i64 {
     i64::try_from(time.as_nanos()).unwrap_or(i64::MAX)
 }
 
-/// Shows events as they come; a manager that restarts is waited for.
+/// Prints events as they occur, and reconnects if the manager restarts.
 async fn follow(api: &Api, object: Option<&str>, mut last: i64, json: bool) -> Outcome {
-    let mut told = false;
+    let mut warned = false;
     loop {
         let path = format!("/api/v1/ha/events/stream?since={last}");
         let result = api
@@ -89,24 +89,24 @@ async fn follow(api: &Api, object: Option<&str>, mut last: i64, json: bool) -> O
                 if object.is_none_or(about) {
                     show(&event, json);
                 }
-                told = false;
+                warned = false;
                 Ok(())
             })
             .await;
         match result {
             Ok(()) | Err(ApiError::Lost(_) | ApiError::NoManager { .. }) => {
-                if !told {
-                    complain("lost the manager; waiting for it to come back");
-                    told = true;
+                if !warned {
+                    complain("lost the connection to the HA manager; reconnecting");
+                    warned = true;
                 }
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RECONNECT_DELAY).await;
             }
             Err(error) => return Outcome::failed(error),
         }
     }
 }
 
-/// Shows all that is kept of one thing.
+/// Prints all stored events of a resource, group or host, followed by its uncleared failures.
 pub async fn history(api: &Api, object: &str, json: bool) -> Outcome {
     let events = api.get::<Vec<Event>>(&path(Some(object), Some(0), None)).await;
     let status = api.get::<Status>("/api/v1/ha/status").await;
@@ -126,7 +126,7 @@ pub async fn history(api: &Api, object: &str, json: bool) -> Outcome {
         || status.hosts.iter().any(|host| host.id.as_str() == object);
     if events.is_empty() && !known {
         return Outcome::failed(format!(
-            "'{object}' is no resource, group or host, and nothing is known of it"
+            "no resource, group or host is named '{object}', and no event mentions it"
         ));
     }
     let failures: Vec<_> = resources()
@@ -134,11 +134,11 @@ pub async fn history(api: &Api, object: &str, json: bool) -> Outcome {
         .filter(|(resource, failure)| resource.as_str() == object || failure.host.as_str() == object)
         .collect();
     if !failures.is_empty() {
-        say("\nFailures that still count:");
+        say("\nFailures that have not been cleared:");
         for (resource, Failure { at, action, host, what, .. }) in failures {
             say(&format!("{}  {action} of {resource} on {host}: {}", moment(*at), one_line(what)));
         }
-        say(&format!("`coordinatool-client ha clear {object}` forgets them"));
+        say(&format!("clear them with `ctool ha clear {object}`"));
     }
     Outcome::Done
 }
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_are_lines() {
+    fn each_event_is_formatted_as_one_line() {
         let event = Event {
             at: 0,
             event: "failed".into(),

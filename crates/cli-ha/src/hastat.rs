@@ -1,4 +1,5 @@
-//! `hastat`: the file of that name of OpenMosix::HA, a Perl hash `{group => {node => {level, state}}}` of what is active.
+//! `ctool ha hastat`: prints the active groups in the format of the `hastat` file of OpenMosix::HA, which is
+//! the Perl hash `{group => {node => {level, state}}}`.
 
 use std::collections::BTreeSet;
 
@@ -67,7 +68,8 @@ fn key(text: &str) -> String {
     if is_word { text.to_owned() } else { value(text) }
 }
 
-/// Readers `eval` it, so nothing in a name may mean anything to Perl.
+/// Quotes a Perl value. Consumers `eval` the output, so every character that is special in Perl must be
+/// escaped.
 fn value(text: &str) -> String {
     if text.parse::<u32>().is_ok_and(|number| number.to_string() == text) {
         return text.to_owned();
@@ -83,7 +85,7 @@ fn value(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn names_stay_text() {
+    fn names_are_escaped_for_perl() {
         let written = ["web", "3", "03", "lnet@oss1", "${\\exit}ü"].map(super::key);
         assert_eq!(written, ["web", "3", r#""03""#, r#""lnet\@oss1""#, r#""\${\\exit}\xC3\xBC""#]);
     }

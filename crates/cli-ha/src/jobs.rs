@@ -95,15 +95,15 @@ fn tree(status: &JobsStatus, now: i64) -> String {
     let command = &status.command;
     let reason = command.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
     let progress = match &command.progress {
-        Progress::Running { doing } => format!("goes on: {doing}"),
+        Progress::Running { doing } => format!("running: {doing}"),
         Progress::Done { .. } => "done".to_owned(),
         Progress::Failed { reason } => format!("failed: {reason}"),
     };
-    let given = format!("given {} by {}{reason}", moment(command.at), command.by);
+    let given = format!("submitted {} by {}{reason}", moment(command.at), command.by);
     let mut text = [format!("Command {}: {}", command.id, command.what), given, progress]
         .map(|line| one_line(&line) + "\n")
         .concat();
-    let mut table = Table::new(&["JOB", "STATE", "HOST", "BEGAN", "TOOK", "WHAT"]);
+    let mut table = Table::new(&["JOB", "STATE", "HOST", "STARTED", "DURATION", "DESCRIPTION"]);
     for job in &status.jobs {
         let what = if job.detail.is_empty() { &job.what } else { &job.detail };
         table.row([&job.object, &job.state.to_string(), "", "", "", what].map(one_line).to_vec());

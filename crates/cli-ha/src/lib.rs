@@ -1,10 +1,11 @@
-//! `coordinatool-client ha`, and `halo` with HALO's own syntax and output.
+//! The `ha`, `fs`, `job`, `site` and `cert` commands of `ctool`, and the HALO-compatible program `halo`.
 //!
-//! [`options`] (and [`halo`]) say what there is to ask for, [`api`] speaks with the manager, [`act`] hands commands in and waits for
-//! them ([`confirmation`] first where much is at stake), [`status`] and [`events`] show. [`ca`], [`validate`], [`discover`] and [`import`] need no manager.
+//! [`options`], [`fs`], [`jobs`] and [`halo`] define the commands. [`act`] submits a command to the manager
+//! and waits for it, after [`confirmation`] has prompted for the dangerous ones. [`status`] and [`events`]
+//! only read. [`ca`], [`validate`], [`discover`] and [`import`] work without a manager.
 //!
-//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
-//! stable names.
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
+//! has the stable names.
 
 pub mod act;
 
@@ -46,29 +47,30 @@ use self::options::{Asking, Command, EventsCommand, Hosts, Options, Target};
 /// Subcommands that may be typed without `ha`: they are not about failover alone.
 pub const WITHOUT_HA: [&str; 5] = ["ca", "fs", "param", "site", "storage"];
 
-/// How the program ends.
+/// The result of a command, which determines the exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// All is well: 0.
+    /// Exit code 0.
     Done,
-    /// It failed, was refused, or there is no manager: 1. What is wrong was said.
+    /// Exit code 1: the command failed or was rejected, or the manager is unreachable. The error has been
+    /// printed.
     Failed,
-    /// It was called wrongly: 2.
+    /// Exit code 2: invalid arguments, or the operator did not confirm.
     Usage,
-    /// The configuration is wrong: 64, as HALO has it.
+    /// Exit code 64, as in HALO: the configuration is invalid.
     BadConfiguration,
-    /// Ctrl-C: 130.
+    /// Exit code 130: interrupted by Ctrl-C.
     Interrupted,
 }
 
 impl Outcome {
-    /// Says what is wrong with the command line.
+    /// Prints a usage error.
     fn usage(error: &str) -> Self {
         complain(error);
         Outcome::Usage
     }
 
-    /// Says why it failed.
+    /// Prints the error that made the command fail.
     fn failed(error: impl ToString) -> Self {
         complain(&error.to_string());
         Outcome::Failed
@@ -102,13 +104,14 @@ pub fn main(args: impl Iterator<Item = OsString>, script: CompletionScript) -> E
     run_async(run(options, script))
 }
 
-/// Where the manager listens.
+/// Returns `given`, else the first non-empty environment variable of `variables`, else the default socket
+/// path.
 fn socket(given: Option<PathBuf>, variables: &[&str]) -> PathBuf {
     let from = |name: &&str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     given.or_else(|| variables.iter().find_map(from)).unwrap_or_else(|| PathBuf::from(HA_SOCKET))
 }
 
-/// Where the manager listens: as told, else as the environment says, else where it does by default.
+/// Returns the manager's socket path: `given`, else the one in the environment, else the default.
 pub fn manager_socket(given: Option<PathBuf>) -> PathBuf {
     socket(given, &["COORDINATOOL_HA_SOCKET", "HALO_SOCKET"])
 }
@@ -189,7 +192,7 @@ fn on_groups(groups: &[String], verb: &str) -> Vec<Order> {
     groups.iter().map(|group| Order::group(group, verb)).collect()
 }
 
-/// Has the same done to each of some hosts, with this parameter.
+/// Submits the same command, with an optional parameter, for each host.
 async fn on_hosts(api: &Api, hosts: Hosts, verb: &str, parameter: Option<(&str, Value)>) -> Outcome {
     let body: Map<_, _> = parameter.map(|(key, value)| (key.to_owned(), value)).into_iter().collect();
     let order = |name: &String| Order { body: body.clone(), ..Order::host(name, verb) };
@@ -204,7 +207,7 @@ fn maintenance_seconds(time: Duration) -> u64 {
     time.as_secs().saturating_add(u64::from(time.subsec_nanos() > 0))
 }
 
-/// Finds out whether a name is a group or a host.
+/// Builds the maintenance command for `object`, after querying the manager whether it is a group or a host.
 async fn maintenance(api: &Api, object: Option<&str>) -> Result<Order, String> {
     let Some(name) = object else { return Ok(Order::at("maintenance", "cluster")) };
     let status: coordinatool_ha_model::status::Status =
@@ -214,8 +217,10 @@ async fn maintenance(api: &Api, object: Option<&str>) -> Result<Order, String> {
     match (is_group, is_host) {
         (true, false) => Ok(Order::group(name, "maintenance")),
         (false, true) => Ok(Order::host(name, "maintenance")),
-        (true, true) => Err(format!("'{name}' is a group and a host")),
-        (false, false) => Err(format!("'{name}' is neither a group nor a host")),
+        (true, true) => {
+            Err(format!("'{name}' is ambiguous: both a resource group and a host have this name"))
+        }
+        (false, false) => Err(format!("no resource group or host is named '{name}'")),
     }
 }
 

@@ -1,4 +1,4 @@
-//! What `coordinatool-client ha` is asked to do.
+//! The subcommands of `ctool ha`, and the options that the HA commands share.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,268 +9,286 @@ use super::ca::CaCommand;
 use super::fs::drafts::Discover;
 use super::import::ImportOptions;
 
-/// What the options are called in the help that several commands have.
+/// The help heading of the options that many HA commands share.
 pub const COMMON: &str = "Common options";
 
-/// Show and steer the high availability of Lustre servers.
+/// Monitor and control the failover of Lustre servers
 #[derive(Debug, Parser)]
-#[command(name = "coordinatool-client ha", version = coordinatool_base::VERSION, max_term_width = 110, disable_help_subcommand = true)]
+#[command(name = "ctool ha", version = coordinatool_base::VERSION, max_term_width = 110, disable_help_subcommand = true)]
 pub struct Options {
-    /// The manager's socket [default: $COORDINATOOL_HA_SOCKET, $HALO_SOCKET, /run/coordinatool/ha.sock]
+    /// Socket of the HA manager [default: $COORDINATOOL_HA_SOCKET, $HALO_SOCKET, /run/coordinatool/ha.sock]
     #[arg(long, global = true, value_name = "PATH", help_heading = COMMON)]
     pub socket: Option<PathBuf>,
-    /// Or on another host.
     #[command(flatten)]
     pub remote: coordinatool_cli_common::remote::RemoteOptions,
-    /// What to do.
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// Commands.
+/// The subcommands of `ctool ha`. The hidden ones are aliases from earlier releases.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Show groups, hosts and what needs an operator
+    /// Show alerts, resource groups, hosts and running commands
+    ///
+    /// Each alert names the command that resolves it. Hosts in the same state share a line. A line that
+    /// starts with `!` explains why a group is blocked or is not being acted on.
     Status(StatusOptions),
-    /// Show the level of each group as OpenMosix::HA does
+    /// Print the level and state of each active group in the format of OpenMosix::HA
     Hastat,
-    /// Show what happened, oldest first
+    /// Show events, oldest first
+    ///
+    /// Without --since, the list starts at the last `ctool ha events clear`.
     Events(EventsOptions),
-    /// Show all that happened to a resource, group or host, and its failures that still count
+    /// Show all events of a resource, group or host, and its uncleared failures
     History {
-        /// A resource, group or host
+        /// Resource, group or host
         object: String,
-        /// One JSON object a line
+        /// Print one JSON object per line
         #[arg(long)]
         json: bool,
     },
-    /// Show a command's jobs and their steps; pause, resume, cancel or retry it
+    /// Alias of `ctool job`
     Command(super::jobs::CommandOptions),
-    /// File systems as wholes: list, create, extend, start, stop
+    /// Alias of `ctool fs`
     #[command(subcommand)]
     Fs(super::fs::FsCommand),
-    /// Shut all servers down for power work, and start them again
+    /// Alias of `ctool site`
     #[command(subcommand)]
     Site(super::fs::orders::SiteOrder),
-    /// Manage groups again: look at them anew, then act
+    /// Resume managing resource groups, after probing their current state
     Manage(Groups),
-    /// Leave groups alone: only look at them
+    /// Stop managing resource groups, and only monitor them
+    ///
+    /// The host of an unmanaged group is not fenced automatically.
     Unmanage(Groups),
-    /// Let hosts run groups again
+    /// Allow hosts to run resource groups again
+    ///
+    /// No group is moved. Use `ctool ha failback` for that.
     Activate(Hosts),
-    /// Move all groups off hosts and keep them free
+    /// Move all resource groups off hosts, and start none there until `activate`
     Deactivate {
-        /// Which hosts, and how.
         #[command(flatten)]
         hosts: Hosts,
-        /// Although groups then have nowhere to run
+        /// Proceed even if a group has no other host to run on
         #[arg(long)]
         force: bool,
     },
-    /// Stop all that runs on hosts, in order, and let others take it; `activate` ends that
+    /// Stop all resources on hosts, including clones, until `activate`
+    ///
+    /// The resources stop in dependency order, and other hosts take over those that they can run.
     Leave(Hosts),
-    /// Bring the groups whose home a host is back to it
+    /// Move resource groups back to their home host
     Failback {
-        /// The host
+        /// The home host
         #[arg(long, value_name = "HOST")]
         onto: String,
-        /// How it is done.
         #[command(flatten)]
         acting: Acting,
     },
-    /// Power hosts off, and start their groups elsewhere
+    /// Power hosts off and start their resource groups elsewhere
+    ///
+    /// The groups start only after the fence devices have confirmed that the host is off.
     Fence {
-        /// Which hosts, and how.
         #[command(flatten)]
         hosts: Hosts,
-        /// Although it was fenced already, or groups then have nowhere to run
+        /// Proceed even if the host is already fenced, or a group has no other host to run on
         #[arg(long)]
         force: bool,
     },
-    /// Let hosts be fenced automatically again
+    /// Re-enable automatic fencing of hosts that were fenced
     Reset(Hosts),
-    /// Power hosts on or off, or ask their fence devices
+    /// Power hosts on or off, or query their power state
+    ///
+    /// The command goes through the manager, which records the new state.
     Power {
-        /// What
+        /// Action to request from the fence devices
         action: PowerAction,
-        /// Which hosts, and how.
         #[command(flatten)]
         hosts: Hosts,
     },
-    /// Say that a host is off although no device can tell, and answer for it
+    /// Declare that a host is powered off when no fence device can verify it
+    ///
+    /// The host's groups then start on other hosts. If the host is still running, two servers mount the same
+    /// target and destroy it. You must type the host's name again to confirm.
     ConfirmOff {
-        /// The host
+        /// Host that you have verified to be off
         host: String,
-        /// You have made sure that it is off. Without this the host's name must be typed again
+        /// Skip the prompt for the host's name; pass this only after verifying that the host is off
         #[arg(long)]
         yes_it_is_off: bool,
-        /// How it is done.
         #[command(flatten)]
         acting: Acting,
     },
-    /// Move a group
+    /// Stop a resource group and start it on another host
     Move {
-        /// The group
+        /// Resource group to move
         group: String,
-        /// Where to [default: the best other host]
+        /// Destination host [default: the best other host]
         #[arg(long, value_name = "HOST")]
         to: Option<String>,
-        /// How it is done.
         #[command(flatten)]
         acting: Acting,
     },
-    /// Start a group, or a resource with what it depends on
+    /// Start a resource group, or a resource and its dependencies
     Start(Target),
-    /// Stop a group, or a resource with what depends on it, and keep it stopped
+    /// Stop a resource group, or a resource and its dependents, until it is started again
     Stop(Target),
-    /// Forget failures, and try again
+    /// Clear recorded failures, so that the manager tries again
     Clear(Anything),
-    /// Leave a group, the groups of a host, or everything alone for some time
+    /// Suspend management of a group, a host's groups or the cluster for a limited time
     Maintenance {
-        /// A group or host [default: the cluster]
+        /// Resource group or host [default: the whole cluster]
         object: Option<String>,
-        /// For how long: 2h, 30m, 1h30m
+        /// Duration of the maintenance, such as 2h, 30m or 1h30m
         #[arg(long = "for", value_name = "TIME", value_parser = coordinatool_cli_common::text::duration, required_unless_present = "end")]
         time: Option<Duration>,
-        /// End it
+        /// End the maintenance now
         #[arg(long, conflicts_with = "time")]
         end: bool,
-        /// How it is done.
         #[command(flatten)]
         acting: Acting,
     },
-    /// Use the configuration file as it is now; shows what is different and asks first
+    /// Reload the configuration files, after showing the changes
+    ///
+    /// An invalid configuration changes nothing. With -y, the changes are not shown.
     Reload(Asking),
-    /// Make all agents obey this manager, and no longer the one that they obeyed until now; asks first
+    /// Make this manager take control of all agents from a previous manager
+    ///
+    /// Use this after the previous manager's state was lost, after moving the manager to another machine, or
+    /// after etcd was rolled back. Make sure that the previous manager is stopped.
     Takeover(Asking),
-    /// Have the manager of this host go on without etcd, or with it again; asks first
+    /// Detach this host's manager from etcd, or attach it again
     #[command(subcommand)]
     Etcd(EtcdCommand),
-    /// Have a storage plugin of a server change something; shows its plan and asks first
+    /// Alias of `ctool fs storage`
     Storage(super::storage::StorageOptions),
-    /// Wait for the end of a command
+    /// Alias of `ctool job wait`
     Wait {
-        /// Its number
+        /// Id of the command
         number: u64,
-        /// Print its end as JSON
+        /// Print the result as JSON
         #[arg(long)]
         json: bool,
     },
-    /// Lustre's parameters: show, set and unset them, and find what was changed by hand
+    /// Alias of `ctool fs param`
     Param(super::param::ParamOptions),
-    /// Check a configuration file: all that is wrong with it, where, and what may be meant
+    /// Check a configuration and report every problem with its location
+    ///
+    /// The files in ha.d are checked too. No manager is needed; if one is running, the check also warns about
+    /// each host of a target that is not one of the target's service nodes.
     Validate(ValidateOptions),
-    /// Look at servers over ssh and write a configuration for what they run; or draft a file system on free devices
+    /// Alias of `ctool fs discover`
     Discover(Discover),
-    /// Make a configuration of ldev.conf, HALO's, Pacemaker's or OpenMosix::HA's
+    /// Convert ldev.conf, or a HALO, Pacemaker or OpenMosix::HA configuration
+    ///
+    /// The result is printed on standard output. A group that occurs in several files is taken from the
+    /// first. Errors and warnings are also written as comments at the top of the result. The exit code is 1
+    /// if the result lacks a resource, fence device or constraint of the input, or if the input has an
+    /// unsupported setting. Passwords of fence devices are never written to the configuration: --secrets
+    /// stores them in files, and otherwise the command lists the files that you must create.
     Import(ImportOptions),
-    /// Certificates for agents and managers
+    /// Alias of `ctool cert`
     #[command(subcommand)]
     Ca(CaCommand),
-    /// Print a script that has a shell complete these commands
+    /// Alias of `ctool completion`
     Completion {
-        /// Which shell
+        /// Shell to print the script for
         shell: clap_complete::Shell,
-        /// For the program `halo`
+        /// Print the script for `halo`
         #[arg(long)]
         halo: bool,
     },
 }
 
-/// Commands of `etcd`.
+/// The subcommands of `ctool ha etcd`.
 #[derive(Debug, Subcommand)]
 pub enum EtcdCommand {
-    /// Go on alone with the local copy of the state
+    /// Continue without etcd, using the local copy of the state
     Detach(Asking),
-    /// Bring the state back into etcd
+    /// Write the local state back to etcd and use etcd again
     Attach(Asking),
 }
 
-/// What all commands that change something have.
+/// The options of every command that changes something.
 #[derive(Debug, Clone, Default, Args)]
 pub struct Acting {
-    /// Why: kept in the history
+    /// Reason to record in the history
     #[arg(long, value_name = "TEXT", help_heading = COMMON)]
     pub reason: Option<String>,
-    /// Only say what would happen
+    /// Show the consequences without changing anything
     #[arg(long, help_heading = COMMON)]
     pub dry_run: bool,
-    /// Do not wait for the end
+    /// Print the command's id and return without waiting for the result
     #[arg(long, help_heading = COMMON)]
     pub no_wait: bool,
-    /// One JSON object a line
+    /// Print one JSON object per line
     #[arg(long, help_heading = COMMON)]
     pub json: bool,
 }
 
-/// A command that is asked back about.
+/// The options of a command that prompts for confirmation.
 #[derive(Debug, Args)]
 pub struct Asking {
-    /// How it is done.
     #[command(flatten)]
     pub acting: Acting,
-    /// Do not ask
+    /// Do not prompt for confirmation
     #[arg(short, long)]
     pub yes: bool,
 }
 
-/// Groups to act on.
+/// The arguments of a command that acts on resource groups.
 #[derive(Debug, Args)]
 pub struct Groups {
-    /// Groups, by the names of their roots
+    /// Resource groups; a group has the name of its root resource
     #[arg(required = true, value_name = "GROUP")]
     pub groups: Vec<String>,
-    /// How it is done.
     #[command(flatten)]
     pub acting: Acting,
 }
 
-/// Hosts to act on.
+/// The arguments of a command that acts on hosts.
 #[derive(Debug, Args)]
 pub struct Hosts {
-    /// Hosts: oss1, oss[1-4]
+    /// Hosts, such as oss1 or `oss[1-4]`
     #[arg(required = true, value_name = "HOST")]
     pub hosts: Vec<String>,
-    /// How it is done.
     #[command(flatten)]
     pub acting: Acting,
 }
 
-/// A group or resource to act on.
+/// The arguments of a command that acts on one group or resource.
 #[derive(Debug, Args)]
 pub struct Target {
-    /// A group or resource
+    /// Resource group or resource
     #[arg(value_name = "RESOURCE")]
     pub target: String,
-    /// How it is done.
     #[command(flatten)]
     pub acting: Acting,
 }
 
-/// Something to act on, or all.
+/// The arguments of a command that acts on one object or on all.
 #[derive(Debug, Args)]
 pub struct Anything {
-    /// A resource, group or host [default: all]
+    /// Resource, group or host [default: all]
     #[arg(value_name = "OBJECT")]
     pub target: Option<String>,
-    /// How it is done.
     #[command(flatten)]
     pub acting: Acting,
 }
 
-/// `power`.
+/// The actions of `ctool ha power` and `halo power`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum PowerAction {
     /// Power on
     On,
-    /// Power off; nothing is started elsewhere for it
+    /// Power off, without starting the host's resources elsewhere
     Off,
-    /// Ask the devices
+    /// Query the fence devices for the power state
     Status,
 }
 
 impl PowerAction {
-    /// As the API has it.
+    /// Returns the action's name in the API.
     pub fn word(self) -> &'static str {
         match self {
             PowerAction::On => "on",
@@ -280,66 +298,66 @@ impl PowerAction {
     }
 }
 
-/// `status`.
+/// Options of `ctool ha status`.
 #[derive(Debug, Clone, Default, Args)]
 pub struct StatusOptions {
-    /// Only what is not as it should be; nothing if all is well
+    /// Show only problems; print nothing if the cluster is healthy
     #[arg(short = 'x', long)]
     pub abnormal: bool,
-    /// All of it as JSON
+    /// Print the complete status as JSON
     #[arg(long)]
     pub json: bool,
-    /// Show it again and again
+    /// Refresh every two seconds
     #[arg(short, long)]
     pub watch: bool,
-    /// Parameters, what is known of each host, addresses, the last commands
+    /// Also show parameters, each resource's state on each host, agents, fence devices and completed commands
     #[arg(short, long)]
     pub verbose: bool,
 }
 
-/// `events`.
+/// Options of `ctool ha events`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct EventsOptions {
-    /// Begin the list anew: what happened until now is kept, but not shown any more
     #[command(subcommand)]
     pub clear: Option<EventsCommand>,
-    /// Go on as things happen
+    /// Keep running and print new events as they occur
     #[arg(short, long)]
     pub follow: bool,
-    /// One JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     pub json: bool,
-    /// Only of this host, group or resource
+    /// Show only events of this host, group or resource
     #[arg(long, value_name = "OBJECT")]
     pub object: Option<String>,
-    /// Only of the last 1h, 30m, 2d
+    /// Show only events within this time, such as 1h, 30m or 2d
     #[arg(long, value_name = "TIME", value_parser = coordinatool_cli_common::text::duration)]
     pub since: Option<Duration>,
-    /// At most so many, the newest
+    /// Show only the newest N events
     #[arg(short = 'n', long, value_name = "N")]
     pub limit: Option<u64>,
 }
 
-/// Commands of `events`.
+/// The subcommands of `ctool ha events`.
 #[derive(Debug, Subcommand)]
 pub enum EventsCommand {
-    /// Begin the list anew: what happened until now is kept, but not shown any more
+    /// Hide all past events from the list; `ctool ha history` still shows them
     Clear(Acting),
 }
 
-/// `validate`.
+/// Options of `ctool ha validate`.
 #[derive(Debug, Args)]
 pub struct ValidateOptions {
-    /// The file [default: $HALO_CONFIG, /etc/coordinatool/ha.yaml, /etc/halo/halo.conf]
+    /// Configuration file [default: $HALO_CONFIG, /etc/coordinatool/ha.yaml, /etc/halo/halo.conf]
     pub file: Option<PathBuf>,
-    /// Look on this host, too, whether resource and fence agents are there and nothing mounts what is managed
+    /// Also check this host: resource and fence agents are installed, secret files are private, and no
+    /// managed target is mounted or imported at boot
     #[arg(long)]
     pub host_checks: bool,
-    /// What was found as JSON
+    /// Print the report as JSON
     #[arg(long)]
     pub json: bool,
-    /// Where resource agents are
+    /// Root directory of the OCF resource agents
     #[arg(long, value_name = "DIR", default_value = "/usr/lib/ocf", env = "OCF_ROOT")]
     pub ocf_root: PathBuf,
 }
@@ -351,7 +369,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_options_fit_together() {
+    fn clap_definitions_are_valid() {
         Options::command().debug_assert();
         crate::halo::options::Options::command().debug_assert();
     }

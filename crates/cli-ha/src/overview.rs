@@ -1,4 +1,4 @@
-//! A status as text: alerts, groups as trees, hosts, commands.
+//! Renders the HA status as text: alerts, resource group trees, hosts and commands.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -12,20 +12,21 @@ use coordinatool_ha_model::status::{
 
 use super::options::StatusOptions;
 
-/// The whole text for a terminal of so many columns; `now` in nanoseconds since the epoch. With `abnormal`, nothing if all is well.
+/// Renders the status for a terminal of width `columns`. `now` is in nanoseconds since the epoch. With
+/// `--abnormal`, a healthy cluster yields an empty string.
 pub fn render(status: &Status, now: i64, options: &StatusOptions, columns: usize) -> String {
     let mut out = String::new();
     cluster(status, options, &mut out);
     alerts(status, now, columns, &mut out);
     let tables = [groups, hosts, commands].map(|table| table(status, now, options));
     for table in tables.iter().filter(|table| !table.is_empty()) {
-        part(&mut out);
+        start_section(&mut out);
         table.print(columns, &mut out);
     }
     out
 }
 
-fn part(out: &mut String) {
+fn start_section(out: &mut String) {
     if !out.is_empty() {
         out.push('\n');
     }
@@ -33,11 +34,11 @@ fn part(out: &mut String) {
 
 fn cluster(status: &Status, options: &StatusOptions, out: &mut String) {
     let mode = if status.superseded {
-        "another manager has taken over, this one only observes"
+        "another manager has taken over; this manager only monitors"
     } else if status.managed {
         "managed"
     } else {
-        "observed only, nothing is started, stopped or fenced"
+        "monitoring only; the manager does not start, stop or fence anything"
     };
     if !options.abnormal || status.superseded {
         // Writing to a String does not fail.
@@ -47,11 +48,11 @@ fn cluster(status: &Status, options: &StatusOptions, out: &mut String) {
         let shown = status
             .managers
             .iter()
-            .map(|one| format!("{} ({})", one_line(&one.host), if one.leads { "leads" } else { "standby" }));
+            .map(|one| format!("{} ({})", one_line(&one.host), if one.leads { "leader" } else { "standby" }));
         let _ = writeln!(out, "Managers: {}", shown.collect::<Vec<_>>().join(", "));
     }
     if let Some(until) = status.maintenance_until {
-        let _ = writeln!(out, "In maintenance until {}: groups are left alone", moment(until));
+        let _ = writeln!(out, "In maintenance until {}: resource groups are not managed", moment(until));
     }
 }
 
@@ -59,7 +60,7 @@ fn alerts(status: &Status, now: i64, columns: usize, out: &mut String) {
     if status.alerts.is_empty() {
         return;
     }
-    part(out);
+    start_section(out);
     for alert in &status.alerts {
         let severity = match alert.severity {
             Severity::Critical => "CRITICAL",
@@ -90,7 +91,7 @@ fn phase(phase: Phase) -> &'static str {
     }
 }
 
-fn seen_word(state: SeenState) -> &'static str {
+fn state_name(state: SeenState) -> &'static str {
     match state {
         SeenState::Running => "running",
         SeenState::Degraded => "degraded",
@@ -102,27 +103,28 @@ fn seen_word(state: SeenState) -> &'static str {
     }
 }
 
-/// What a resource is doing as a whole, where, and why.
+/// Summarizes a resource's states on all hosts. Returns the most significant state, the hosts in that state,
+/// and a comment.
 fn seen(resource: &ResourceStatus) -> (SeenState, String, Option<&str>) {
     use SeenState::{Degraded, Error, Running, Starting, Stopped, Stopping, Unknown};
-    // What tells most comes first.
+    // The states are ordered by significance.
     for state in [Error, Stopping, Starting, Degraded, Running, Unknown] {
-        let there: Vec<_> = resource.on.iter().filter(|(_, seen)| seen.state == state).collect();
-        if there.is_empty() {
+        let matching: Vec<_> = resource.on.iter().filter(|(_, seen)| seen.state == state).collect();
+        if matching.is_empty() {
             continue;
         }
         let running = resource.on.values().any(|seen| matches!(seen.state, Running | Degraded));
         if state == Unknown && running {
             continue;
         }
-        let names: Vec<&str> = there.iter().map(|(host, _)| host.as_str()).collect();
-        let comment = there.iter().find_map(|(_, seen)| seen.comment.as_deref());
+        let names: Vec<&str> = matching.iter().map(|(host, _)| host.as_str()).collect();
+        let comment = matching.iter().find_map(|(_, seen)| seen.comment.as_deref());
         return (state, fold(&names), comment);
     }
     (Stopped, String::new(), None)
 }
 
-/// Whether a group is as it should be.
+/// Returns whether a group is managed, healthy and running on its home host.
 fn is_normal(group: &GroupStatus) -> bool {
     group.phase == Phase::Running
         && group.managed
@@ -166,19 +168,19 @@ fn groups(status: &Status, now: i64, options: &StatusOptions) -> Table {
                 init.planned
                     .iter()
                     .filter(|_| init.testing && group.location.is_none())
-                    .map(|host| format!("being tested on {host}")),
+                    .map(|host| format!("test running on {host}")),
             );
         }
         let mut state = phase(group.phase).to_owned();
         if let Some(root) = root {
             let (root_state, root_host, comment) = seen(root);
-            let doubt = matches!(root_state, SeenState::Error | SeenState::Unknown);
+            let is_uncertain = matches!(root_state, SeenState::Error | SeenState::Unknown);
             let moves = matches!(group.phase, Phase::Starting | Phase::Stopping);
-            if !doubt && !moves && phase(group.phase) != seen_word(root_state) {
-                let _ = write!(state, " ({}: {})", root.id, seen_word(root_state));
+            if !is_uncertain && !moves && phase(group.phase) != state_name(root_state) {
+                let _ = write!(state, " ({}: {})", root.id, state_name(root_state));
             }
-            if doubt && !root_host.is_empty() {
-                notes.push(format!("{} on {root_host}", seen_word(root_state)));
+            if is_uncertain && !root_host.is_empty() {
+                notes.push(format!("{} on {root_host}", state_name(root_state)));
             }
             notes.extend(resource_notes(root, comment, now, false));
         }
@@ -202,7 +204,7 @@ fn groups(status: &Status, now: i64, options: &StatusOptions) -> Table {
             let (state, host, comment) = seen(resource);
             let name = format!("{}{}", "  ".repeat(resource.depth.min(16)), resource.id);
             let notes = resource_notes(resource, comment, now, true).join(", ");
-            table.row(vec![name, resource.kind.clone(), seen_word(state).to_owned(), host, notes]);
+            table.row(vec![name, resource.kind.clone(), state_name(state).to_owned(), host, notes]);
             details(resource, now, options, &mut table);
         }
     }
@@ -220,7 +222,7 @@ fn resource_notes(resource: &ResourceStatus, comment: Option<&str>, now: i64, ow
     if let Some(last) = resource.failures.last() {
         let count = match resource.failures.len() {
             1 => "1 failure".to_owned(),
-            count => format!("{count} failures, the last"),
+            count => format!("{count} failures, most recently"),
         };
         let ago = ago(now, last.at);
         notes.push(format!("{count} {ago} ago: {} on {}: {}", last.action, last.host, one_line(&last.what)));
@@ -241,7 +243,7 @@ fn details(resource: &ResourceStatus, now: i64, options: &StatusOptions, table: 
     for (host, seen) in &resource.on {
         let comment = seen.comment.as_deref().map(one_line).unwrap_or_default();
         let comment = if comment.is_empty() { comment } else { format!(": {comment}") };
-        let state = seen_word(seen.state);
+        let state = state_name(seen.state);
         table.line(format!("{indent}  {host}: {state}{}{comment}", lasting(now, seen.since)));
     }
 }
@@ -260,7 +262,7 @@ fn host_state(state: HostState) -> &'static str {
 }
 
 fn hosts(status: &Status, now: i64, options: &StatusOptions) -> Table {
-    // Hosts that look the same share a line, in the order of the first of them.
+    // Hosts with identical cells share a row, at the position of the first such host.
     let mut lines: Vec<(Vec<&str>, Vec<String>)> = Vec::new();
     let mut known: BTreeMap<Vec<String>, usize> = BTreeMap::new();
     for host in &status.hosts {
@@ -297,7 +299,7 @@ fn host_cells(host: &HostStatus, now: i64, options: &StatusOptions) -> Vec<Strin
         notes.push("deactivated".to_owned());
     }
     if host.fenced {
-        notes.push("fenced and not reset since".to_owned());
+        notes.push("fenced and not yet reset".to_owned());
     }
     if let Some(until) = host.maintenance_until {
         notes.push(format!("maintenance until {}", moment(until)));
@@ -308,7 +310,8 @@ fn host_cells(host: &HostStatus, now: i64, options: &StatusOptions) -> Vec<Strin
     }
     let power = host.power.as_ref().map_or(String::new(), |power| {
         let said = one_line(&power.said);
-        // Why it is unknown is told by an alert; here it would push the notes out of sight.
+        // An alert explains why the power state is unknown. Here the explanation would push the notes off the
+        // screen.
         let short = said.split(':').next().unwrap_or_default().to_owned();
         if options.verbose { format!("{said} ({} ago)", ago(now, power.at)) } else { short }
     });
@@ -324,7 +327,7 @@ fn host_cells(host: &HostStatus, now: i64, options: &StatusOptions) -> Vec<Strin
         cells.push(agent);
         let mut fencing = one_line(&host.fencing);
         if host.self_protected {
-            fencing.push_str(", resets itself when cut off");
+            fencing.push_str(", resets itself when isolated");
         }
         cells.push(fencing);
     }
@@ -332,10 +335,10 @@ fn host_cells(host: &HostStatus, now: i64, options: &StatusOptions) -> Vec<Strin
 }
 
 fn commands(status: &Status, now: i64, options: &StatusOptions) -> Table {
-    let goes_on = |command: &&CommandStatus| matches!(command.progress, Progress::Running { .. });
-    let mut table = Table::new(&["COMMAND", "WHAT", "BY", "AGO", "HOW FAR"]);
+    let is_running = |command: &&CommandStatus| matches!(command.progress, Progress::Running { .. });
+    let mut table = Table::new(&["COMMAND", "DESCRIPTION", "BY", "AGE", "PROGRESS"]);
     for command in
-        status.commands.iter().filter(|command| !options.abnormal && (options.verbose || goes_on(command)))
+        status.commands.iter().filter(|command| !options.abnormal && (options.verbose || is_running(command)))
     {
         let progress = match &command.progress {
             Progress::Running { doing } => format!("... {}", one_line(doing)),

@@ -88,7 +88,7 @@ fn shown(status: &Status, options: &StatusOptions) -> String {
 }
 
 #[test]
-fn all_is_well() {
+fn a_healthy_cluster_is_summarized() {
     let wanted = "\
 Cluster lustre: managed (epoch 7)
 
@@ -105,9 +105,9 @@ oss[1-2]  connected  on
     assert_eq!(shown(&status(), &StatusOptions { abnormal: true, ..Default::default() }), "");
 }
 
-/// What a fence agent complains of does not widen the table.
+/// The error text of a fence agent must not widen the table.
 #[test]
-fn why_the_power_is_unknown_is_told_elsewhere() {
+fn the_cause_of_an_unknown_power_state_needs_verbose() {
     let mut status = status();
     status.hosts[0].power = Some(PowerStatus { said: "unknown: ipmi: no route".into(), at: NOW });
     let text = shown(&status, &StatusOptions::default());
@@ -115,13 +115,13 @@ fn why_the_power_is_unknown_is_told_elsewhere() {
     assert!(shown(&status, &StatusOptions { verbose: true, ..Default::default() }).contains("no route"));
 }
 
-/// After a failover, with a group that waits and a command under way.
+/// Returns the status after a failover, with a blocked group and a running command.
 fn trouble() -> Status {
     let mut status = status();
     let lost = &mut status.hosts[1];
     lost.state = HostState::Off;
     lost.fenced = true;
-    lost.detail = "its fence devices say so".into();
+    lost.detail = "confirmed by its fence devices".into();
     lost.power = Some(PowerStatus { said: "off".into(), at: NOW });
     status.groups[1] = group("pool2", "oss2", Some("oss1"));
     let mut third = group("pool3", "oss2", None);
@@ -147,7 +147,7 @@ fn trouble() -> Status {
         severity: Severity::Critical,
         object: "pool3".into(),
         text: "frozen".into(),
-        command: Some("coordinatool-client ha fence oss2".into()),
+        command: Some("ctool ha fence oss2".into()),
         since: NOW - 90 * S,
         kind: AlertKind::GroupFrozen,
     });
@@ -163,10 +163,10 @@ fn trouble() -> Status {
 }
 
 #[test]
-fn trouble_is_shown_with_what_helps() {
+fn alerts_are_shown_with_their_fix() {
     let wanted = "\
 CRITICAL  pool3: frozen (for 1 min 30 s)
-          -> coordinatool-client ha fence oss2
+          -> ctool ha fence oss2
 
 GROUP   KIND     STATE    HOST  NOTES
 pool2   lab/res  running  oss1  home is oss2
@@ -175,20 +175,20 @@ pool3   lab/res  frozen         unmanaged, unknown on oss2, silent for 9 s, 1 fa
   ! oss2 is not proven off:; its device is silent
 
 HOST  STATE  POWER  NOTES
-oss2  off    off    fenced and not reset since, its fence devices say so, for 1 min
+oss2  off    off    fenced and not yet reset, confirmed by its fence devices, for 1 min
 ";
     assert_eq!(shown(&trouble(), &StatusOptions { abnormal: true, ..Default::default() }), wanted);
     let all = shown(&trouble(), &StatusOptions::default());
     assert!(all.starts_with("Cluster lustre: managed (epoch 7)\n\nCRITICAL"), "{all}");
     let commands = "
-COMMAND  WHAT                       BY            AGO  HOW FAR
+COMMAND  DESCRIPTION                BY            AGE  PROGRESS
 12       move pool1 to oss2 (test)  root (uid 0)  5 s  ... stopping ost1
 ";
     assert!(all.ends_with(commands), "{all}");
 }
 
 #[test]
-fn everything_that_is_known_can_be_shown() {
+fn verbose_shows_all_details() {
     let mut status = status();
     status.groups.truncate(1);
     status.hosts.truncate(1);
@@ -210,7 +210,7 @@ pool1   lab/res  running  oss1
 HOST  STATE      POWER          AGENT            FENCING
 oss1  connected  on (30 s ago)  oss1:8000 0.1.0  fence_ipmilan(oss1-bmc)
 
-COMMAND  WHAT                       BY            AGO  HOW FAR
+COMMAND  DESCRIPTION                BY            AGE  PROGRESS
 12       move pool1 to oss2 (test)  root (uid 0)  5 s  done: pool1 runs on oss2
 ";
     assert_eq!(shown(&status, &StatusOptions { verbose: true, ..Default::default() }), wanted);
@@ -227,11 +227,11 @@ fn a_resource_on_two_hosts_cannot_be_overlooked() {
 }
 
 #[test]
-fn modes_are_told() {
+fn the_manager_mode_is_shown() {
     for (change, text) in [
         (
             (|status| status.managed = false) as fn(&mut Status),
-            "observed only, nothing is started, stopped or fenced",
+            "monitoring only; the manager does not start, stop or fence anything",
         ),
         (|status| status.superseded = true, "another manager has taken over"),
         (|status| status.maintenance_until = Some(NOW), "In maintenance until "),
@@ -243,9 +243,9 @@ fn modes_are_told() {
     }
 }
 
-/// The manager says 0 where it does not know since when.
+/// The manager reports 0 for a start time that it does not know.
 #[test]
-fn no_time_is_shown_where_none_is_known() {
+fn unknown_durations_are_omitted() {
     let mut status = trouble();
     status.hosts[1].since = 0;
     status.alerts[0].since = 0;
@@ -259,7 +259,7 @@ fn no_time_is_shown_where_none_is_known() {
     assert_eq!(all.matches(" for ").count(), all.matches("silent for 9 s").count(), "{all}");
 }
 
-/// What is the same shares a line, so a large cluster that is well is short.
+/// Identical hosts share a row, so the status of a large healthy cluster is short.
 #[test]
 fn a_thousand_hosts_are_one_line() {
     let mut status = status();

@@ -1,4 +1,4 @@
-//! `status`.
+//! `ctool ha status`.
 
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -13,10 +13,10 @@ use super::Outcome;
 use super::options::StatusOptions;
 use crate::overview;
 
-/// How often a watched status is shown anew.
-const WATCH: Duration = Duration::from_secs(2);
+/// The refresh interval of `--watch`.
+const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Shows the status, once or again and again.
+/// Prints the status once, or repeatedly with `--watch`.
 pub async fn run(api: &Api, options: &StatusOptions) -> Outcome {
     let terminal = io::stdout().is_terminal();
     loop {
@@ -32,14 +32,14 @@ pub async fn run(api: &Api, options: &StatusOptions) -> Outcome {
         }
         let text = shown.unwrap_or_else(|error| format!("{error}\n"));
         print(&if options.json { text } else { screen(&text, terminal) });
-        tokio::time::sleep(WATCH).await;
+        tokio::time::sleep(WATCH_INTERVAL).await;
     }
 }
 
 async fn show(api: &Api, options: &StatusOptions) -> Result<String, String> {
     let path = "/api/v1/ha/status";
     if options.json {
-        // As the manager gives it, so that nothing is left out that this client does not know.
+        // Pass the JSON through untyped, so that fields from a newer manager are kept.
         let status: serde_json::Value = api.get(path).await.map_err(|error| error.to_string())?;
         let text = if options.watch { Ok(status.to_string()) } else { serde_json::to_string_pretty(&status) };
         return text.map(|text| text + "\n").map_err(|error| error.to_string());

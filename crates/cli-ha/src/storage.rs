@@ -1,4 +1,4 @@
-//! `storage`: a storage plugin changes something.
+//! `ctool fs storage`: runs an action of a storage plugin.
 
 use std::path::Path;
 
@@ -12,46 +12,45 @@ use super::act::Order;
 use super::options::Asking;
 use crate::confirmation;
 
-/// No secret is longer, in bytes.
-const MAX_SECRET: u64 = 16 << 10;
+const MAX_SECRET_BYTES: u64 = 16 << 10;
 
-/// `storage`.
+/// Options of `ctool fs storage`.
 #[derive(Debug, Args)]
 pub struct StorageOptions {
-    /// The server that has the plugin
+    /// Server on which the plugin is installed
     pub host: String,
-    /// The name of its file there
+    /// File name of the plugin
     pub plugin: String,
-    /// What it is to do: locate, replace, ...
+    /// Action to run, such as locate or replace
     pub action: String,
-    /// The id of one of its components
+    /// Id of the hardware component to act on
     pub component: String,
-    /// Further arguments; they are kept in the history
+    /// Arguments for the action; they are recorded in the history
     #[arg(value_name = "NAME=VALUE", value_parser = pair)]
     pub arguments: Vec<(String, String)>,
-    /// An argument that is neither stored nor shown, from a file (repeatable)
+    /// Read an argument from a file of at most 16 KiB; it is neither recorded nor shown (repeatable)
     #[arg(long, value_name = "NAME=FILE", value_parser = pair)]
     pub secret: Vec<(String, String)>,
-    /// How it is done.
     #[command(flatten)]
     pub asking: Asking,
 }
 
 fn pair(text: &str) -> Result<(String, String), &'static str> {
-    let (name, value) = text.split_once('=').filter(|(name, _)| !name.is_empty()).ok_or("it lacks NAME=")?;
+    let (name, value) =
+        text.split_once('=').filter(|(name, _)| !name.is_empty()).ok_or("the value must start with NAME=")?;
     Ok((name.to_owned(), value.to_owned()))
 }
 
-/// The text of a file, without the end of its last line.
+/// Reads the secret from `file` and removes trailing line breaks.
 fn read_secret((name, file): (String, String)) -> Result<(String, Value), String> {
-    // The file is not named: who mistakes this option has put the secret in its place.
-    let failed = |why: String| format!("the file of --secret {name} cannot be read: {why}");
-    let bytes = read_whole(Path::new(&file), MAX_SECRET).map_err(|error| failed(error.to_string()))?;
+    // Do not print the file name: a user who misunderstands the option passes the secret itself.
+    let failed = |why: String| format!("cannot read the file for --secret {name}: {why}");
+    let bytes = read_whole(Path::new(&file), MAX_SECRET_BYTES).map_err(|error| failed(error.to_string()))?;
     let text = String::from_utf8(bytes).map_err(|error| failed(error.to_string()))?;
     Ok((name, text.trim_end_matches(['\r', '\n']).into()))
 }
 
-/// Shows the plugin's plan, asks, and has it carried out.
+/// Shows the plugin's plan, prompts for confirmation, and runs the action.
 pub(super) async fn run(api: &Api, options: StorageOptions) -> Outcome {
     let secrets: Map<_, _> = match options.secret.into_iter().map(read_secret).collect() {
         Ok(secrets) => secrets,

@@ -1,4 +1,4 @@
-//! `validate`: all that is wrong with a configuration file, or a summary of it.
+//! `ctool ha validate`: prints all problems of a configuration, or a summary if it is valid.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
@@ -30,34 +30,35 @@ use tokio::process::Command;
 use super::options::ValidateOptions;
 use super::{Outcome, manager_socket};
 
-/// Larger files are not read.
+/// Size limit of a configuration file, in bytes.
 pub(super) const MAX_FILE: u64 = 64 << 20;
-/// How long a command of the system may take.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Timeout for the external programs that the host checks run.
+const PROGRAM_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the manager may take to return the service nodes. `validate` must also work while no manager runs.
 const MANAGER_TIMEOUT: Duration = Duration::from_secs(3);
-/// Where a configuration is looked for.
-const FILES: [&str; 2] = ["/etc/coordinatool/ha.yaml", "/etc/halo/halo.conf"];
+/// The default configuration files, in order of preference.
+const DEFAULT_FILES: [&str; 2] = ["/etc/coordinatool/ha.yaml", "/etc/halo/halo.conf"];
 
-/// What was found out about a file.
+/// The result of checking a configuration.
 #[derive(Debug, Default)]
 struct Report {
     loaded: Option<Loaded>,
     warnings: Vec<Problem>,
     problems: Vec<Problem>,
-    /// What is wrong on this host, if that was looked at.
-    here: Option<Vec<Problem>>,
+    /// The problems on this host. `None` without `--host-checks`.
+    host_problems: Option<Vec<Problem>>,
 }
 
-/// Checks what the options say.
+/// Runs `validate`, and queries the local manager for service nodes.
 pub async fn run(options: &ValidateOptions) -> Outcome {
     run_with(&Api::new(&manager_socket(None)), options).await
 }
 
-/// As [`run`], with the manager that is queried for service nodes.
+/// Like [`run`], but queries the manager `api` for service nodes.
 pub(super) async fn run_with(api: &Api, options: &ValidateOptions) -> Outcome {
     let Some(path) = options.file.clone().or_else(usual_file) else {
-        let text = format!("there is no configuration: neither {} nor {}", FILES[0], FILES[1]);
+        let text =
+            format!("no configuration found: neither {} nor {} exists", DEFAULT_FILES[0], DEFAULT_FILES[1]);
         if options.json {
             let report = Report { problems: vec![Problem::of_file("", text)], ..Report::default() };
             say(&report.json(Path::new("")).to_string());
@@ -66,7 +67,7 @@ pub(super) async fn run_with(api: &Api, options: &ValidateOptions) -> Outcome {
         }
         return Outcome::BadConfiguration;
     };
-    let path = whole(path);
+    let path = main_file_of(path);
     let mut report = check(&path);
     let service_nodes = match &report.loaded {
         Some(loaded) => check_service_nodes(api, loaded).await,
@@ -76,34 +77,35 @@ pub(super) async fn run_with(api: &Api, options: &ValidateOptions) -> Outcome {
     if !options.json {
         report.print(&path);
         if service_nodes.is_none() {
-            say(
-                "\nthe hosts of targets were not compared with their service nodes: that needs a running manager",
-            );
+            say("\nskipped comparing the targets' hosts with their service nodes, because no HA \
+                     manager responded");
         }
     }
     if let Some(loaded) = report.loaded.as_ref().filter(|_| options.host_checks) {
-        let problems = here(loaded, &options.ocf_root).await;
+        let problems = host_problems(loaded, &options.ocf_root).await;
         if !options.json {
             for problem in &problems {
                 complain(&problem.to_string());
             }
             if problems.is_empty() {
-                say("nothing is missing on this host, and nothing starts by itself what is managed");
+                say("host checks passed: all required agents are installed, and no managed resource \
+                     starts at boot");
             }
         }
-        report.here = Some(problems);
+        report.host_problems = Some(problems);
     }
     if options.json {
         say(&format!("{:#}", report.json(&path)));
     }
-    match (&report.loaded, &report.here) {
+    match (&report.loaded, &report.host_problems) {
         (None, _) => Outcome::BadConfiguration,
         (Some(_), Some(problems)) if !problems.is_empty() => Outcome::Failed,
         _ => Outcome::Done,
     }
 }
 
-/// Warnings about hosts on which clients do not look for a target. `None` if the manager does not answer.
+/// Returns a warning for each host of a target that is not one of its service nodes, or `None` if the manager
+/// does not respond.
 async fn check_service_nodes(api: &Api, loaded: &Loaded) -> Option<Vec<Problem>> {
     let config = &loaded.config;
     if config.file_systems.is_empty() || !config.settings.check_service_nodes {
@@ -117,11 +119,13 @@ async fn check_service_nodes(api: &Api, loaded: &Loaded) -> Option<Vec<Problem>>
             let (file, line) = loaded.place_of(&target.resource);
             for host in nodes.unreachable_hosts(config, system, target) {
                 let message = format!(
-                    "{host} is not a service node of {}: clients do not look for the target there",
+                    "{host} is not a service node of {}, so clients cannot reach the target on \
+                         that host",
                     target.name
                 );
                 let hint = format!(
-                    "remove {host} from its hosts, or register the NIDs with `coordinatool-client fs nids {name}`"
+                    "remove {host} from the target's hosts, or register its NIDs with `ctool fs \
+                         nids {name}`"
                 );
                 warnings.push(Problem { line, ..Problem::of_file(file, message).hint(hint) });
             }
@@ -130,8 +134,9 @@ async fn check_service_nodes(api: &Api, loaded: &Loaded) -> Option<Vec<Problem>>
     Some(warnings)
 }
 
-/// A file of `ha.d` means nothing by itself: the configuration that it belongs to.
-fn whole(path: PathBuf) -> PathBuf {
+/// Returns the main configuration file if `path` is in its `ha.d`, and otherwise `path`. A file of `ha.d`
+/// cannot be checked alone.
+fn main_file_of(path: PathBuf) -> PathBuf {
     let above =
         std::path::absolute(&path).ok().and_then(|path| Some(path.parent()?.with_file_name("ha.yaml")));
     let has_it = |config: &PathBuf| {
@@ -141,20 +146,20 @@ fn whole(path: PathBuf) -> PathBuf {
     above.filter(has_it).unwrap_or(path)
 }
 
-/// The file that is used where none is named.
+/// Returns the configuration file to use if none is given.
 pub(super) fn usual_file() -> Option<PathBuf> {
-    let told = std::env::var_os("HALO_CONFIG").filter(|path| !path.is_empty()).map(PathBuf::from);
-    told.or_else(|| FILES.iter().map(PathBuf::from).find(|path| path.exists()))
+    let from_environment = std::env::var_os("HALO_CONFIG").filter(|path| !path.is_empty()).map(PathBuf::from);
+    from_environment.or_else(|| DEFAULT_FILES.iter().map(PathBuf::from).find(|path| path.exists()))
 }
 
-/// What that file says, if it can be used.
+/// Loads the default configuration. Returns `None` if it is missing or invalid.
 pub fn usual() -> Option<Config> {
     let path = usual_file()?;
     let text = String::from_utf8(content(&path).ok()?).ok()?;
     load(&text, &path).ok().map(|loaded| loaded.config)
 }
 
-/// Checks a file, and says all there is to say about it.
+/// Checks a configuration file and prints the report.
 pub fn file(path: &Path) -> Outcome {
     let report = check(path);
     report.print(path);
@@ -165,7 +170,7 @@ fn check(path: &Path) -> Report {
     let name = path.display().to_string();
     let text = content(path).and_then(|bytes| {
         String::from_utf8(bytes)
-            .map_err(|error| format!("not UTF-8 at byte {}", error.utf8_error().valid_up_to()))
+            .map_err(|error| format!("invalid UTF-8 at byte {}", error.utf8_error().valid_up_to()))
     });
     let loaded =
         text.map_err(|error| vec![Problem::of_file(&name, error)]).and_then(|text| load(&text, path));
@@ -196,7 +201,7 @@ impl Report {
         }
     }
 
-    /// For programs; the manual page says what is in it.
+    /// Returns the report for `--json`. ctool(1) documents the fields.
     fn json(&self, path: &Path) -> Value {
         let problem = |problem: &Problem| {
             json!({
@@ -215,7 +220,7 @@ impl Report {
             "valid": self.loaded.is_some(),
             "problems": all(&self.problems),
             "warnings": all(&self.warnings),
-            "host_problems": self.here.as_deref().map(all),
+            "host_problems": self.host_problems.as_deref().map(all),
             "cluster": config.map(|config| config.settings.cluster.as_str()),
             "hosts": config.map(hosts),
             "groups": config.map(groups),
@@ -227,7 +232,7 @@ fn devices(level: &FenceLevel) -> Vec<&str> {
     level.devices.iter().map(|device| device.name.as_str()).collect()
 }
 
-/// Hosts in the order of the file, with their agents and the devices of each level of fencing.
+/// Returns the hosts in file order, with their agent addresses and the devices of each fencing level.
 fn hosts(config: &Config) -> Vec<Value> {
     let mut hosts: Vec<_> = config.hosts.values().collect();
     hosts.sort_by_key(|host| host.position);
@@ -238,7 +243,7 @@ fn hosts(config: &Config) -> Vec<Value> {
     hosts.into_iter().map(one).collect()
 }
 
-/// Groups in the order of the file, with their hosts and resources.
+/// Returns the groups in file order, with their hosts and resources.
 fn groups(config: &Config) -> Vec<Value> {
     let mut groups: Vec<_> = config.groups.values().collect();
     groups.sort_by_key(|group| group.position);
@@ -246,12 +251,12 @@ fn groups(config: &Config) -> Vec<Value> {
     groups.into_iter().map(one).collect()
 }
 
-/// A file of a size that can be read.
+/// Reads a file of at most [`MAX_FILE`] bytes.
 pub(super) fn content(path: &Path) -> Result<Vec<u8>, String> {
     read_whole(path, MAX_FILE).map_err(|error| error.to_string())
 }
 
-/// Hosts with their fence devices, groups with their hosts.
+/// Renders the hosts with their fence devices, and the groups with their hosts.
 fn summary(config: &Config) -> String {
     let mut out = format!(
         "cluster {}: {}, {}, {}\n\n",
@@ -265,7 +270,7 @@ fn summary(config: &Config) -> String {
     let mut table = Table::new(&["HOST", "AGENT", "FENCING"]);
     for host in hosts {
         let levels: Vec<String> = host.fencing.iter().map(|level| devices(level).join(" + ")).collect();
-        let fencing = if levels.is_empty() { "none".to_owned() } else { levels.join(", else ") };
+        let fencing = if levels.is_empty() { "none".to_owned() } else { levels.join(", then ") };
 
         table.row(vec![host.id.to_string(), host.listens(), fencing]);
     }
@@ -286,20 +291,20 @@ fn summary(config: &Config) -> String {
     out
 }
 
-/// What is installed here.
-struct Here<'a> {
+/// Checks which agents and files are installed on this host.
+struct LocalHost<'a> {
     ocf_root: &'a Path,
 }
 
 fn executable(path: &Path) -> Result<(), String> {
     match std::fs::metadata(path) {
         Ok(data) if data.is_file() && data.permissions().mode() & 0o111 != 0 => Ok(()),
-        Ok(_) => Err(format!("{} cannot be executed", path.display())),
+        Ok(_) => Err(format!("{} is not executable", path.display())),
         Err(error) => Err(format!("{}: {error}", path.display())),
     }
 }
 
-impl Installed for Here<'_> {
+impl Installed for LocalHost<'_> {
     fn resource_agent(&self, kind: &str) -> Result<(), String> {
         executable(&self.ocf_root.join("resource.d").join(kind))
     }
@@ -319,15 +324,18 @@ impl Installed for Here<'_> {
         let data = std::fs::metadata(path).map_err(|error| error.to_string())?;
         let mode = data.permissions().mode();
         if mode & 0o077 != 0 {
-            return Err(format!("others may read it (mode {:04o}); chmod 600 {path}", mode & 0o7777));
+            return Err(format!(
+                "other users have access to the file (mode {:04o}); run `chmod 600 {path}`",
+                mode & 0o7777
+            ));
         }
         Ok(())
     }
 }
 
-/// Looks at this host.
-async fn here(loaded: &Loaded, ocf_root: &Path) -> Vec<Problem> {
-    let mut problems = check_installed(loaded, &Here { ocf_root });
+/// Runs the checks of `--host-checks`.
+async fn host_problems(loaded: &Loaded, ocf_root: &Path) -> Vec<Problem> {
+    let mut problems = check_installed(loaded, &LocalHost { ocf_root });
     let mut unique = BTreeMap::new();
     for kind in loaded.config.resources.values().map(|resource| &resource.spec.kind) {
         if !unique.contains_key(kind) && kind != coordinatool_ha_model::process::KIND {
@@ -343,7 +351,8 @@ async fn here(loaded: &Loaded, ocf_root: &Path) -> Vec<Problem> {
     let of_this = |host: &&HostId| short_name(host.as_str()) == short_name(&name);
     let Some(host) = loaded.config.hosts.keys().find(of_this) else {
         complain(&format!(
-            "{name} is no host of this configuration: what it mounts by itself was not checked"
+            "skipped the check for mounts at boot, because this host ({name}) is not in the \
+                 configuration"
         ));
         return problems;
     };
@@ -364,11 +373,11 @@ async fn is_enabled(unit: &str) -> bool {
     output("systemctl", program::command("systemctl").args(["is-enabled", unit])).await.trim() == "enabled"
 }
 
-/// What a command prints; nothing if it cannot be run, or takes too long.
+/// Returns a program's output, or an empty string if the program cannot be run or times out.
 async fn output(name: &str, command: &mut Command) -> String {
-    let output = program::output(command, PATIENCE).await;
+    let output = program::output(command, PROGRAM_TIMEOUT).await;
     if let Err(RunError::Timeout) = output {
-        complain(&format!("warning: {name} did not answer within {} s", PATIENCE.as_secs()));
+        complain(&format!("warning: {name} timed out after {} s", PROGRAM_TIMEOUT.as_secs()));
     }
     output.unwrap_or_default()
 }

@@ -1,7 +1,9 @@
-//! The command line, read as the C client's `getopt_long` reads it: options and other words in any order, short options
-//! together (`-vvQ`), values behind `=`, a blank or nothing (`-Hhost`), long names cut short where no other begins so.
+//! Parses the C-compatible options in the same way as the C client's `getopt_long`.
 //!
-//! Options count in the order in which they come: `-R` sets the number of answers back, `--fsname` wants `-Q` before it.
+//! Options and other arguments can be mixed, short options can be combined (`-vvQ`), a value can follow `=`,
+//! a space or the option letter (`-Hhost`), and long names can be abbreviated to a unique prefix.
+//!
+//! The order matters: `-R` resets the reply count of `-i`, and `--fsname` must follow `-Q`.
 
 use std::ffi::OsString;
 
@@ -9,36 +11,35 @@ use coordinatool_base::config::keys::nearest_of;
 use coordinatool_base::config::{parse_int, parse_port};
 use coordinatool_hsm_protocol::message::Lock;
 
-/// What the command line asks for.
+/// The action that the command line selects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
     /// `--help`, `help`.
     Help,
     /// `--version`.
     Version,
-    /// Talk to the server.
+    /// Connect to the server.
     Run(Options),
 }
 
-/// What to do with the server.
+/// The operation to run on the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Mode {
-    /// Show its status, the default.
+    /// Print the status. This is the default.
     Status,
-    /// `--queue`: hand in requests from standard input.
+    /// `--queue`: submit requests from standard input.
     Queue,
-    /// `--recv`: take work and show it.
+    /// `--recv`: receive requests like a mover, and print them.
     Recv,
-    /// `--drain`: take work and call it done.
+    /// `--drain`: receive requests like a mover, and report them as successful without running them.
     Drain,
     /// `--lock`, `--unlock`, `--lock-quit`.
     Lock(Lock),
 }
 
-/// Options as given; what is `None` comes from the environment or the file.
+/// The parsed options. A setting that is `None` comes from the environment or the configuration file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Options {
-    /// What to do.
     pub mode: Mode,
     /// `-c`.
     pub config: Option<String>,
@@ -46,17 +47,17 @@ pub struct Options {
     pub host: Option<String>,
     /// `-p`.
     pub port: Option<String>,
-    /// `-I`. The variable and the key of that name are for movers.
+    /// `-I`. The environment variable and configuration key `client_id` apply only to movers.
     pub client_id: Option<String>,
     /// `-A`, repeatable.
     pub archive_ids: Vec<u32>,
-    /// `-i`: how many answers to wait for; `None` for any number of them.
+    /// `-i`: the number of replies to wait for. `None` means unlimited.
     pub iterations: Option<u32>,
     /// `--fsname`.
     pub fsname: Option<String>,
     /// `-v` minus `-q`.
     pub verbosity: i32,
-    /// `--timeout` in seconds: how long to try to reach the server; `None` for ever, as C does.
+    /// `--timeout`: how many seconds to keep trying to connect. `None` means forever, as in the C client.
     pub timeout: Option<u32>,
 }
 
@@ -77,58 +78,42 @@ impl Default for Options {
     }
 }
 
-/// What is wrong with the command line.
+/// An invalid command line.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UsageError {
-    /// No such option.
     #[error("unknown option `{0}`")]
     Unknown(String),
-    /// A cut name that could be several.
-    #[error("`--{name}` could be {candidates}")]
-    Ambiguous {
-        /// As given.
-        name: String,
-        /// What it could be.
-        candidates: String,
-    },
-    /// An option without its value.
-    #[error("`{0}` needs a value")]
+    /// An abbreviation matches several options.
+    #[error("ambiguous option `--{name}`: it could be {candidates}")]
+    Ambiguous { name: String, candidates: String },
+    #[error("`{0}` requires a value")]
     NoValue(String),
-    /// A value for an option that takes none.
+    /// A flag was given a value.
     #[error("`--{0}` takes no value")]
     UnwantedValue(&'static str),
-    /// A value that cannot be.
+    /// The value of an option is invalid.
     #[error("`--{option}`: {problem}")]
-    BadValue {
-        /// Which option.
-        option: &'static str,
-        /// What is wrong.
-        problem: String,
-    },
+    BadValue { option: &'static str, problem: String },
     /// `--fsname` before or without `-Q`.
     #[error("`--fsname` can only come after `-Q`")]
     FsnameWithoutQueue,
-    /// A word that is no subcommand.
-    #[error("extra argument `{0}`: there is no such subcommand{hint}", hint = meant(.0))]
+    /// A positional argument is not a subcommand.
+    #[error("unknown command `{0}`{hint}", hint = suggestion(.0))]
     UnknownSubcommand(String),
-    /// A subcommand behind options that are not its own.
-    #[error(
-        "extra argument `{0}`: a subcommand comes first, its options behind it (see `coordinatool-client {0} --help`)"
-    )]
+    /// A subcommand follows C-compatible options.
+    #[error("the command `{0}` must come before its options (see `coordinatool-client {0} --help`)")]
     SubcommandNotFirst(String),
-    /// Words after a subcommand that takes none.
+    /// An argument follows `help`.
     #[error("extra argument `{0}`")]
     ExtraArgument(String),
-    /// An argument that is not UTF-8.
     #[error("argument {0:?} is not UTF-8")]
     NotText(OsString),
 }
 
-/// The subcommand that is nearest to a word.
-fn meant(word: &str) -> String {
-    let known = super::hsm::subcommands();
-    let known = known.iter().map(|(name, _)| name.as_str()).chain(["ha", "ca", "psk", "help"]);
-    match nearest_of(word, known) {
+/// Returns a hint that names the subcommand most similar to `word`.
+fn suggestion(word: &str) -> String {
+    let known = crate::router::command_names();
+    match nearest_of(word, known.iter().map(String::as_str).chain(["help"])) {
         Some(near) => format!("; did you mean `{near}`?"),
         None => " (see `coordinatool-client help`)".to_owned(),
     }
@@ -156,20 +141,21 @@ enum Opt {
     Timeout,
 }
 
-struct Known {
+struct OptionSpec {
     opt: Opt,
     short: Option<char>,
     long: &'static str,
     value: bool,
-    /// Whether C 0.4 has the long name. Others must be written out, so that every name that could be cut short still can.
+    /// Whether the C client 0.4 has this long name. Newer names cannot be abbreviated, so that existing
+    /// abbreviations stay unique.
     in_c: bool,
 }
 
-const fn known(opt: Opt, short: Option<char>, long: &'static str, value: bool) -> Known {
-    Known { opt, short, long, value, in_c: true }
+const fn known(opt: Opt, short: Option<char>, long: &'static str, value: bool) -> OptionSpec {
+    OptionSpec { opt, short, long, value, in_c: true }
 }
 
-const OPTIONS: &[Known] = &[
+const OPTIONS: &[OptionSpec] = &[
     known(Opt::Verbose, Some('v'), "verbose", false),
     known(Opt::Version, Some('V'), "version", false),
     known(Opt::Help, Some('h'), "help", false),
@@ -186,12 +172,12 @@ const OPTIONS: &[Known] = &[
     known(Opt::Archive, Some('A'), "archive", true),
     known(Opt::Iters, Some('i'), "iters", true),
     known(Opt::ClientId, Some('I'), "client-id", true),
-    // C has the short form only.
-    Known { opt: Opt::Config, short: Some('c'), long: "config", value: true, in_c: false },
-    Known { opt: Opt::Timeout, short: None, long: "timeout", value: true, in_c: false },
+    // The C client has only the short form.
+    OptionSpec { opt: Opt::Config, short: Some('c'), long: "config", value: true, in_c: false },
+    OptionSpec { opt: Opt::Timeout, short: None, long: "timeout", value: true, in_c: false },
 ];
 
-/// Long names of all options with their short ones, and what their values are called if they take any.
+/// Returns each option's long name, short name and value name.
 pub fn long_options() -> impl Iterator<Item = (&'static str, Option<char>, Option<&'static str>)> {
     OPTIONS.iter().map(|known| {
         let value = match known.opt {
@@ -204,11 +190,11 @@ pub fn long_options() -> impl Iterator<Item = (&'static str, Option<char>, Optio
     })
 }
 
-fn find_long(name: &str) -> Result<&'static Known, UsageError> {
+fn find_long(name: &str) -> Result<&'static OptionSpec, UsageError> {
     if let Some(exact) = OPTIONS.iter().find(|known| known.long == name) {
         return Ok(exact);
     }
-    let fits: Vec<&Known> =
+    let fits: Vec<&OptionSpec> =
         OPTIONS.iter().filter(|known| known.in_c && known.long.starts_with(name)).collect();
     match fits[..] {
         [only] => Ok(only),
@@ -221,12 +207,12 @@ fn find_long(name: &str) -> Result<&'static Known, UsageError> {
     }
 }
 
-/// Reads the arguments, without the program's name.
+/// Parses the arguments, which exclude the program name.
 ///
-/// `--help` and `--version` end the reading, so that what comes after them does not matter.
+/// Parsing stops at `--help` or `--version`, so later arguments are ignored.
 ///
 /// # Errors
-/// Says which argument is wrong, the first one only.
+/// Reports the first invalid argument.
 pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command, UsageError> {
     let mut args = args.into_iter();
     let mut next = move || args.next().map(|arg| arg.into_string().map_err(UsageError::NotText)).transpose();
@@ -248,7 +234,7 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command, UsageE
                 (false, Some(_)) => return Err(UsageError::UnwantedValue(known.long)),
                 (_, value) => value,
             };
-            if let Some(command) = options.take(known, value.unwrap_or_default())? {
+            if let Some(command) = options.apply(known, value.unwrap_or_default())? {
                 return Ok(command);
             }
         } else if arg.len() > 1 && arg.starts_with('-') {
@@ -261,7 +247,7 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command, UsageE
                     (true, "") => next()?.ok_or_else(|| UsageError::NoValue(format!("-{letter}")))?,
                     (true, _) => letters.by_ref().collect(),
                 };
-                if let Some(command) = options.take(known, value)? {
+                if let Some(command) = options.apply(known, value)? {
                     return Ok(command);
                 }
             }
@@ -274,7 +260,7 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command, UsageE
         (None, _) => Ok(Command::Run(options)),
         (Some(word), None) if word == "help" => Ok(Command::Help),
         (Some(word), Some(extra)) if word == "help" => Err(UsageError::ExtraArgument(extra)),
-        (Some(word), _) if crate::hsm::is_subcommand(word.as_ref()) => {
+        (Some(word), _) if crate::router::command_names().contains(&word) => {
             Err(UsageError::SubcommandNotFirst(word))
         }
         (Some(word), _) => Err(UsageError::UnknownSubcommand(word)),
@@ -282,10 +268,10 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command, UsageE
 }
 
 impl Options {
-    /// Takes one option; returns a command if that is all there is to do.
-    fn take(&mut self, known: &Known, value: String) -> Result<Option<Command>, UsageError> {
+    /// Applies one option. Returns a command if the option ends the parsing.
+    fn apply(&mut self, known: &OptionSpec, value: String) -> Result<Option<Command>, UsageError> {
         let bad = |problem| UsageError::BadValue { option: known.long, problem };
-        // The bound is below 2^32.
+        // The cast cannot truncate, because the upper bound is `i32::MAX`.
         let number = || parse_int(&value, 0, i32::MAX as u64).map(|number| number as u32).map_err(bad);
         match known.opt {
             Opt::Help => return Ok(Some(Command::Help)),
@@ -368,7 +354,7 @@ mod tests {
         assert_eq!(
             options("--c me").client_id.as_deref(),
             Some("me"),
-            "as in C, where `--config` is missing"
+            "as in the C client, which has no `--config`"
         );
         assert_eq!(options("--config f").config.as_deref(), Some("f"));
         assert_eq!(options("-cf").config.as_deref(), Some("f"));
@@ -381,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_answers_starts_again_with_the_mode() {
+    fn recv_resets_the_reply_count() {
         let cases = [("", Some(1)), ("-R", None), ("-R -i 3", Some(3)), ("-i 3 -R", None), ("-i 0", Some(0))];
         for (line, want) in cases {
             assert_eq!(options(line).iterations, want, "{line}");
@@ -389,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn help_and_version_end_the_reading() {
+    fn help_and_version_stop_the_parsing() {
         let cases = [
             ("-h", Command::Help),
             ("--help --nonsense", Command::Help),
@@ -409,27 +395,24 @@ mod tests {
             ("--nonsense", "unknown option `--nonsense`"),
             ("-x", "unknown option `-x`"),
             ("-vx", "unknown option `-x`"),
-            ("-H", "`-H` needs a value"),
-            ("--host", "`--host` needs a value"),
+            ("-H", "`-H` requires a value"),
+            ("--host", "`--host` requires a value"),
             ("--lock=1", "`--lock` takes no value"),
-            ("--ver", "`--ver` could be `--verbose` or `--version`"),
+            ("--ver", "ambiguous option `--ver`: it could be `--verbose` or `--version`"),
             ("--time 5", "unknown option `--time`"),
             ("--fsname f -Q", "`--fsname` can only come after `-Q`"),
             ("-A x", "`--archive`: `x` is not a whole number from 0 to 2147483647"),
             ("-A 2147483648", "`--archive`: `2147483648` is not a whole number from 0 to 2147483647"),
             ("-i -1", "`--iters`: `-1` is not a whole number from 0 to 2147483647"),
-            (
-                "-Q file",
-                "extra argument `file`: there is no such subcommand (see `coordinatool-client help`)",
-            ),
-            ("-Q -- -v", "extra argument `-v`: there is no such subcommand (see `coordinatool-client help`)"),
+            ("-Q requests.txt", "unknown command `requests.txt` (see `coordinatool-client help`)"),
+            ("-Q -- -v", "unknown command `-v` (see `coordinatool-client help`)"),
             ("help me", "extra argument `me`"),
             (
                 "-v explain x",
-                "extra argument `explain`: a subcommand comes first, its options behind it (see `coordinatool-client \
-                 explain --help`)",
+                "the command `explain` must come before its options (see `coordinatool-client \
+                     explain --help`)",
             ),
-            ("-", "extra argument `-`: there is no such subcommand (see `coordinatool-client help`)"),
+            ("-", "unknown command `-` (see `coordinatool-client help`)"),
         ];
         for (line, want) in cases {
             assert_eq!(read(line).unwrap_err().to_string(), want, "{line}");

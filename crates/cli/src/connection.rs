@@ -1,4 +1,5 @@
-//! The connection to a server: finding it, greeting it, messages in both directions.
+//! A blocking connection to the daemon's mover port: name lookup, retries, the `ehlo` handshake, and
+//! messages.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -17,90 +18,57 @@ use rustls::pki_types::ServerName;
 
 use super::stream::{Stream, distrust};
 
-/// After the first failed attempt to reach a server; doubles with each.
-const FIRST_RETRY: Duration = Duration::from_millis(250);
-/// Between attempts at most. C always waits so long.
-const RETRY: Duration = Duration::from_secs(5);
-/// For one address to accept a connection.
-const CONNECT: Duration = Duration::from_secs(5);
-/// For the answer to `ehlo`, unless `--timeout` is longer.
-const GREETING: Duration = Duration::from_secs(10);
-/// For the next byte of an answer that is due, and for a server to take what is sent, unless `--timeout` says otherwise.
-const ANSWER: Duration = Duration::from_secs(60);
-/// Bytes of one answer at most: the status of a server that shows ten million requests.
-const MAX_ANSWER: usize = 1 << 30;
-const READ: usize = 64 << 10;
+/// Delay after the first failed connection attempt. It doubles after each further attempt.
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(250);
+/// Upper limit of the delay. The C client always waits this long.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
+/// Timeout for connecting to one address.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Minimum timeout for the TLS handshake and the reply to `ehlo`.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Default timeout for each read of a pending reply and for each write. `--timeout` overrides it.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Size limit of one reply. It fits a status that lists ten million requests.
+const MAX_RESPONSE_BYTES: usize = 1 << 30;
+const READ_BUFFER_BYTES: usize = 64 << 10;
 
-/// Why there is no connection, or no longer one.
+/// The connection could not be established or was lost.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectionError {
-    /// The name of the server or of its port is unknown.
-    #[error("cannot find `{host}` port `{port}`: {reason}")]
-    Unknown {
-        /// As configured.
-        host: String,
-        /// As configured.
-        port: String,
-        /// What the resolver said.
-        reason: String,
-    },
-    /// `--timeout` is over.
+    /// The host name or service name could not be resolved.
+    #[error("cannot resolve host `{host}` port `{port}`: {reason}")]
+    Unknown { host: String, port: String, reason: String },
+    /// `--timeout` expired.
     #[error("gave up after {seconds} s: {reason}")]
     GaveUp {
-        /// The limit.
         seconds: u64,
-        /// What the last attempt said.
+        /// The error of the last attempt.
         reason: String,
     },
-    /// The server does not want us, and will not next time.
+    /// The server rejected the handshake, and a retry would not help.
     #[error("{server} refused the connection: {reason}")]
-    Refused {
-        /// Which server.
-        server: Peer,
-        /// What it said.
-        reason: String,
-    },
-    /// The server closed the connection while an answer was due.
+    Refused { server: Peer, reason: String },
+    /// The server closed the connection while a reply was pending.
     #[error("{0} closed the connection")]
     Closed(Peer),
-    /// The server stopped in the middle of an answer.
-    #[error("{0} closed the connection in the middle of an answer")]
+    /// The server closed the connection after sending part of a reply.
+    #[error("{0} closed the connection in the middle of a reply")]
     Torn(Peer),
-    /// No answer.
-    #[error("no answer from {server} for {seconds} s")]
-    Silent {
-        /// Which server.
-        server: Peer,
-        /// The limit.
-        seconds: u64,
-    },
-    /// The system says that the connection is broken.
-    #[error("connection to {server}: {error}")]
-    Io {
-        /// Which server.
-        server: Peer,
-        /// What the system said.
-        error: io::Error,
-    },
-    /// One end does not trust the other.
-    #[error("{server}: {reason}")]
-    Distrust {
-        /// Which server.
-        server: Peer,
-        /// What is wrong.
-        reason: String,
-    },
-    /// What came is no answer of a coordinatool.
-    #[error("{server} does not speak our protocol: {reason}")]
-    Nonsense {
-        /// Which server.
-        server: Peer,
-        /// What is wrong.
-        reason: String,
-    },
+    /// A read or write timed out.
+    #[error("no reply from {server} for {seconds} s")]
+    Silent { server: Peer, seconds: u64 },
+    /// A socket error.
+    #[error("the connection to {server} failed: {error}")]
+    Io { server: Peer, error: io::Error },
+    /// One side rejected the other's certificate or pre-shared key.
+    #[error("TLS authentication with {server} failed: {reason}")]
+    Distrust { server: Peer, reason: String },
+    /// The peer sent data that is not a coordinatool reply.
+    #[error("{server} does not use the coordinatool protocol: {reason}")]
+    Nonsense { server: Peer, reason: String },
 }
 
-/// A server as shown in messages: name and address.
+/// A server's name and address, for messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
     name: String,
@@ -116,68 +84,70 @@ impl fmt::Display for Peer {
     }
 }
 
-/// Where to connect to.
+/// The server to connect to.
 #[derive(Debug, Clone)]
 pub struct Target {
-    /// Name or address.
+    /// A host name or address.
     pub host: String,
-    /// Number or name.
+    /// A port number or service name.
     pub port: String,
-    /// How to get there.
     pub way: Way,
-    /// How long to try; `None` for ever.
+    /// How long to keep trying to connect. `None` means forever.
     pub timeout: Option<Duration>,
 }
 
-/// How to reach a server.
+/// The transport to a server.
 #[derive(Debug, Clone)]
 pub enum Way {
-    /// In the clear.
+    /// Unencrypted TCP.
     Plain,
-    /// With TLS.
+    /// TCP with TLS.
     Tls {
-        /// What to show and whom to believe.
+        /// The client's credentials and trust anchors.
         config: Arc<ClientConfig>,
-        /// The name in its certificate.
+        /// The name that the server's certificate must contain.
         name: ServerName<'static>,
     },
-    /// By a socket of this host.
+    /// A Unix socket on this host.
     Local(PathBuf),
 }
 
-/// An open connection, greeted.
+/// A connection that has completed the `ehlo` handshake.
 #[derive(Debug)]
 pub struct Connection {
     stream: Stream,
     peer: Peer,
     decoder: Decoder,
     buffer: Vec<u8>,
-    answer: Duration,
+    reply_timeout: Duration,
 }
 
-/// What one attempt came to.
-enum Attempt {
-    /// It may work later.
-    Later(String),
-    /// It never will.
-    Never(ConnectionError),
+/// The failure of one connection attempt.
+enum AttemptError {
+    /// A retry may succeed.
+    Transient(String),
+    /// A retry cannot succeed.
+    Permanent(ConnectionError),
 }
 
 impl Target {
-    /// Connects to the first address that accepts and greets it. Tries again until the timeout, or for ever as C does:
-    /// while a server starts, while another client still holds our id. What it waits for is logged when that changes.
+    /// Connects to the first address that accepts, and sends `ehlo`.
+    ///
+    /// Transient failures, such as a server that is still starting or a client id that is still in use, are
+    /// retried until the timeout. Without a timeout they are retried forever, as in the C client. The cause
+    /// is logged whenever it changes.
     ///
     /// # Errors
-    /// Fails at once where trying again is no use.
+    /// Fails when the timeout expires, or immediately if a retry cannot help.
     pub fn connect(&self, ehlo: &Ehlo) -> Result<Connection, ConnectionError> {
         let begin = Instant::now();
-        let mut pause = FIRST_RETRY;
-        let mut told = String::new();
+        let mut pause = FIRST_RETRY_DELAY;
+        let mut last_logged = String::new();
         loop {
             let reason = match self.attempt(ehlo) {
                 Ok(connection) => return Ok(connection),
-                Err(Attempt::Never(error)) => return Err(error),
-                Err(Attempt::Later(reason)) => reason,
+                Err(AttemptError::Permanent(error)) => return Err(error),
+                Err(AttemptError::Transient(reason)) => reason,
             };
             let wait = match self.timeout {
                 None => pause,
@@ -186,45 +156,47 @@ impl Target {
                     _ => return Err(ConnectionError::GaveUp { seconds: timeout.as_secs(), reason }),
                 },
             };
-            if reason != told {
+            if reason != last_logged {
                 match self.timeout {
                     None => tracing::warn!(
-                        "{reason}; trying again until it answers, --timeout SECONDS puts an end to that"
+                        "{reason}; retrying until the server responds (use --timeout SECONDS to \
+                             set a limit)"
                     ),
                     Some(timeout) => {
-                        tracing::warn!("{reason}; trying again for up to {} s", timeout.as_secs())
+                        tracing::warn!("{reason}; retrying for up to {} s", timeout.as_secs())
                     }
                 }
-                told = reason;
+                last_logged = reason;
             }
             thread::sleep(wait);
-            pause = RETRY.min(pause * 2);
+            pause = MAX_RETRY_DELAY.min(pause * 2);
         }
     }
 
-    fn attempt(&self, ehlo: &Ehlo) -> Result<Connection, Attempt> {
-        let answer = self.timeout.filter(|timeout| !timeout.is_zero()).unwrap_or(ANSWER);
+    fn attempt(&self, ehlo: &Ehlo) -> Result<Connection, AttemptError> {
+        let reply_timeout = self.timeout.filter(|timeout| !timeout.is_zero()).unwrap_or(REPLY_TIMEOUT);
         if let Way::Local(path) = &self.way {
-            let stream = UnixStream::connect(path)
-                .map_err(|error| Attempt::Later(format!("cannot connect to {}: {error}", path.display())))?;
+            let stream = UnixStream::connect(path).map_err(|error| {
+                AttemptError::Transient(format!("cannot connect to {}: {error}", path.display()))
+            })?;
             let peer = Peer { name: path.display().to_string(), address: None };
-            return Connection::greet(Stream::Unix(stream), peer, answer, ehlo);
+            return Connection::handshake(Stream::Unix(stream), peer, reply_timeout, ehlo);
         }
         let mut failures = Vec::new();
         for address in self.addresses()? {
-            match TcpStream::connect_timeout(&address, CONNECT) {
+            match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
                 Ok(stream) => {
                     tracing::info!("connected to {} ({address})", self.host);
                     let peer = Peer { name: self.host.clone(), address: Some(address) };
-                    let stream = self.secure(stream, &peer, answer)?;
-                    return Connection::greet(stream, peer, answer, ehlo);
+                    let stream = self.secure(stream, &peer, reply_timeout)?;
+                    return Connection::handshake(stream, peer, reply_timeout, ehlo);
                 }
                 Err(error) => failures.push(format!("{address}: {error}")),
             }
         }
-        // Name servers change the order from one answer to the next.
+        // DNS servers rotate the addresses. Sort them, so that the same failure is not logged again.
         failures.sort();
-        Err(Attempt::Later(format!(
+        Err(AttemptError::Transient(format!(
             "cannot connect to `{}` port `{}` ({})",
             self.host,
             self.port,
@@ -232,19 +204,28 @@ impl Target {
         )))
     }
 
-    fn secure(&self, stream: TcpStream, peer: &Peer, answer: Duration) -> Result<Stream, Attempt> {
+    fn secure(
+        &self,
+        stream: TcpStream,
+        peer: &Peer,
+        reply_timeout: Duration,
+    ) -> Result<Stream, AttemptError> {
         let Way::Tls { config, name } = &self.way else { return Ok(Stream::Tcp(stream)) };
-        let secured = Stream::tls(stream, Arc::clone(config), name.clone(), answer.max(GREETING));
+        let secured =
+            Stream::tls(stream, Arc::clone(config), name.clone(), reply_timeout.max(HANDSHAKE_TIMEOUT));
         secured.map_err(|error| match distrust(&error) {
-            Some(reason) => Attempt::Never(ConnectionError::Distrust { server: peer.clone(), reason }),
-            None if error.kind() == io::ErrorKind::UnexpectedEof => Attempt::Later(format!(
-                "{peer} closed the connection instead of speaking TLS: is this its port for TLS?"
+            Some(reason) => {
+                AttemptError::Permanent(ConnectionError::Distrust { server: peer.clone(), reason })
+            }
+            None if error.kind() == io::ErrorKind::UnexpectedEof => AttemptError::Transient(format!(
+                "{peer} closed the connection during the TLS handshake; check that this is its TLS \
+                     port"
             )),
-            None => Attempt::Later(format!("TLS with {peer}: {error}")),
+            None => AttemptError::Transient(format!("the TLS handshake with {peer} failed: {error}")),
         })
     }
 
-    fn addresses(&self) -> Result<Vec<SocketAddr>, Attempt> {
+    fn addresses(&self) -> Result<Vec<SocketAddr>, AttemptError> {
         let hints =
             dns_lookup::AddrInfoHints { socktype: dns_lookup::SockType::Stream.into(), ..Default::default() };
         let unknown = |reason: String| ConnectionError::Unknown {
@@ -260,54 +241,67 @@ impl Target {
         let found = found.map_err(|error| {
             let again = matches!(error.kind(), dns_lookup::LookupErrorKind::Again);
             let error = unknown(io::Error::from(error).to_string());
-            if again { Attempt::Later(error.to_string()) } else { Attempt::Never(error) }
+            if again { AttemptError::Transient(error.to_string()) } else { AttemptError::Permanent(error) }
         })?;
         let addresses: Vec<SocketAddr> = found.filter_map(Result::ok).map(|info| info.sockaddr).collect();
         if addresses.is_empty() {
-            return Err(Attempt::Never(unknown("no address".to_owned())));
+            return Err(AttemptError::Permanent(unknown("the name has no address".to_owned())));
         }
         Ok(addresses)
     }
 }
 
 impl Connection {
-    fn greet(stream: Stream, peer: Peer, answer: Duration, ehlo: &Ehlo) -> Result<Self, Attempt> {
-        let limits = Limits { message_bytes: MAX_ANSWER, ..Limits::default() };
-        let mut connection =
-            Self { stream, peer, decoder: Decoder::new(limits), buffer: vec![0; READ], answer };
+    fn handshake(
+        stream: Stream,
+        peer: Peer,
+        reply_timeout: Duration,
+        ehlo: &Ehlo,
+    ) -> Result<Self, AttemptError> {
+        let limits = Limits { message_bytes: MAX_RESPONSE_BYTES, ..Limits::default() };
+        let mut connection = Self {
+            stream,
+            peer,
+            decoder: Decoder::new(limits),
+            buffer: vec![0; READ_BUFFER_BYTES],
+            reply_timeout,
+        };
         connection
             .stream
-            .prepare(answer)
-            .map_err(|error| Attempt::Later(connection.io(error).to_string()))?;
+            .prepare(reply_timeout)
+            .map_err(|error| AttemptError::Transient(connection.io(error).to_string()))?;
         let mut message = Vec::new();
         write_ehlo(ehlo, &mut message);
-        let patience = Some(answer.max(GREETING));
+        let patience = Some(reply_timeout.max(HANDSHAKE_TIMEOUT));
         let reply = connection.send(&message).and_then(|()| connection.receive(patience));
         let reply = reply.map_err(|error| match error {
-            ConnectionError::Nonsense { .. } | ConnectionError::Distrust { .. } => Attempt::Never(error),
-            error => Attempt::Later(error.to_string()),
+            ConnectionError::Nonsense { .. } | ConnectionError::Distrust { .. } => {
+                AttemptError::Permanent(error)
+            }
+            error => AttemptError::Transient(error.to_string()),
         })?;
         let refused = |reason: String| {
-            Attempt::Never(ConnectionError::Refused { server: connection.peer.clone(), reason })
+            AttemptError::Permanent(ConnectionError::Refused { server: connection.peer.clone(), reason })
         };
         match parse_reply(&reply) {
             Ok(ServerMessage::Ehlo(Ok(_))) => Ok(connection),
-            // Another client has our id; it may go.
-            Ok(ServerMessage::Ehlo(Err(failure))) if failure.status == 17 => {
-                Err(Attempt::Later(format!("{} refused the connection: {failure}", connection.peer)))
+            // Another client uses this id, but may disconnect.
+            Ok(ServerMessage::Ehlo(Err(failure))) if failure.status == i64::from(libc::EEXIST) => {
+                Err(AttemptError::Transient(format!("{} refused the connection: {failure}", connection.peer)))
             }
-            // C answers bad archive ids with the wrong command, and its clients try again for ever.
+            // The C server rejects invalid archive ids with a `done` reply, which makes the C client retry
+            // forever.
             Ok(ServerMessage::Ehlo(Err(failure)) | ServerMessage::Done(Err(failure))) => {
                 Err(refused(failure.to_string()))
             }
-            Ok(other) => Err(refused(format!("unexpected answer to ehlo: {other:?}"))),
-            Err(error) => Err(Attempt::Never(connection.nonsense(error.to_string()))),
+            Ok(other) => Err(refused(format!("unexpected reply to `ehlo`: {other:?}"))),
+            Err(error) => Err(AttemptError::Permanent(connection.protocol_error(error.to_string()))),
         }
     }
 
-    /// How long to wait for an answer that is due.
+    /// Returns the timeout for a pending reply.
     pub fn patience(&self) -> Duration {
-        self.answer
+        self.reply_timeout
     }
 
     fn io(&self, error: io::Error) -> ConnectionError {
@@ -317,29 +311,30 @@ impl Connection {
         }
         match error.kind() {
             io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
-                ConnectionError::Silent { server, seconds: self.answer.as_secs() }
+                ConnectionError::Silent { server, seconds: self.reply_timeout.as_secs() }
             }
             _ => ConnectionError::Io { server, error },
         }
     }
 
-    fn nonsense(&self, reason: String) -> ConnectionError {
+    fn protocol_error(&self, reason: String) -> ConnectionError {
         ConnectionError::Nonsense { server: self.peer.clone(), reason }
     }
 
-    /// Sends one message, without anything around it: a single blank between two messages blocks the C server.
+    /// Sends one message without any separator, because even a single space between two messages blocks the C
+    /// server.
     ///
     /// # Errors
-    /// Fails when the connection is broken or the server does not take it.
+    /// Fails if the connection is broken or the write times out.
     pub fn send(&mut self, message: &[u8]) -> Result<(), ConnectionError> {
         debug(message, "to", &self.peer);
         self.stream.write_all(message).map_err(|error| self.io(error))
     }
 
-    /// The next answer as it came, for which no more than `patience` goes by without a byte; `None` waits for ever.
+    /// Returns the bytes of the next reply. `patience` is the timeout for each read; `None` waits forever.
     ///
     /// # Errors
-    /// Fails when the connection ends, when the server is silent, and when what comes is not JSON.
+    /// Fails if the connection closes, a read times out, or the data is not JSON.
     pub fn receive(&mut self, patience: Option<Duration>) -> Result<Vec<u8>, ConnectionError> {
         self.stream.set_read_timeout(patience).map_err(|error| self.io(error))?;
         loop {
@@ -351,8 +346,8 @@ impl Connection {
                 Ok(None) => {}
                 Err(error) => {
                     let limit = matches!(error, DecodeError::TooLong { .. });
-                    let what = if limit { "answer too long: " } else { "" };
-                    return Err(self.nonsense(format!("{what}{error}")));
+                    let what = if limit { "reply too long: " } else { "" };
+                    return Err(self.protocol_error(format!("{what}{error}")));
                 }
             }
             match self.stream.read(&mut self.buffer) {
@@ -376,13 +371,13 @@ impl Connection {
     }
 }
 
-/// Shows the beginning of a message.
+/// Logs the start of a message at debug level.
 fn debug(message: &[u8], direction: &str, peer: &Peer) {
-    const SHOWN: usize = 2000;
+    const MAX_LOGGED_BYTES: usize = 2000;
     if tracing::enabled!(tracing::Level::DEBUG) {
-        let shown = String::from_utf8_lossy(&message[..message.len().min(SHOWN)]);
-        let rest = message.len().saturating_sub(SHOWN);
-        let rest = if rest > 0 { format!(" and {rest} bytes more") } else { String::new() };
+        let shown = String::from_utf8_lossy(&message[..message.len().min(MAX_LOGGED_BYTES)]);
+        let rest = message.len().saturating_sub(MAX_LOGGED_BYTES);
+        let rest = if rest > 0 { format!(" and {rest} more bytes") } else { String::new() };
         tracing::debug!("{direction} {peer}: {shown}{rest}");
     }
 }

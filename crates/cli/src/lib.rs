@@ -39,7 +39,7 @@ use self::output::Output;
 use self::queue::{QueueError, Queuer};
 use self::settings::{Settings, Surroundings};
 
-/// The process's environment and files.
+/// Reads the real environment variables and files.
 struct System;
 
 impl Surroundings for System {
@@ -94,7 +94,7 @@ fn subcommand_first(args: &mut [OsString]) {
     }
 }
 
-/// Runs the program with its arguments, the name left out.
+/// Runs the C-compatible client. `args` excludes the program name.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let options = match args::parse(args) {
         Ok(Command::Run(options)) => options,
@@ -130,7 +130,7 @@ fn fail(why: &str) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Prints a text that needs no server.
+/// Prints the help or version text.
 fn print(text: &str) -> ExitCode {
     match io::stdout().write_all(text.as_bytes()) {
         Ok(()) => ExitCode::SUCCESS,
@@ -153,11 +153,11 @@ fn start_log(verbosity: Verbosity) {
         .with_target(false)
         .without_time()
         .with_max_level(level);
-    // Fails only if there is one already.
+    // This fails only if a subscriber is already installed.
     let _ = subscriber.try_init();
 }
 
-/// Does what is asked for. `Ok(false)` when all was said that there is to say, and it is a failure.
+/// Runs the selected mode. Returns `Ok(false)` for a failure that has already been reported.
 fn run(options: &Options, settings: &Settings, output: &mut Output<impl Write>) -> Result<bool, String> {
     let timeout = options.timeout.map(|seconds| Duration::from_secs(seconds.into()));
     let target = target(settings, timeout)?;
@@ -172,7 +172,7 @@ fn run(options: &Options, settings: &Settings, output: &mut Output<impl Write>) 
     let connect = || target.connect(&ehlo).map_err(|error| error.to_string() + &advice(&error));
     match options.mode {
         Mode::Status | Mode::Lock(_) => {
-            let asked = ask(&mut connect()?, options, settings, output);
+            let asked = send_status_or_lock(&mut connect()?, options, settings, output);
             asked.map(|()| true).map_err(|error| error.to_string())
         }
         Mode::Recv | Mode::Drain => {
@@ -185,29 +185,30 @@ fn run(options: &Options, settings: &Settings, output: &mut Output<impl Write>) 
     }
 }
 
-/// What to look at when a server cannot be reached; nothing where the error says it.
+/// Returns troubleshooting advice for an unreachable server, or an empty string if the error needs none.
 fn advice(error: &ConnectionError, target: &Target, settings: &Settings) -> String {
     if !matches!(error, ConnectionError::GaveUp { .. } | ConnectionError::Unknown { .. }) {
         return String::new();
     }
     let choice = if settings.server_set {
-        "For another server say -H HOST and -p PORT, or `host` and `port` in the configuration file"
+        "To use another server, pass -H HOST and -p PORT, or set `host` and `port` in the \
+             configuration file"
     } else {
-        "Neither host nor port is configured, so this is the default: say -H HOST, or `host HOST` in \
-         /etc/coordinatool.conf"
+        "No host or port is configured, so the default was used; pass -H HOST, or set `host HOST` \
+             in /etc/coordinatool.conf"
     };
     let check = match (error, &target.way) {
         (ConnectionError::Unknown { .. }, _) => "",
-        (_, Way::Local(_)) => "Check that the daemon runs: systemctl status 'coordinatool*'. ",
+        (_, Way::Local(_)) => "Check that the daemon is running: systemctl status 'coordinatool*'. ",
         _ => {
-            "Check that the daemon runs there (systemctl status 'coordinatool*') and listens on this port, and that no \
-              firewall is in between. "
+            "Check that the daemon is running on that host (systemctl status 'coordinatool*'), \
+                 that it listens on this port, and that no firewall blocks the port. "
         }
     };
     format!("\n{check}{choice}.")
 }
 
-/// Where to connect to, and how.
+/// Chooses the server address and the transport: local socket, TLS or plain TCP.
 fn target(settings: &Settings, timeout: Option<Duration>) -> Result<Target, String> {
     let plain = Target { host: settings.host.clone(), port: settings.port.clone(), way: Way::Plain, timeout };
     if settings.host.starts_with('/') {
@@ -222,16 +223,19 @@ fn target(settings: &Settings, timeout: Option<Duration>) -> Result<Target, Stri
     let Some(credentials) = settings.security.credentials(Asking::Anybody)? else { return Ok(plain) };
     let name =
         server_name(settings.security.server_name.as_deref().unwrap_or(&settings.host)).map_err(|error| {
-            format!("host: {error}; tls_server_name says what is in the server's certificate")
+            format!(
+                "invalid host name for TLS: {error}; set tls_server_name to the name in the server's \
+                 certificate"
+            )
         })?;
-    let config = credentials.load().map_err(|error| format!("TLS: {error}"))?;
+    let config = credentials.load().map_err(|error| format!("cannot load the TLS credentials: {error}"))?;
     let way = Way::Tls { config: std::sync::Arc::new(config), name };
     Ok(Target { port: settings.security.port.clone(), way, ..plain })
 }
 
-/// Asks for the status, or locks, and shows the answer unless none is wanted (`-i 0`). A refusal to lock is printed and no
-/// failure, as in C.
-fn ask(
+/// Sends a `status` or `lock` request and prints the reply, unless `-i 0` was given. As in the C client, a
+/// rejected lock is printed but is not a failure.
+fn send_status_or_lock(
     connection: &mut Connection,
     options: &Options,
     settings: &Settings,
@@ -256,7 +260,7 @@ fn ask(
         ("lock", ServerMessage::Lock(Err(failure))) => {
             output.text(&format!("error locking: {}\n", failure.error))?
         }
-        (_, other) => return Err(format!("unexpected answer to {name}: {other:?}").into()),
+        (_, other) => return Err(format!("unexpected reply to `{name}`: {other:?}").into()),
     }
     Ok(())
 }
@@ -279,8 +283,9 @@ fn queue(
             if summary.sent > 0 {
                 let unanswered = summary.sent - summary.answered;
                 text.push_str(&format!(
-                    ": {} requests were acknowledged ({} queued, {} known already), {unanswered} were sent without an \
-                     answer, the rest was not sent; run the same again, known requests are skipped",
+                    ": {} requests were acknowledged ({} queued, {} already known), {unanswered} \
+                         were sent but not acknowledged, and the rest were not sent; run the command \
+                         again, known requests are skipped",
                     summary.answered, summary.enqueued, summary.skipped
                 ));
             }
@@ -301,9 +306,9 @@ fn queue(
             output.text(&line).map_err(|error| error.to_string())?;
             return Ok(false);
         }
-        // C exits with 0 after -22, which it gives for items that it cannot read.
+        // The C client exits with 0 after -EINVAL, which the server returns for items that it cannot parse.
         if let (None, Some(failure)) = (&stopped, &summary.failure) {
-            return Err(format!("the server could not take all requests: {failure}"));
+            return Err(format!("the server rejected some requests: {failure}"));
         }
     }
     match stopped {

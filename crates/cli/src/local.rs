@@ -1,8 +1,9 @@
-//! When to use the socket of this host's daemon.
+//! Decides whether the C-compatible client uses the Unix socket of a local daemon.
 //!
-//! Whoever names a host gets that host. Where neither host nor port is set anywhere, the C client connects to `coordinatool`;
-//! so does this one, unless that is this very host (or no name at all) and exactly one daemon of ours runs here that lets us
-//! in. Its socket is then the same daemon by a shorter way, where root is always an administrator.
+//! A configured host is always used. If neither host nor port is configured, the C client connects to the
+//! host `coordinatool`. This client does the same, unless that name is this host or does not resolve, and
+//! exactly one accessible daemon runs here. It then uses that daemon's socket, on which root is always an
+//! administrator.
 
 use std::io;
 use std::net::{IpAddr, UdpSocket};
@@ -14,81 +15,82 @@ use coordinatool_cli_common::daemons::{ENABLED, Only, only};
 use coordinatool_tls::mover::PREFIX;
 use dns_lookup::LookupErrorKind;
 
-/// What is configured about it.
+/// The `local_socket` setting.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum LocalSocket {
-    /// Nothing.
+    /// Search for the socket.
     #[default]
     Unset,
-    /// Never to be used.
+    /// Never use a local socket.
     Off,
-    /// Where it is.
+    /// Use the socket at this path.
     At(PathBuf),
 }
 
-/// Whose name the default host is.
+/// The result of resolving the default host name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Whose {
-    Ours,
-    Nobodys,
-    Anothers,
+enum HostKind {
+    Local,
+    Unresolved,
+    Remote,
 }
 
-/// The socket to use, if one is, where neither host nor port is set.
+/// Returns the local socket to use, if any, when neither host nor port is configured.
 ///
 /// # Errors
-/// When several daemons run here and no name says which is meant.
+/// Fails if several daemons run on this host and the default host name does not resolve.
 pub fn find(configured: &LocalSocket, default_host: &str) -> Result<Option<PathBuf>, String> {
-    choose(configured, whose(default_host), || only(Path::new(DIRECTORY), PREFIX, Path::new(ENABLED)))
+    choose(configured, classify_host(default_host), || only(Path::new(DIRECTORY), PREFIX, Path::new(ENABLED)))
 }
 
 fn choose(
     configured: &LocalSocket,
-    host: Whose,
+    host: HostKind,
     only: impl FnOnce() -> Only,
 ) -> Result<Option<PathBuf>, String> {
-    if host == Whose::Anothers {
+    if host == HostKind::Remote {
         return Ok(None);
     }
     match configured {
         LocalSocket::Off => Ok(None),
-        // It is waited for. Who may not use it still has the port.
-        LocalSocket::At(path) => Ok(Some(path.clone()).filter(|path| lets_us_in(path))),
+        // Use a configured socket even if it does not exist yet. A user without access falls back to the TCP
+        // port.
+        LocalSocket::At(path) => Ok(Some(path.clone()).filter(|path| is_accessible(path))),
         LocalSocket::Unset => match only() {
-            Only::One(path) => Ok(Some(path).filter(|path| lets_us_in(path))),
-            // The default port is one daemon's, whichever else there are.
-            Only::Several(_) if host == Whose::Ours => Ok(None),
+            Only::One(path) => Ok(Some(path).filter(|path| is_accessible(path))),
+            // Only one of the daemons can listen on the default port, so TCP is unambiguous.
+            Only::Several(_) if host == HostKind::Local => Ok(None),
             Only::Several(which) => {
-                Err(format!("{which}. -H {DIRECTORY}/{PREFIX}FSNAME.sock says which is meant"))
+                Err(format!("{which}; select one with -H {DIRECTORY}/{PREFIX}FSNAME.sock"))
             }
             Only::Nobody => Ok(None),
         },
     }
 }
 
-/// Whether a socket is not closed to this user.
-fn lets_us_in(path: &Path) -> bool {
+/// Returns false only if the socket's permissions exclude this user.
+fn is_accessible(path: &Path) -> bool {
     !UnixStream::connect(path).is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
 }
 
-/// Whose name this is.
-fn whose(host: &str) -> Whose {
+/// Resolves `host` and checks whether it is this host.
+fn classify_host(host: &str) -> HostKind {
     let hints =
         dns_lookup::AddrInfoHints { socktype: dns_lookup::SockType::Stream.into(), ..Default::default() };
     match dns_lookup::getaddrinfo(Some(host), None, Some(hints)) {
         Ok(found) => match found.filter_map(Result::ok).any(|info| is_own(&info.sockaddr.ip())) {
-            true => Whose::Ours,
-            false => Whose::Anothers,
+            true => HostKind::Local,
+            false => HostKind::Remote,
         },
-        // A name server that is away says nothing about the name.
+        // Only a definite answer counts. An unreachable DNS server does not prove that the name is unknown.
         Err(error) if matches!(error.kind(), LookupErrorKind::NoName | LookupErrorKind::NoData) => {
-            Whose::Nobodys
+            HostKind::Unresolved
         }
-        Err(_) => Whose::Anothers,
+        Err(_) => HostKind::Remote,
     }
 }
 
-/// Whether an address is this host's: only those can be bound.
+/// Returns whether an address belongs to this host. Only local addresses can be bound.
 fn is_own(address: &IpAddr) -> bool {
     UdpSocket::bind((*address, 0)).is_ok()
 }
@@ -100,33 +102,41 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_ours_anothers_or_nobodys() {
-        assert_eq!(whose("127.0.0.1"), Whose::Ours);
-        assert_eq!(whose("192.0.2.1"), Whose::Anothers);
+    fn addresses_are_classified_as_local_or_remote() {
+        assert_eq!(classify_host("127.0.0.1"), HostKind::Local);
+        assert_eq!(classify_host("192.0.2.1"), HostKind::Remote);
     }
 
     #[test]
-    fn a_socket_is_used_only_where_it_is_the_daemon_that_is_meant() {
+    fn a_socket_is_used_only_if_it_is_unambiguous() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("mover-a.sock");
         let _listener = UnixListener::bind(&path).unwrap();
         let there = || Ok(Some(path.clone()));
         let several = || Only::Several("two: a, b".to_owned());
-        let told = LocalSocket::At(path.clone());
-        for host in [Whose::Ours, Whose::Nobodys] {
-            assert_eq!(choose(&told, host, || Only::Nobody), there());
+        let configured = LocalSocket::At(path.clone());
+        for host in [HostKind::Local, HostKind::Unresolved] {
+            assert_eq!(choose(&configured, host, || Only::Nobody), there());
             assert_eq!(choose(&LocalSocket::Unset, host, || Only::One(path.clone())), there());
             assert_eq!(choose(&LocalSocket::Unset, host, || Only::Nobody), Ok(None));
             assert_eq!(choose(&LocalSocket::Off, host, || Only::One(path.clone())), Ok(None));
         }
-        assert_eq!(choose(&told, Whose::Anothers, several), Ok(None), "another host's daemon is meant");
-        assert_eq!(choose(&LocalSocket::Unset, Whose::Ours, several), Ok(None), "that on the default port");
-        let error = choose(&LocalSocket::Unset, Whose::Nobodys, several).unwrap_err();
-        assert!(error.starts_with("two: a, b. -H /run/coordinatool/mover-"), "{error}");
-        // Told, and absent: it is waited for, and no other is asked.
+        assert_eq!(
+            choose(&configured, HostKind::Remote, several),
+            Ok(None),
+            "the default name refers to another host"
+        );
+        assert_eq!(
+            choose(&LocalSocket::Unset, HostKind::Local, several),
+            Ok(None),
+            "the daemon on the default port is used"
+        );
+        let error = choose(&LocalSocket::Unset, HostKind::Unresolved, several).unwrap_err();
+        assert!(error.starts_with("two: a, b; select one with -H /run/coordinatool/mover-"), "{error}");
+        // A configured socket is used even if it is missing, and another daemon's socket is not.
         let absent = LocalSocket::At(directory.path().join("mover-b.sock"));
         assert!(
-            choose(&absent, Whose::Ours, || Only::One(path.clone()))
+            choose(&absent, HostKind::Local, || Only::One(path.clone()))
                 .unwrap()
                 .unwrap()
                 .ends_with("mover-b.sock")

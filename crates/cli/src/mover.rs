@@ -1,6 +1,7 @@
-//! `-R` and `--drain`: a mover for debugging, which shows the work it gets, and calls it done or not.
+//! `-R` and `--drain`: a fake mover for debugging. It prints the requests that it receives, and with
+//! `--drain` reports them as successful.
 //!
-//! Like the C client it shows whatever answer comes, whichever it waits for.
+//! Like the C client, it prints every reply that arrives, whichever kind it is waiting for.
 
 use std::io::Write;
 
@@ -13,27 +14,25 @@ use super::connection::{Connection, ConnectionError};
 use super::output::Output;
 use super::settings::Settings;
 
-/// Why it stopped.
+/// The reason why the fake mover stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum MoverError {
-    /// The connection.
     #[error(transparent)]
     Connection(#[from] ConnectionError),
-    /// Standard output.
-    #[error("standard output: {0}")]
+    #[error("cannot write to standard output: {0}")]
     Output(#[from] std::io::Error),
-    /// What the server said was shown and cannot be worked with.
-    #[error("the server's answer cannot be used")]
+    /// A `recv` reply lacks required fields. The reply has been printed.
+    #[error("the server's reply contains no usable request list")]
     Unusable,
-    /// What the server said is none of the answers there are.
-    #[error("unexpected answer from the server: {0}")]
+    /// The reply is not valid JSON or has an unknown command.
+    #[error("unexpected reply from the server: {0}")]
     Unexpected(String),
 }
 
-/// Shows an answer as the C client does: its name, and the JSON with an indent of two.
+/// Prints a reply as the C client does: its command name, and its JSON indented by two spaces.
 ///
 /// # Errors
-/// Fails as writing does.
+/// Fails if writing fails.
 pub fn show(name: &str, reply: &[u8], output: &mut Output<impl Write>) -> std::io::Result<()> {
     let mut json = Vec::with_capacity(reply.len() * 2);
     layout::indented(reply, &mut json);
@@ -42,11 +41,11 @@ pub fn show(name: &str, reply: &[u8], output: &mut Output<impl Write>) -> std::i
     output.text("\n")
 }
 
-/// Asks for work again and again. With `done` everything that comes is reported as done with success, which ends the
-/// request at the server.
+/// Requests work repeatedly, until `answers` replies have arrived. If `done` is set, it reports every request
+/// as successful, which completes the request on the server.
 ///
 /// # Errors
-/// Fails when the connection ends or an answer cannot be used; what came is shown first.
+/// Fails if the connection closes or a reply is unusable. An unusable `recv` reply is printed first.
 pub fn run(
     connection: &mut Connection,
     settings: &Settings,
@@ -68,7 +67,7 @@ pub fn run(
             Some(name @ ("status" | "done" | "queue")) => show(name, &reply, output)?,
             Some("recv") => {
                 show("recv", &reply, output)?;
-                let keys = match work(&value) {
+                let keys = match request_keys(&value) {
                     Ok(keys) => keys,
                     Err(missing) => {
                         output.text(missing)?;
@@ -94,8 +93,9 @@ pub fn run(
     Ok(())
 }
 
-/// Cookie and data FID of each item, or what C says on standard output about a list that it cannot use.
-fn work(reply: &Value) -> Result<Vec<(u64, Fid)>, &'static str> {
+/// Returns the cookie and data FID of each request in a `recv` reply. The error is the line that the C client
+/// prints for such a reply.
+fn request_keys(reply: &Value) -> Result<Vec<(u64, Fid)>, &'static str> {
     let list = reply.get("hsm_action_list").ok_or("no hal\n")?;
     let items = list.get("list").ok_or("no hal->list\n")?;
     let items = items.as_array().map(Vec::as_slice).unwrap_or_default();
@@ -106,12 +106,12 @@ fn work(reply: &Value) -> Result<Vec<(u64, Fid)>, &'static str> {
 fn key(item: &Value) -> Option<(u64, Fid)> {
     let dfid = item.get("hai_dfid")?.as_object().filter(|dfid| dfid.len() == 3)?;
     let part = |name| dfid.get(name).and_then(wide);
-    // C packs the smaller parts as signed integers.
+    // The C version encodes the 32-bit fields as signed integers.
     let narrow = |name| part(name).map(|number| number as u32);
     Some((wide(item.get("hai_cookie")?)?, Fid::new(part("f_seq")?, narrow("f_oid")?, narrow("f_ver")?)))
 }
 
-/// 64 bits, signed or not.
+/// Reads a 64-bit number that may be encoded as signed or unsigned.
 fn wide(number: &Value) -> Option<u64> {
     number.as_u64().or_else(|| number.as_i64().map(|number| number as u64))
 }
@@ -121,10 +121,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn work_is_read_and_what_is_missing_is_named_as_in_c() {
+    fn missing_fields_are_reported_as_in_c() {
         let item = r#"{"hai_cookie": 66189199606, "hai_dfid": {"f_seq": 8589935617, "f_oid": -2147483647, "f_ver": 0}}"#;
         let list = |items: &str| format!(r#"{{"hsm_action_list": {{"list": {items}}}, "command": "recv"}}"#);
-        let read = |reply: &str| work(&serde_json::from_str(reply).unwrap());
+        let read = |reply: &str| request_keys(&serde_json::from_str(reply).unwrap());
         let key = (66_189_199_606, Fid::new(0x2_0000_0401, 0x8000_0001, 0));
         assert_eq!(read(&list(&format!("[{item}, {item}]"))), Ok(vec![key, key]));
         assert_eq!(read(&list("[]")), Ok(vec![]));

@@ -1,15 +1,15 @@
-//! Standard output with the C client's order of bytes.
+//! Writes standard output in the same byte order as the C client.
 //!
-//! C prints text through a buffer and writes JSON past it. On a terminal the buffer is emptied at each line, so that
-//! everything comes in order; on a pipe or a file it is emptied when it is full and at the end, so that the JSON comes
-//! first. Scripts rely on both.
+//! The C client buffers its text but writes JSON unbuffered. On a terminal the buffer is flushed after each
+//! line, so the output is in order. On a pipe or file it is flushed only when full and at exit, so the JSON
+//! comes first. Scripts rely on both orders.
 
 use std::io::{self, Write};
 
-/// Size of C's buffer: what `st_blksize` says of pipes and of files.
-const BUFFER: usize = 4096;
+/// The size of the C library's buffer, which is the `st_blksize` of pipes and files.
+const BUFFER_BYTES: usize = 4096;
 
-/// Standard output, or what stands for it in a test.
+/// Standard output, or a buffer in tests.
 #[derive(Debug)]
 pub struct Output<W: Write> {
     sink: W,
@@ -18,40 +18,41 @@ pub struct Output<W: Write> {
 }
 
 impl<W: Write> Output<W> {
-    /// Output to `sink`, which is a terminal or not.
+    /// Wraps `sink`. `terminal` selects line buffering.
     pub fn new(sink: W, terminal: bool) -> Self {
         Self { sink, terminal, text: Vec::new() }
     }
 
-    /// Text, ending in a newline.
+    /// Writes text that ends in a newline through the buffer.
     ///
     /// # Errors
-    /// Fails as writing does.
+    /// Fails if writing fails.
     pub fn text(&mut self, text: &str) -> io::Result<()> {
         self.text.extend_from_slice(text.as_bytes());
         if self.terminal {
             return self.finish();
         }
-        while self.text.len() > BUFFER {
-            self.sink.write_all(&self.text[..BUFFER])?;
-            self.text.drain(..BUFFER);
+        while self.text.len() > BUFFER_BYTES {
+            self.sink.write_all(&self.text[..BUFFER_BYTES])?;
+            self.text.drain(..BUFFER_BYTES);
         }
         Ok(())
     }
 
-    /// Bytes that go out at once.
+    /// Writes bytes immediately, ahead of any buffered text.
     ///
     /// # Errors
-    /// Fails as writing does.
+    /// Fails if writing fails.
     pub fn direct(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.sink.write_all(bytes)?;
         self.sink.flush()
     }
 
-    /// Lets out what is left. Called at the end; what a killed process held back is lost, as in C.
+    /// Flushes the buffered text. As in the C client, a process that is killed before this call loses that
+    /// text.
     ///
     /// # Errors
-    /// Fails as writing does.
+    /// Fails if writing fails.
     pub fn finish(&mut self) -> io::Result<()> {
         self.sink.write_all(&self.text)?;
         self.text.clear();
@@ -81,7 +82,7 @@ mod tests {
         assert_eq!(written(false, 2), "{}{}Got recv reply:\n\nGot recv reply:\n\n");
     }
 
-    /// The text of 240 answers is 4080 bytes long; the 241st fills the buffer.
+    /// The text of 240 replies is 4080 bytes long, and the 241st fills the buffer.
     #[test]
     fn a_full_buffer_is_written_before_the_next_json() {
         let text = "Got recv reply:\n\n";

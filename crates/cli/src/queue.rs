@@ -1,4 +1,4 @@
-//! `-Q`: requests from standard input, in messages of bounded size, whose answers are summed up to one.
+//! `-Q`: submits requests from standard input in messages of bounded size, and merges the replies into one.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, BufRead, IsTerminal, Read, Write};
@@ -12,71 +12,71 @@ use coordinatool_lustre::active_requests::{Data, Line, Lines, LogStatus, Record,
 
 use super::connection::{Connection, ConnectionError, Target};
 
-/// Requests in one message at most.
+/// The maximum number of requests in one message.
 pub const ITEMS: usize = 1000;
-/// Bytes of one message at most, but for its last item.
-const BYTES: usize = 1 << 20;
-/// Messages whose answers are due at most.
-const WINDOW: usize = 4;
-/// Bytes of a line at most; Lustre's have a few hundred.
-const LINE: usize = 16 << 10;
-/// Bad lines that are shown one by one.
-const SHOWN: u64 = 100;
-/// What servers say of requests for a file system that is not theirs, C's as well.
+/// A message is sent as soon as it reaches this size.
+const MESSAGE_BYTES: usize = 1 << 20;
+/// The maximum number of messages that await a reply.
+const MAX_PENDING_MESSAGES: usize = 4;
+/// Size limit of an input line. Lustre's lines have a few hundred bytes.
+const MAX_LINE_BYTES: usize = 16 << 10;
+/// Invalid lines beyond this number are only counted.
+const MAX_LOGGED_LINES: u64 = 100;
+/// The error with which a server, including the C server, rejects requests for another file system.
 const BAD_FSNAME: &str = "Bad fsname";
-/// Between two updates of the progress line.
-const PROGRESS: Duration = Duration::from_millis(200);
+/// The refresh interval of the progress line.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Member of an item whose data may be only the beginning of what the user passed. A daemon of ours never hashes such data
-/// and never lets it replace longer data. C keeps the member and echoes it.
+/// The JSON member that marks a request whose data may be truncated. This daemon never hashes such data and
+/// never lets it replace longer data. The C server stores the member and echoes it.
 pub const TRUNCATED: &str = "\"hai_data_truncated\":true";
 
-/// What an input came to.
+/// The counts for one run of `-Q`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Summary {
     /// Requests in messages that were sent.
     pub sent: u64,
-    /// Requests in messages that were answered.
+    /// Requests in messages that the server acknowledged.
     pub answered: u64,
     /// Requests that the server queued.
     pub enqueued: u64,
-    /// Requests that it knew already.
+    /// Requests that the server already had.
     pub skipped: u64,
-    /// The first failure that it reported.
+    /// The first failure that the server reported.
     pub failure: Option<Failure>,
-    /// Lines that hold no request that could be read.
+    /// Lines that could not be parsed.
     pub bad_lines: u64,
     /// Requests that a user has cancelled.
     pub canceled: u64,
-    /// Cancels.
+    /// Records with `action=CANCEL`.
     pub cancels: u64,
-    /// Records of requests that have ended.
+    /// Records of completed requests.
     pub ended: u64,
-    /// Requests that their MDT has not given to anybody yet.
+    /// Requests that the MDT has not dispatched to a copytool yet.
     pub waiting: u64,
-    /// Requests of other file systems than the server's.
+    /// Requests for file systems that the server does not serve.
     pub elsewhere: u64,
 }
 
-/// Why not all of the input was handed in.
+/// The reason why part of the input was not submitted.
 #[derive(Debug, thiserror::Error)]
 pub enum QueueError {
-    /// The server could not be reached or went away.
+    /// The server was unreachable or closed the connection.
     #[error(transparent)]
     Connection(#[from] ConnectionError),
     /// The input could not be read.
-    #[error("standard input: {0}")]
+    #[error("cannot read standard input: {0}")]
     Input(io::Error),
-    /// The server answered with something else.
-    #[error("unexpected answer to queue: {0}")]
+    /// The server sent a reply of another kind.
+    #[error("unexpected reply to `queue`: {0}")]
     Answer(String),
-    /// The server takes no more.
-    #[error("the server took no more requests: {0}")]
+    /// The server stopped accepting requests.
+    #[error("the server stopped accepting requests: {0}")]
     Stopped(Failure),
 }
 
 impl Summary {
-    /// The answers as one, as a server would have given it.
+    /// Returns the merged replies, formatted as one reply from a server.
     pub fn reply(&self) -> Vec<u8> {
         let mut out = Vec::new();
         let count = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
@@ -92,14 +92,14 @@ impl Summary {
         out
     }
 
-    /// What a line of the input asks for: a request to queue, or nothing.
-    fn sort(&mut self, record: Record) -> Option<ActionItem> {
+    /// Returns the request to queue for `record`, or counts the record as skipped.
+    fn classify(&mut self, record: Record) -> Option<ActionItem> {
         let Record { mut item, data, state } = record;
         match state {
             _ if item.action == Action::Cancel => self.cancels += 1,
             State::Active { canceled: true, .. } => self.canceled += 1,
             State::Logged(LogStatus::Failed | LogStatus::Canceled | LogStatus::Succeed) => self.ended += 1,
-            // It comes by itself, with all of its data.
+            // The MDT will send this request itself, with its complete data.
             State::Logged(LogStatus::Waiting) => self.waiting += 1,
             State::Active { canceled: false, .. } | State::Logged(LogStatus::Started) => {
                 if data != Data::Whole {
@@ -111,7 +111,7 @@ impl Summary {
         None
     }
 
-    /// What was left out, for people.
+    /// Returns one message for each kind of input that was not queued.
     pub fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
         let mut note = |count: u64, what: &str, why: &str| {
@@ -122,68 +122,64 @@ impl Summary {
         };
         note(self.canceled, "cancelled request", "");
         note(self.cancels, "cancel record", "");
-        note(self.ended, "ended request", "");
-        note(self.waiting, "waiting request", ": the MDT will hand over what waits");
-        note(self.elsewhere, "request", ": of other file systems");
-        note(self.bad_lines, "bad line", "");
+        note(self.ended, "completed request", "");
+        note(self.waiting, "waiting request", ": the MDT will send waiting requests itself");
+        note(self.elsewhere, "request", ": the server does not serve that file system");
+        note(self.bad_lines, "invalid line", "");
         notes
     }
 }
 
-/// A line of the input.
+/// The result of reading one line of input.
 enum Input {
-    /// Complete.
     Line,
-    /// Longer than [`LINE`]; what is too much was dropped.
+    /// The line is longer than [`MAX_LINE_BYTES`], and the excess was discarded.
     TooLong,
-    /// There is none.
     End,
 }
 
-/// Reads a line without keeping more than [`LINE`] bytes of it.
+/// Reads a line, keeping at most [`MAX_LINE_BYTES`] bytes of it.
 fn read_line(input: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<Input> {
     line.clear();
-    if input.by_ref().take(LINE as u64).read_until(b'\n', line)? == 0 {
+    if input.by_ref().take(MAX_LINE_BYTES as u64).read_until(b'\n', line)? == 0 {
         return Ok(Input::End);
     }
-    let is_whole = line.len() < LINE || line.ends_with(b"\n") || input.skip_until(b'\n')? == 0;
+    let is_whole = line.len() < MAX_LINE_BYTES || line.ends_with(b"\n") || input.skip_until(b'\n')? == 0;
     Ok(if is_whole { Input::Line } else { Input::TooLong })
 }
 
-/// A message whose answer is due.
+/// A message that awaits its reply.
 #[derive(Debug)]
-struct Due {
+struct PendingMessage {
     items: u64,
-    /// The file system that the list names for them.
+    /// The file system that the input names for these requests.
     listed: Option<Box<str>>,
 }
 
-/// A message that is being written, for one file system.
+/// A message that is being built. All its requests belong to one file system.
 struct Message {
     writer: QueueWriter,
     listed: Option<Box<str>>,
 }
 
-/// Hands requests in.
+/// Submits requests to the server.
 #[derive(Debug)]
 pub struct Queuer<'a> {
     target: &'a Target,
     ehlo: &'a Ehlo,
     fsname: Option<&'a str>,
     connection: Option<Connection>,
-    /// The messages whose answers are due.
-    due: VecDeque<Due>,
-    /// File systems of the list that the server does not serve.
+    pending: VecDeque<PendingMessage>,
+    /// The file systems in the input that the server does not serve.
     others: BTreeSet<Box<str>>,
-    /// When the progress line was last written, if there is a terminal to write it to.
+    /// When the progress line was last written. `None` if standard error is not a terminal.
     progress: Option<Instant>,
     progress_shown: bool,
-    /// What has been done so far.
     pub summary: Summary,
 }
 
 impl<'a> Queuer<'a> {
-    /// Connects only when there is something to queue.
+    /// Creates a queuer. It connects only when it has a request to send.
     pub fn new(target: &'a Target, ehlo: &'a Ehlo, fsname: Option<&'a str>) -> Self {
         let progress = io::stderr().is_terminal().then(Instant::now);
         Self {
@@ -191,7 +187,7 @@ impl<'a> Queuer<'a> {
             ehlo,
             fsname,
             connection: None,
-            due: VecDeque::new(),
+            pending: VecDeque::new(),
             others: BTreeSet::new(),
             progress,
             progress_shown: false,
@@ -199,11 +195,11 @@ impl<'a> Queuer<'a> {
         }
     }
 
-    /// Reads the input to its end. Bad lines are shown on standard error; they keep nothing back.
+    /// Submits all requests in `input`. Invalid lines are logged and skipped.
     ///
     /// # Errors
-    /// Fails when the server goes away or takes no more, or the input cannot be read. [`Queuer::summary`] says how far
-    /// it came.
+    /// Fails if the connection breaks, the server stops accepting requests, or the input cannot be read.
+    /// [`Queuer::summary`] then has the counts so far.
     pub fn run(&mut self, input: &mut impl BufRead) -> Result<(), QueueError> {
         let result = self.run_through(input);
         if self.progress_shown {
@@ -214,9 +210,9 @@ impl<'a> Queuer<'a> {
 
     fn run_through(&mut self, input: &mut impl BufRead) -> Result<(), QueueError> {
         let mut result = self.send_all(input);
-        // Answers are due also after a failure, and tell what became of their requests.
-        while !self.due.is_empty() {
-            match self.answer() {
+        // Collect the pending replies even after a failure, so that the counts are complete.
+        while !self.pending.is_empty() {
+            match self.receive_reply() {
                 Ok(()) => {}
                 Err(error @ QueueError::Stopped(_)) => result = result.and(Err(error)),
                 Err(error) => return result.and(Err(error)),
@@ -236,7 +232,7 @@ impl<'a> Queuer<'a> {
             let record = match read_line(input, &mut line) {
                 Ok(Input::End) => break,
                 Ok(Input::Line) => lines.read(&line).map_err(|error| error.to_string()),
-                Ok(Input::TooLong) => Err(format!("longer than {LINE} bytes")),
+                Ok(Input::TooLong) => Err(format!("longer than {MAX_LINE_BYTES} bytes")),
                 Err(error) => {
                     input_error = Some(QueueError::Input(error));
                     break;
@@ -245,14 +241,14 @@ impl<'a> Queuer<'a> {
             number += 1;
             let (item, listed) = match record {
                 Ok((Line::Empty, _)) => continue,
-                Ok((Line::Record(record), listed)) => (self.summary.sort(*record), listed),
+                Ok((Line::Record(record), listed)) => (self.summary.classify(*record), listed),
                 Err(error) => {
                     self.bad_line(number, &error);
                     continue;
                 }
             };
             let Some(item) = item else { continue };
-            if listed.is_some_and(|name| self.is_elsewhere(name)) {
+            if listed.is_some_and(|name| self.is_other_file_system(name)) {
                 self.summary.elsewhere += 1;
                 continue;
             }
@@ -264,7 +260,7 @@ impl<'a> Queuer<'a> {
                 listed: listed.map(Into::into),
             });
             writer.item(&item, &mut bytes);
-            if writer.len() >= ITEMS || bytes.len() >= BYTES {
+            if writer.len() >= ITEMS || bytes.len() >= MESSAGE_BYTES {
                 self.flush(message.take(), &mut bytes)?;
             }
         }
@@ -272,27 +268,31 @@ impl<'a> Queuer<'a> {
         input_error.map_or(Ok(()), Err)
     }
 
-    /// Whether the requests of this file system are not for the server: they would be taken for those of the files that have
-    /// the same FIDs there.
-    fn is_elsewhere(&self, listed: &str) -> bool {
+    /// Returns whether the server does not serve the file system `listed`. Submitting its requests would
+    /// apply them to unrelated files that have the same FIDs.
+    fn is_other_file_system(&self, listed: &str) -> bool {
         self.fsname.map_or_else(|| self.others.contains(listed), |wanted| wanted != listed)
     }
 
     fn bad_line(&mut self, number: u64, error: &str) {
         self.summary.bad_lines += 1;
-        if self.summary.bad_lines <= SHOWN {
-            let last = if self.summary.bad_lines == SHOWN { " (no more bad lines are shown)" } else { "" };
+        if self.summary.bad_lines <= MAX_LOGGED_LINES {
+            let last = if self.summary.bad_lines == MAX_LOGGED_LINES {
+                " (further invalid lines are only counted)"
+            } else {
+                ""
+            };
             tracing::error!("line {number}: {error}{last}");
         }
     }
 
-    /// Sends a message, after waiting for answers if too many are due.
+    /// Sends a message. Waits for replies first if too many are pending.
     fn flush(&mut self, message: Option<Message>, bytes: &mut Vec<u8>) -> Result<(), QueueError> {
         let Some(Message { writer, listed }) = message else { return Ok(()) };
         let items = u64::try_from(writer.len()).unwrap_or(u64::MAX);
         writer.end(bytes);
-        while self.due.len() >= WINDOW {
-            self.answer()?;
+        while self.pending.len() >= MAX_PENDING_MESSAGES {
+            self.receive_reply()?;
         }
         let connection = match &mut self.connection {
             Some(connection) => connection,
@@ -301,19 +301,19 @@ impl<'a> Queuer<'a> {
         let sent = connection.send(bytes);
         bytes.clear();
         self.summary.sent += items;
-        self.due.push_back(Due { items, listed });
+        self.pending.push_back(PendingMessage { items, listed });
         sent?;
         self.show_progress();
         Ok(())
     }
 
-    /// Waits for one answer.
-    fn answer(&mut self) -> Result<(), QueueError> {
-        let Some(connection) = self.connection.as_mut().filter(|_| !self.due.is_empty()) else {
+    /// Waits for one reply and adds it to the summary.
+    fn receive_reply(&mut self) -> Result<(), QueueError> {
+        let Some(connection) = self.connection.as_mut().filter(|_| !self.pending.is_empty()) else {
             return Ok(());
         };
         let reply = connection.receive(Some(connection.patience()))?;
-        let Some(Due { items, listed }) = self.due.pop_front() else { return Ok(()) };
+        let Some(PendingMessage { items, listed }) = self.pending.pop_front() else { return Ok(()) };
         match parse_reply(&reply) {
             Ok(ServerMessage::Queue { failure: Some(failure), .. })
                 if self.fsname.is_none() && listed.is_some() && failure.error == BAD_FSNAME =>
@@ -330,8 +330,12 @@ impl<'a> Queuer<'a> {
                 self.show_progress();
                 let Some(failure) = failure else { return Ok(()) };
                 self.summary.failure.get_or_insert_with(|| failure.clone());
-                // Items that the server cannot read; it has taken the others.
-                if failure.status == -22 { Ok(()) } else { Err(QueueError::Stopped(failure)) }
+                // `-EINVAL` means that the server could not parse some items and accepted the others.
+                if failure.status == -i64::from(libc::EINVAL) {
+                    Ok(())
+                } else {
+                    Err(QueueError::Stopped(failure))
+                }
             }
             Ok(other) => Err(QueueError::Answer(format!("{other:?}"))),
             Err(error) => Err(QueueError::Answer(error.to_string())),
@@ -339,7 +343,7 @@ impl<'a> Queuer<'a> {
     }
 
     fn show_progress(&mut self) {
-        if self.progress.is_some_and(|last| last.elapsed() >= PROGRESS) {
+        if self.progress.is_some_and(|last| last.elapsed() >= PROGRESS_INTERVAL) {
             let Summary { sent, answered, .. } = self.summary;
             let _ = write!(io::stderr(), "\r{sent} requests sent, {answered} acknowledged\x1b[K");
             self.progress = Some(Instant::now());
@@ -352,7 +356,8 @@ impl<'a> Queuer<'a> {
 mod tests {
     use super::*;
 
-    /// What [`read_line`] finds: the length of each line with its newline, `None` for one that is too long.
+    /// Returns the length of each line that [`read_line`] reads, including its newline, or `None` for a line
+    /// that is too long.
     fn lengths(text: &[u8], chunk: usize) -> Vec<Option<usize>> {
         let mut input = io::BufReader::with_capacity(chunk, text);
         let mut line = Vec::new();
@@ -362,7 +367,7 @@ mod tests {
                 Input::End => return found,
                 Input::Line => found.push(Some(line.len())),
                 Input::TooLong => {
-                    assert_eq!(line.len(), LINE);
+                    assert_eq!(line.len(), MAX_LINE_BYTES);
                     found.push(None);
                 }
             }
@@ -370,15 +375,15 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_found_whatever_way_they_come() {
+    fn lines_are_split_regardless_of_read_size() {
         let line = |length: usize| vec![b'x'; length];
         type Case = (Vec<Vec<u8>>, Vec<Option<usize>>);
         let cases: [Case; 5] = [
             (vec![], vec![]),
             (vec![line(3), line(0), line(0), line(2)], vec![Some(4), Some(1), Some(1), Some(2)]),
-            (vec![line(LINE - 1), line(1)], vec![Some(LINE), Some(1)]),
-            (vec![line(LINE), line(1)], vec![None, Some(1)]),
-            (vec![line(5 * LINE), line(7), line(LINE + 1)], vec![None, Some(8), None]),
+            (vec![line(MAX_LINE_BYTES - 1), line(1)], vec![Some(MAX_LINE_BYTES), Some(1)]),
+            (vec![line(MAX_LINE_BYTES), line(1)], vec![None, Some(1)]),
+            (vec![line(5 * MAX_LINE_BYTES), line(7), line(MAX_LINE_BYTES + 1)], vec![None, Some(8), None]),
         ];
         for (lines, want) in cases {
             let text = lines.join(&b'\n');
@@ -389,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_add_up_to_one_with_the_members_of_c_in_their_order() {
+    fn the_merged_reply_has_the_c_member_order() {
         let failure = Failure { status: -22, error: "Error while parsing hsm action items".to_owned() };
         let cases = [
             (Summary::default(), r#"{"command": "queue"}"#),

@@ -1,4 +1,4 @@
-//! Where to connect to and as whom: command line, then environment, then file, then default.
+//! Resolves the client's settings. The precedence is: command line, environment, configuration file, default.
 
 use std::ffi::OsString;
 use std::io;
@@ -12,37 +12,36 @@ use coordinatool_tls::mover::ClientSettings;
 use super::args::Options;
 use super::local::LocalSocket;
 
-/// Bytes of a configuration file that are read at most.
+/// Size limit of the configuration file, in bytes.
 pub const MAX_FILE: u64 = 1 << 20;
 
-/// What holds for this run.
+/// The effective settings of one run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// Name or address of the server.
+    /// The server's host name or address.
     pub host: String,
-    /// Number or name of its port.
+    /// The server's port number or service name.
     pub port: String,
-    /// `max_restore`: `None` for no limit.
+    /// How many restores `-R` accepts at a time. `None` means unlimited.
     pub max_restore: Option<u32>,
-    /// `max_archive`.
+    /// Like `max_restore`, for archive requests.
     pub max_archive: Option<u32>,
-    /// `max_remove`.
+    /// Like `max_restore`, for remove requests.
     pub max_remove: Option<u32>,
-    /// `hal_size` in bytes: how large a list of work may be.
+    /// The maximum size of a received request list, in bytes.
     pub hal_size: u32,
-    /// Whether the host or the port was set by anybody.
+    /// Whether the host or port was configured rather than defaulted.
     pub server_set: bool,
-    /// TLS, and what to show.
+    /// The TLS settings and client credentials.
     pub security: ClientSettings,
-    /// The socket of this host's daemon.
     pub local_socket: LocalSocket,
-    /// `api_socket`: where the daemon's API is, if that is said.
+    /// The path of the daemon's API socket, if configured.
     pub api_socket: Option<String>,
-    /// `record_dir`: where the daemon records what has ended, if it does.
+    /// The directory in which the daemon records completed requests, if configured.
     pub record_dir: Option<String>,
-    /// What is logged.
     pub verbosity: Verbosity,
-    /// The same as a number, as it is sent with `status`; beyond [`Verbosity::Debug`] when `-v` was given more often.
+    /// The verbosity as the number that is sent with `status`. Repeating `-v` can raise it above
+    /// [`Verbosity::Debug`].
     pub verbose: i32,
 }
 
@@ -66,34 +65,35 @@ impl Default for Settings {
     }
 }
 
-/// The world as seen from [`Settings::resolve`].
+/// Access to environment variables and files, which tests replace.
 pub trait Surroundings {
-    /// The value of a variable.
+    /// Returns the value of an environment variable.
     fn variable(&self, name: &str) -> Option<OsString>;
-    /// The content of a file of at most [`MAX_FILE`] bytes.
+    /// Reads a file of at most [`MAX_FILE`] bytes.
     ///
     /// # Errors
-    /// Fails as reading does.
+    /// Fails if the file cannot be read.
     fn file(&self, path: &str) -> io::Result<Vec<u8>>;
 }
 
 impl Settings {
-    /// Puts the settings together. Appends to `warnings` what looks wrong but does no harm.
+    /// Combines all sources of settings. Appends harmless problems, such as unknown keys, to `warnings`.
     ///
     /// # Errors
-    /// A file that was named but cannot be read, or a value that cannot be used. Says where.
+    /// Fails, with the location, if a value is invalid or the configuration file cannot be read. Only the
+    /// default file may be missing.
     pub fn resolve(
         options: &Options,
-        around: &dyn Surroundings,
+        surroundings: &dyn Surroundings,
         warnings: &mut Vec<Problem>,
     ) -> Result<Self, Problem> {
         let mut settings = Self::default();
-        let (path, needed) = match (&options.config, around.variable(CONF_ENV)) {
+        let (path, needed) = match (&options.config, surroundings.variable(CONF_ENV)) {
             (Some(path), _) => (path.clone(), true),
             (None, Some(path)) => (text(CONF_ENV, path)?, true),
             (None, None) => (DEFAULT_PATH.to_owned(), false),
         };
-        match around.file(&path) {
+        match surroundings.file(&path) {
             Ok(content) => settings.read_file(&path, &content, warnings)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound && !needed => {}
             Err(error) => {
@@ -102,7 +102,7 @@ impl Settings {
         }
         for key in KEYS.iter().filter(|key| key.owner != Owner::Server) {
             let Some(name) = key.env else { continue };
-            let Some(value) = around.variable(name) else { continue };
+            let Some(value) = surroundings.variable(name) else { continue };
             let value = text(name, value)?;
             settings.set(key.name, &value).map_err(|message| Problem::at(name, message))?;
         }
@@ -153,7 +153,8 @@ impl Settings {
             "hal_size" => self.hal_size = parse_size(value)?,
             "record_dir" => self.record_dir = Some(value.to_owned()),
             "api_socket" => self.api_socket = Some(value.to_owned()).filter(|value| !value.is_empty()),
-            // The others are for the library: this client has no id unless `-I` gives it one.
+            // The remaining keys are TLS settings or apply only to movers. In particular, only `-I` sets this
+            // client's id.
             _ => return self.security.set(key, value).unwrap_or(Ok(())),
         }
         Ok(())
@@ -161,7 +162,7 @@ impl Settings {
 }
 
 fn text(name: &str, value: OsString) -> Result<String, Problem> {
-    value.into_string().map_err(|_| Problem::at(name, "not UTF-8"))
+    value.into_string().map_err(|_| Problem::at(name, "the value is not valid UTF-8"))
 }
 
 #[cfg(test)]
@@ -169,12 +170,12 @@ mod tests {
     use super::*;
 
     #[derive(Default)]
-    struct World {
+    struct FakeSurroundings {
         variables: Vec<(&'static str, &'static str)>,
         files: Vec<(&'static str, &'static str)>,
     }
 
-    impl Surroundings for World {
+    impl Surroundings for FakeSurroundings {
         fn variable(&self, name: &str) -> Option<OsString> {
             self.variables.iter().find(|(known, _)| *known == name).map(|(_, value)| value.into())
         }
@@ -187,7 +188,7 @@ mod tests {
         }
     }
 
-    fn resolve(options: &Options, world: &World) -> Result<(Settings, Vec<String>), String> {
+    fn resolve(options: &Options, world: &FakeSurroundings) -> Result<(Settings, Vec<String>), String> {
         let mut warnings = Vec::new();
         let settings =
             Settings::resolve(options, world, &mut warnings).map_err(|problem| problem.to_string())?;
@@ -196,7 +197,7 @@ mod tests {
 
     #[test]
     fn command_line_beats_environment_beats_file_beats_default() {
-        let mut world = World::default();
+        let mut world = FakeSurroundings::default();
         let mut options = Options::default();
         assert_eq!(resolve(&options, &world), Ok((Settings::default(), vec![])));
 
@@ -238,8 +239,8 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_named_must_be_there() {
-        let mut world = World::default();
+    fn an_explicit_configuration_file_must_exist() {
+        let mut world = FakeSurroundings::default();
         let named = Options { config: Some("/no".into()), ..Options::default() };
         assert!(resolve(&named, &world).unwrap_err().starts_with("/no: "));
         world.variables.push(("COORDINATOOL_CONF", "/other"));
@@ -252,7 +253,7 @@ mod tests {
 
     #[test]
     fn bad_values_stop_and_unknown_keys_warn_with_the_line() {
-        let mut world = World::default();
+        let mut world = FakeSurroundings::default();
         world.files.push((
             "/etc/coordinatool.conf",
             "redis_host\nredis_port x\narchive_on_hosts_ch a 1 b\nhots a\nport\n\nclient_id m\n",

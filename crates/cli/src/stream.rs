@@ -1,4 +1,4 @@
-//! What carries a connection: TCP, TCP with TLS, or a socket of this host.
+//! The transports of a connection: TCP, TCP with TLS, or a Unix socket.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -9,22 +9,19 @@ use std::time::Duration;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
-/// A stream that blocks.
+/// A blocking byte stream.
 #[derive(Debug)]
 pub enum Stream {
-    /// In the clear.
     Tcp(TcpStream),
-    /// On this host.
     Unix(UnixStream),
-    /// Encrypted.
     Tls(Box<StreamOwned<ClientConnection, TcpStream>>),
 }
 
 impl Stream {
-    /// Shakes hands, for no longer than `patience` without a byte.
+    /// Performs the TLS handshake. `patience` is the timeout for each read and write.
     ///
     /// # Errors
-    /// What [`distrust`] explains, or the socket's.
+    /// Fails on a socket error, or on a TLS error that [`distrust`] can explain.
     pub fn tls(
         stream: TcpStream,
         config: Arc<ClientConfig>,
@@ -49,10 +46,10 @@ impl Stream {
         }
     }
 
-    /// Sets limits and keepalive.
+    /// Sets the write timeout and, for TCP, enables keepalive and disables Nagle's algorithm.
     ///
     /// # Errors
-    /// As setting the options.
+    /// Fails if a socket option cannot be set.
     pub fn prepare(&self, write_timeout: Duration) -> io::Result<()> {
         match self.tcp() {
             Some(stream) => {
@@ -71,10 +68,10 @@ impl Stream {
         }
     }
 
-    /// How long to wait for the next byte.
+    /// Sets the timeout for each read.
     ///
     /// # Errors
-    /// As setting the option.
+    /// Fails if the socket option cannot be set.
     pub fn set_read_timeout(&self, patience: Option<Duration>) -> io::Result<()> {
         match self {
             Self::Unix(stream) => stream.set_read_timeout(patience),
@@ -90,7 +87,8 @@ impl Read for Stream {
             Self::Tcp(stream) => stream.read(buffer),
             Self::Unix(stream) => stream.read(buffer),
             Self::Tls(stream) => match stream.read(buffer) {
-                // A daemon that was killed says no goodbye. Messages have their own ends.
+                // A killed daemon sends no TLS `close_notify`. Treating that as a normal close is safe,
+                // because the JSON decoder detects a truncated message.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(0),
                 result => result,
             },
@@ -116,7 +114,7 @@ impl Write for Stream {
     }
 }
 
-/// What is wrong with the other end, or with us in its eyes, if the error is about that.
+/// Returns an explanation if `error` is a TLS error, such as a certificate that either side rejected.
 pub fn distrust(error: &io::Error) -> Option<String> {
     let inner = error.get_ref()?.downcast_ref::<rustls::Error>()?;
     Some(coordinatool_tls::mover::explain(inner))

@@ -1,4 +1,4 @@
-//! A played manager: HTTP/1.1 on a unix socket, answers from a script. And ways to run the programs against it.
+//! A scripted mock of the HTTP API on a Unix socket, and helpers that run the programs against it.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -10,41 +10,41 @@ use std::thread;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// What the manager was asked.
+/// A request that the mock received.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Asked {
+pub struct Request {
     pub method: String,
     pub path: String,
     pub body: Value,
 }
 
-/// What it says.
-pub enum Say {
-    /// A code and a body.
+/// The mock's reaction to a request.
+pub enum Response {
+    /// Respond with this HTTP status and body.
     Answer(u16, String),
-    /// Nothing, for as long as the other side waits.
+    /// Keep the connection open without responding.
     Nothing,
-    /// The connection breaks.
+    /// Close the connection without responding.
     Break,
 }
 
-/// A good answer in the envelope.
-pub fn good(response: Value) -> Say {
-    Say::Answer(200, json!({"errors": [], "response": response, "success": true}).to_string())
+/// Returns a successful response with its envelope.
+pub fn good(response: Value) -> Response {
+    Response::Answer(200, json!({"errors": [], "response": response, "success": true}).to_string())
 }
 
-/// A refusal in the envelope.
-pub fn refused(code: u16, errors: &[&str]) -> Say {
-    Say::Answer(code, json!({"errors": errors, "response": null, "success": false}).to_string())
+/// Returns an error response with its envelope.
+pub fn refused(code: u16, errors: &[&str]) -> Response {
+    Response::Answer(code, json!({"errors": errors, "response": null, "success": false}).to_string())
 }
 
-/// A command was accepted.
-pub fn accepted(id: u64, consequences: &[&str]) -> Say {
+/// Returns the response for an accepted command.
+pub fn accepted(id: u64, consequences: &[&str]) -> Response {
     good(json!({"command": id, "consequences": consequences}))
 }
 
-/// How far a command is.
-pub fn command(id: u64, progress: Value) -> Say {
+/// Returns the response for a query of a command's progress.
+pub fn command(id: u64, progress: Value) -> Response {
     good(json!({"id": id, "what": "x", "by": "root", "reason": null, "at": 0, "progress": progress}))
 }
 
@@ -56,19 +56,19 @@ pub fn done(result: &str) -> Value {
     json!({"state": "done", "result": result})
 }
 
-/// It serves until the test program ends.
+/// A mock server. It runs until the test program exits.
 pub struct Manager {
     pub directory: TempDir,
-    asked: Arc<Mutex<Vec<Asked>>>,
+    requests: Arc<Mutex<Vec<Request>>>,
 }
 
 impl Manager {
-    /// Answers as `script` says; it gets the question and how many there were before.
-    pub fn start(script: impl Fn(&Asked, usize) -> Say + Send + Sync + 'static) -> Self {
+    /// Starts a mock that calls `script` with each request and the number of earlier requests.
+    pub fn start(script: impl Fn(&Request, usize) -> Response + Send + Sync + 'static) -> Self {
         let directory = TempDir::new().unwrap();
         let listener = UnixListener::bind(directory.path().join("ha.sock")).unwrap();
-        let asked: Arc<Mutex<Vec<Asked>>> = Arc::default();
-        let known = asked.clone();
+        let requests: Arc<Mutex<Vec<Request>>> = Arc::default();
+        let known = requests.clone();
         let script = Arc::new(script);
         thread::spawn(move || {
             for stream in listener.incoming() {
@@ -77,24 +77,24 @@ impl Manager {
                 thread::spawn(move || serve(stream.unwrap(), &known, &*script));
             }
         });
-        Self { directory, asked }
+        Self { directory, requests }
     }
 
     pub fn socket(&self) -> PathBuf {
         self.directory.path().join("ha.sock")
     }
 
-    /// All questions until now.
-    pub fn asked(&self) -> Vec<Asked> {
-        self.asked.lock().unwrap().clone()
+    /// Returns all requests so far.
+    pub fn requests(&self) -> Vec<Request> {
+        self.requests.lock().unwrap().clone()
     }
 
-    /// Those that changed something.
-    pub fn posts(&self) -> Vec<Asked> {
-        self.asked().into_iter().filter(|asked| asked.method != "GET").collect()
+    /// Returns the requests other than `GET`.
+    pub fn posts(&self) -> Vec<Request> {
+        self.requests().into_iter().filter(|request| request.method != "GET").collect()
     }
 
-    pub fn ha(&self, arguments: &[&str]) -> Ran {
+    pub fn ha(&self, arguments: &[&str]) -> RunResult {
         run(self.ha_command(arguments))
     }
 
@@ -104,7 +104,7 @@ impl Manager {
         command
     }
 
-    pub fn halo(&self, arguments: &[&str]) -> Ran {
+    pub fn halo(&self, arguments: &[&str]) -> RunResult {
         let mut command = program("halo");
         command.args(arguments).env("HALO_SOCKET", self.socket());
         run(command)
@@ -113,8 +113,8 @@ impl Manager {
 
 fn serve(
     stream: UnixStream,
-    known: &Mutex<Vec<Asked>>,
-    script: &(dyn Fn(&Asked, usize) -> Say + Send + Sync),
+    known: &Mutex<Vec<Request>>,
+    script: &(dyn Fn(&Request, usize) -> Response + Send + Sync),
 ) {
     let mut reader = BufReader::new(stream.try_clone().unwrap());
     let mut first = String::new();
@@ -135,41 +135,41 @@ fn serve(
     let mut body = vec![0; length];
     reader.read_exact(&mut body).unwrap();
     let mut words = first.split(' ');
-    let asked = Asked {
+    let request = Request {
         method: words.next().unwrap().to_owned(),
         path: words.next().unwrap().to_owned(),
         body: serde_json::from_slice(&body).unwrap_or(Value::Null),
     };
     let before = {
         let mut known = known.lock().unwrap();
-        known.push(asked.clone());
+        known.push(request.clone());
         known.len() - 1
     };
     let mut stream = stream;
-    match script(&asked, before) {
-        Say::Answer(code, body) => {
+    match script(&request, before) {
+        Response::Answer(code, body) => {
             let head =
                 format!("HTTP/1.1 {code} X\r\ncontent-length: {}\r\nconnection: close\r\n\r\n", body.len());
-            // The other side may have gone.
+            // The client may have disconnected.
             let _ = stream.write_all((head + &body).as_bytes());
         }
-        Say::Nothing => {
-            // Until the other side closes.
+        Response::Nothing => {
+            // Block until the client disconnects.
             let _ = reader.read(&mut [0]);
         }
-        Say::Break => {}
+        Response::Break => {}
     }
 }
 
-/// How a program ended, and what it said.
+/// The exit code and output of a program.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Ran {
+pub struct RunResult {
     pub code: Option<i32>,
     pub out: String,
     pub err: String,
 }
 
-impl From<Output> for Ran {
+impl From<Output> for RunResult {
     fn from(output: Output) -> Self {
         Self {
             code: output.status.code(),
@@ -179,7 +179,8 @@ impl From<Output> for Ran {
     }
 }
 
-/// A program of this build, or of the system, in an environment without what would steer it.
+/// Returns a command for one of the built programs or a system program, without the environment variables
+/// that configure it.
 pub fn program(name: &str) -> Command {
     let mut command = Command::new(match name {
         "halo" => env!("CARGO_BIN_EXE_halo"),
@@ -195,7 +196,7 @@ pub fn program(name: &str) -> Command {
     command
 }
 
-pub fn run(mut command: Command) -> Ran {
+pub fn run(mut command: Command) -> RunResult {
     command.output().unwrap().into()
 }
 
@@ -204,14 +205,14 @@ pub fn start(mut command: Command) -> Child {
     command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
 }
 
-/// A program that `sh` runs, in a directory.
+/// Writes an executable shell script.
 pub fn script(directory: &Path, name: &str, text: &str) -> PathBuf {
     let path = directory.join(name);
     harness::write_program(&path, &format!("#!/bin/sh\n{text}"));
     path
 }
 
-/// A new terminal: the end that stands for the screen and the keyboard, and what a program is given.
+/// Opens a pseudo-terminal. Returns the controlling side and the side for the program.
 pub fn terminal() -> (std::fs::File, std::fs::File) {
     use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
     let ours = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
@@ -223,24 +224,24 @@ pub fn terminal() -> (std::fs::File, std::fs::File) {
 }
 
 /// Runs a program whose standard input is a terminal, at which `line` is typed.
-pub fn run_at_terminal(mut command: Command, line: &str) -> Ran {
+pub fn run_at_terminal(mut command: Command, line: &str) -> RunResult {
     let (mut ours, theirs) = terminal();
     ours.write_all(format!("{line}\n").as_bytes()).unwrap();
     command.stdin(theirs);
     run(command)
 }
 
-/// What a program shows on a terminal of so many columns, standard error included.
+/// Returns a program's standard output and standard error on a terminal of width `columns`.
 pub fn shown_at_terminal(mut command: Command, columns: u16) -> String {
     let (mut ours, theirs) = terminal();
     let size = rustix::termios::Winsize { ws_row: 50, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 };
     rustix::termios::tcsetwinsize(&theirs, size).unwrap();
     command.stdout(theirs.try_clone().unwrap()).stderr(theirs);
     let mut child = command.spawn().unwrap();
-    // It holds the terminal as long as it is there.
+    // The `Command` keeps the terminal open until it is dropped.
     drop(command);
     let mut shown = Vec::new();
-    // EIO once nobody holds it any more.
+    // The read ends with EIO when the program has closed the terminal.
     let _ = ours.read_to_end(&mut shown);
     child.wait().unwrap();
     String::from_utf8(shown).unwrap().replace("\r\n", "\n")

@@ -1,4 +1,4 @@
-//! A scripted server and ways to run the client against it.
+//! A scripted mock of the mover protocol, and helpers that run the client against it.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -9,7 +9,7 @@ use std::thread;
 use coordinatool_hsm_protocol::wire::decoder::{Decoder, Limits};
 use serde_json::{Value, json};
 
-/// What the server does with a message.
+/// The mock's reaction to a message.
 pub enum Act {
     Reply(String),
     Silent,
@@ -20,14 +20,15 @@ pub fn reply(value: &Value) -> Act {
     Act::Reply(value.to_string())
 }
 
-/// A server on a port of its own. It lives until the test program ends.
+/// A mock server on a free port. It runs until the test program exits.
 pub struct Server {
     pub port: u16,
     messages: Receiver<Value>,
 }
 
 impl Server {
-    /// Answers each message as `script` says; it gets the message and how many came before on this connection.
+    /// Starts a mock that calls `script` with each message and the number of earlier messages on its
+    /// connection.
     pub fn start(script: impl Fn(&Value, usize) -> Act + Send + Sync + Clone + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -42,7 +43,8 @@ impl Server {
         Self { port, messages }
     }
 
-    /// Greets, and answers everything else with what is given for its command, silence for what is not.
+    /// Starts a mock that looks up each reply in `replies` by command name. It accepts `ehlo` by default and
+    /// ignores other unknown commands.
     pub fn answering(replies: Value) -> Self {
         Self::start(move |message, _| {
             let command = message["command"].as_str().unwrap();
@@ -54,7 +56,7 @@ impl Server {
         })
     }
 
-    /// Greets, and counts what comes in `queue`.
+    /// Starts a mock that accepts everything and reports each `queue` item as enqueued.
     pub fn counting() -> Self {
         Self::start(|message, _| match message["command"].as_str().unwrap() {
             "queue" => reply(&json!({"command": "queue", "enqueued": items(message).len()})),
@@ -62,17 +64,17 @@ impl Server {
         })
     }
 
-    /// The next message that any client sent.
+    /// Waits for the next message from any client.
     pub fn next(&self) -> Value {
         self.messages.recv().unwrap()
     }
 
-    /// All messages that have come so far.
+    /// Returns the messages that have arrived and have not been returned yet.
     pub fn received(&self) -> Vec<Value> {
         self.messages.try_iter().collect()
     }
 
-    /// All items that came in `queue` so far.
+    /// Returns the items of the `queue` messages in [`Self::received`].
     pub fn items(&self) -> Vec<Value> {
         let queues = self.received().into_iter().filter(|message| message["command"] == "queue");
         queues.flat_map(|message| items(&message).clone()).collect()
@@ -103,7 +105,10 @@ fn serve(mut stream: TcpStream, script: &impl Fn(&Value, usize) -> Act, sender: 
         match stream.read(&mut buffer) {
             Ok(length) if length > 0 => {
                 // A single byte between two messages blocks the C server.
-                assert!(!buffer[..length].contains(&b'\n'), "a separator");
+                assert!(
+                    !buffer[..length].contains(&b'\n'),
+                    "the client must not send a separator between messages"
+                );
                 decoder.push(&buffer[..length]);
             }
             _ => return,
@@ -111,7 +116,7 @@ fn serve(mut stream: TcpStream, script: &impl Fn(&Value, usize) -> Act, sender: 
     }
 }
 
-/// What a run came to.
+/// The exit code and output of the client.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Run {
     pub code: Option<i32>,
@@ -119,7 +124,7 @@ pub struct Run {
     pub stderr: String,
 }
 
-/// The client with an empty configuration.
+/// Returns a command for the client with an empty configuration and environment.
 pub fn client(port: u16, args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_coordinatool-client"));
     command.env_clear().args(["-c", "/dev/null", "-H", "127.0.0.1", "-p"]).arg(port.to_string()).args(args);
@@ -132,7 +137,7 @@ pub fn spawn(port: u16, args: &[&str]) -> Child {
     command.spawn().unwrap()
 }
 
-/// Waits for the end of a client and collects what it printed.
+/// Waits until a client exits and collects its output.
 pub fn finish(child: Child) -> Run {
     let output = child.wait_with_output().unwrap();
     Run {
@@ -165,7 +170,7 @@ pub fn run_on_terminal(port: u16, args: &[&str], input: &str) -> Run {
         .expect("`script` of util-linux");
     Run {
         code: output.status.code(),
-        // The terminal's own doing.
+        // The terminal converts each newline to CRLF.
         stdout: String::from_utf8(output.stdout).unwrap().replace("\r\n", "\n"),
         stderr: String::new(),
     }

@@ -1,4 +1,5 @@
-//! `ha discover --devices` and `fs import`: the manager drafts, and the draft is written to `ha.d`.
+//! `ctool fs discover` and `ctool fs import`: fetch a drafted file system from the manager and write it to
+//! `ha.d`.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -18,43 +19,42 @@ use hyper::Method;
 use serde_json::json;
 
 use super::super::Outcome;
-use super::super::act::{Order, carry_out, is_misread};
+use super::super::act::{Order, carry_out, is_invalid_configuration};
 use super::super::confirmation::Difference;
 use super::super::discover::DiscoverOptions;
 use super::super::options::Asking;
 use crate::{confirmation, discover, validate};
 
-/// `ha discover`: that of `halo`, or through the manager.
+/// Options of `ctool fs discover`: those of `halo discover`, plus `--devices` and its options.
 #[derive(Debug, Args)]
 #[command(mut_arg("hosts", |hosts| hosts.required_unless_present("devices")))]
 pub struct Discover {
-    /// Which hosts, and how they are reached.
     #[command(flatten)]
     pub over_ssh: DiscoverOptions,
-    /// Instead ask the manager for free devices, and draft this file system on them, or further OSTs of it
+    /// Instead of using ssh, draft the file system NAME (or more OSTs for it) on the free devices that the
+    /// manager finds
     #[arg(long, value_name = "NAME", value_parser = fsname, conflicts_with_all = ["ldev", "mountpoints", "ssh_command", "timeout"])]
     pub devices: Option<String>,
-    /// The configuration that has ha.d beside it [default: as of `validate`]
+    /// Main configuration file, next to which ha.d is located [default: as for `ctool ha validate`]
     #[arg(long, value_name = "FILE", requires = "devices")]
     pub config: Option<PathBuf>,
-    /// Only print the draft
+    /// Print the draft without writing it
     #[arg(long, requires = "devices")]
     pub print: bool,
-    /// Add further OSTs to the file of a file system that is there
+    /// Add the new OSTs to the file of an existing file system
     #[arg(long, requires = "devices", conflicts_with = "print")]
     pub append: bool,
 }
 
-/// `fs import`.
+/// Options of `ctool fs import`.
 #[derive(Debug, Args)]
 pub struct ImportOptions {
-    /// The file system
+    /// Name of the file system
     #[arg(value_parser = fsname)]
     pub name: String,
-    /// The configuration that has ha.d beside it [default: as of `ha validate`]
+    /// Main configuration file, next to which ha.d is located [default: as for `ctool ha validate`]
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// How it is done.
     #[command(flatten)]
     pub asking: Asking,
 }
@@ -63,7 +63,7 @@ fn fsname(text: &str) -> Result<String, &'static str> {
     check_fsname(text).map(|()| text.to_owned())
 }
 
-/// Either way.
+/// Runs `fs discover`: through the manager with `--devices`, and otherwise over ssh.
 pub async fn discover(api: &Api, options: &Discover) -> Outcome {
     match &options.devices {
         Some(name) => devices(api, name, options).await.unwrap_or_else(|outcome| outcome),
@@ -79,17 +79,20 @@ async fn devices(api: &Api, name: &str, options: &Discover) -> Result<Outcome, O
         return Ok(Outcome::Done);
     }
     if draft.extends && !options.append {
-        complain(&format!("{name} is there already, so nothing was written; --append adds this to its file"));
+        complain(&format!(
+            "file system {name} already exists, so the draft was not written; pass --append to add \
+             these OSTs to its file"
+        ));
         return Ok(Outcome::Done);
     }
-    let file = Planned::new(options.config.as_deref(), name, &draft)?;
+    let file = PlannedFile::new(options.config.as_deref(), name, &draft)?;
     file.write()?;
     let verb = if draft.extends { "extend" } else { "create" };
-    complain(&format!("wrote {}; read it, then: coordinatool-client fs {verb} {name}", file.path.display()));
+    complain(&format!("wrote {}; review it, then run: ctool fs {verb} {name}", file.path.display()));
     Ok(Outcome::Done)
 }
 
-/// Shows the draft, asks, writes it and has the manager reload.
+/// Runs `fs import`: shows the draft, prompts, writes it and reloads the manager.
 pub(super) async fn import(api: &Api, options: ImportOptions) -> Result<Outcome, Outcome> {
     let ImportOptions { name, config, asking: Asking { acting, yes } } = options;
     let draft = fetch(api, &name, "mounted").await?;
@@ -101,26 +104,32 @@ pub(super) async fn import(api: &Api, options: ImportOptions) -> Result<Outcome,
     if acting.dry_run {
         return Ok(Outcome::Done);
     }
-    let file = Planned::new(config.as_deref(), &name, &draft)?;
+    let file = PlannedFile::new(config.as_deref(), &name, &draft)?;
     let reload = Order::at("reload", "configuration");
     let changes = async || {
         let answer = reload.clone().with("dry_run", true).post::<Difference>(api).await;
         answer.map(|answer| answer.difference).map_err(refused)
     };
-    for line in changes().await? {
-        complain(&format!("the reload also changes: {}", one_line(&line)));
+    let earlier_changes = changes().await?;
+    for line in &earlier_changes {
+        complain(&format!("the reload will also apply this pending change: {}", one_line(line)));
     }
     if !yes {
-        complain(&format!("this is written to {}, and the manager reloads", file.path.display()));
-        if !confirmation::agrees() {
+        complain(&format!(
+            "the draft will be written to {}, and the manager will reload its configuration",
+            file.path.display()
+        ));
+        if !confirmation::prompt() {
             return Err(Outcome::Usage);
         }
     }
     file.write()?;
-    if !changes().await?.iter().any(|line| line.starts_with(&format!("+ file system {name} "))) {
+    // If the manager reads the new file, a reload now has an additional change that names the file system.
+    if !changes().await?.iter().any(|line| line.contains(&name) && !earlier_changes.contains(line)) {
         let path = file.path.display();
         return Err(Outcome::failed(format!(
-            "{path} is written, but the manager does not read it: bring it to its ha.d, and reload"
+            "wrote {path}, but the manager does not read that directory; copy the file to the \
+                 manager's ha.d and run `ctool ha reload`"
         )));
     }
     Ok(carry_out(api, &[reload], &acting).await)
@@ -138,55 +147,57 @@ fn refused(failure: Failure) -> Outcome {
         ApiError::Refused { errors, .. } => errors.iter().for_each(|line| complain(&one_line(line))),
         other => complain(&other.to_string()),
     }
-    if is_misread(&failure) { Outcome::BadConfiguration } else { Outcome::Failed }
+    if is_invalid_configuration(&failure) { Outcome::BadConfiguration } else { Outcome::Failed }
 }
 
-/// A file of `ha.d` as it will be. The configuration loads with it.
-struct Planned {
+/// The new content of a file in `ha.d`. The configuration has been verified to load with it.
+struct PlannedFile {
     path: PathBuf,
     text: String,
     replaces: bool,
 }
 
-impl Planned {
+impl PlannedFile {
     fn new(config: Option<&Path>, name: &str, draft: &Draft) -> Result<Self, Outcome> {
-        let wrong = |problem: String| {
-            complain(&format!("{problem}\nnothing was written"));
+        let invalid = |problem: String| {
+            complain(&format!("{problem}\nthe draft was not written"));
             Outcome::BadConfiguration
         };
         let config = config.map(Path::to_owned).or_else(validate::usual_file);
-        let config = config
-            .ok_or_else(|| wrong("there is no configuration on this host; --config names it".to_owned()))?;
-        let main =
-            validate::content(&config).map_err(|error| wrong(format!("{}: {error}", config.display())))?;
-        let mut files = config_files::further(&config).map_err(|problem| wrong(problem.to_string()))?;
+        let config = config.ok_or_else(|| {
+            invalid("no HA configuration found on this host; pass its path with --config".to_owned())
+        })?;
+        let main = validate::content(&config)
+            .map_err(|error| invalid(format!("cannot read {}: {error}", config.display())))?;
+        let mut files = config_files::further(&config).map_err(|problem| invalid(problem.to_string()))?;
         let path = config_files::file_of(&config, name);
         let shown = path.display().to_string();
         let old = files.iter().position(|file| file.name == shown).map(|at| files.remove(at));
         let text = match (old, draft.extends) {
             (None, false) => Ok(draft.text.clone()),
             (Some(old), true) => {
-                append(&old.text, &draft.text).map_err(|why| format!("{why}: add the entries by hand"))
+                append(&old.text, &draft.text).map_err(|why| format!("{why}; add the entries manually"))
             }
-            (None, true) => {
-                Err(format!("there is no such file: add the entries by hand where {name} is written"))
-            }
-            (Some(_), false) => Err("it is there already".to_owned()),
+            (None, true) => Err(format!(
+                "the file does not exist; add the entries manually to the file that defines {name}"
+            )),
+            (Some(_), false) => Err("the file already exists".to_owned()),
         };
-        let text = text.map_err(|why| Outcome::failed(format!("{shown}: {why}")))?;
+        let text = text.map_err(|why| Outcome::failed(format!("cannot write {shown}: {why}")))?;
         files.push(File { name: shown, text: text.clone() });
         config::load_with(&String::from_utf8_lossy(&main), &config.display().to_string(), &files).map_err(
-            |problems| wrong(problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")),
+            |problems| invalid(problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")),
         )?;
         Ok(Self { path, text, replaces: draft.extends })
     }
 
     fn write(&self) -> Result<(), Outcome> {
-        self.write_whole().map_err(|error| Outcome::failed(format!("{}: {error}", self.path.display())))
+        self.write_atomically()
+            .map_err(|error| Outcome::failed(format!("cannot write {}: {error}", self.path.display())))
     }
 
-    /// A manager that reads meanwhile, or after a crash, finds all of it or nothing.
-    fn write_whole(&self) -> io::Result<()> {
+    /// Writes the file atomically, so that the manager never reads a partial file, even after a crash.
+    fn write_atomically(&self) -> io::Result<()> {
         let path = if self.replaces { self.path.canonicalize()? } else { self.path.clone() };
         std::fs::create_dir_all(path.parent().unwrap_or(&path))?;
         let temporary = path.with_extension(format!("new-{}", std::process::id()));

@@ -1,4 +1,7 @@
-//! HSM work around a stop of its file system: the coordinator is locked, so that what runs can end and nothing new fails.
+//! Drains HSM work before a file system stops, and resumes it after the start.
+//!
+//! The HSM coordinator is locked, so that running requests can complete and queued requests are not
+//! dispatched only to fail.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,68 +19,72 @@ use coordinatool_http_client::address::HSM_PORT;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::act::{Order, try_out, unless_interrupted};
+use crate::act::{Order, submit_dry_run, unless_interrupted};
 use crate::options::Acting;
 use crate::{Outcome, act};
 
 const HEADING: &str = "HSM";
-const NONE: &str = "no coordinator was found (--hsm-server names one on another host)";
-const LOOK: Duration = Duration::from_millis(500);
+const NO_COORDINATOR: &str = "no HSM coordinator was found (use --hsm-server for one on another host)";
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Which coordinators there are beside those on this host.
+/// The options that select the HSM coordinators to drain, in addition to those on this host.
 #[derive(Debug, Args)]
 pub struct HsmOptions {
-    /// An HSM coordinator on another host (repeatable); those on this one are found
+    /// HSM coordinator on another host (repeatable); those on this host are found automatically
     #[arg(long, value_name = "HOST[:PORT]", help_heading = HEADING)]
     pub hsm_server: Vec<String>,
-    /// One on this host whose socket is not in /run/coordinatool (repeatable)
+    /// Socket of a local HSM coordinator outside /run/coordinatool (repeatable)
     #[arg(long, value_name = "PATH", help_heading = HEADING)]
     pub hsm_socket: Vec<PathBuf>,
-    /// How long requests that run are waited for; the rest is taken up again after the start
+    /// How long to wait for running HSM requests; unfinished requests continue after the start
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = duration, help_heading = HEADING)]
     pub hsm_wait: Duration,
-    /// Leave HSM coordinators alone
+    /// Do not lock or unlock HSM coordinators
     #[arg(long, conflicts_with_all = ["hsm_server", "hsm_socket"], help_heading = HEADING)]
     pub no_hsm: bool,
-    /// The common option, for --hsm-server.
+    /// The global `--certificate`, which also applies to `--hsm-server`.
     #[arg(from_global)]
     pub certificate: Option<PathBuf>,
 }
 
-fn tell(acting: &Acting, text: &str) {
-    act::tell(acting, &format!("{}{text}", if acting.dry_run { "would: " } else { "" }));
+fn print_notice(acting: &Acting, text: &str) {
+    act::print_notice(acting, &format!("{}{text}", if acting.dry_run { "would: " } else { "" }));
 }
 
-/// The command that unlocks.
-fn start_of(name: Option<&str>) -> String {
+/// Returns the command line that starts the targets and unlocks the coordinators, for messages.
+fn start_command(name: Option<&str>) -> String {
     let start = name.map_or("site start".to_owned(), |name| format!("fs start {name}"));
-    format!("`coordinatool-client {start}`")
+    format!("`ctool {start}`")
 }
 
 async fn status(coordinator: &Api) -> Result<Status, String> {
-    let failed = |error| format!("an HSM coordinator: {error}; --no-hsm goes on without it");
+    let failed =
+        |error| format!("cannot query an HSM coordinator: {error}; pass --no-hsm to proceed without it");
     coordinator.get("/api/v1/hsm/status").await.map_err(failed)
 }
 
-async fn set(coordinator: &Api, name: &str, lock: Lock) -> Result<(), String> {
+async fn set_lock(coordinator: &Api, name: &str, lock: Lock) -> Result<(), String> {
     let answer = coordinator.post::<Value>("/api/v1/hsm/lock", &json!({ "lock": lock })).await;
-    answer.map(drop).map_err(|error| format!("the HSM coordinator of {name}: {error}"))
+    answer
+        .map(drop)
+        .map_err(|error| format!("cannot change the lock of the HSM coordinator of {name}: {error}"))
 }
 
-/// Goes on after one that fails.
+/// Unlocks all coordinators, even if unlocking one of them fails.
 async fn unlock(all: &[(Api, String)], acting: &Acting) -> Outcome {
     let mut outcome = Outcome::Done;
     for (coordinator, name) in all {
-        match if acting.dry_run { Ok(()) } else { set(coordinator, name, Lock::Unlocked).await } {
-            Ok(()) => tell(acting, &format!("the HSM coordinator of {name} is unlocked")),
-            Err(why) => outcome = Outcome::failed(format!("{why}; it may be locked still")),
+        match if acting.dry_run { Ok(()) } else { set_lock(coordinator, name, Lock::Unlocked).await } {
+            Ok(()) => print_notice(acting, &format!("the HSM coordinator of {name} is unlocked")),
+            Err(why) => outcome = Outcome::failed(format!("{why}; the coordinator may still be locked")),
         }
     }
     outcome
 }
 
 impl HsmOptions {
-    /// The coordinators of one file system, or of all that the manager has.
+    /// Returns the coordinators of the file system `name`, or of all file systems in the manager's
+    /// configuration.
     async fn coordinators(&self, manager: &Api, name: Option<&str>) -> Result<Vec<(Api, Status)>, String> {
         if self.no_hsm {
             return Ok(Vec::new());
@@ -112,7 +119,9 @@ impl HsmOptions {
         Ok(found)
     }
 
-    /// Drains for an order that the manager would accept, before and after. If it is not to be given, no lock of ours stays.
+    /// Drains HSM work before `order` is submitted. A dry run before and after the drain checks that the
+    /// manager would accept the command. On failure or Ctrl-C, the coordinators that this call locked are
+    /// unlocked again.
     pub(super) async fn drain_for(
         &self,
         manager: &Api,
@@ -120,21 +129,22 @@ impl HsmOptions {
         name: Option<&str>,
         acting: &Acting,
     ) -> Result<(), Outcome> {
-        try_out(manager, order, acting).await?;
+        submit_dry_run(manager, order, acting).await?;
         let mut locked = Vec::new();
         let work = async {
             self.drain(manager, name, acting, &mut locked).await.map_err(Outcome::failed)?;
-            if locked.is_empty() { Ok(()) } else { try_out(manager, order, acting).await.map(drop) }
+            if locked.is_empty() { Ok(()) } else { submit_dry_run(manager, order, acting).await.map(drop) }
         };
         let result = unless_interrupted(work).await.unwrap_or(Err(Outcome::Interrupted));
         if result.is_err() {
-            complain("nothing was stopped");
+            complain("aborted; no target was stopped");
             unless_interrupted(unlock(&locked, acting)).await;
         }
         result
     }
 
-    /// Locks the coordinators, and waits for the requests that run. `locked` gets those that were not locked before.
+    /// Locks the coordinators and waits for their running requests. Appends the coordinators that were not
+    /// already locked to `locked`.
     async fn drain(
         &self,
         manager: &Api,
@@ -144,20 +154,23 @@ impl HsmOptions {
     ) -> Result<(), String> {
         let all = self.coordinators(manager, name).await?;
         if all.is_empty() && !self.no_hsm {
-            tell(acting, &format!("no HSM work is drained: {NONE}"));
+            print_notice(acting, &format!("HSM work is not drained: {NO_COORDINATOR}"));
         }
         for (coordinator, status) in &all {
             let name = &status.fsname;
             let running = status.running.sum();
             let wait = span(self.hsm_wait);
-            tell(
+            print_notice(
                 acting,
-                &format!("the HSM coordinator of {name} is locked; {running} requests that run have {wait}"),
+                &format!(
+                    "the HSM coordinator of {name} is locked; waiting up to {wait} for {running} \
+                     running requests"
+                ),
             );
             if !acting.dry_run && status.lock == Lock::Unlocked {
-                // Before the request: it may arrive although its answer does not.
+                // Record the lock first, because the request may take effect even if its response is lost.
                 locked.push((coordinator.clone(), name.clone()));
-                set(coordinator, name, Lock::Locked).await?;
+                set_lock(coordinator, name, Lock::Locked).await?;
             }
         }
         let began = Instant::now();
@@ -167,16 +180,19 @@ impl HsmOptions {
                 match running.sum() {
                     0 => break,
                     left if began.elapsed() >= self.hsm_wait => {
-                        break tell(acting, &format!("{left} HSM requests of {fsname} still run"));
+                        break print_notice(
+                            acting,
+                            &format!("{left} HSM requests of {fsname} are still running"),
+                        );
                     }
-                    _ => sleep(LOOK).await,
+                    _ => sleep(POLL_INTERVAL).await,
                 }
             }
         }
         Ok(())
     }
 
-    /// After an order that starts: unlocks the coordinators if the targets are known to run.
+    /// Unlocks the coordinators after a start command, if the command is known to have succeeded.
     pub(super) async fn resume(
         &self,
         manager: &Api,
@@ -185,15 +201,16 @@ impl HsmOptions {
         outcome: Outcome,
     ) -> Outcome {
         if outcome != Outcome::Done || acting.no_wait {
-            return self.remind(manager, name, acting, outcome).await;
+            return self.warn_if_locked(manager, name, acting, outcome).await;
         }
-        let again = format!("one that is locked stays so until the next {}", start_of(name));
+        let lock_hint = format!("a locked coordinator stays locked until the next {}", start_command(name));
         let work = async {
             match self.coordinators(manager, name).await {
-                Err(why) => Outcome::failed(format!("{why}\nthe targets are not concerned; {again}")),
-                // A lock lasts over a restart, and a coordinator may start only when it can mount the file system.
+                Err(why) => Outcome::failed(format!("{why}\nthis does not affect the targets; {lock_hint}")),
+                // A lock survives a restart, and the coordinator may be down because it could not mount the
+                // file system yet.
                 Ok(all) if all.is_empty() && !self.no_hsm => {
-                    tell(acting, &format!("HSM: {NONE}; {again}"));
+                    print_notice(acting, &format!("HSM: {NO_COORDINATOR}; {lock_hint}"));
                     Outcome::Done
                 }
                 Ok(all) => unlock(&only_locked(all), acting).await,
@@ -202,8 +219,8 @@ impl HsmOptions {
         unless_interrupted(work).await.unwrap_or(Outcome::Interrupted)
     }
 
-    /// Says which coordinators stay locked, and passes `outcome` on.
-    pub(super) async fn remind(
+    /// Warns about the coordinators that stay locked, and returns `outcome`.
+    pub(super) async fn warn_if_locked(
         &self,
         manager: &Api,
         name: Option<&str>,
@@ -215,8 +232,9 @@ impl HsmOptions {
         {
             for (_, system) in only_locked(all) {
                 complain(&format!(
-                    "the HSM coordinator of {system} stays locked; when no command is at work any more, {} unlocks it",
-                    start_of(name)
+                    "the HSM coordinator of {system} stays locked; after all running commands have \
+                         completed, unlock it with {}",
+                    start_command(name)
                 ));
             }
         }

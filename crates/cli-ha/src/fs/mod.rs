@@ -1,4 +1,4 @@
-//! `fs` and `site`: file systems as wholes.
+//! `ctool fs` and `ctool site`: commands that act on whole file systems or on all servers.
 
 pub mod drafts;
 pub mod drain;
@@ -11,31 +11,37 @@ use coordinatool_cli_common::api::Api;
 use self::drafts::ImportOptions;
 use super::Outcome;
 
-/// Commands of `fs`.
+/// The subcommands that `ctool fs` shares with its older form `ha fs`.
 #[derive(Debug, Subcommand)]
 pub enum FsCommand {
-    /// Show the file systems: those of the configuration, drafts, and what is only found mounted
+    /// List configured, drafted and mounted file systems
+    ///
+    /// Hosts that do not respond within three seconds are reported.
     List {
-        /// All of it as JSON
+        /// Print JSON
         #[arg(long)]
         json: bool,
     },
-    /// Show the targets of a file system
+    /// Show a file system's targets with their states, hosts and devices
     Show {
-        /// The file system
+        /// Name of the file system
         name: String,
-        /// All of it as JSON
+        /// Print JSON
         #[arg(long)]
         json: bool,
     },
-    /// Put a file system that is mounted into the configuration; shows its file and asks first
+    /// Add a running file system to the configuration
+    ///
+    /// The command drafts ha.d/NAME.yaml from the mounted targets, shows it, prompts, writes it and reloads
+    /// the manager. With --dry-run it only shows the draft. A target that already has a resource keeps it; a
+    /// ZFS target must have one beforehand. Every other target gets its current host as home, and may fail
+    /// over to the hosts that see its serial number under the same path. Nothing is changed on the servers.
     Import(ImportOptions),
-    /// What changes a file system.
     #[command(flatten)]
     Order(orders::FsOrder),
 }
 
-/// Carries a command out.
+/// Runs an `fs` subcommand.
 pub async fn run(api: &Api, command: FsCommand) -> Outcome {
     match command {
         FsCommand::List { json } => show::run(api, None, json).await,

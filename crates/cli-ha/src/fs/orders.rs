@@ -1,4 +1,4 @@
-//! The subcommands of `fs` and `site` that change something.
+//! The subcommands of `ctool fs` and `ctool site` that change something.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,128 +12,129 @@ use coordinatool_system::program;
 use coordinatool_system::program::{Keep, Output, Running};
 
 use super::drain::HsmOptions;
-use crate::act::{Order, carry_out, try_out};
+use crate::act::{Order, carry_out, submit_dry_run};
 use crate::options::{Acting, Asking};
 use crate::{Outcome, confirmation};
 
-/// What changes a file system.
+/// The subcommands that change a file system.
 #[derive(Debug, Subcommand)]
 pub enum FsOrder {
-    /// Format and register the targets of ha.d/NAME.yaml, and keep them running
+    /// Format, register and start the targets defined in ha.d/NAME.yaml
+    ///
+    /// The manager reloads its configuration, formats the targets that have `format: true` and are not in
+    /// service, mounts them in the order that Lustre requires, and keeps them running. A device that holds
+    /// other data is rejected.
     Create(Make),
-    /// The same for targets that were added to that file
+    /// Format, register and start the targets that were added to ha.d/NAME.yaml
     Extend(Make),
-    /// Start all targets, in order, and let HSM work go on
+    /// Start all targets in order, then resume HSM work
     Start {
-        /// The file system
+        /// Name of the file system
         name: String,
-        /// Its HSM coordinator.
         #[command(flatten)]
         hsm: HsmOptions,
-        /// How it is done.
         #[command(flatten)]
         acting: Acting,
-        /// Accepted for symmetry with the command that stops; a start does not ask for confirmation
+        /// No effect; accepted for symmetry with `stop`
         #[arg(short, long)]
         yes: bool,
     },
     /// Drain HSM work, then stop all targets, in order
     Stop {
-        /// The file system
+        /// Name of the file system
         name: String,
-        /// How it is done.
         #[command(flatten)]
         stopping: Stopping,
     },
-    /// Stop a file system, give it the NIDs that its file has now, and start it
+    /// Restart a file system to apply changed NIDs
+    ///
+    /// The manager reloads its configuration, stops the file system, waits until the servers have the
+    /// configured NIDs, updates the targets and the MGS, and starts the file system.
     Nids {
-        /// The file system
+        /// Name of the file system
         name: String,
-        /// Have its configuration logs written anew, in place of `lctl replace_nids`
+        /// Regenerate the configuration logs instead of running `lctl replace_nids`, which requires that the
+        /// MGS host has no other Lustre mount
         #[arg(long)]
         writeconf: bool,
-        /// How it is done.
         #[command(flatten)]
         stopping: Stopping,
     },
-    /// Put no new objects on an OST; when it is empty, take it away
+    /// Stop creating objects on an OST, or remove an empty OST
+    ///
+    /// Without --remove, the command also reports how much data is left on the OST.
     RetireOst {
-        /// The OST: scratch-OST0003
+        /// Name of the OST, such as scratch-OST0003
         target: String,
-        /// Deactivate it, stop it, and have the MGS forget it
+        /// Deactivate and stop the OST, and delete it from the MGS; requires --mount or --force
         #[arg(long, requires = "emptiness")]
         remove: bool,
-        /// With --remove: where this host has the file system mounted, to look for files that are left
+        /// Client mount point on this host; the removal is rejected if the OST still has files or accepts new
+        /// objects
         #[arg(long, value_name = "DIR", group = "emptiness", requires = "remove")]
         mount: Option<PathBuf>,
-        /// With --remove: do not look for them
+        /// Remove the OST without checking for remaining files
         #[arg(long, group = "emptiness", requires = "remove")]
         force: bool,
-        /// How it is done.
         #[command(flatten)]
         asking: Asking,
     },
     /// Run e2fsck on a stopped target
+    ///
+    /// The check changes nothing unless you pass --repair.
     Check {
-        /// The target: scratch-OST0003
+        /// Name of the target, such as scratch-OST0003
         target: String,
-        /// Mend what can be mended without a question
+        /// Fix the problems that e2fsck can fix without prompting
         #[arg(long)]
         repair: bool,
-        /// How it is done.
         #[command(flatten)]
         asking: Asking,
     },
 }
 
-/// `fs create`, `fs extend`.
+/// Options of `ctool fs create` and `ctool fs extend`.
 #[derive(Debug, Args)]
 pub struct Make {
-    /// The file system
+    /// Name of the file system
     pub name: String,
-    /// How it is done.
     #[command(flatten)]
     pub asking: Asking,
 }
 
-/// What all have that stop a file system.
+/// The options of every command that stops a file system.
 #[derive(Debug, Args)]
 pub struct Stopping {
-    /// Although clients have it mounted
+    /// Stop even if clients have the file system mounted
     #[arg(long)]
     pub force: bool,
-    /// Its HSM coordinator.
     #[command(flatten)]
     pub hsm: HsmOptions,
-    /// How it is done.
     #[command(flatten)]
     pub asking: Asking,
 }
 
-/// `site`.
+/// The subcommands of `ctool site`.
 #[derive(Debug, Subcommand)]
 pub enum SiteOrder {
-    /// Drain HSM work, stop all groups in order, and shut the servers down
+    /// Drain HSM work, stop all resource groups in order, and shut the servers down
     Shutdown {
-        /// Hosts that stay on: oss1, oss[1-4]
+        /// Hosts to leave running, such as oss1 or `oss[1-4]`
         #[arg(long, value_name = "HOST")]
         except: Vec<String>,
-        /// How it is done.
         #[command(flatten)]
         stopping: Stopping,
     },
-    /// Power the servers on, start what `shutdown` has stopped, and let HSM work go on
+    /// Power the servers on, start the groups that `shutdown` stopped, and resume HSM work
     Start {
         /// Hosts that are neither powered on nor waited for
         #[arg(long, value_name = "HOST")]
         except: Vec<String>,
-        /// The HSM coordinators.
         #[command(flatten)]
         hsm: HsmOptions,
-        /// How it is done.
         #[command(flatten)]
         acting: Acting,
-        /// Accepted for symmetry with the command that stops; a start does not ask for confirmation
+        /// No effect; accepted for symmetry with `shutdown`
         #[arg(short, long)]
         yes: bool,
     },
@@ -143,7 +144,7 @@ fn on(kind: &str, name: &str, verb: &str) -> Order {
     Order::at(&format!("{kind}/{}/{verb}", segment(name)), name)
 }
 
-/// Carries out an order to a file system.
+/// Runs a subcommand that changes a file system.
 pub async fn run(api: &Api, order: FsOrder) -> Outcome {
     let system = |name: &str, verb| on("file-systems", name, verb);
     match order {
@@ -175,7 +176,7 @@ pub async fn run(api: &Api, order: FsOrder) -> Outcome {
     }
 }
 
-/// Carries out an order to the site.
+/// Runs a `site` subcommand.
 pub async fn site(api: &Api, order: SiteOrder) -> Outcome {
     let (SiteOrder::Shutdown { except, .. } | SiteOrder::Start { except, .. }) = &order;
     let except = match hosts(except) {
@@ -193,13 +194,14 @@ async fn start(api: &Api, order: Order, name: Option<&str>, hsm: &HsmOptions, ac
     hsm.resume(api, name, acting, carry_out(api, &[order], acting).await).await
 }
 
-/// HSM work is drained only for an order that the operator wants. One that `restarts` the targets lets it go on.
+/// Prompts for confirmation, drains HSM work and submits a command that stops targets. If the command also
+/// `restarts` them, HSM work resumes afterwards.
 async fn stop(api: &Api, order: Order, name: Option<&str>, stopping: &Stopping, restarts: bool) -> Outcome {
     let Stopping { force, hsm, asking } = stopping;
     let order = order.with("force", *force);
     let acting = &asking.acting;
     let prepared = async {
-        confirmation::agreed(api, &order, asking).await?;
+        confirmation::require_confirmation(api, &order, asking).await?;
         hsm.drain_for(api, &order, name, acting).await
     };
     if let Err(outcome) = prepared.await {
@@ -208,27 +210,29 @@ async fn stop(api: &Api, order: Order, name: Option<&str>, stopping: &Stopping, 
     match carry_out(api, &[order], acting).await {
         outcome if restarts => hsm.resume(api, name, acting, outcome).await,
         Outcome::Done => Outcome::Done,
-        // Some targets may be stopped, or the command may go on.
-        outcome => hsm.remind(api, name, acting, outcome).await,
+        // Keep the lock: some targets may have stopped, or the command may still be running.
+        outcome => hsm.warn_if_locked(api, name, acting, outcome).await,
     }
 }
 
-/// The walk may take hours, so all else that can speak against the order comes before it.
+/// Removes an OST. The search for remaining files can take hours, so all other checks and the prompt come
+/// first.
 async fn remove(api: &Api, ost: &str, mount: Option<&Path>, asking: &Asking) -> Result<Outcome, Outcome> {
     let order = on("targets", ost, "retire").with("remove", true);
     if mount.is_some() {
-        try_out(api, &order, &asking.acting).await?;
-        gets_no_objects(api, ost).await.map_err(Outcome::failed)?;
+        submit_dry_run(api, &order, &asking.acting).await?;
+        check_creation_disabled(api, ost).await.map_err(Outcome::failed)?;
     }
-    confirmation::agreed(api, &order, asking).await?;
+    confirmation::require_confirmation(api, &order, asking).await?;
     if let Some(mount) = mount {
         is_empty(ost, mount).await.map_err(Outcome::failed)?;
     }
     Ok(carry_out(api, &[order], &asking.acting).await)
 }
 
-/// Else a file that is made behind the walk would be lost.
-async fn gets_no_objects(api: &Api, ost: &str) -> Result<(), String> {
+/// Checks that no MDT creates objects on the OST. Otherwise a file created during the search could be missed
+/// and lost.
+async fn check_creation_disabled(api: &Api, ost: &str) -> Result<(), String> {
     let system = ost.rsplit_once('-').map_or(ost, |(system, _)| system);
     let limit = segment(&format!("osp.{ost}-osc-MDT*.max_create_count"));
     let path = format!("/api/v1/ha/file-systems/{}/parameters?name={limit}", segment(system));
@@ -236,29 +240,35 @@ async fn gets_no_objects(api: &Api, ost: &str) -> Result<(), String> {
     if status.parameters.iter().any(|limit| limit.live() == ["0"]) {
         return Ok(());
     }
-    let first = format!("{ost} may still get new objects; first: coordinatool-client fs retire-ost {ost}");
+    let first = format!(
+        "cannot remove {ost}: new objects may still be created on it; first run: ctool fs retire-ost \
+         {ost}"
+    );
     Err([vec![first], status.warnings].concat().join("\n"))
 }
 
-/// Only a walk through the whole file system tells: an OST always holds objects that no file has.
+/// Checks that no file has objects on the OST. This needs a search of the whole file system, because even an
+/// empty OST holds objects that belong to no file.
 async fn is_empty(ost: &str, mount: &Path) -> Result<(), String> {
     let shown = mount.display();
-    let mount = mount.canonicalize().map_err(|error| format!("{shown}: {error}"))?;
-    // Lustre has it in the root alone (`OPEN_BY_FID_PATH` in `lustre/utils/liblustreapi_hsm.c`).
+    let mount = mount.canonicalize().map_err(|error| format!("cannot access {shown}: {error}"))?;
+    // `.lustre` exists only in the root directory (`OPEN_BY_FID_PATH` in `lustre/utils/liblustreapi_hsm.c`).
     if !mount.join(".lustre").is_dir() {
         return Err(format!("{shown} is not the root of a Lustre file system"));
     }
     let mut find = program::command("lfs");
     find.arg("find").arg(&mount).args(["--ost", &format!("{ost}_UUID"), "-type", "f"]);
-    // A few names are enough: more end the walk.
+    // One file name is enough. Output beyond the limit ends the search.
     let mut files = Output::new(Keep::All(4096));
     let mut errors = Output::new(Keep::First(4096));
     let walk = async { Running::start(&mut find, b"")?.finish(&mut files, &mut errors, Duration::MAX).await };
     let ended = walk.await;
     match (files.text().lines().next(), ended) {
-        (Some(file), _) => Err(format!("files are left on {ost}, as {}", one_line(file))),
+        (Some(file), _) => {
+            Err(format!("cannot remove {ost}: it still holds files, such as {}", one_line(file)))
+        }
         (None, Ok(status)) if status.success() => Ok(()),
-        (None, Ok(status)) => Err(format!("lfs find has failed ({status}): {}", one_line(&errors.text()))),
-        (None, Err(error)) => Err(format!("lfs find: {error}")),
+        (None, Ok(status)) => Err(format!("`lfs find` failed ({status}): {}", one_line(&errors.text()))),
+        (None, Err(error)) => Err(format!("cannot run `lfs find`: {error}")),
     }
 }

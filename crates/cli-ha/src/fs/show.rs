@@ -1,4 +1,4 @@
-//! `fs list` and `fs show`.
+//! `ctool fs list` and `ctool fs show`.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use coordinatool_ha_model::file_system::status::{FileSystemStatus, Listing, Targ
 
 use super::super::Outcome;
 
-/// Shows one file system, or all.
+/// Prints the file system `name`, or a list of all file systems.
 pub(super) async fn run(api: &Api, name: Option<&str>, json: bool) -> Outcome {
     let listing: Listing = match api.get("/api/v1/ha/file-systems?warnings=true").await {
         Ok(listing) => listing,
@@ -24,7 +24,7 @@ pub(super) async fn run(api: &Api, name: Option<&str>, json: bool) -> Outcome {
         Some(Ok(system)) => print(&targets(system)),
         None if json => say(&format!("{:#}", serde_json::json!(listing.file_systems))),
         None if listing.file_systems.is_empty() => {
-            say("there is no file system; `coordinatool-client ha discover --devices NAME` drafts one");
+            say("no file systems found; draft one with `ctool fs discover --devices NAME`");
         }
         None => print(&systems(&listing.file_systems)),
     }
@@ -45,7 +45,7 @@ fn systems(all: &[FileSystemStatus]) -> String {
     out
 }
 
-/// `1 new, 3 running`.
+/// Counts the targets by state, as in `1 new, 3 running`.
 fn states(system: &FileSystemStatus) -> String {
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     system.targets.iter().for_each(|target| *counts.entry(target.state.to_string()).or_default() += 1);
@@ -76,14 +76,12 @@ fn next_step(system: &FileSystemStatus) -> Option<String> {
     let name = &system.name;
     match system.targets.iter().filter(|target| target.state == TargetState::New).count() {
         0 if system.configured => None,
-        0 if system.found => {
-            Some(format!("`coordinatool-client fs import {name}` puts it into the configuration"))
-        }
-        0 => Some("`coordinatool-client ha reload` loads its file".to_owned()),
+        0 if system.found => Some(format!("add it to the configuration with `ctool fs import {name}`")),
+        0 => Some("load its configuration file with `ctool ha reload`".to_owned()),
         new if new == system.targets.len() => {
-            Some(format!("`coordinatool-client fs create {name}` makes it"))
+            Some(format!("format and start it with `ctool fs create {name}`"))
         }
-        _ => Some(format!("`coordinatool-client fs extend {name}` makes the new targets")),
+        _ => Some(format!("format and start the new targets with `ctool fs extend {name}`")),
     }
 }
 

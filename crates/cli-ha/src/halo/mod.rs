@@ -1,4 +1,4 @@
-//! `halo`: HALO's command line, with HALO's output and messages.
+//! `halo`: a command line with HALO's syntax, output and messages.
 
 pub mod options;
 mod power;
@@ -17,7 +17,7 @@ use super::act::{End, Order, wait};
 use super::{Outcome, socket};
 use crate::discover;
 
-/// The program.
+/// Runs the program `halo`. `args` includes the program name.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     PROGRAM.get_or_init(|| "halo");
     let options = match Options::try_parse_from(args) {
@@ -27,19 +27,19 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     run_async(run(options))
 }
 
-/// Says why something failed, in HALO's words and nothing else.
-fn tell(message: &str) {
+/// Prints a message to standard error without the program name, as HALO does.
+fn print_unprefixed(message: &str) {
     use std::io::Write;
-    // Nobody can be told if that does not work.
+    // A failed write to standard error cannot be reported.
     let _ = writeln!(std::io::stderr(), "{message}");
 }
 
 fn fail(message: &str) -> Outcome {
-    tell(message);
+    print_unprefixed(message);
     Outcome::Failed
 }
 
-/// Prints something of HALO's status.
+/// Fetches the status in HALO's format and prints the part that `text` renders.
 async fn show(api: &Api, text: impl Fn(&status::Cluster) -> String) -> Outcome {
     match api.get_plain("/status").await {
         Ok(cluster) => print(&text(&cluster)),
@@ -92,18 +92,18 @@ async fn run(options: Options) -> Outcome {
             fail(&refusal(verb, &subject, status == 404, &errors.join("\n")))
         }
         Err(error) => Outcome::failed(error),
-        // As HALO does: only a fence is waited for.
+        // Like HALO, wait only for `fence`.
         Ok(Accepted { command: Some(id), .. }) if verb == "fence" => {
             let verbose = options.verbose;
             let waited = wait(&api, id, |doing| {
                 if let (true, Some(doing)) = (verbose, doing) {
-                    tell(doing);
+                    print_unprefixed(doing);
                 }
             });
             let ended = tokio::select! {
                 ended = waited => ended,
                 _ = tokio::signal::ctrl_c() => {
-                    complain(&format!("command {id} goes on at the manager"));
+                    complain(&format!("command {id} continues on the manager"));
                     return Outcome::Interrupted;
                 }
             };
@@ -117,7 +117,8 @@ async fn run(options: Options) -> Outcome {
     }
 }
 
-/// HALO's sentence for a refusal. The manager's reasons are such sentences already, or their ends.
+/// Formats a rejection as HALO's error sentence. The manager's `reason` is either that whole sentence or its
+/// last part.
 fn refusal(verb: &str, subject: &str, not_found: bool, reason: &str) -> String {
     let could_not = match verb {
         "manage" | "unmanage" => format!("Could not update '{subject}'"),
@@ -142,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_are_halos() {
+    fn rejections_use_halos_wording() {
         for (verb, not_found, reason, wanted) in [
             (
                 "fence",

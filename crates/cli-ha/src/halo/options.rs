@@ -1,4 +1,4 @@
-//! What `halo` is asked to do, as HALO's own command line has it (a0fa0b9).
+//! The command line of `halo`. It matches HALO at commit a0fa0b9.
 
 use std::path::PathBuf;
 
@@ -7,130 +7,128 @@ use clap::{Args, Parser, Subcommand};
 use crate::discover::DiscoverOptions;
 use crate::options::{COMMON, PowerAction};
 
-/// HALO's command line, answered by coordinatool
+/// HALO-compatible command line for coordinatool's HA manager
 #[derive(Debug, Parser)]
 #[command(name = "halo", bin_name = "halo", version = coordinatool_base::VERSION, max_term_width = 110)]
 pub struct Options {
-    /// The configuration file (validate)
+    /// Configuration file to check with `validate`
     #[arg(long, global = true, value_name = "FILE", help_heading = COMMON)]
     pub config: Option<PathBuf>,
-    /// Accepted, and not used: only the manager reads its state
+    /// Ignored: only the manager reads its state
     #[arg(long, global = true, value_name = "FILE", hide = true)]
     pub statefile: Option<PathBuf>,
-    /// The manager's socket [default: $HALO_SOCKET, $COORDINATOOL_HA_SOCKET, /run/coordinatool/ha.sock]
+    /// Socket of the HA manager [default: $HALO_SOCKET, $COORDINATOOL_HA_SOCKET, /run/coordinatool/ha.sock]
     #[arg(long, global = true, value_name = "PATH", help_heading = COMMON)]
     pub socket: Option<PathBuf>,
-    /// Say more
+    /// Print more details, such as resource parameters in `status`
     #[arg(short, long, global = true, help_heading = COMMON)]
     pub verbose: bool,
-    /// Accepted, and not used: the manager speaks with the agents
+    /// Ignored: only the manager connects to the agents
     #[arg(long, global = true, hide = true)]
     pub mtls: bool,
-    /// What to do.
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// Commands.
+/// The subcommands of `halo`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Show the resources, the hosts and the last events
+    /// Show resource trees, connected and disconnected hosts, and recent events
     Status {
-        /// Only what is not as it should be
+        /// Show only resources that are not running on their home host, and hosts only if some are
+        /// disconnected
         #[arg(short = 'x')]
         abnormal: bool,
-        /// How many events at most
+        /// Maximum number of events to show
         #[arg(short, long, default_value_t = 10)]
         event_count: usize,
     },
-    /// The history of events
+    /// Show or clear the event history
     Events {
-        /// What to do with it.
         #[command(subcommand)]
         command: EventsCommand,
     },
-    /// Manage a resource group
+    /// Resume managing a resource group
     Manage(Group),
-    /// Leave a resource group alone
+    /// Stop managing a resource group, and only monitor it
     Unmanage(Group),
-    /// Let a host run resources again
+    /// Allow a host to run resources again
     Activate(Host),
-    /// Move the resources off a host and keep it free
+    /// Move all resources off a host, and start none there until `activate`
     Deactivate(Host),
-    /// Bring the resources whose home a host is back to it
+    /// Move resources back to their home host
     Failback {
-        /// The host
+        /// The home host
         #[arg(long, value_name = "HOST")]
         onto: String,
-        /// Why
+        /// Reason to record in the history
         #[arg(long)]
         reason: Option<String>,
     },
     /// Power a host off and start its resources on its partner
     Fence {
-        /// The host, and why.
         #[command(flatten)]
         host: Host,
-        /// Although it was fenced already, or its partner cannot take over
+        /// Proceed even if the host is already fenced, or its partner cannot take over
         #[arg(long)]
         force: bool,
     },
-    /// Let a host be fenced again
+    /// Re-enable automatic fencing of a host that was fenced
     Reset(Host),
-    /// Power hosts on or off, or ask whether they are on
+    /// Power hosts on or off, or query their power state
     Power(Power),
     /// Check the file given with --config and print a summary
     Validate,
-    /// Look at servers over ssh and write a configuration for what they run
+    /// Inspect servers over ssh and print a configuration for their Lustre targets
     Discover(DiscoverOptions),
 }
 
-/// Commands of `events`.
+/// The subcommands of `halo events`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Subcommand)]
 pub enum EventsCommand {
     /// Print all events
     Show,
-    /// Do not print the events until now in `status` any more
+    /// Hide all past events from `status`
     Clear,
 }
 
-/// A group to act on.
+/// The arguments of a command that acts on a resource group.
 #[derive(Debug, Args)]
 pub struct Group {
-    /// The root of the group
+    /// Root resource of the group
     #[arg(value_name = "RESOURCE")]
     pub root: String,
-    /// Why
+    /// Reason to record in the history
     #[arg(long)]
     pub reason: Option<String>,
 }
 
-/// A host to act on.
+/// The arguments of a command that acts on a host.
 #[derive(Debug, Args)]
 pub struct Host {
-    /// The host
+    /// Name of the host
     #[arg(value_name = "HOST")]
     pub name: String,
-    /// Why
+    /// Reason to record in the history
     #[arg(long)]
     pub reason: Option<String>,
 }
 
-/// `power`.
+/// Options of `halo power`.
 #[derive(Debug, Args)]
 pub struct Power {
-    /// What to do
+    /// Action to request from the fence devices
     pub action: PowerAction,
-    /// Hosts: oss1, oss[1-4]; for `status` all if none is given
+    /// Hosts, such as oss1 or `oss[1-4]`; `status` defaults to all hosts
     #[arg(value_name = "HOST")]
     pub hosts: Vec<String>,
-    /// Run this fence agent here instead of asking the manager: powerman, redfish
+    /// Run this fence agent (powerman or redfish) locally, bypassing the manager
     #[arg(short, long, value_name = "AGENT")]
     pub fence_agent: Option<String>,
-    /// For redfish
+    /// User name for redfish
     #[arg(short = 'l', long, value_name = "NAME")]
     pub username: Option<String>,
-    /// For redfish; `-` reads it from standard input, since the command line can be seen by others
+    /// Password for redfish; other users can see command lines, so pass `-` to read it from standard input
     #[arg(short, long, value_name = "PASSWORD", allow_hyphen_values = true)]
     pub password: Option<String>,
 }

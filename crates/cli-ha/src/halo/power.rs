@@ -1,4 +1,4 @@
-//! `halo power`: through the manager, or with `-f` a fence agent that is run here.
+//! `halo power`: controls power through the manager, or with `-f` through a local fence agent.
 
 use std::io::{BufRead, Read};
 use std::process::Stdio;
@@ -14,17 +14,15 @@ use coordinatool_system::program;
 use coordinatool_system::program::{Keep, Run, RunError};
 
 use super::options::Power;
-use super::{fail, tell};
+use super::{fail, print_unprefixed};
 use crate::Outcome;
-use crate::act::{End, Order, nobody, wait};
+use crate::act::{End, Order, is_unreachable, wait};
 use crate::options::PowerAction;
 
-/// How long a fence agent may take.
-const PATIENCE: Duration = Duration::from_secs(120);
-/// What a fence agent says after this many bytes is not read.
-const MAX_OUTPUT: usize = 64 << 10;
-/// No password is longer.
-const MAX_PASSWORD: u64 = 4096;
+const AGENT_TIMEOUT: Duration = Duration::from_secs(120);
+/// A fence agent's error output is truncated to this size.
+const MAX_OUTPUT_BYTES: usize = 64 << 10;
+const MAX_PASSWORD_BYTES: u64 = 4096;
 
 pub(super) async fn run(api: &Api, power: &Power) -> Outcome {
     let mut names = match hosts(&power.hosts) {
@@ -48,18 +46,18 @@ pub(super) async fn run(api: &Api, power: &Power) -> Outcome {
     for name in &names {
         let result = match &agent {
             Some(agent) => agent.call(name, power.action).await,
-            None => ask(api, name, power.action).await,
+            None => through_manager(api, name, power.action).await,
         };
         match (power.action, result) {
-            (_, Err(Ended::NoManager(error))) => {
-                return Outcome::failed(format!("{error}; -f runs a fence agent without a manager"));
+            (_, Err(PowerError::NoManager(error))) => {
+                return Outcome::failed(format!("{error}; use -f to run a fence agent without a manager"));
             }
             (PowerAction::Status, Ok(on)) => say(&format!("{name} is {}", if on { "on" } else { "off" })),
-            (_, Ok(_)) => tell(&format!("{name} Fence: Success")),
-            (PowerAction::Status, Err(Ended::Badly(error))) => {
+            (_, Ok(_)) => print_unprefixed(&format!("{name} Fence: Success")),
+            (PowerAction::Status, Err(PowerError::Failed(error))) => {
                 outcome = fail(&format!("Could not determine power status for {name}, {error}"));
             }
-            (_, Err(Ended::Badly(error))) => {
+            (_, Err(PowerError::Failed(error))) => {
                 outcome = fail(&format!("{name} Fence result: Failure: {error}"));
             }
         }
@@ -67,60 +65,62 @@ pub(super) async fn run(api: &Api, power: &Power) -> Outcome {
     outcome
 }
 
-enum Ended {
+enum PowerError {
     NoManager(String),
-    Badly(String),
+    Failed(String),
 }
 
-fn badly(error: impl ToString) -> Ended {
-    Ended::Badly(error.to_string())
+fn failed(error: impl ToString) -> PowerError {
+    PowerError::Failed(error.to_string())
 }
 
-/// Has the manager do it. Returns whether the host is on.
-async fn ask(api: &Api, host: &str, action: PowerAction) -> Result<bool, Ended> {
+/// Runs a power action through the manager. Returns whether the host is on afterwards.
+async fn through_manager(api: &Api, host: &str, action: PowerAction) -> Result<bool, PowerError> {
     let accepted = Order::host(host, "power")
         .with("action", action.word())
         .post::<Accepted>(api)
         .await
         .map_err(|failure| failure.error);
-    let accepted = accepted
-        .map_err(|error| if nobody(&error) { Ended::NoManager(error.to_string()) } else { badly(error) })?;
+    let accepted = accepted.map_err(|error| {
+        if is_unreachable(&error) { PowerError::NoManager(error.to_string()) } else { failed(error) }
+    })?;
     if let Some(id) = accepted.command
-        && let End::Failed(reason) = wait(api, id, |_| {}).await.map_err(badly)?
+        && let End::Failed(reason) = wait(api, id, |_| {}).await.map_err(failed)?
     {
-        return Err(badly(reason));
+        return Err(failed(reason));
     }
     match action {
         PowerAction::On => Ok(true),
         PowerAction::Off => Ok(false),
         PowerAction::Status => {
-            let status: Status = api.get("/api/v1/ha/status").await.map_err(badly)?;
+            let status: Status = api.get("/api/v1/ha/status").await.map_err(failed)?;
             let known = status.hosts.into_iter().find(|known| known.id.as_str() == host);
             match known.and_then(|known| known.power) {
                 Some(power) if power.said == "on" => Ok(true),
                 Some(power) if power.said == "off" => Ok(false),
-                Some(power) => Err(badly(one_line(&power.said))),
-                None => Err(badly("its fence devices said nothing")),
+                Some(power) => Err(failed(one_line(&power.said))),
+                None => Err(failed("its fence devices reported no power state")),
             }
         }
     }
 }
 
-/// The password that was given, or with `-` the first line of standard input: what is on the command line can be seen.
+/// Returns the password `given`, or the first line of standard input for `-`. Other users can see a password
+/// on the command line.
 fn secret(given: &str) -> Result<String, String> {
     if given != "-" {
         return Ok(given.to_owned());
     }
     let mut line = String::new();
-    let read = std::io::stdin().lock().take(MAX_PASSWORD).read_line(&mut line);
+    let read = std::io::stdin().lock().take(MAX_PASSWORD_BYTES).read_line(&mut line);
     read.map_err(|error| format!("cannot read the password from standard input: {error}"))?;
     match line.trim_end_matches(['\r', '\n']) {
-        "" => Err("there is no password on standard input".to_owned()),
+        "" => Err("no password was given on standard input".to_owned()),
         password => Ok(password.to_owned()),
     }
 }
 
-/// A fence agent as HALO calls it.
+/// A fence agent, invoked in the same way as HALO does.
 struct Agent {
     program: String,
     login: Option<(String, String)>,
@@ -134,12 +134,12 @@ impl Agent {
                 let login = Some((name.clone(), secret(password)?));
                 Ok(Self { program: "fence_redfish".to_owned(), login })
             }
-            ("redfish", _, _) => Err("-f redfish needs -l NAME and -p PASSWORD".to_owned()),
-            (other, _, _) => Err(format!("unsupported fence agent {other}; there are: powerman, redfish")),
+            ("redfish", _, _) => Err("-f redfish requires -l NAME and -p PASSWORD".to_owned()),
+            (other, _, _) => Err(format!("unsupported fence agent {other}; use powerman or redfish")),
         }
     }
 
-    /// The lines for its standard input (HALO a0fa0b9, fence-agents API).
+    /// Returns the agent's standard input (see HALO a0fa0b9 and the fence-agents API).
     fn input(&self, host: &str, action: PowerAction) -> String {
         let action = action.word();
         match &self.login {
@@ -150,24 +150,25 @@ impl Agent {
         }
     }
 
-    /// Runs it. Returns whether the host is on: `status` ends with 0 if it is, and with 2 if it is off.
-    async fn call(&self, host: &str, action: PowerAction) -> Result<bool, Ended> {
-        let program = AgentPath::from_environment().find(&self.program).map_err(badly)?;
+    /// Runs the agent and returns whether the host is on. For `status`, exit code 0 means on and 2 means off.
+    async fn call(&self, host: &str, action: PowerAction) -> Result<bool, PowerError> {
+        let program = AgentPath::from_environment().find(&self.program).map_err(failed)?;
         let mut command = program::command(program);
         let input = self.input(host, action);
         command.stdout(Stdio::null());
-        let run = program::run(&mut command, input.as_bytes(), Keep::First(MAX_OUTPUT), PATIENCE).await;
+        let run =
+            program::run(&mut command, input.as_bytes(), Keep::First(MAX_OUTPUT_BYTES), AGENT_TIMEOUT).await;
         let Run { status, errors, .. } = run.map_err(|error| match error {
-            RunError::Start(error) => badly(format!("cannot run {}: {error}", self.program)),
+            RunError::Start(error) => failed(format!("cannot run {}: {error}", self.program)),
             RunError::Timeout => {
-                badly(format!("{} did not end within {} s", self.program, PATIENCE.as_secs()))
+                failed(format!("{} timed out after {} s", self.program, AGENT_TIMEOUT.as_secs()))
             }
-            error => badly(error),
+            error => failed(error),
         })?;
         match (action, status.code()) {
             (PowerAction::Status | PowerAction::On, Some(0)) => Ok(true),
             (PowerAction::Status, Some(2)) | (PowerAction::Off, Some(0)) => Ok(false),
-            _ => Err(badly(format!("{status}: {}", one_line(&errors.text())))),
+            _ => Err(failed(format!("{status}: {}", one_line(&errors.text())))),
         }
     }
 }

@@ -1,16 +1,14 @@
-//! HALO's status: read as HALO's JSON, printed with HALO's columns (a0fa0b9).
+//! Parses the status in HALO's JSON format and prints it in HALO's layout (commit a0fa0b9).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_cli_common::text::{fold, one_line};
 use serde::Deserialize;
 
-/// `GET /status`.
+/// The response to `GET /status`.
 #[derive(Debug, Deserialize)]
 pub struct Cluster {
-    /// All resources.
     pub resources: Vec<Resource>,
-    /// All hosts.
     pub hosts: Vec<Host>,
     /// All events, oldest first.
     #[serde(default)]
@@ -20,31 +18,27 @@ pub struct Cluster {
 /// A resource.
 #[derive(Debug, Deserialize)]
 pub struct Resource {
-    /// Its name.
     pub id: String,
     /// `provider/type`.
     pub kind: String,
-    /// Its parameters.
     #[serde(default)]
     pub parameters: BTreeMap<String, String>,
-    /// What it is on each host.
+    /// The resource's state on each host, by host name.
     #[serde(default)]
     pub status: BTreeMap<String, On>,
-    /// Whether its group is managed.
+    /// Whether the resource's group is managed.
     pub managed: bool,
-    /// Where it belongs.
     pub home_host: String,
-    /// What depends on it.
+    /// The ids of the resources that depend on this one.
     #[serde(default)]
     pub dependents: Vec<String>,
 }
 
-/// What a resource is on a host.
+/// The state of a resource on one host.
 #[derive(Debug, Deserialize)]
 pub struct On {
     /// `Running`, `Stopped`, `Error`, `Unknown`.
     pub status: String,
-    /// Why.
     #[serde(default)]
     pub comment: Option<String>,
 }
@@ -52,30 +46,28 @@ pub struct On {
 /// A host.
 #[derive(Debug, Deserialize)]
 pub struct Host {
-    /// Its name.
     pub id: String,
-    /// Not deactivated.
+    /// False if the host is deactivated.
     pub active: bool,
-    /// Reached.
+    /// Whether the manager is connected to the host's agent.
     pub connected: bool,
 }
 
-/// Something that happened.
+/// An entry of the event history.
 #[derive(Debug, Deserialize)]
 pub struct Event {
     /// Local time.
     pub timestamp: String,
-    /// One word.
+    /// The kind of event, as one word.
     pub event: String,
-    /// A host or resource.
+    /// The id of the affected host or resource.
     pub obj_id: String,
-    /// Why.
     #[serde(default)]
     pub comment: Option<String>,
 }
 
 impl Event {
-    /// As HALO prints it.
+    /// Formats the event as HALO does.
     pub fn line(&self) -> String {
         let Self { timestamp, event, obj_id, comment } = self;
         let comment = one_line(comment.as_deref().unwrap_or(""));
@@ -84,8 +76,8 @@ impl Event {
 }
 
 impl Resource {
-    /// HALO's single status and its comment: what runs at home comes first, then what runs elsewhere, then what is stopped
-    /// on all hosts, then errors.
+    /// Returns the overall status and its comment. As in HALO, the precedence is: running on the home host,
+    /// running elsewhere, stopped on all hosts, error, unknown.
     fn summary(&self) -> (String, Option<&str>) {
         let at_home = self.status.get(&self.home_host);
         let home_first = || {
@@ -110,7 +102,7 @@ impl Resource {
     }
 }
 
-/// Resources as trees: each parent before its dependents, roots in the order in which they come.
+/// Orders the resources depth-first and returns each with its depth. The roots keep their order.
 fn trees(resources: &[Resource]) -> Vec<(usize, &Resource)> {
     let by_name: BTreeMap<&str, &Resource> =
         resources.iter().map(|resource| (resource.id.as_str(), resource)).collect();
@@ -119,7 +111,7 @@ fn trees(resources: &[Resource]) -> Vec<(usize, &Resource)> {
     let mut shown = BTreeSet::new();
     let mut list = Vec::new();
     let roots = resources.iter().filter(|resource| !children.contains(resource.id.as_str()));
-    // Whatever is in a circle has no root; it is shown all the same.
+    // Resources in a dependency cycle have no root. Chain all resources so that these are shown too.
     for resource in roots.chain(resources) {
         let mut stack = vec![(0, resource)];
         while let Some((depth, resource)) = stack.pop() {
@@ -135,18 +127,18 @@ fn trees(resources: &[Resource]) -> Vec<(usize, &Resource)> {
     list
 }
 
-/// The events that `status` shows: at most so many, the newest, none from before the last `clear`.
+/// Returns the newest `count` events after the last `clear`.
 fn tail(events: &[Event], count: usize) -> &[Event] {
     let begin = events.iter().rposition(|event| event.event == "clear").map_or(0, |clear| clear + 1);
     &events[begin.max(events.len().saturating_sub(count))..]
 }
 
-/// All events, a line each.
+/// Renders all events, one per line.
 pub(super) fn events(cluster: &Cluster) -> String {
     cluster.events.iter().filter(|event| event.event != "clear").map(|event| event.line() + "\n").collect()
 }
 
-/// HALO's text.
+/// Renders the output of `halo status`.
 pub fn render(cluster: &Cluster, abnormal: bool, event_count: usize, verbose: bool) -> String {
     let mut out = String::new();
     for (depth, resource) in trees(&cluster.resources) {
@@ -197,7 +189,7 @@ pub fn render(cluster: &Cluster, abnormal: bool, event_count: usize, verbose: bo
 mod tests {
     use super::*;
 
-    /// The state in which HALO's own sample was printed.
+    /// Returns the cluster state for which HALO's reference output was recorded.
     fn sample() -> Cluster {
         let resource = |id: &str, home: &str, on: &str, managed: bool, dependents: &[&str]| {
             let there = |host: &str| if host == on { "Running" } else { "Stopped" };
@@ -244,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn one_status_of_many() {
+    fn the_overall_status_follows_halos_precedence() {
         let running = "Running";
         let cases: &[(&[(&str, &str)], &str)] = &[
             (&[("h0", running), ("h1", running)], "Running on h0"),
@@ -282,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn resources_in_a_circle_are_shown_once() {
+    fn resources_in_a_cycle_are_shown_once() {
         let mut cluster = sample();
         cluster.resources[1].dependents.push("pool0".to_owned());
         let text = render(&cluster, false, 10, false);

@@ -1,4 +1,4 @@
-//! New values from present ones.
+//! Derives a parameter's new value from its current value.
 
 use std::io::{self, Write};
 
@@ -10,38 +10,42 @@ use rustix::termios::{OptionalActions, tcgetattr, tcsetattr};
 use super::Outcome;
 use crate::param::show;
 
-/// The present number, changed by an amount with a sign.
-pub(super) fn moved(parameter: &ParameterStatus, sign: &str, amount: &str) -> Result<String, String> {
+/// Returns the current value with `amount` added or subtracted, according to `sign`.
+pub(super) fn adjusted(parameter: &ParameterStatus, sign: &str, amount: &str) -> Result<String, String> {
     let name = &parameter.name;
-    let present = parameter.present().ok_or_else(|| format!("{name} has no one value to begin with"))?;
-    let number: i64 = present
-        .trim_end_matches('%')
-        .parse()
-        .map_err(|_| format!("{name} is {}, which is no number", one_line(present)))?;
+    let present =
+        parameter.present().ok_or_else(|| format!("cannot adjust {name}: it has no single current value"))?;
+    let number: i64 = present.trim_end_matches('%').parse().map_err(|_| {
+        format!("cannot adjust {name}: its current value {} is not a number", one_line(present))
+    })?;
     let sum = format!("{sign}{amount}").parse().ok().and_then(|change| number.checked_add(change));
-    sum.map(|sum| sum.to_string()).ok_or_else(|| format!("`{amount}` is no number that can be added"))
+    sum.map(|sum| sum.to_string())
+        .ok_or_else(|| format!("cannot adjust the value by `{amount}`: not an integer, or out of range"))
 }
 
-/// Shows the present value for typing on at its end.
+/// Lets the operator edit the current value on the terminal.
 pub(super) fn on_terminal(parameter: &ParameterStatus) -> Result<String, Outcome> {
     let before = tcgetattr(io::stdin()).map_err(Outcome::failed)?;
     let mut raw = before.clone();
     raw.make_raw();
     raw.output_modes = before.output_modes;
     tcsetattr(io::stdin(), OptionalActions::Now, &raw).map_err(Outcome::failed)?;
-    let help =
-        parameter.description.iter().map(|known| format!("{}\ntakes {}\n", known.help, show::range(known)));
+    let help = parameter
+        .description
+        .iter()
+        .map(|known| format!("{}\nvalid values: {}\n", known.help, show::range(known)));
     let prompt = format!("{}{}=", help.collect::<String>(), parameter.name);
     let line =
         line(&prompt, &one_line(parameter.present().unwrap_or_default()), io::stdin().lock(), io::stderr());
     tcsetattr(io::stdin(), OptionalActions::Now, &before).map_err(Outcome::failed)?;
     line.map_err(Outcome::failed)?.ok_or_else(|| {
-        complain("nothing was done");
+        complain("aborted; nothing was changed");
         Outcome::Interrupted
     })
 }
 
-/// Edits a line with Backspace and Ctrl-U, up to Enter. `None` after Ctrl-C or Ctrl-D.
+/// Reads a line that starts as `present`, with support for Backspace and Ctrl-U. Returns `None` after Ctrl-C
+/// or Ctrl-D.
 fn line(
     prompt: &str,
     present: &str,
@@ -56,7 +60,7 @@ fn line(
         match key? {
             b'\r' | b'\n' => return writeln!(screen).map(|()| Some(text)),
             0x03 | 0x04 => break,
-            // Arrows and the like: `ESC [ 3 ~`, `ESC O A`.
+            // Ignore escape sequences, such as `ESC [ 3 ~` (Delete) and `ESC O A` (Up).
             ESCAPE => in_sequence = true,
             key if in_sequence => in_sequence = key < b'@' || b"[O".contains(&key),
             0x7f | 0x08 => write!(screen, "{}", "\x08 \x08".repeat(text.pop().iter().count()))?,

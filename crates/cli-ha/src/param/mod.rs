@@ -1,4 +1,5 @@
-//! `param`: Lustre's parameters. `show` prints them, `edit` makes a new value of the present one.
+//! `ctool fs param`: manages Lustre parameters. `show` renders them, and `edit` derives a new value from the
+//! current one.
 
 mod edit;
 mod show;
@@ -18,10 +19,10 @@ use super::Outcome;
 use super::act::{Order, carry_out};
 use super::options::{Acting, COMMON};
 
-/// `param`.
+/// Options of `ctool fs param`.
 #[derive(Debug, Args)]
 pub struct ParamOptions {
-    /// The file system, where there are several
+    /// File system to act on; required if several are configured
     #[arg(long, global = true, value_name = "NAME", help_heading = COMMON)]
     fs: Option<String>,
     #[command(subcommand)]
@@ -30,55 +31,58 @@ pub struct ParamOptions {
 
 #[derive(Debug, Subcommand)]
 enum ParamCommand {
-    /// Show the parameters that are set
+    /// List the parameters that are set on the MGS, with their values on the servers
     List {
-        /// All that the catalog knows as well, with their help
+        /// Also list all other known parameters, with descriptions
         #[arg(long)]
         all: bool,
-        /// As JSON
+        /// Print JSON
         #[arg(long)]
         json: bool,
     },
-    /// Show one: what it does and takes, its value on the MGS and on each server, who has set it
+    /// Show a parameter's description, range, change history, and values on the MGS and each server
     Get {
-        /// max_dirty_mb, osc.max_dirty_mb, or as lctl takes it
+        /// Parameter name: short (max_dirty_mb, osc.max_dirty_mb) or in lctl syntax
         name: String,
-        /// As JSON
+        /// Print JSON
         #[arg(long)]
         json: bool,
     },
-    /// Set one for good, and at once on the servers
+    /// Set a parameter persistently on the MGS, and apply it on the servers now
     Set {
-        /// NAME=VALUE; NAME+=N or NAME-=N from the present number; NAME alone edits the present value
+        /// NAME=VALUE; NAME+=N or NAME-=N to adjust the current number; or NAME alone to edit the current
+        /// value interactively
         #[arg(value_name = "NAME[=VALUE]")]
         assignment: String,
-        /// Although the name is not known, or the value is out of its range
+        /// Accept an unknown name or a value that is out of range
         #[arg(long)]
         force: bool,
         #[command(flatten)]
         acting: Acting,
     },
-    /// Take a setting away, and give the servers what they had before it
+    /// Remove a setting from the MGS, and restore the previous or default value on the servers
     Unset {
-        /// As for get
+        /// Parameter name: short (max_dirty_mb, osc.max_dirty_mb) or in lctl syntax
         name: String,
         #[command(flatten)]
         acting: Acting,
     },
-    /// Show what was changed by hand, or has not reached a server; ends with 1 if there is any
+    /// Show parameters that were changed manually or have not reached a server
+    ///
+    /// The exit code is 1 if there is a difference or the MGS cannot be queried.
     Diff {
-        /// As JSON
+        /// Print JSON
         #[arg(long)]
         json: bool,
     },
 }
 
-/// Runs a subcommand.
+/// Runs a `param` subcommand.
 pub async fn run(api: &Api, options: ParamOptions) -> Outcome {
-    carry(api, options).await.unwrap_or_else(|outcome| outcome)
+    try_run(api, options).await.unwrap_or_else(|outcome| outcome)
 }
 
-async fn carry(api: &Api, ParamOptions { fs, command }: ParamOptions) -> Result<Outcome, Outcome> {
+async fn try_run(api: &Api, ParamOptions { fs, command }: ParamOptions) -> Result<Outcome, Outcome> {
     let system = match fs {
         Some(system) => system,
         None => only_file_system(api).await?,
@@ -89,16 +93,18 @@ async fn carry(api: &Api, ParamOptions { fs, command }: ParamOptions) -> Result<
         ParamCommand::List { all, json } => {
             let mut status = fetch(api, &path, None).await?;
             status.parameters.retain(|parameter| all || parameter.is_notable());
-            tell(&status, json, || show::list(&status, all, columns()))
+            print_status(&status, json, || show::list(&status, all, columns()))
         }
         ParamCommand::Get { name, json } => {
             let status = fetch(api, &path, Some(&name)).await?;
-            tell(&status, json, || status.parameters.iter().map(|one| show::one(one, columns())).collect())
+            print_status(&status, json, || {
+                status.parameters.iter().map(|one| show::one(one, columns())).collect()
+            })
         }
         ParamCommand::Diff { json } => {
             let mut status = fetch(api, &path, None).await?;
             status.parameters.retain(|parameter| !parameter.differences.is_empty());
-            tell(&status, json, || show::differences(&status, columns()))?;
+            print_status(&status, json, || show::differences(&status, columns()))?;
             Ok(if status.parameters.is_empty() && status.method.is_some() {
                 Outcome::Done
             } else {
@@ -121,8 +127,13 @@ async fn only_file_system(api: &Api) -> Result<String, Outcome> {
         all.into_iter().filter(|system| system.configured).map(|system| system.name).collect();
     match &names[..] {
         [only] => Ok(only.clone()),
-        [] => Err(Outcome::failed("the configuration has no file system; `fs import` drafts one that runs")),
-        _ => Err(Outcome::usage(&format!("of which file system? --fs {}", names.join(", --fs ")))),
+        [] => Err(Outcome::failed(
+            "the HA configuration has no file system; add a running one with `ctool fs import NAME`",
+        )),
+        _ => Err(Outcome::usage(&format!(
+            "several file systems are configured; select one with --fs {}",
+            names.join(" or --fs ")
+        ))),
     }
 }
 
@@ -131,7 +142,11 @@ async fn fetch(api: &Api, path: &str, name: Option<&str>) -> Result<ParametersSt
     api.get(&format!("{path}{query}")).await.map_err(Outcome::failed)
 }
 
-fn tell(status: &ParametersStatus, json: bool, text: impl FnOnce() -> String) -> Result<Outcome, Outcome> {
+fn print_status(
+    status: &ParametersStatus,
+    json: bool,
+    text: impl FnOnce() -> String,
+) -> Result<Outcome, Outcome> {
     if json {
         say(&serde_json::to_string_pretty(status).map_err(Outcome::failed)?);
     } else {
@@ -141,22 +156,24 @@ fn tell(status: &ParametersStatus, json: bool, text: impl FnOnce() -> String) ->
     Ok(Outcome::Done)
 }
 
-/// The name and the value that the argument of `set` means.
+/// Resolves the argument of `set` to a parameter name and its new value.
 async fn new_value<'a>(api: &Api, path: &str, assignment: &'a str) -> Result<(&'a str, String), Outcome> {
     let present = async |name| -> Result<ParameterStatus, Outcome> {
         fetch(api, path, Some(name))
             .await?
             .parameters
             .pop()
-            .ok_or_else(|| Outcome::failed("the manager's answer is empty"))
+            .ok_or_else(|| Outcome::failed("the manager returned no such parameter"))
     };
     let Some((name, value)) = assignment.split_once('=') else {
         if !io::stdin().is_terminal() {
-            return Err(Outcome::usage(&format!("there is no terminal to edit on: say {assignment}=VALUE")));
+            return Err(Outcome::usage(&format!(
+                "cannot edit the value: standard input is not a terminal; pass {assignment}=VALUE"
+            )));
         }
         return Ok((assignment, edit::on_terminal(&present(assignment).await?)?));
     };
     let Some(stem) = name.strip_suffix(['+', '-']) else { return Ok((name, value.to_owned())) };
-    let moved = edit::moved(&present(stem).await?, &name[stem.len()..], value);
-    Ok((stem, moved.map_err(Outcome::failed)?))
+    let adjusted = edit::adjusted(&present(stem).await?, &name[stem.len()..], value);
+    Ok((stem, adjusted.map_err(Outcome::failed)?))
 }

@@ -1,4 +1,4 @@
-//! Parameters as text.
+//! Renders Lustre parameters as text.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,9 +8,9 @@ use coordinatool_ha_model::file_system::parameters::status::{
     Description, LiveValue, ParameterStatus, ParametersStatus, Side,
 };
 
-/// A row for each setting, and for each parameter without one.
+/// Renders a table with one row for each setting, and one for each parameter that has no setting.
 pub(super) fn list(status: &ParametersStatus, with_help: bool, columns: usize) -> String {
-    let mut table = Table::new(&["PARAMETER", "MGS", "SERVERS", "DIFFERS", "SET BY", "WHAT IT DOES"]);
+    let mut table = Table::new(&["PARAMETER", "MGS", "SERVERS", "DIFFERS", "SET BY", "DESCRIPTION"]);
     for parameter in &status.parameters {
         let whole = parameter.settings.iter().rfind(|setting| setting.name == parameter.name);
         let by = |name: &str| {
@@ -43,20 +43,22 @@ pub(super) fn list(status: &ParametersStatus, with_help: bool, columns: usize) -
     }
     let mut text = String::new();
     match (table.is_empty(), status.method) {
-        (true, Some(_)) => text.push_str("nothing is set; --all shows what can be\n"),
+        (true, Some(_)) => {
+            text.push_str("no parameters are set; pass --all to list the available parameters\n")
+        }
         (true, None) => {}
         (false, _) => table.print(columns, &mut text),
     }
     text
 }
 
-/// All about one parameter.
+/// Renders all details of one parameter.
 pub(super) fn one(parameter: &ParameterStatus, columns: usize) -> String {
     let mut lines = vec![one_line(&parameter.name)];
     let mut add = |label: &str, text: &str| lines.push(format!("  {label:<11} {}", one_line(text)));
     if let Some(known) = &parameter.description {
-        add("does", &known.help);
-        add("takes", &range(known));
+        add("description", &known.help);
+        add("values", &range(known));
         known.default.iter().for_each(|default| add("default", default));
         add(
             "used by",
@@ -92,21 +94,22 @@ pub(super) fn one(parameter: &ParameterStatus, columns: usize) -> String {
     page(&lines.join("\n"), columns)
 }
 
-/// A line for each difference.
+/// Renders one line for each difference.
 pub(super) fn differences(status: &ParametersStatus, columns: usize) -> String {
     let all = status.parameters.iter().flat_map(|parameter| &parameter.differences);
     let mut lines: Vec<String> = all.map(|difference| one_line(&difference.message)).collect();
-    // A setting such as `*.*.job_cleanup_interval` is one of several parameters.
+    // A wildcard setting such as `*.*.job_cleanup_interval` covers several parameters, so its message
+    // repeats.
     let mut seen = BTreeSet::new();
     lines.retain(|line| seen.insert(line.clone()));
     match (lines.is_empty(), status.method) {
         (false, _) => page(&lines.join("\n"), columns),
-        (true, Some(_)) => "nothing differs\n".to_owned(),
-        (true, None) => "nothing was compared\n".to_owned(),
+        (true, Some(_)) => "no differences\n".to_owned(),
+        (true, None) => "cannot compare the parameters: the MGS could not be queried\n".to_owned(),
     }
 }
 
-/// Which values a parameter takes, with their unit.
+/// Formats a parameter's valid values with their unit.
 pub(super) fn range(Description { range, unit, .. }: &Description) -> String {
     if unit.is_empty() { range.clone() } else { format!("{range} ({unit})") }
 }

@@ -1,25 +1,17 @@
-//! Words and names of high availability.
+//! Completion of `halo`, and of the names of hosts, groups and resources.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::CommandFactory;
 use coordinatool_cli_common::api::Api;
-use coordinatool_cli_ha::{WITHOUT_HA, halo, manager_socket, options, validate};
+use coordinatool_cli_ha::{halo, manager_socket, validate};
 use coordinatool_ha_model::status::Status;
 
-use super::names::{Kind, soon};
+use super::names::{Kind, with_timeout};
 use super::words::Given;
 
-/// `ha`, and once more those of its commands that may be typed without it.
-pub(super) fn subcommands() -> Vec<clap::Command> {
-    let mut ha = options::Options::command().name("ha");
-    ha.build();
-    let alone: Vec<_> = WITHOUT_HA.iter().filter_map(|name| ha.find_subcommand(name).cloned()).collect();
-    std::iter::once(ha).chain(alone).collect()
-}
-
-/// All that `halo` can be asked.
+/// Returns the command tree of `halo`.
 pub fn halo() -> clap::Command {
     let mut halo = halo::options::Options::command();
     halo.build();
@@ -27,10 +19,10 @@ pub fn halo() -> clap::Command {
 }
 
 pub(super) fn names(kind: Kind, given: &Given) -> Option<BTreeSet<String>> {
-    soon(manager(kind, given)).or_else(|| configured(kind))
+    with_timeout(manager(kind, given)).or_else(|| configured(kind))
 }
 
-/// Hosts, groups and resources, each with what it is.
+/// Returns the names in `all` that an argument of this kind accepts.
 fn chosen(kind: Kind, all: impl Iterator<Item = (Kind, String)>) -> BTreeSet<String> {
     let fits = |of: Kind| match kind {
         Kind::Object => true,
@@ -50,7 +42,7 @@ async fn manager(kind: Kind, given: &Given) -> Option<BTreeSet<String>> {
     Some(chosen(kind, hosts.chain(groups).chain(resources)))
 }
 
-/// Without a manager its configuration says it, on whose host that may be read.
+/// Reads the names from the local configuration. This is the fallback if no manager responds.
 fn configured(kind: Kind) -> Option<BTreeSet<String>> {
     let config = validate::usual()?;
     let hosts = config.hosts.keys().map(|id| (Kind::Host, id.to_string()));

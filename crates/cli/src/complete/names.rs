@@ -1,4 +1,5 @@
-//! Names for a shell: asked of who knows them, quickly, and none where nobody answers.
+//! Looks up the names that a shell offers: movers, file systems, hosts, groups and resources. A lookup that
+//! fails or is slow yields no names.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -12,10 +13,10 @@ use super::words::Given;
 use crate::hsm::options::Place;
 use crate::hsm::which_daemon;
 
-/// Somebody waits at the keyboard.
-const PATIENCE: Duration = Duration::from_millis(500);
+/// Short, because the user is waiting at the prompt.
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What a name is of.
+/// The kind of name that an argument takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// A mover of the HSM daemon.
@@ -28,12 +29,12 @@ pub enum Kind {
     Group,
     /// A group or a resource.
     Resource,
-    /// Any of these three.
+    /// A host, group or resource.
     Object,
 }
 
 impl Kind {
-    /// By what help calls the value of an option.
+    /// Returns the kind for a clap value name, such as `MOVER`.
     pub fn of(value: &str) -> Option<Self> {
         Some(match value {
             "MOVER" => Self::Mover,
@@ -47,7 +48,7 @@ impl Kind {
     }
 }
 
-/// The names that there are.
+/// Returns the existing names of this kind.
 pub fn names(kind: Kind, given: &Given) -> Vec<String> {
     let found = match kind {
         Kind::FileSystem => {
@@ -57,16 +58,16 @@ pub fn names(kind: Kind, given: &Given) -> Vec<String> {
             );
             return found.into_iter().map(|socket| socket.fsname).collect();
         }
-        Kind::Mover => soon(movers(given)),
+        Kind::Mover => with_timeout(movers(given)),
         _ => super::ha::names(kind, given),
     };
     found.unwrap_or_default().into_iter().collect()
 }
 
-/// What comes in time.
-pub(super) fn soon<T>(work: impl Future<Output = Option<T>>) -> Option<T> {
+/// Runs a lookup. Returns `None` if it fails or times out.
+pub(super) fn with_timeout<T>(work: impl Future<Output = Option<T>>) -> Option<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
-    runtime.block_on(async { tokio::time::timeout(PATIENCE, work).await.ok().flatten() })
+    runtime.block_on(async { tokio::time::timeout(LOOKUP_TIMEOUT, work).await.ok().flatten() })
 }
 
 async fn movers(given: &Given) -> Option<BTreeSet<String>> {

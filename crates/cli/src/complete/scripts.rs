@@ -1,8 +1,8 @@
-//! What shells read to complete a program: each has it tell what can come next.
+//! The completion scripts for bash, zsh and fish. Each script calls the program to get the candidates.
 
 use clap_complete::Shell;
 
-/// `COMP_WORDS` has all words, `=` and `:` among them (bash(1), Programmable Completion).
+/// `COMP_WORDS` has `=` and `:` as separate words (see Programmable Completion in bash(1)).
 const BASH: &str = r#"_FUNCTION() {
 	local current=${COMP_WORDS[COMP_CWORD]} found
 	mapfile -t found < <("${1/#\~/$HOME}" __complete "${COMP_WORDS[@]:1:COMP_CWORD}" 2>/dev/null)
@@ -15,7 +15,8 @@ const BASH: &str = r#"_FUNCTION() {
 complete -F _FUNCTION PROGRAM
 "#;
 
-/// The file is the function's body when it is loaded from `fpath`, and defines it when it is sourced (zshcompsys(1)).
+/// zsh runs this file as the function's body when loading it from `fpath`. When the file is sourced, it
+/// defines the function instead (see zshcompsys(1)).
 const ZSH: &str = r#"#compdef PROGRAM
 _FUNCTION() {
 	local line
@@ -53,7 +54,7 @@ end
 complete -c PROGRAM -f -a '(__FUNCTION)'
 "#;
 
-/// The script for a shell, if it is one that can ask.
+/// Returns the script for `program`, or `None` for a shell other than bash, zsh and fish.
 pub fn script(shell: Shell, program: &str) -> Option<String> {
     let script = match shell {
         Shell::Bash => BASH,

@@ -1,4 +1,4 @@
-//! What can stand at the end of a command line that is being typed.
+//! Finds the completion candidates for a partly typed command line.
 
 use std::collections::BTreeMap;
 
@@ -6,16 +6,16 @@ use clap::{Arg, Command, ValueHint};
 
 use super::names::{Kind, names};
 
-/// What a shell offers.
+/// The candidates for the word at the cursor.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Words, each with what it means.
+    /// These words, each with a description.
     Words(Vec<(String, String)>),
-    /// Files.
+    /// File names, which the shell lists itself.
     Files,
 }
 
-/// Values of options that were typed already, by the options' long names.
+/// The option values that have already been typed, by argument id.
 pub type Given = BTreeMap<String, String>;
 
 fn takes_value(arg: &Arg) -> bool {
@@ -28,7 +28,7 @@ fn long<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
         .find(|arg| arg.get_long_and_visible_aliases().is_some_and(|all| all.contains(&name)))
 }
 
-/// The option of a word like `-vn` whose value is the next word.
+/// Returns the option in a cluster such as `-vn` that takes the next word as its value.
 fn short<'a>(command: &'a Command, letters: &str) -> Option<&'a Arg> {
     let of = |letter| command.get_arguments().find(|arg| arg.get_short() == Some(letter));
     let (at, arg) = letters
@@ -37,11 +37,14 @@ fn short<'a>(command: &'a Command, letters: &str) -> Option<&'a Arg> {
     (at + 1 == letters.len()).then_some(arg)
 }
 
-/// What can come next; the last of `words` is what was typed of it. bash has a `=` as a word of its own.
+/// Returns the candidates for the last of `words`, which is the partial word at the cursor. bash passes `=`
+/// as a separate word.
 pub fn next(program: Command, words: &[String]) -> Next {
     let Some((last, before)) = words.split_last() else { return Next::Words(Vec::new()) };
     let mut command = &program;
-    let (mut pending, mut position, mut only_words): (Option<&Arg>, usize, bool) = (None, 0, false);
+    let mut pending: Option<&Arg> = None;
+    let mut position = 0;
+    let mut only_words = false;
     let mut given = Given::new();
     for word in before {
         if let Some(arg) = pending {
@@ -78,13 +81,13 @@ pub fn next(program: Command, words: &[String]) -> Next {
     if last.starts_with('-') && !only_words {
         return Next::Words(options(command, last));
     }
-    // Behind another word there is none.
+    // A subcommand cannot follow a positional argument.
     let below = command
         .get_subcommands()
         .filter(|one| position == 0 && !one.is_hide_set() && one.get_name().starts_with(last.as_str()));
     let mut found: Vec<(String, String)> =
         below.map(|one| (one.get_name().to_owned(), first_line(one.get_about()))).collect();
-    // The last one may be there several times.
+    // The last positional argument may be repeatable.
     let positional = command.get_positionals().nth(position).or_else(|| {
         command
             .get_positionals()
@@ -103,7 +106,8 @@ fn first_line(text: Option<&clap::builder::StyledStr>) -> String {
     text.map(ToString::to_string).unwrap_or_default().lines().next().unwrap_or_default().to_owned()
 }
 
-/// Options with long names that begin so, and short ones that have none.
+/// Returns the options that start with `typed`. An option is offered by its short name only if it has no long
+/// name.
 fn options(command: &Command, typed: &str) -> Vec<(String, String)> {
     let shown = command.get_arguments().filter(|arg| !arg.is_positional() && !arg.is_hide_set());
     let name = |arg: &Arg| match arg.get_long() {
@@ -114,7 +118,7 @@ fn options(command: &Command, typed: &str) -> Vec<(String, String)> {
     all.filter(|(name, _)| name.starts_with(typed)).collect()
 }
 
-/// Values of an option or positional argument that begin so.
+/// Returns the values of `arg` that start with `typed`, each prefixed with `before`.
 fn values(arg: &Arg, typed: &str, before: &str, given: &Given) -> Next {
     let possible = arg.get_possible_values();
     let name = arg.get_value_names().and_then(|names| names.first()).map_or("", |name| name.as_str());
@@ -128,7 +132,7 @@ fn values(arg: &Arg, typed: &str, before: &str, given: &Given) -> Next {
     } else {
         Vec::new()
     };
-    // What a terminal obeys is no name to type.
+    // Names come from the server. Drop those with control characters, which a terminal would interpret.
     let fits = |(word, _): &(String, String)| word.starts_with(typed) && !word.chars().any(char::is_control);
     Next::Words(
         all.into_iter().filter(fits).map(|(word, about)| (format!("{before}{word}"), about)).collect(),
@@ -148,9 +152,14 @@ mod tests {
     }
 
     #[test]
-    fn what_can_come_next_is_offered() {
+    fn candidates_match_the_position_in_the_command() {
         for (line, wanted) in [
-            ("h", &["history", "ha"][..]),
+            ("h", &["hsm", "ha"][..]),
+            ("mover un", &["undrain", "unquarantine"]),
+            ("request cancel --action re", &["restore", "remove"]),
+            ("file explain ", &["(files)"]),
+            ("fs param d", &["diff"]),
+            ("ha c", &["confirm-off", "clear"]),
             ("--lo", &["--lock", "--lock-quit"]),
             ("-Q --fsn", &["--fsname"]),
             ("-Q --time", &["--timeout"]),

@@ -1,4 +1,5 @@
-//! What the daemon of this host knows of a file's request, where there is one that this user may ask.
+//! Queries the local daemon about a file's request, to add detail to messages. Yields nothing if no daemon is
+//! accessible.
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,18 +13,19 @@ use lustreapi_sys::Fid;
 use crate::hsm::options::Place;
 use crate::hsm::{render, which_daemon};
 
-/// It is asked for a word of explanation: nobody waits for that.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// Short, because the result only improves a message.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn report(of: &Place, path: &Path, fid: Fid) -> Option<FileReport> {
     let socket = which_daemon::socket(of, &[path.to_str()?.to_owned()]).ok()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
     let question = format!("/api/v1/hsm/explain?fid={}", segment(&FidText(fid).to_string()));
-    runtime
-        .block_on(async { tokio::time::timeout(PATIENCE, Api::new(&socket).get(&question)).await.ok()?.ok() })
+    runtime.block_on(async {
+        tokio::time::timeout(LOOKUP_TIMEOUT, Api::new(&socket).get(&question)).await.ok()?.ok()
+    })
 }
 
-/// Why the request of a file waits.
+/// Returns the first reason why the file's request is still queued.
 pub fn why_waits(of: &Place, path: &Path, fid: Fid) -> Option<String> {
     let report = report(of, path, fid)?;
     let reasons = report.requests.iter().flat_map(|request| &request.reasons).map(|reason| &reason.text);
@@ -31,7 +33,7 @@ pub fn why_waits(of: &Place, path: &Path, fid: Fid) -> Option<String> {
     reasons.chain(obstacles).next().map(|text| one_line(text))
 }
 
-/// The error with which the last request of a file ended.
+/// Returns the error with which the file's last request failed.
 pub fn why_failed(of: &Place, path: &Path, fid: Fid) -> Option<String> {
     let ended = report(of, path, fid)?.history.into_iter().next()?;
     (ended.status != 0).then(|| render::errno(ended.status))

@@ -1,9 +1,10 @@
-//! `archive`, `restore`, `release`, `remove` and `wait`: what users ask of HSM for their files, on any node that has the file
-//! system mounted.
+//! `ctool file`: archives, restores, releases and removes files, on any node that has the file system
+//! mounted.
 //!
-//! Lustre itself is asked, through the files: no daemon is needed, and no other right than the files' own. [`list`] reads file
-//! lists, `select` finds the files that need a request, [`operation`] has Lustre's rules for each action, `request` submits the
-//! requests, `wait` polls for their completion, and `progress` reports it.
+//! The requests go to Lustre directly, so they need no daemon and no privileges beyond access to the files.
+//! [`list`] reads file lists, `select` finds the files that need a request, [`operation`] has Lustre's rules
+//! for each action, `request` submits the requests, `wait` polls for their completion, and `progress` reports
+//! it.
 
 mod daemon;
 pub mod list;
@@ -30,10 +31,10 @@ use self::progress::Amount;
 use super::hsm::options::{Command, Options, Place};
 use super::hsm::{Outcome, Run, Stop, print_json};
 
-/// So many questions are under way at the same time: what takes time is the way to the servers.
-const AT_ONCE: usize = 8;
+/// The number of concurrent Lustre calls. Their duration is dominated by the round trip to the servers.
+const CONCURRENCY: usize = 8;
 
-/// What is to be done.
+/// One action to apply to a set of files.
 #[derive(Debug)]
 struct Job<'a> {
     aim: Aim,
@@ -41,14 +42,14 @@ struct Job<'a> {
     data: &'a [u8],
     /// Archive files that have an up-to-date copy, too.
     force: bool,
-    /// Lustre is asked for it; else somebody has done that.
-    asks: bool,
-    /// How long to wait for the end; `None` for not at all.
+    /// Whether to submit requests. False for `wait`, which waits for requests from someone else.
+    submits: bool,
+    /// `None` returns without waiting for completion.
     wait: Option<Patience>,
     place: &'a Place,
 }
 
-/// A file that is not yet as it should be.
+/// A file that has not reached the target state yet.
 #[derive(Debug)]
 struct Pending {
     path: PathBuf,
@@ -57,35 +58,35 @@ struct Pending {
     mount: usize,
     /// Lustre considers its copy up to date, and ignores an archive request until the file is marked dirty.
     needs_dirty_flag: bool,
-    /// Lustre has taken the request.
-    asked: bool,
-    /// Bytes that were moved when its request was last looked at.
-    moved: u64,
-    /// When that was.
-    looked: Option<Instant>,
+    /// Lustre has accepted the request.
+    submitted: bool,
+    /// The bytes copied so far, as of `last_checked`.
+    copied_bytes: u64,
+    /// When the MDT was last queried for this file's request.
+    last_checked: Option<Instant>,
 }
 
-/// A file for which it does not work.
+/// A file for which the action failed.
 #[derive(Debug, Serialize)]
 struct Failure {
     path: String,
     error: String,
 }
 
-/// What has become of all files.
+/// The results for all files.
 #[derive(Debug, Default)]
 struct Report {
-    /// Were so already.
+    /// Files that were already in the target state.
     already: u64,
-    /// Were done while it was waited for.
+    /// Files that reached the target state during this run.
     done: Amount,
-    /// Directories and the like in lists.
+    /// List entries that are not regular files, such as directories and comments.
     left_out: u64,
     failures: Vec<Failure>,
 }
 
 impl Report {
-    /// Tells a failure at once: the rest may take hours.
+    /// Records a failure and prints it immediately, because the remaining files may take hours.
     fn fail(&mut self, path: &Path, error: impl Into<String>) {
         let failure = Failure { path: path.display().to_string(), error: error.into() };
         complain(&format!("{}: {}", shown(path), failure.error));
@@ -104,7 +105,7 @@ fn shown(path: &Path) -> String {
 /// Runs a subcommand about files; `None` if it is another one.
 pub fn run(options: &Options) -> Option<Run> {
     let place = &options.place;
-    let new = |aim| Job { aim, archive_id: 0, data: &[], force: false, asks: true, wait: None, place };
+    let new = |aim| Job { aim, archive_id: 0, data: &[], force: false, submits: true, wait: None, place };
     let (job, ask) = match &options.command {
         Command::Archive(options) => {
             (Job { archive_id: options.archive, force: options.force, ..new(Aim::Archive) }, &options.ask)
@@ -115,7 +116,7 @@ pub fn run(options: &Options) -> Option<Run> {
             return Some(new(Aim::Release).run(&release.which, release.plain.json));
         }
         Command::Wait(wait) => {
-            let job = Job { asks: false, wait: Some(wait.patience), ..new(wait.aim) };
+            let job = Job { submits: false, wait: Some(wait.patience), ..new(wait.aim) };
             return Some(job.run(&wait.which, wait.plain.json));
         }
         _ => return None,
@@ -125,8 +126,8 @@ pub fn run(options: &Options) -> Option<Run> {
     Some(job.run(&ask.which, ask.plain.json))
 }
 
-/// Calls `work` for each item, several at a time. The results are in order.
-fn at_once<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
+/// Applies `work` to all items concurrently, and returns the results in the order of the items.
+fn parallel_map<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
     let next = AtomicUsize::new(0);
     let some = || {
         let mut own = Vec::new();
@@ -137,7 +138,7 @@ fn at_once<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<
         }
     };
     let mut results: Vec<(usize, R)> = std::thread::scope(|scope| {
-        let workers: Vec<_> = (0..AT_ONCE.min(items.len())).map(|_| scope.spawn(some)).collect();
+        let workers: Vec<_> = (0..CONCURRENCY.min(items.len())).map(|_| scope.spawn(some)).collect();
         let ended = workers.into_iter().map(|worker| worker.join());
         ended.flat_map(|own| own.unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
     });
@@ -147,25 +148,25 @@ fn at_once<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<
 
 impl Job<'_> {
     fn run(&self, which: &Files, json: bool) -> Run {
-        let most = most_files(self.data.len())
-            .ok_or_else(|| Stop::Usage("--data: longer than Lustre takes, which is 1649 bytes".to_owned()))?;
+        let batch_size = most_files(self.data.len())
+            .ok_or_else(|| Stop::Usage("--data is too long: Lustre accepts at most 1649 bytes".to_owned()))?;
         let begun = Instant::now();
         let mut report = Report::default();
         let mut mounts = Mounts::default();
         let mut pending = self.select(which, &mut mounts, &mut report)?;
-        if self.asks {
-            self.request(&mounts, most, &mut pending, &mut report);
+        if self.submits {
+            self.request(&mounts, batch_size, &mut pending, &mut report);
         }
-        let asked = pending.len() as u64;
+        let submitted = pending.len() as u64;
         if let Some(patience) = self.wait {
-            self.wait(&patience, begun, &mounts, most, &mut pending, &mut report);
+            self.wait(&patience, begun, &mounts, batch_size, &mut pending, &mut report);
         }
         let left = if self.wait.is_some() { pending.len() as u64 } else { 0 };
         if json {
             print_json(&serde_json::json!({
                 "action": self.aim.words().0,
                 "already": report.already,
-                "requested": asked,
+                "requested": submitted,
                 "done": report.done.files,
                 "bytes": report.done.bytes,
                 "left": left,
@@ -174,7 +175,7 @@ impl Job<'_> {
                 "seconds": begun.elapsed().as_secs_f64(),
             }))?;
         } else {
-            print(&self.summary(&report, asked, left, begun.elapsed()));
+            print(&self.summary(&report, submitted, left, begun.elapsed()));
         }
         Ok(match (report.failures.is_empty(), left) {
             (false, _) => Outcome::Failed,
@@ -183,7 +184,7 @@ impl Job<'_> {
         })
     }
 
-    fn summary(&self, report: &Report, asked: u64, left: u64, took: Duration) -> String {
+    fn summary(&self, report: &Report, submitted: u64, left: u64, took: Duration) -> String {
         let (verb, done) = self.aim.words();
         let mut parts = Vec::new();
         if self.wait.is_some() {
@@ -192,17 +193,17 @@ impl Job<'_> {
         } else if self.aim == Aim::Release {
             parts.push(format!("{} {done}", count(report.done.files, "file")));
         } else {
-            parts.push(format!("{verb} requested for {}", count(asked, "file")));
+            parts.push(format!("{verb} requested for {}", count(submitted, "file")));
         }
         let mut add = |number: u64, what: &str| {
             if number > 0 {
                 parts.push(format!("{number} {what}"));
             }
         };
-        add(report.already, if self.aim == Aim::Restore { "there already" } else { "so already" });
+        add(report.already, if self.aim == Aim::Restore { "already online" } else { "already done" });
         add(report.failures.len() as u64, "failed");
-        add(left, "still under way");
-        add(report.left_out, "left out: not files");
+        add(left, "still in progress");
+        add(report.left_out, "skipped (not regular files)");
         parts.join(", ") + "\n"
     }
 }
@@ -221,8 +222,8 @@ mod tests {
     #[test]
     fn results_are_in_order() {
         let items: Vec<u64> = (0..1000).collect();
-        let twice = at_once(&items, |item| item * 2);
+        let twice = parallel_map(&items, |item| item * 2);
         assert!(twice.iter().zip(&items).all(|(twice, item)| *twice == item * 2) && twice.len() == 1000);
-        assert!(at_once(&[0; 0], |item: &i32| *item).is_empty());
+        assert!(parallel_map(&[0; 0], |item: &i32| *item).is_empty());
     }
 }

@@ -1,4 +1,4 @@
-//! What can be asked for files, and when it is so.
+//! The HSM actions on files, with Lustre's rules for when each is complete or not allowed.
 
 use coordinatool_lustre::file::HsmFile;
 use lustreapi_sys::abi::{
@@ -8,22 +8,22 @@ use lustreapi_sys::abi::{
 
 use crate::hsm::render;
 
-/// What is wanted of files.
+/// An HSM action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Aim {
-    /// A copy in the archive, as the file is
+    /// The archive has an up-to-date copy
     Archive,
-    /// The data in Lustre
+    /// The data is in Lustre
     Restore,
-    /// The data in the archive only
+    /// The data is only in the archive
     #[value(skip)]
     Release,
-    /// No copy in the archive
+    /// The archive has no copy
     Remove,
 }
 
 impl Aim {
-    /// As requests have it.
+    /// Returns the action's `HUA_*` code.
     pub fn hua(self) -> u32 {
         match self {
             Self::Archive => HUA_ARCHIVE,
@@ -33,7 +33,7 @@ impl Aim {
         }
     }
 
-    /// The subcommand, and what its files are when it is done.
+    /// Returns the action's verb and its past participle, for messages.
     pub fn words(self) -> (&'static str, &'static str) {
         match self {
             Self::Archive => ("archive", "archived"),
@@ -43,7 +43,8 @@ impl Aim {
         }
     }
 
-    /// Whether a file is as it should be. An MDT sets these flags before it forgets the request.
+    /// Returns whether a file with these HSM flags is in the target state. The MDT sets the flags before it
+    /// drops the request.
     pub fn is_reached(self, flags: u32) -> bool {
         match self {
             Self::Archive => flags & (HS_ARCHIVED | HS_DIRTY | HS_LOST) == HS_ARCHIVED,
@@ -53,55 +54,64 @@ impl Aim {
         }
     }
 
-    /// Why Lustre would refuse: `mdt_hsm_is_action_compat` (mdt/mdt_coordinator.c), `mdt_hsm_release` (mdt/mdt_open.c).
+    /// Returns why Lustre would reject the action. See `mdt_hsm_is_action_compat` (mdt/mdt_coordinator.c) and
+    /// `mdt_hsm_release` (mdt/mdt_open.c).
     pub fn obstacle(self, file: &HsmFile, archive_id: u32) -> Option<String> {
         let is = |flags: u32| file.flags & flags != 0;
         let text = match self {
             Self::Archive if is(HS_EXISTS) && archive_id != 0 && archive_id != file.archive_id => {
-                return Some(format!("has a copy in archive {} already: remove that first", file.archive_id));
+                return Some(format!(
+                    "already has a copy in archive {}; remove that copy first",
+                    file.archive_id
+                ));
             }
             Self::Archive if is(HS_RELEASED) && is(HS_LOST) => {
                 "is lost: its copy is missing from the archive, and Lustre has no data to archive again"
             }
             Self::Archive if is(HS_RELEASED) => "is released: restore it before archiving it again",
             Self::Archive if is(HS_NOARCHIVE) => {
-                "is marked not to be archived (lfs hsm_clear --noarchive ends that)"
+                "has the noarchive flag; clear it with `lfs hsm_clear --noarchive`"
             }
             Self::Restore if is(HS_LOST) => "is lost: its copy is missing from the archive",
-            Self::Restore if !is(HS_ARCHIVED) => "is released, but has no whole copy in the archive",
+            Self::Restore if !is(HS_ARCHIVED) => "is released, but has no complete copy in the archive",
             Self::Release if is(HS_NORELEASE) => {
-                "is marked not to be released (lfs hsm_clear --norelease ends that)"
+                "has the norelease flag; clear it with `lfs hsm_clear --norelease`"
             }
             Self::Release if is(HS_LOST) => "has lost its copy in the archive: archive it again",
             Self::Release if !is(HS_ARCHIVED) => "is not archived",
             Self::Release if is(HS_DIRTY) => "was changed after it was archived: archive it again",
-            Self::Remove if is(HS_RELEASED) => "is released: the copy in the archive is all there is of it",
+            Self::Remove if is(HS_RELEASED) => {
+                "is released, so the copy in the archive is its only data; restore it first"
+            }
             _ => return None,
         };
         Some(text.to_owned())
     }
 
-    /// What an error of Lustre means.
+    /// Explains the errno with which Lustre rejected the action.
     pub fn refusal(self, errno: i32) -> String {
         let why = match (errno, self) {
             // `mdt_hsm_add_actions` (mdt/mdt_hsm_cdt_client.c, 2.15.8). A disabled coordinator does accept requests.
             (libc::EAGAIN, Self::Archive | Self::Remove | Self::Restore) => {
                 "the HSM coordinator of its MDT is stopped or still starting (see mdt.*.hsm_control on the MDS)"
             }
-            // `hsm_action_permission` (mdt/mdt_hsm_cdt_client.c): only restores, unless the parameters say more.
+            // `hsm_action_permission` (mdt/mdt_hsm_cdt_client.c) allows only restores by default.
             (libc::EPERM, Self::Archive | Self::Remove | Self::Restore) => {
-                "Lustre does not let this user ask for it: mdt.*.hsm.user_request_mask, group_request_mask and \
-                 other_request_mask say what users may"
+                "Lustre does not allow this user to request the action; see \
+                     mdt.*.hsm.user_request_mask, group_request_mask and other_request_mask"
             }
             // The flags were checked before, which leaves the comparison of data versions in `mdt_hsm_release`.
             (libc::EPERM, Self::Release) => {
-                "cannot be released: its data version changed after it was archived, for example by `lfs mirror \
-                 extend` or `split`. Run `coordinatool-client archive --force` on it, then release it"
+                "cannot be released: its data version changed after it was archived, for example \
+                     by `lfs mirror extend` or `split`. Run `ctool file archive --force` on it, then \
+                     release it"
             }
             // `mdt_hsm_request` (mdt/mdt_hsm.c).
-            (libc::EACCES, _) => "it may not be written, or the nodemap of this host does not allow hsm_ops",
-            (libc::EBUSY | libc::ETXTBSY, Self::Release) => "somebody has it open",
-            (libc::ENOENT, _) => "it was deleted meanwhile",
+            (libc::EACCES, _) => {
+                "the file is not writable, or the nodemap of this host does not allow hsm_ops"
+            }
+            (libc::EBUSY | libc::ETXTBSY, Self::Release) => "cannot be released while a process has it open",
+            (libc::ENOENT, _) => "was deleted before the request was submitted",
             _ => return render::errno(errno),
         };
         why.to_owned()
@@ -112,9 +122,10 @@ impl Aim {
 mod tests {
     use super::*;
 
-    /// Each state of a file, and for archive, restore, release and remove: `=` is so already, `+` may be asked, `-` may not.
+    /// For each state, the four characters stand for archive, restore, release and remove: `=` is already
+    /// done, `+` is allowed, `-` is rejected.
     #[test]
-    fn what_may_be_asked_goes_by_the_state() {
+    fn the_allowed_actions_depend_on_the_hsm_flags() {
         let cases = [
             (0, "+=-="),
             (HS_EXISTS, "+=-+"),

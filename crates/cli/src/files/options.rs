@@ -1,4 +1,4 @@
-//! What `archive`, `restore`, `release`, `remove` and `wait` take.
+//! The arguments of the `ctool file` subcommands.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,19 +10,20 @@ use lustreapi_sys::Fid;
 use super::operation::Aim;
 use crate::hsm::options::{MoverOptions, Plain};
 
-/// What help calls the options by which files are chosen.
-const FILES: &str = "Which files";
+/// The help heading of the options that select files.
+const FILES: &str = "File selection";
 
-/// Which files.
+/// The files to act on.
 #[derive(Debug, Clone, Default, Args)]
 pub struct Files {
-    /// Paths or FIDs; `-` reads a list of them from standard input
+    /// Paths or FIDs; `-` reads a list from standard input
     #[arg(value_name = "FILE")]
     pub files: Vec<PathBuf>,
-    /// Files of this list: one path or FID per line, or the output of `lfs hsm_state` or `rbh-report`; `-` for standard input
+    /// Read the files from a list: one path or FID per line, or the output of `lfs hsm_state` or
+    /// `rbh-report`; `-` is standard input
     #[arg(long, value_name = "LIST", help_heading = FILES)]
     pub from_file: Vec<PathBuf>,
-    /// Names in lists end with a NUL (find -print0), also where a list has only one
+    /// Names in lists end with NUL, as from `find -print0`; detected automatically if a list contains a NUL
     #[arg(short = '0', long, help_heading = FILES)]
     pub null: bool,
     /// Include all files below directories, whether named here or in a list
@@ -30,44 +31,40 @@ pub struct Files {
     pub recursive: bool,
 }
 
-/// How long to wait.
+/// The options that control a wait.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct Patience {
-    /// End after so long, with 124, and leave the rest to go on: 90s, 30m, 2h
+    /// Stop waiting after this time, such as 90s, 30m or 2h, and exit with 124; the requests continue
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub timeout: Option<Duration>,
-    /// How often to say how far it is, where that is no terminal
+    /// Interval between progress lines if standard error is not a terminal
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "1m")]
     pub interval: Duration,
 }
 
-/// `restore`, `remove`.
+/// Options of `ctool file restore` and `ctool file remove`.
 #[derive(Debug, Clone, Args)]
 pub struct AskOptions {
-    /// Which.
     #[command(flatten)]
     pub which: Files,
-    /// Wait until it is done; --timeout does as well
+    /// Wait until all requests have completed; implied by --timeout
     #[arg(short, long)]
     pub wait: bool,
-    /// How long.
     #[command(flatten)]
     pub patience: Patience,
-    /// For the copytool, as `lfs --data` has it: `tag=a`
+    /// Data to pass to the copytool, such as `tag=a` (like `lfs hsm_archive --data`)
     #[arg(short = 'D', long, value_name = "DATA", default_value = "", hide_default_value = true)]
     pub data: String,
-    /// How to show it.
     #[command(flatten)]
     pub plain: Plain,
 }
 
-/// `archive`.
+/// Options of `ctool file archive`.
 #[derive(Debug, Clone, Args)]
 pub struct ArchiveOptions {
-    /// As others.
     #[command(flatten)]
     pub ask: AskOptions,
-    /// To this archive [default: that of the file's copy, or the MDT's default]
+    /// Archive id [default: the id of the file's existing copy, or the MDT's default]
     #[arg(short = 'A', long, value_name = "ID", default_value_t = 0, hide_default_value = true)]
     pub archive: u32,
     /// Make a new copy even if Lustre considers the existing one up to date
@@ -75,36 +72,32 @@ pub struct ArchiveOptions {
     pub force: bool,
 }
 
-/// `wait`.
+/// Options of `ctool file wait`.
 #[derive(Debug, Clone, Args)]
 pub struct WaitOptions {
-    /// Which.
     #[command(flatten)]
     pub which: Files,
-    /// For the end of what
+    /// Action to wait for
     #[arg(long = "for", value_name = "ACTION", default_value = "restore")]
     pub aim: Aim,
-    /// How long.
     #[command(flatten)]
     pub patience: Patience,
-    /// How to show it.
     #[command(flatten)]
     pub plain: Plain,
 }
 
-/// `release`: of files, or of a mover from its quarantine.
+/// Options of `ctool file release`, and of the older `release`, which also accepts a mover.
 #[derive(Debug, Clone, Args)]
 pub struct ReleaseOptions {
-    /// Which.
     #[command(flatten)]
     pub which: Files,
-    /// How to show it.
     #[command(flatten)]
     pub plain: Plain,
 }
 
 impl ReleaseOptions {
-    /// The mover that is meant: a single word without a slash that names no file of a Lustre here.
+    /// Returns the mover that the older `release` command refers to, if any. That is the case for a single
+    /// argument that has no slash and is neither a FID nor a Lustre file in the working directory.
     pub fn mover(&self) -> Option<MoverOptions> {
         let Files { files, from_file, recursive, .. } = &self.which;
         let [name] = files.as_slice() else { return None };
@@ -123,13 +116,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_word_is_a_mover_as_ever() {
+    fn the_old_release_takes_a_plain_word_for_a_mover() {
         let release = |files: &[&str]| {
             let which = Files { files: files.iter().map(PathBuf::from).collect(), ..Files::default() };
             ReleaseOptions { which, plain: Plain::default() }.mover().map(|options| options.mover)
         };
         assert_eq!(release(&["mover1"]), Some("mover1".to_owned()));
-        // A file here, though not of a Lustre.
+        // The file exists, but is not on Lustre.
         assert_eq!(release(&["Cargo.toml"]), Some("Cargo.toml".to_owned()));
         for files in [&["./mover1"][..], &["/a"], &["a", "b"], &["-"], &["[0x200000401:0x1:0x0]"], &[]] {
             assert_eq!(release(files), None, "{files:?}");

@@ -1,4 +1,4 @@
-//! Handing requests to Lustre.
+//! Submits HSM requests to Lustre.
 
 use std::io;
 
@@ -8,9 +8,9 @@ use lustreapi_sys::abi::EXTENT_EOF;
 use lustreapi_sys::request::UserRequest;
 
 use super::operation::Aim;
-use super::{Job, Pending, Report, at_once};
+use super::{Job, Pending, Report, parallel_map};
 
-/// Why a file has no request.
+/// The reason why a file's request was not submitted.
 #[derive(Debug)]
 enum RequestError {
     /// Lustre rejected the request.
@@ -20,23 +20,26 @@ enum RequestError {
 }
 
 impl Job<'_> {
-    /// Asks for all that was not asked for, up to `most` files at a time. What is refused goes from `pending` into the report,
-    /// except for what a stopped coordinator may take later, if that is waited for.
+    /// Submits a request for every file in `pending` that has none, in batches of `batch_size`.
+    ///
+    /// Rejected files move from `pending` to `report`. When waiting, files that were rejected because the
+    /// MDT's coordinator is stopped stay pending for a retry.
     pub(super) fn request(
         &self,
         mounts: &Mounts,
-        most: usize,
+        batch_size: usize,
         pending: &mut Vec<Pending>,
         report: &mut Report,
     ) {
-        // Releases are done at once, and file by file also by the kernel (`ll_dir_ioctl`, llite/dir.c).
-        let most = if self.aim == Aim::Release { 1 } else { most };
-        let mut unasked: Vec<usize> = (0..pending.len()).filter(|at| !pending[*at].asked).collect();
-        unasked.sort_by_key(|at| pending[*at].mount);
+        // A release is synchronous, and the kernel handles one file at a time anyway (`ll_dir_ioctl`,
+        // llite/dir.c).
+        let batch_size = if self.aim == Aim::Release { 1 } else { batch_size };
+        let mut unsubmitted: Vec<usize> = (0..pending.len()).filter(|at| !pending[*at].submitted).collect();
+        unsubmitted.sort_by_key(|at| pending[*at].mount);
         let same_mount = |one: &usize, other: &usize| pending[*one].mount == pending[*other].mount;
         let batches: Vec<&[usize]> =
-            unasked.chunk_by(same_mount).flat_map(|batch| batch.chunks(most)).collect();
-        let answers = at_once(&batches, |batch| self.request_batch(mounts, pending, batch));
+            unsubmitted.chunk_by(same_mount).flat_map(|batch| batch.chunks(batch_size)).collect();
+        let answers = parallel_map(&batches, |batch| self.request_batch(mounts, pending, batch));
         let mut results: Vec<Option<Result<(), RequestError>>> = pending.iter().map(|_| None).collect();
         for (at, result) in answers.into_iter().flatten() {
             results[at] = Some(result);
@@ -49,14 +52,17 @@ impl Job<'_> {
                 false
             }
             Some(Ok(())) => {
-                file.asked = true;
+                file.submitted = true;
                 true
             }
             Some(Err(RequestError::MarkDirty(error))) => {
                 let why = text(&error);
                 report.fail(
                     &file.path,
-                    format!("cannot mark it dirty for a new copy, as only its owner and root may: {why}"),
+                    format!(
+                        "cannot mark the file dirty to force a new copy (only its owner and root can): \
+                         {why}"
+                    ),
                 );
                 false
             }
@@ -73,8 +79,8 @@ impl Job<'_> {
         });
     }
 
-    /// Asks for some files of one mount. If one is refused, each is asked for alone: those that were taken are known then, which
-    /// is no error.
+    /// Submits one request for several files on the same mount. If Lustre rejects it, submits each file
+    /// separately to find the cause. Resubmitting a file that Lustre already accepted is not an error.
     fn request_batch(
         &self,
         mounts: &Mounts,

@@ -1,4 +1,4 @@
-//! From the command line and the lists to the files that need a request.
+//! Expands the arguments and lists to the files that need a request.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, HashSet};
@@ -14,22 +14,22 @@ use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
 use super::list::{Entry, Named};
 use super::operation::Aim;
 use super::options::Files;
-use super::{Job, Pending, Report, at_once, shown};
+use super::{Job, Pending, Report, parallel_map, shown};
 use crate::files::list;
 use crate::hsm::Stop;
 
-/// Sorts files into those that need a request, those that do not, and those that cannot have one.
+/// Sorts files into three kinds: needs a request, already done, and failed.
 struct Selection<'a> {
     job: &'a Job<'a>,
     mounts: &'a mut Mounts,
     report: &'a mut Report,
-    /// Mount and FID of each file so far: lists repeat names, and a file may have several.
+    /// The mount and FID of each file so far. Lists can repeat names, and a file can have several hard links.
     seen: HashSet<(usize, Fid)>,
     pending: Vec<Pending>,
 }
 
 impl Job<'_> {
-    /// The files that need a request. All others are counted or named in `report`.
+    /// Returns the files that need a request, and records all others in `report`.
     pub(super) fn select(
         &self,
         which: &Files,
@@ -51,15 +51,18 @@ impl Job<'_> {
 }
 
 impl Files {
-    /// The paths of the command line and of all lists. FIDs are those of the file system `fsname`, or of the only one.
+    /// Returns the paths from the arguments and all lists. FIDs refer to the file system `fsname`, or to the
+    /// only mounted one.
     fn named(&self, fsname: Option<&str>, report: &mut Report) -> Result<Vec<Named>, Stop> {
         let is_stdin = |path: &&PathBuf| path.as_os_str() == "-";
         let lists = self.from_file.iter().chain(self.files.iter().filter(is_stdin));
         if lists.clone().filter(is_stdin).count() > 1 {
-            return Err(Stop::Usage("standard input can be read once only".to_owned()));
+            return Err(Stop::Usage("standard input (`-`) can be given only once".to_owned()));
         }
         if self.files.is_empty() && self.from_file.is_empty() {
-            return Err(Stop::Usage("which files? Name them, or a list with --from-file".to_owned()));
+            return Err(Stop::Usage(
+                "no files given; pass paths or FIDs, or a list with --from-file".to_owned(),
+            ));
         }
         let by_fid = LazyCell::new(|| by_fid_directory(fsname));
         let mut found = Vec::new();
@@ -96,7 +99,7 @@ impl Files {
 impl Selection<'_> {
     /// Queries the state of each file. Returns the directories among them.
     fn add(&mut self, named: Vec<Named>) -> Vec<Named> {
-        let looks = at_once(&named, |named| file::look(&named.path));
+        let looks = parallel_map(&named, |named| file::look(&named.path));
         let mut directories = Vec::new();
         for (named, look) in named.into_iter().zip(looks) {
             match look {
@@ -110,7 +113,7 @@ impl Selection<'_> {
     }
 
     fn add_file(&mut self, path: PathBuf, found: &HsmFile) {
-        let Job { aim, archive_id, force, asks, .. } = *self.job;
+        let Job { aim, archive_id, force, submits, .. } = *self.job;
         let mount = self.mounts.of(&path, found);
         if mount.as_ref().is_ok_and(|mount| !self.seen.insert((*mount, found.fid))) {
             return;
@@ -132,9 +135,9 @@ impl Selection<'_> {
                 size: found.size,
                 mount,
                 needs_dirty_flag: aim == Aim::Archive && seems_up_to_date,
-                asked: !asks,
-                moved: 0,
-                looked: None,
+                submitted: !submits,
+                copied_bytes: 0,
+                last_checked: None,
             }),
             Err(error) => self.report.fail(&path, file::text(&error)),
         }
@@ -156,7 +159,7 @@ impl Selection<'_> {
 
     /// Reports directories that are not searched. In a list they are no failure, because `find` prints them too.
     fn skip_directories(&mut self, directories: &[Named]) {
-        const HINT: &str = "-r is for the files below it";
+        const HINT: &str = "pass -r to include the files below it";
         let (listed, typed): (Vec<&Named>, Vec<&Named>) = directories.iter().partition(|named| named.listed);
         for directory in typed {
             self.report.fail(&directory.path, format!("is a directory: {HINT}"));
@@ -166,7 +169,7 @@ impl Selection<'_> {
             [] => {}
             [only] => complain(&format!("{}: skipped: is a directory; {HINT}", shown(&only.path))),
             [first, ..] => complain(&format!(
-                "skipped {} directories, such as {}; -r is for the files below them",
+                "skipped {} directories, such as {}; pass -r to include the files below them",
                 listed.len(),
                 shown(&first.path)
             )),
@@ -174,7 +177,8 @@ impl Selection<'_> {
     }
 }
 
-/// The directories that are not inside another one of them. A list from `find` names every level of a tree.
+/// Drops the directories that are inside another one in the list. The output of `find` names every level of a
+/// tree.
 fn outermost(directories: Vec<Named>) -> Vec<PathBuf> {
     let mut by_real_path = BTreeMap::new();
     let mut tops = Vec::new();
@@ -183,7 +187,7 @@ fn outermost(directories: Vec<Named>) -> Vec<PathBuf> {
             Ok(real) => {
                 by_real_path.entry(real).or_insert(path);
             }
-            // Reading it will report the error.
+            // Keep it: reading the directory will report the error.
             Err(_) => tops.push(path),
         }
     }

@@ -1,7 +1,8 @@
-//! Looking until files are as they should be.
+//! Polls files until they reach the target state.
 //!
-//! The state of a file is cheap to ask for; whether its MDT still has a request costs the MDT a look through all that it has. So
-//! the first is asked for all files in each round, the second only for as many as the time for it lasts.
+//! Querying a file's HSM state is cheap, so every round does it for all files. Querying whether the MDT still
+//! has a request makes the MDT scan all its requests, so each round does that only for as many files as a
+//! time budget allows.
 
 use std::time::{Duration, Instant};
 
@@ -12,28 +13,26 @@ use lustreapi_sys::abi::HS_DIRTY;
 use super::operation::Aim;
 use super::options::Patience;
 use super::progress::{Amount, Progress};
-use super::{Job, Pending, Report, at_once};
+use super::{Job, Pending, Report, parallel_map};
 use crate::files::daemon;
 
-/// The shortest pause between two rounds.
-const SHORTEST: Duration = Duration::from_millis(250);
-/// The longest.
-const LONGEST: Duration = Duration::from_secs(60);
+const MIN_PAUSE: Duration = Duration::from_millis(250);
+const MAX_PAUSE: Duration = Duration::from_secs(60);
 /// A pause lasts up to this many times as long as the previous round, to limit the load on the servers.
 const PAUSE_PER_ROUND: u32 = 10;
 /// A pause lasts at most the time waited so far divided by this, so that completion is noticed soon.
 const WAITED_PER_PAUSE: u32 = 10;
-/// How long a round may ask for requests.
-const FOR_REQUESTS: Duration = Duration::from_millis(200);
+/// The time that each round may spend on querying the MDT for requests.
+const REQUEST_QUERY_BUDGET: Duration = Duration::from_millis(200);
 
 impl Job<'_> {
-    /// Waits until nothing is left in `pending`, or the time is over that began at `begun`.
+    /// Waits until `pending` is empty or the timeout, which counts from `begun`, expires.
     pub(super) fn wait(
         &self,
         patience: &Patience,
         begun: Instant,
         mounts: &Mounts,
-        most: usize,
+        batch_size: usize,
         pending: &mut Vec<Pending>,
         report: &mut Report,
     ) {
@@ -44,42 +43,42 @@ impl Job<'_> {
         let mut progress = Progress::new(self.aim, all, patience.interval);
         while !pending.is_empty() {
             let round = Instant::now();
-            self.look(end, pending, report);
-            self.look_for_requests(pending, report);
-            if self.asks && pending.iter().any(|file| !file.asked) {
-                self.request(mounts, most, pending, report);
+            self.check_states(end, pending, report);
+            self.check_requests(pending, report);
+            if self.submits && pending.iter().any(|file| !file.submitted) {
+                self.request(mounts, batch_size, pending, report);
             }
             if pending.is_empty() {
                 break;
             }
             if progress.is_due() {
                 let reason = self.reason(pending);
-                let moved = pending.iter().map(|file| file.moved).sum();
-                progress.say(report.done, moved, report.failures.len() - failed, reason.as_deref());
+                let copied_bytes = pending.iter().map(|file| file.copied_bytes).sum();
+                progress.report(report.done, copied_bytes, report.failures.len() - failed, reason.as_deref());
             }
             let now = Instant::now();
-            let left = end.map_or(LONGEST, |end| end.saturating_duration_since(now));
+            let left = end.map_or(MAX_PAUSE, |end| end.saturating_duration_since(now));
             if left.is_zero() {
                 break;
             }
             std::thread::sleep(pause(round.elapsed(), begun.elapsed()).min(left));
         }
-        progress.end();
     }
 
-    /// Why the first of them waits.
+    /// Returns why the first pending file has not completed.
     fn reason(&self, pending: &[Pending]) -> Option<String> {
         let first = pending.first()?;
-        if !first.asked {
+        if !first.submitted {
             return Some(self.aim.refusal(libc::EAGAIN));
         }
         daemon::why_waits(self.place, &first.path, first.fid)
     }
 
-    /// Takes out what is done, and what is not there any more. Looks at no file after `end`.
-    fn look(&self, end: Option<Instant>, pending: &mut Vec<Pending>, report: &mut Report) {
+    /// Queries the state of the pending files, and moves those that completed or failed to `report`. Skips
+    /// the remaining queries after the deadline `end`.
+    fn check_states(&self, end: Option<Instant>, pending: &mut Vec<Pending>, report: &mut Report) {
         let in_time = || end.is_none_or(|end| Instant::now() < end);
-        let looks = at_once(pending, |file| in_time().then(|| file::look(&file.path)));
+        let looks = parallel_map(pending, |file| in_time().then(|| file::look(&file.path)));
         let mut looks = looks.into_iter();
         pending.retain(|file| {
             match looks.next().flatten().and_then(|look| self.outcome(file, look)) {
@@ -91,16 +90,16 @@ impl Job<'_> {
         });
     }
 
-    /// The result for a file, given its current state; `None` while it is open.
+    /// Returns the result for a file in its current state, or `None` if it is still pending.
     fn outcome(&self, file: &Pending, look: Result<HsmFile, LookError>) -> Option<Result<(), String>> {
         let found = match look {
             Ok(found) => found,
             Err(error) => return permanent_error(&error).map(Err),
         };
         if found.fid != file.fid {
-            return Some(Err("was replaced by another file while its request was under way".to_owned()));
+            return Some(Err("was replaced by another file while its request was in progress".to_owned()));
         }
-        let shows_old_copy = file.needs_dirty_flag && !file.asked;
+        let shows_old_copy = file.needs_dirty_flag && !file.submitted;
         if shows_old_copy || !self.aim.is_reached(found.flags) {
             return None;
         }
@@ -115,39 +114,43 @@ impl Job<'_> {
         Some(Ok(()))
     }
 
-    /// Looks for the requests of some files, those first that were not looked at for longest. Without one, and still not as it
-    /// should be, a file has failed: an MDT sets the state before it ends the request.
-    fn look_for_requests(&self, pending: &mut Vec<Pending>, report: &mut Report) {
+    /// Checks that the MDT still has a request for each file, starting with the least recently checked.
+    ///
+    /// A file that has no request and is not in the target state has failed, because the MDT updates the
+    /// state before it drops the request.
+    fn check_requests(&self, pending: &mut Vec<Pending>, report: &mut Report) {
         let begun = Instant::now();
-        let mut order: Vec<usize> = (0..pending.len()).filter(|at| pending[*at].asked).collect();
-        order.sort_by_key(|at| pending[*at].looked);
-        let mut over = vec![false; pending.len()];
+        let mut order: Vec<usize> = (0..pending.len()).filter(|at| pending[*at].submitted).collect();
+        order.sort_by_key(|at| pending[*at].last_checked);
+        let mut has_failed = vec![false; pending.len()];
         for at in order {
             let file = &mut pending[at];
-            file.looked = Some(Instant::now());
+            file.last_checked = Some(Instant::now());
             match file::under_way(&file.path) {
-                Ok(Some(moved)) => file.moved = moved.min(file.size),
+                Ok(Some(copied_bytes)) => file.copied_bytes = copied_bytes.min(file.size),
                 Ok(None) => {
                     let look = file::look(&file.path);
-                    over[at] = look.is_ok_and(|found| !self.aim.is_reached(found.flags));
+                    has_failed[at] = look.is_ok_and(|found| !self.aim.is_reached(found.flags));
                 }
                 Err(_) => {}
             }
-            if begun.elapsed() > FOR_REQUESTS {
+            if begun.elapsed() > REQUEST_QUERY_BUDGET {
                 break;
             }
         }
-        let mut over = over.into_iter();
+        let mut has_failed = has_failed.into_iter();
         pending.retain(|file| {
-            if over.next() != Some(true) {
+            if has_failed.next() != Some(true) {
                 return true;
             }
             let why = daemon::why_failed(self.place, &file.path, file.fid);
             let why = why.map_or_else(String::new, |why| format!(": {why}"));
             let (verb, _) = self.aim.words();
-            let text = match self.asks {
+            let text = match self.submits {
                 true => format!("the {verb} failed or was cancelled{why}"),
-                false => format!("its MDT has no {verb} for it: none was asked for, or it failed{why}"),
+                false => format!(
+                    "the MDT has no {verb} request for this file: none was submitted, or it failed{why}"
+                ),
             };
             report.fail(&file.path, text);
             false
@@ -155,11 +158,12 @@ impl Job<'_> {
     }
 }
 
-/// The message for an error that ends the wait for a file. `None` for one that may pass, as during the recovery of a server.
+/// Returns the message for an error that ends the wait for a file, or `None` for a transient error, such as
+/// during a server's recovery.
 fn permanent_error(error: &LookError) -> Option<String> {
     match (error, error.errno()) {
         (LookError::Open(_), Some(libc::ENOENT | libc::ESTALE | libc::ENOTDIR)) => {
-            Some("was deleted or renamed while its request was under way".to_owned())
+            Some("was deleted or renamed while its request was in progress".to_owned())
         }
         (LookError::Open(_) | LookError::Ask(_), Some(libc::EACCES | libc::EPERM | libc::ELOOP))
         | (LookError::Directory | LookError::Special | LookError::NotLustre, _) => {
@@ -169,9 +173,10 @@ fn permanent_error(error: &LookError) -> Option<String> {
     }
 }
 
-/// How long to sleep after a round of queries that took `round`, when the command has run for `waited`.
+/// Returns how long to sleep after a round of queries that took `round`, when the command has run for
+/// `waited`.
 fn pause(round: Duration, waited: Duration) -> Duration {
-    (round * PAUSE_PER_ROUND).min(waited / WAITED_PER_PAUSE).clamp(SHORTEST, LONGEST)
+    (round * PAUSE_PER_ROUND).min(waited / WAITED_PER_PAUSE).clamp(MIN_PAUSE, MAX_PAUSE)
 }
 
 #[cfg(test)]
@@ -189,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn only_errors_that_may_pass_are_waited_out() {
+    fn only_transient_errors_are_retried() {
         let ends =
             |errno| permanent_error(&LookError::Open(std::io::Error::from_raw_os_error(errno))).is_some();
         assert!(ends(libc::ENOENT) && ends(libc::EACCES));

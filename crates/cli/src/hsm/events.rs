@@ -1,4 +1,4 @@
-//! `events`: what happens, as it happens.
+//! `ctool hsm events`: streams the daemon's events.
 
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -14,12 +14,12 @@ use super::render::errno;
 use super::selection::{file, query};
 use super::{Run, Stop};
 
-/// What stands behind the time of an event is that far from the edge of a terminal.
+/// The width of the timestamp. Continuation lines are indented by this much.
 const INDENT: usize = 21;
-/// How long to wait before a stream that broke is asked for again.
-const AGAIN: Duration = Duration::from_secs(1);
+/// Delay before reconnecting to a broken event stream.
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
-/// An event on a line: when, what, to whom.
+/// Formats an event as one line: time, kind and subject.
 fn line(event: &Event) -> String {
     let mover = event.mover.as_deref().map(one_line).unwrap_or_default();
     let what = &event.what;
@@ -44,7 +44,7 @@ fn line(event: &Event) -> String {
             let more = match (&**what, event.until, event.limit) {
                 (_, Some(until), _) => format!(" until {}", moment(until)),
                 (_, _, Some(limit)) => format!(" to {}", count(u64::from(limit), "request")),
-                ("limited", _, None) => " no more".to_owned(),
+                ("limited", _, None) => " (limit removed)".to_owned(),
                 _ => String::new(),
             };
             format!("{what:<11} mover {mover}{more}")
@@ -59,7 +59,7 @@ fn line(event: &Event) -> String {
     format!("{}  {words}\n", moment(event.at))
 }
 
-/// Shows events as they come; a daemon that restarts is waited for.
+/// Prints events as they occur, and reconnects if the daemon restarts.
 pub async fn events(api: &Api, options: &EventsOptions) -> Run {
     let mut more = Vec::new();
     let mut add = |name, value: Option<String>| more.extend(value.map(|value| (name, value)));
@@ -68,16 +68,16 @@ pub async fn events(api: &Api, options: &EventsOptions) -> Run {
     add("mover", options.mover.clone());
     add("failed", options.failed.then(|| "true".to_owned()));
     let path = format!("/api/v1/hsm/events{}", query(&Select::default(), &more));
-    let mut met = false;
-    let mut told = false;
+    let mut was_connected = false;
+    let mut warned = false;
     let mut left = options.count.map_or(u64::MAX, NonZeroU64::get);
     loop {
         let each = |data: &str| {
             let event: Event =
                 serde_json::from_str(data).map_err(|error| ApiError::Strange(error.to_string()))?;
-            (met, told) = (true, false);
+            (was_connected, warned) = (true, false);
             if event.kind == EventKind::End {
-                complain(event.text.as_deref().unwrap_or("the daemon ended the stream"));
+                complain(event.text.as_deref().unwrap_or("the daemon closed the event stream"));
             }
             let shown = match options.plain.json {
                 true => data.to_owned(),
@@ -92,15 +92,15 @@ pub async fn events(api: &Api, options: &EventsOptions) -> Run {
         };
         match api.follow(&path, each).await {
             Ok(()) | Err(ApiError::Lost(_)) => {}
-            // It was there before.
-            Err(ApiError::NoManager { .. }) if met => {}
+            // The daemon was reachable earlier, so it is probably restarting.
+            Err(ApiError::NoManager { .. }) if was_connected => {}
             Err(error) => return Err(Stop::from(error)),
         }
-        met = true;
-        if !std::mem::replace(&mut told, true) {
-            complain("lost the daemon; waiting for it to come back");
+        was_connected = true;
+        if !std::mem::replace(&mut warned, true) {
+            complain("lost the connection to the HSM daemon; reconnecting");
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RECONNECT_DELAY).await;
     }
 }
 
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_are_lines() {
+    fn each_event_is_formatted_as_one_line() {
         let words = |event: Event| line(&event).trim_end().split_once("  ").unwrap().1.to_owned();
         let request = Event {
             what: "sent".into(),
@@ -133,7 +133,7 @@ mod tests {
             mover: Some("m0".into()),
             ..Event::default()
         };
-        assert_eq!(words(mover.clone()), "limited     mover m0 no more");
+        assert_eq!(words(mover.clone()), "limited     mover m0 (limit removed)");
         assert_eq!(words(Event { limit: Some(1), ..mover }), "limited     mover m0 to 1 request");
         let alert = Alert { kind: "locked".into(), text: "a\nb".into(), ..Alert::default() };
         assert_eq!(words(Event::of_alert(0, &alert, false)), "cleared     CRITICAL locked: a; b");

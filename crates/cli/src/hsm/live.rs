@@ -1,4 +1,4 @@
-//! `status` and `top`: once, or again and again.
+//! `ctool hsm status` and `ctool hsm top`.
 
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -15,10 +15,10 @@ use super::options::{StatusOptions, TopOptions};
 use super::{Outcome, Run, Stop, print_json};
 use crate::hsm::render;
 
-/// How often a watched status is shown anew.
-const WATCH: Duration = Duration::from_secs(2);
+/// The refresh interval of `--watch`.
+const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 
-/// `status`
+/// Prints the status once, or repeatedly with `--watch`.
 pub async fn status(api: &Api, options: StatusOptions) -> Run {
     let path = "/api/v1/hsm/status";
     let terminal = io::stdout().is_terminal();
@@ -30,7 +30,7 @@ pub async fn status(api: &Api, options: StatusOptions) -> Run {
             let shown =
                 api.get::<Status>(path).await.map(|status| overview(&status, columns())).map_err(Stop::from);
             let text = match shown {
-                // A daemon that restarts is waited for.
+                // Keep watching while the daemon restarts.
                 Err(Stop::Failed(error) | Stop::Usage(error)) if options.watch => format!("{error}\n"),
                 other => other?,
             };
@@ -39,11 +39,11 @@ pub async fn status(api: &Api, options: StatusOptions) -> Run {
         if !options.watch {
             return Ok(Outcome::Done);
         }
-        tokio::time::sleep(WATCH).await;
+        tokio::time::sleep(WATCH_INTERVAL).await;
     }
 }
 
-/// `top`
+/// Prints the load tables. On a terminal, refreshes them until interrupted.
 pub async fn top(api: &Api, options: &TopOptions) -> Run {
     let path = format!("/api/v1/hsm/top?tags={}", options.tags);
     if options.plain.json {
@@ -71,13 +71,13 @@ fn counts(of: Counts) -> String {
     format!("{} restore, {} remove, {} archive", of.restore, of.remove, of.archive)
 }
 
-/// The first screen: what needs somebody, what waits, who works.
+/// Renders the status: alerts first, then request counts and movers.
 pub fn overview(status: &Status, columns: usize) -> String {
     let mut out = String::new();
     let lock = match status.lock {
         Lock::Unlocked => "",
         Lock::Locked => ", LOCKED",
-        Lock::Quit => ", LOCKED and ends when nothing runs",
+        Lock::Quit => ", LOCKED (exits when no request is running)",
     };
     let up = span(Duration::from_nanos(status.now.saturating_sub(status.started).max(0).unsigned_abs()));
     out.push_str(&format!("{}: coordinatool {}, up {up}{lock}\n", status.fsname, status.version));
@@ -93,57 +93,58 @@ pub fn overview(status: &Status, columns: usize) -> String {
         }
     }
     if status.alerts.is_empty() {
-        out.push_str("nothing needs attention\n");
+        out.push_str("no alerts\n");
     }
-    out.push_str(&format!("\nwaiting  {}\n", counts(status.queued)));
-    out.push_str(&format!("running  {}\n", counts(status.running)));
-    out.push_str(&format!("ended    {}\n", counts(status.done)));
+    out.push_str(&format!("\nqueued     {}\n", counts(status.queued)));
+    out.push_str(&format!("running    {}\n", counts(status.running)));
+    out.push_str(&format!("completed  {}\n", counts(status.done)));
     let more = [
-        (status.counters.waiting_for_file, "waiting for another request of their file"),
+        (status.counters.waiting_for_file, "waiting for another request on the same file"),
         (status.counters.pending_cancel, "cancels waiting for their mover"),
-        (status.counters.unpersisted, "not in the store"),
-        (status.dead_letters, "failed ones that may be asked for again"),
-        (status.store.not_for_c, "of a kind that the C version would not see"),
+        (status.counters.unpersisted, "not yet saved in the store"),
+        (status.dead_letters, "failed and can be retried"),
+        (status.store.not_for_c, "stored in a form that the C version cannot read"),
     ];
     for (count, what) in more.iter().filter(|(count, _)| *count > 0) {
-        out.push_str(&format!("         {count} {what}\n"));
+        out.push_str(&format!("           {count} {what}\n"));
     }
     let since = [
         (status.counters.keepalives, "keepalives"),
-        (status.counters.found_cancelled, "cancels found by them"),
-        (status.counters.forgotten_at_mdt, "forgotten by an MDT"),
-        (status.counters.requested_again, "of these requested again"),
-        (status.counters.given_up, "of these given up"),
+        (status.counters.found_cancelled, "cancellations detected by keepalives"),
+        (status.counters.forgotten_at_mdt, "lost by an MDT"),
+        (status.counters.requested_again, "of these resubmitted"),
+        (status.counters.given_up, "of these abandoned"),
         (status.counters.adopted, "adopted"),
-        (status.counters.retried, "failed ones tried again"),
+        (status.counters.retried, "failed requests retried"),
     ];
     let now = [
-        (status.counters.asking, "asked about before they are sent"),
+        (status.counters.asking, "being checked with the MDT before dispatch"),
         (status.counters.shares, "shares"),
         (status.counters.tapes, "tapes"),
     ];
-    for (title, counts) in [("so far", &since[..]), ("now", &now[..])] {
+    for (title, counts) in [("totals", &since[..]), ("current", &now[..])] {
         let some: Vec<String> = counts
             .iter()
             .filter(|(count, _)| *count > 0)
             .map(|(count, what)| format!("{count} {what}"))
             .collect();
         if !some.is_empty() {
-            out.push_str(&folded(&format!("{title:<8} {}", some.join(", ")), 9, columns));
+            out.push_str(&folded(&format!("{title:<10} {}", some.join(", ")), 11, columns));
             out.push('\n');
         }
     }
     for order in &status.orders {
         let share = order.progress / 10;
         out.push_str(&format!(
-            "a cancel of an operator is under way: {share} %, {} so far\n",
+            "an operator's cancel command is in progress: {share} % done, {} requests selected so \
+                 far\n",
             order.selected
         ));
     }
     if status.store.kind.is_empty() {
-        out.push_str("requests are kept in memory only: a restart forgets them\n");
+        out.push_str("no store is configured: requests are kept only in memory and are lost on a restart\n");
     }
-    // Otherwise the sums above say it; `top` has the table in any case.
+    // The table adds to the totals above only if requests are waiting on an MDT. `top` always shows it.
     if status.top.mdts.iter().any(|load| load.at_mdt > 0) {
         mdts(&status.top, columns, &mut out);
     }
@@ -169,7 +170,7 @@ fn cells(load: &Load) -> Vec<String> {
 
 const COLUMNS: [&str; 6] = ["WAITING", "RUNNING", "OLDEST", "DONE", "FAILED", "PER S"];
 
-/// Loads under their names, each with a note.
+/// Appends a table with one row per load: its name, its counters and a note.
 fn table<'a>(
     first: &str,
     rows: impl Iterator<Item = (String, &'a Load, String)>,
@@ -189,11 +190,11 @@ fn table<'a>(
     }
 }
 
-/// Requests by MDT, action and state.
+/// Appends a table of request counts by MDT, action and state.
 fn mdts(top: &Top, columns: usize, out: &mut String) {
     let states: Vec<String> =
         coordinatool_hsm_core::ops::STATES.iter().map(|state| state.to_uppercase()).collect();
-    let first = ["MDT", "ACTION", "STILL THERE"];
+    let first = ["MDT", "ACTION", "ON MDT"];
     let header: Vec<&str> = first.into_iter().chain(states.iter().map(String::as_str)).collect();
     let mut table = Table::new(&header);
     let some = |count: u64| if count > 0 { count.to_string() } else { String::new() };
@@ -231,7 +232,7 @@ fn tags(top: &Top, columns: usize, out: &mut String) {
     }
 }
 
-/// An owner by name, as this host knows users and groups.
+/// Formats an owner, resolving user and group ids to names on this host.
 fn owner(of: &OwnerLoad) -> String {
     let number = of.name.parse::<u32>().ok();
     let name = match (&*of.kind, number) {
@@ -243,7 +244,7 @@ fn owner(of: &OwnerLoad) -> String {
     format!("{} {}", of.kind, one_line(&name.unwrap_or_else(|| of.name.clone())))
 }
 
-/// All tables of `top`.
+/// Renders all tables of `top`.
 fn loads(top: &Top, columns: usize) -> String {
     let mut out = String::new();
     let classes = top.classes.iter().map(|class| {
@@ -267,7 +268,7 @@ fn loads(top: &Top, columns: usize) -> String {
         }
     }
     if out.is_empty() {
-        out.push_str("nothing is here, and nothing has been\n");
+        out.push_str("no requests are queued, running or completed\n");
     }
     out
 }
@@ -285,22 +286,19 @@ mod tests {
             kind: "no_mover".into(),
             about: "ARCHIVE 1".into(),
             text: "3 requests wait".into(),
-            command: Some("coordinatool-client movers".into()),
+            command: Some("ctool mover list".into()),
         };
         let status =
             Status { fsname: "fs".into(), version: "1".into(), alerts: vec![alert], ..Status::default() };
         let text = overview(&status, usize::MAX);
         let lines: Vec<&str> = text.lines().take(3).collect();
-        let want = [
-            "fs: coordinatool 1, up 0 s",
-            "CRITICAL  3 requests wait",
-            "          -> coordinatool-client movers",
-        ];
+        let want =
+            ["fs: coordinatool 1, up 0 s", "CRITICAL  3 requests wait", "          -> ctool mover list"];
         assert_eq!(lines, want);
     }
 
     #[test]
-    fn counters_are_shown_where_something_was_counted() {
+    fn only_nonzero_counters_are_shown() {
         let counters = coordinatool_hsm_core::ops::Counters {
             keepalives: 7,
             requested_again: 1,
@@ -309,13 +307,13 @@ mod tests {
         };
         let text = overview(&Status { counters, ..Status::default() }, usize::MAX);
         let counts: Vec<&str> =
-            text.lines().filter(|line| line.starts_with("so far") || line.starts_with("now")).collect();
-        assert_eq!(counts, ["so far   7 keepalives, 1 of these requested again", "now      2 shares"]);
+            text.lines().filter(|line| line.starts_with("totals") || line.starts_with("current")).collect();
+        assert_eq!(counts, ["totals     7 keepalives, 1 of these resubmitted", "current    2 shares"]);
         assert!(!overview(&Status::default(), usize::MAX).contains("keepalives"));
     }
 
     #[test]
-    fn owners_have_names_where_there_are_some() {
+    fn owner_ids_are_resolved_to_names() {
         let of = |kind: &str, name: &str| {
             owner(&OwnerLoad { kind: kind.into(), name: name.into(), ..OwnerLoad::default() })
         };
@@ -346,17 +344,17 @@ mod tests {
         let top = Top { mdts, obstacles: vec!["fs-MDT0000 is disabled".into()], ..Top::default() };
         assert_eq!(
             loads(&top, usize::MAX),
-            "\nMDT      ACTION   STILL THERE  QUEUED  HELD  RUNNING\n\
-             MDT0000  ARCHIVE  7            5             2\n\
-             MDT001a  RESTORE                       1\n\
-             unknown  REMOVE                              1\n\
+            "\nMDT      ACTION   ON MDT  QUEUED  HELD  RUNNING\n\
+             MDT0000  ARCHIVE  7       5             2\n\
+             MDT001a  RESTORE                  1\n\
+             unknown  REMOVE                         1\n\
              fs-MDT0000 is disabled\n"
         );
     }
 
     #[test]
-    fn top_shows_what_there_is() {
-        assert_eq!(loads(&Top::default(), usize::MAX), "nothing is here, and nothing has been\n");
+    fn top_omits_empty_tables() {
+        assert_eq!(loads(&Top::default(), usize::MAX), "no requests are queued, running or completed\n");
         let load = Load { waiting: 2, oldest_ms: Some(61_000), rate: 0.25, ..Load::default() };
         let class = ClassLoad { action: "ARCHIVE".into(), archive_id: 1, load, ..ClassLoad::default() };
         let text = loads(&Top { classes: vec![class], ..Top::default() }, usize::MAX);

@@ -1,4 +1,4 @@
-//! The subcommands of `coordinatool-client` and what they take.
+//! The arguments of the commands that use the HSM daemon's API.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,13 +8,13 @@ use clap::{Args, Parser, Subcommand};
 use super::record::moment;
 use crate::files::options::{ArchiveOptions, AskOptions, ReleaseOptions, WaitOptions};
 
-/// What help calls the options by which a daemon is chosen.
-const DAEMON: &str = "Which daemon";
-/// What help calls the options by which requests are chosen.
-const REQUESTS: &str = "Which requests";
+/// The help heading of the options that select a daemon.
+const DAEMON: &str = "Daemon selection";
+/// The help heading of the options that select requests.
+const REQUESTS: &str = "Request filters";
 
-/// What help calls the options that read what was recorded.
-const RECORD: &str = "From the daemon's record, which goes back for months";
+/// The help heading of the options that search the record files.
+const RECORD: &str = "Searching the record files";
 
 /// Show, explain and steer the requests of a coordinatool daemon.
 #[derive(Debug, Parser)]
@@ -31,13 +31,14 @@ pub struct Options {
     pub command: Command,
 }
 
-/// Where the daemon is.
+/// The options that select a daemon on this host.
 #[derive(Debug, Clone, Default, Args)]
 pub struct Place {
-    /// The daemon's socket [default: as configured, or the only one in /run/coordinatool]
+    /// API socket of the HSM daemon [default: api_socket in the configuration, or the only socket in
+    /// /run/coordinatool]
     #[arg(long, global = true, value_name = "PATH", help_heading = DAEMON)]
     pub socket: Option<PathBuf>,
-    /// The daemon of this file system, where several run
+    /// File system whose daemon to use, if this host runs several
     #[arg(long, global = true, value_name = "FSNAME", conflicts_with = "socket", help_heading = DAEMON)]
     pub fs: Option<String>,
     /// Configuration file [default: $COORDINATOOL_CONF, /etc/coordinatool.conf]
@@ -115,82 +116,79 @@ impl Command {
     }
 }
 
-/// Output for programs.
+/// The `--json` option.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct Plain {
-    /// All of it as JSON
+    /// Print JSON
     #[arg(long)]
     pub json: bool,
 }
 
-/// `status`.
+/// Options of `ctool hsm status`.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct StatusOptions {
-    /// How to show it.
     #[command(flatten)]
     pub plain: Plain,
-    /// Show it again and again
+    /// Refresh every two seconds
     #[arg(short, long)]
     pub watch: bool,
 }
 
-/// `explain`.
+/// Options of `ctool file explain`.
 #[derive(Debug, Clone, Args)]
 pub struct ExplainOptions {
-    /// Files: FIDs (`[0x200000401:0x1:0x0]`), or paths in a mounted file system
+    /// FIDs, such as `[0x200000401:0x1:0x0]`, or paths in a mounted file system
     #[arg(required = true, value_name = "FID|PATH")]
     pub files: Vec<String>,
-    /// Only the request with this cookie
+    /// Show only the request with this cookie
     #[arg(long, value_name = "COOKIE")]
     pub cookie: Option<String>,
-    /// How to show it.
     #[command(flatten)]
     pub plain: Plain,
 }
 
-/// `history`.
+/// Options of `ctool request history`.
 #[derive(Debug, Clone, Args)]
 pub struct HistoryOptions {
-    /// Of this file only
+    /// Show only requests for this file
     #[arg(value_name = "FID|PATH")]
     pub file: Option<String>,
-    /// Only what this mover had last
+    /// Show only requests that last ran on this mover
     #[arg(long, value_name = "MOVER")]
     pub mover: Option<String>,
-    /// Only what did not succeed
+    /// Show only requests that did not succeed
     #[arg(long)]
     pub failed: bool,
-    /// Only what ended with this errno, by number
+    /// Show only requests that completed with this errno number
     #[arg(long, value_name = "ERRNO")]
     pub status: Option<i32>,
-    /// At most so many: the last ones [default: 50; with --json all of the record]
+    /// Show only the newest N requests [default: 50; unlimited for the record files with --json]
     #[arg(short = 'n', long, value_name = "N")]
     pub limit: Option<usize>,
-    /// From the record: since then (2026-10-01, "2026-10-01 12:30", or 3d for three days ago)
+    /// Requests completed since this time: 2026-10-01, "2026-10-01 12:30", or 3d for three days ago
     #[arg(long, value_name = "TIME", value_parser = moment, help_heading = RECORD)]
     pub since: Option<i64>,
-    /// From the record: before then
+    /// Requests completed before this time
     #[arg(long, value_name = "TIME", value_parser = moment, help_heading = RECORD)]
     pub until: Option<i64>,
-    /// From the record: of files of this user, by name or number
+    /// Requests for files of this user (name or uid)
     #[arg(long, value_name = "USER", help_heading = RECORD)]
     pub user: Option<String>,
-    /// From the record: of this archive id
+    /// Requests with this archive id
     #[arg(short = 'A', long, value_name = "ID", help_heading = RECORD)]
     pub archive: Option<u32>,
-    /// From the record: of this action
+    /// Requests with this action
     #[arg(long, value_name = "ACTION", value_parser = ["archive", "restore", "remove"], ignore_case = true, help_heading = RECORD)]
     pub action: Option<String>,
-    /// The record in this directory [default: record_dir of the configuration]
+    /// Directory of the record files [default: record_dir in the configuration]
     #[arg(long, value_name = "PATH", help_heading = RECORD)]
     pub record_dir: Option<PathBuf>,
-    /// How to show it.
     #[command(flatten)]
     pub plain: Plain,
 }
 
 impl HistoryOptions {
-    /// Whether the daemon's memory does not do.
+    /// Returns whether an option requires the record files instead of the daemon's in-memory history.
     pub fn wants_record(&self) -> bool {
         self.since.or(self.until).is_some()
             || self.user.is_some()
@@ -200,183 +198,173 @@ impl HistoryOptions {
     }
 }
 
-/// `room`.
+/// Options of `ctool hsm capacity`.
 #[derive(Debug, Clone, Args)]
 pub struct RoomOptions {
-    /// Of this archive id
+    /// Archive id to check
     #[arg(short = 'A', long, value_name = "ID")]
     pub archive: u32,
-    /// So many archives may wait and run together
+    /// Maximum number of queued and running archive requests together
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     pub most: u64,
-    /// No more than are done in this time at the present pace: 30m, 2h
+    /// Also limit them to the number that completes within this time at the current rate, such as 30m or 2h
     #[arg(long, value_name = "TIME", value_parser = coordinatool_cli_common::text::duration)]
     pub within: Option<Duration>,
-    /// How to show it.
     #[command(flatten)]
     pub plain: Plain,
 }
 
-/// `top`.
+/// Options of `ctool hsm top`.
 #[derive(Debug, Clone, Args)]
 pub struct TopOptions {
-    /// Once, also on a terminal
+    /// Print once, even on a terminal
     #[arg(long)]
     pub once: bool,
-    /// How often, on a terminal: 2s, 1m
+    /// Refresh interval on a terminal, such as 2s or 1m
     #[arg(short, long, value_name = "TIME", value_parser = coordinatool_cli_common::text::duration, default_value = "2s")]
     pub interval: Duration,
-    /// At most so many tags, and so many owners (users, groups, projects, jobs, as `fair_share` has it)
+    /// Maximum number of tags, and of owners (the users, groups, projects or jobs of `fair_share`)
     #[arg(long, value_name = "N", default_value_t = 10)]
     pub tags: usize,
-    /// How to show it.
     #[command(flatten)]
     pub plain: Plain,
 }
 
-/// `events`.
+/// Options of `ctool hsm events`.
 #[derive(Debug, Clone, Args)]
 pub struct EventsOptions {
-    /// Of requests of this file only
+    /// Show only events of requests for this file
     #[arg(value_name = "FID|PATH")]
     pub file: Option<String>,
-    /// Of these only; several with commas
+    /// Show only these kinds of event (comma-separated)
     #[arg(long, value_name = "KIND", value_delimiter = ',', value_parser = ["request", "mover", "alert"])]
     pub kind: Vec<String>,
-    /// Of this mover only, and of what it runs
+    /// Show only events of this mover and its requests
     #[arg(long, value_name = "MOVER")]
     pub mover: Option<String>,
-    /// Only requests that did not succeed
+    /// Show only requests that did not succeed
     #[arg(long)]
     pub failed: bool,
-    /// End after so many
+    /// Exit after N events
     #[arg(short = 'n', long, value_name = "N")]
     pub count: Option<std::num::NonZeroU64>,
-    /// How to show it.
     #[command(flatten)]
     pub plain: Plain,
 }
 
-/// Which requests. All that is given must fit.
+/// Filters that select requests. A request must match all of them.
 #[derive(Debug, Clone, Default, Args)]
 pub struct Selection {
-    /// Of these files: FIDs, or paths in a mounted file system
+    /// Requests for these files: FIDs, or paths in a mounted file system
     #[arg(value_name = "FID|PATH", help_heading = REQUESTS)]
     pub files: Vec<String>,
-    /// With this hint in the data: `tag=a`, or `tag=` for any value
+    /// Requests with this hint in their data: `tag=a`, or `tag=` for any value
     #[arg(long, value_name = "HINT", help_heading = REQUESTS)]
     pub hint: Option<String>,
-    /// Of files of this user, by name or number
+    /// Requests for files of this user (name or uid); the daemon must look up file owners
     #[arg(long, value_name = "USER", help_heading = REQUESTS)]
     pub user: Option<String>,
-    /// That this mover runs, that wait for it alone, or that failed there last
+    /// Requests that are running on this mover, are reserved for it, or last failed on it
     #[arg(long, value_name = "MOVER", help_heading = REQUESTS)]
     pub mover: Option<String>,
-    /// Of this archive id
+    /// Requests with this archive id
     #[arg(short = 'A', long, value_name = "ID", help_heading = REQUESTS)]
     pub archive: Option<u32>,
-    /// Of this action
+    /// Requests with this action
     #[arg(long, value_name = "ACTION", value_parser = ["archive", "restore", "remove"], ignore_case = true, help_heading = REQUESTS)]
     pub action: Option<String>,
-    /// With this cookie
+    /// The request with this MDT cookie
     #[arg(long, value_name = "COOKIE", help_heading = REQUESTS)]
     pub cookie: Option<String>,
 }
 
-/// `requests`.
+/// Options of `ctool request list`.
 #[derive(Debug, Clone, Args)]
 pub struct RequestsOptions {
-    /// Which.
     #[command(flatten)]
     pub which: Selection,
-    /// Only in this state
+    /// Show only requests in this state
     #[arg(long, value_name = "STATE", value_parser = coordinatool_hsm_core::ops::STATES)]
     pub state: Option<String>,
-    /// At most so many
+    /// Show at most N requests
     #[arg(short = 'n', long, value_name = "N")]
     pub limit: Option<u64>,
-    /// One JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     pub json: bool,
 }
 
-/// `cancel`.
+/// Options of `ctool request cancel`.
 #[derive(Debug, Clone, Args)]
 pub struct CancelOptions {
-    /// Which.
     #[command(flatten)]
     pub which: Selection,
-    /// Only those that wait
+    /// Cancel only queued requests
     #[arg(long, conflicts_with = "running")]
     pub waiting: bool,
-    /// Only those that run
+    /// Cancel only running requests
     #[arg(long)]
     pub running: bool,
-    /// All requests
+    /// Select all requests
     #[arg(long)]
     pub all: bool,
-    /// Only show what would be cancelled
+    /// Show the selected requests without cancelling them
     #[arg(long, conflicts_with_all = ["yes", "wait"])]
     pub dry_run: bool,
-    /// Do not ask
+    /// Do not prompt for confirmation
     #[arg(short, long)]
     pub yes: bool,
-    /// Wait until no such request is left: those that run end with their movers
+    /// Wait until no matching request is left; running requests must first be stopped by their movers
     #[arg(long)]
     pub wait: bool,
-    /// Show so many of them
+    /// Number of selected requests to show
     #[arg(short = 'n', long, value_name = "N", default_value_t = 10)]
     pub examples: usize,
-    /// How to show it.
     #[command(flatten)]
     pub plain: Plain,
 }
 
-/// `drain`.
+/// Options of `ctool mover drain`.
 #[derive(Debug, Clone, Args)]
 pub struct DrainOptions {
-    /// Which mover, and how.
     #[command(flatten)]
     pub mover: MoverOptions,
-    /// Wait until it runs nothing any more
+    /// Wait until the mover has completed its running requests
     #[arg(long)]
     pub wait: bool,
 }
 
-/// `undrain`, `release` of a mover.
+/// The arguments of a command that acts on one mover.
 #[derive(Debug, Clone, Args)]
 pub struct MoverOptions {
-    /// The mover's id
+    /// Id of the mover
     #[arg(value_name = "MOVER")]
     pub mover: String,
-    /// How to show it.
     #[command(flatten)]
     pub plain: Plain,
 }
 
-/// `resume`.
+/// Options of `ctool hsm resume`.
 #[derive(Debug, Clone, Copy, Args)]
 pub struct ResumeOptions {
-    /// The archive's id
+    /// Id of the paused archive
     #[arg(value_name = "ARCHIVE")]
     pub archive_id: u32,
-    /// How to show it.
     #[command(flatten)]
     pub plain: Plain,
 }
 
-/// `limit`.
+/// Options of `ctool mover limit`.
 #[derive(Debug, Clone, Args)]
 pub struct LimitOptions {
-    /// Which mover.
     #[command(flatten)]
     pub mover: MoverOptions,
-    /// How many; `off` for as many as it asks for
+    /// Maximum number of concurrent requests, or `off` to remove the limit
     #[arg(value_name = "N|off", value_parser = limit)]
     pub most: Limit,
 }
 
-/// A limit on what a mover runs; `None` for none.
+/// The maximum number of concurrent requests on a mover. `None` means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limit(pub Option<u32>);
 
@@ -387,45 +375,42 @@ fn limit(text: &str) -> Result<Limit, String> {
     text.parse().map(|most| Limit(Some(most))).map_err(|_| format!("{text:?} is neither a number nor `off`"))
 }
 
-/// `retry`, `forget`.
+/// The arguments of a command that acts on failed requests.
 #[derive(Debug, Clone, Args)]
 pub struct LettersOptions {
-    /// Which.
     #[command(flatten)]
     pub which: Selection,
-    /// All of them
+    /// Select all failed requests
     #[arg(long)]
     pub all: bool,
-    /// How to show it.
     #[command(flatten)]
     pub plain: Plain,
 }
 
-/// `retry`.
+/// Options of `ctool request retry`.
 #[derive(Debug, Clone, Args)]
 pub struct RetryOptions {
-    /// Which.
     #[command(flatten)]
     pub letters: LettersOptions,
-    /// Wait until each has ended well, failed again, or was refused by the MDT
+    /// Wait until each request has succeeded, has failed again (after any automatic retries) or was rejected
+    /// by the MDT
     #[arg(long)]
     pub wait: bool,
 }
 
-/// `reconcile`.
+/// Options of `ctool hsm reconcile`.
 #[derive(Debug, Clone, Args)]
 pub struct ReconcileOptions {
-    /// What `lctl get_param mdt.*.hsm.actions` or `active_requests` printed; `-` for standard input
+    /// Output of `lctl get_param mdt.*.hsm.actions` or `active_requests`; `-` is standard input
     #[arg(value_name = "FILE", default_value = "-")]
     pub file: PathBuf,
-    /// The listing is of all MDTs, each as a whole: what is not in it is missed
+    /// The listing is complete and covers all MDTs, so a request that it lacks counts as missing
     #[arg(long)]
     pub all_mdts: bool,
-    /// Whose requests that are not known here are adopted: those that were given to this client, everybody's (there is no
-    /// other copytool), or none [default: reconcile_adopt of the daemon]
+    /// Which unknown requests to adopt: those dispatched to this daemon's Lustre client, all (if there is no
+    /// other copytool), or none [default: the daemon's reconcile_adopt]
     #[arg(long, value_name = "WHOSE", value_parser = ["own", "all", "none"])]
     pub adopt: Option<String>,
-    /// How to show it.
     #[command(flatten)]
     pub plain: Plain,
 }

@@ -1,32 +1,33 @@
-//! `cancel`, `drain`, `undrain`, `release`, `resume`, `retry`, `forget`.
+//! The commands that change the daemon's state: requests, movers, archives and the lock.
 
 use std::io::{self, BufRead, IsTerminal};
 use std::time::Duration;
 
 use coordinatool_cli_common::api::{Api, ApiError};
 use coordinatool_cli_common::console::{complain, print};
+use coordinatool_cli_common::progress::Countdown;
 use coordinatool_cli_common::table::columns;
 use coordinatool_cli_common::text::{count, now};
-use coordinatool_hsm_core::ops::{CancelReport, DeadLetter, Mover, Select};
+use coordinatool_hsm_core::ops::{CancelReport, DeadLetter, Lock, Mover, Select};
 use coordinatool_http_client::address::segment;
 use serde_json::{Value, json};
 
 use super::options::{
-    CancelOptions, LettersOptions, LimitOptions, MoverOptions, ResumeOptions, RetryOptions,
+    CancelOptions, LettersOptions, LimitOptions, MoverOptions, Plain, ResumeOptions, RetryOptions,
 };
 use super::selection::query;
 use super::{Outcome, Run, Stop, print_json, read_answer};
 use crate::hsm::render;
 
-/// How long an order may take: millions of requests are gone through in slices.
-const LONG: Duration = Duration::from_secs(1800);
-/// How often something that is waited for is looked at.
-const LOOK: Duration = Duration::from_millis(250);
+/// Timeout for a command. It is long because the daemon processes millions of requests in slices.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(1800);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Reads a line of standard input.
-fn ask(question: &str) -> Result<bool, Stop> {
+/// Prompts for confirmation on the terminal.
+fn confirm(question: &str) -> Result<bool, Stop> {
     if !io::stdin().is_terminal() {
-        let text = "standard input is not a terminal, so nobody can be asked; -y goes on without asking";
+        let text = "cannot prompt for confirmation: standard input is not a terminal; pass -y to proceed \
+             without confirmation";
         return Err(Stop::Usage(text.to_owned()));
     }
     print(question);
@@ -35,50 +36,53 @@ fn ask(question: &str) -> Result<bool, Stop> {
     Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
 }
 
-/// Looks until it is so. A daemon that restarts meanwhile is waited for.
+/// Polls until `done` returns true, and keeps polling while the daemon restarts.
 async fn wait_until(mut done: impl AsyncFnMut() -> Result<bool, ApiError>) -> Result<(), Stop> {
-    let mut told = false;
+    let mut warned = false;
     loop {
         match done().await {
             Ok(true) => return Ok(()),
             Ok(false) => {}
             Err(ApiError::Lost(_) | ApiError::NoManager { .. }) => {
-                if !std::mem::replace(&mut told, true) {
-                    complain("lost the daemon; waiting for it to come back");
+                if !std::mem::replace(&mut warned, true) {
+                    complain("lost the connection to the HSM daemon; reconnecting");
                 }
             }
             Err(error) => return Err(error.into()),
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// What must be selected for an order that changes something.
-fn checked(mut select: Select, all: bool, verb: &str) -> Result<Select, Stop> {
+/// Checks that the user gave either filters or `--all`, so that a command never affects every request by
+/// accident.
+fn require_selection(mut select: Select, all: bool, verb: &str) -> Result<Select, Stop> {
     if all && !select.is_everything() {
-        return Err(Stop::Usage("--all cannot be with anything that leaves something out".to_owned()));
+        return Err(Stop::Usage("--all cannot be combined with files or filters".to_owned()));
     }
     if !all && select.is_everything() {
-        return Err(Stop::Usage(format!("{verb} what? Name files, or --hint, --mover ..., or --all")));
+        return Err(Stop::Usage(format!(
+            "no requests selected to {verb}; pass files, a filter such as --hint or --mover, or --all"
+        )));
     }
     select.all = all;
     Ok(select)
 }
 
-async fn cancel_order(api: &Api, select: &Select, preview: bool, examples: usize) -> Result<Value, Stop> {
+async fn send_cancel(api: &Api, select: &Select, preview: bool, examples: usize) -> Result<Value, Stop> {
     let body = json!({"select": select, "preview": preview, "examples": examples});
-    Ok(api.post_waiting("/api/v1/hsm/cancel", &body, LONG).await?)
+    Ok(api.post_waiting("/api/v1/hsm/cancel", &body, COMMAND_TIMEOUT).await?)
 }
 
 fn describe(report: &CancelReport) -> String {
     let mut text = format!(
-        "{}: {} waiting, {} running",
+        "{}: {} queued, {} running",
         count(report.selected, "request"),
         report.waiting,
         report.running
     );
     if report.cancelling > 0 {
-        text.push_str(&format!(" ({} of them had a cancel already)", report.cancelling));
+        text.push_str(&format!(" ({} of them are already being cancelled)", report.cancelling));
     }
     text.push('\n');
     if !report.examples.is_empty() {
@@ -91,20 +95,20 @@ fn describe(report: &CancelReport) -> String {
     text
 }
 
-/// `cancel`: 3 when nothing is selected.
+/// Runs `ctool request cancel`.
 pub async fn cancel(api: &Api, options: CancelOptions) -> Run {
     let mut select = options.which.resolve()?;
     if options.waiting || options.running {
         select.running = Some(options.running);
     }
-    let select = checked(select, options.all, "cancel")?;
+    let select = require_selection(select, options.all, "cancel")?;
     let json = options.plain.json;
     if !options.yes {
-        let value = cancel_order(api, &select, true, options.examples).await?;
+        let value = send_cancel(api, &select, true, options.examples).await?;
         let report: CancelReport = read_answer(&value)?;
         match json {
             true => print_json(&value)?,
-            false if report.selected == 0 => print("no such request is here\n"),
+            false if report.selected == 0 => print("no matching requests\n"),
             false => print(&describe(&report)),
         }
         if report.selected == 0 {
@@ -113,21 +117,24 @@ pub async fn cancel(api: &Api, options: CancelOptions) -> Run {
         if options.dry_run {
             return Ok(Outcome::Done);
         }
-        if !ask(&format!("Cancel {}? [y/N] ", if report.selected == 1 { "it" } else { "them" }))? {
-            print("nothing was done\n");
+        if !confirm(&format!("Cancel {}? [y/N] ", if report.selected == 1 { "it" } else { "them" }))? {
+            print("aborted; nothing was changed\n");
             return Ok(Outcome::Usage);
         }
     }
-    let value = cancel_order(api, &select, false, if options.yes { options.examples } else { 0 }).await?;
+    let value = send_cancel(api, &select, false, if options.yes { options.examples } else { 0 }).await?;
     let report: CancelReport = read_answer(&value)?;
     if json {
         print_json(&value)?;
     } else if report.selected == 0 {
-        print("no such request is here\n");
+        print("no matching requests\n");
     } else {
         print(&format!("cancelled {}", describe(&report)));
         if report.running > report.cancelling {
-            print("those that run end when their movers stop them; a mover that cannot finishes them\n");
+            print(
+                "running requests end when their movers stop them; a mover that cannot cancel runs \
+                 them to completion\n",
+            );
         }
     }
     if report.selected == 0 {
@@ -135,22 +142,35 @@ pub async fn cancel(api: &Api, options: CancelOptions) -> Run {
     }
     if options.wait {
         let body = json!({"select": select, "preview": true, "examples": 0});
-        let left = async || api.post_waiting::<CancelReport>("/api/v1/hsm/cancel", &body, LONG).await;
-        wait_until(async || Ok(left().await?.selected == 0)).await?;
+        let mut countdown = Countdown::start("left to cancel");
+        wait_until(async || {
+            let remaining: CancelReport =
+                api.post_waiting("/api/v1/hsm/cancel", &body, COMMAND_TIMEOUT).await?;
+            countdown.update(remaining.selected);
+            Ok(remaining.selected == 0)
+        })
+        .await?;
     }
     Ok(Outcome::Done)
 }
 
-/// `drain`, `undrain`, `release`; `wait`: until it runs nothing.
+/// Sends the API command `verb` (`drain`, `undrain` or `release`) for a mover. With `wait`, also waits until
+/// the mover is idle.
 pub async fn mover(api: &Api, verb: &str, options: &MoverOptions, wait: bool) -> Run {
     let path = format!("/api/v1/hsm/movers/{}/{verb}", segment(&options.mover));
-    let order = async || api.post_waiting::<Value>(&path, &json!({}), LONG).await;
+    let order = async || api.post_waiting::<Value>(&path, &json!({}), COMMAND_TIMEOUT).await;
     if !wait {
         order().await?;
     } else {
-        // Ordered twice is the same as once.
+        // The command is idempotent, so it can be repeated after a lost connection.
         wait_until(async || order().await.map(|_| true)).await?;
-        wait_until(async || Ok(running(api, &options.mover).await?.unwrap_or(0) == 0)).await?;
+        let mut countdown = Countdown::start("still running");
+        wait_until(async || {
+            let remaining = running(api, &options.mover).await?.unwrap_or(0);
+            countdown.update(remaining);
+            Ok(remaining == 0)
+        })
+        .await?;
     }
     let running = running(api, &options.mover).await?;
     if options.plain.json {
@@ -159,119 +179,139 @@ pub async fn mover(api: &Api, verb: &str, options: &MoverOptions, wait: bool) ->
     }
     let id = &options.mover;
     let text = match (verb, running) {
-        ("drain", Some(0)) => format!("{id} gets nothing new and runs nothing"),
+        ("drain", Some(0)) => format!("mover {id} is drained and idle"),
         ("drain", Some(running)) => {
-            format!("{id} gets nothing new; it still runs {}", count(running, "request"))
+            format!("mover {id} is draining; it is still running {}", count(running, "request"))
         }
-        ("drain", None) => format!("{id} is not known now; it gets nothing when it comes"),
-        ("undrain", _) => format!("{id} gets work again"),
-        _ => format!("{id} is out of quarantine and gets work again"),
+        ("drain", None) => format!("mover {id} is not connected; it will get no requests when it connects"),
+        ("undrain", _) => format!("mover {id} is no longer drained"),
+        _ => format!("mover {id} is no longer quarantined"),
     };
     print(&format!("{text}\n"));
     Ok(Outcome::Done)
 }
 
-/// `resume`
+/// Runs `ctool hsm lock` or `ctool hsm unlock`.
+pub async fn set_lock(api: &Api, lock: Lock, plain: Plain) -> Run {
+    let body = json!({"lock": lock});
+    api.post_waiting::<Value>("/api/v1/hsm/lock", &body, COMMAND_TIMEOUT).await?;
+    if plain.json {
+        print_json(&body)?;
+        return Ok(Outcome::Done);
+    }
+    print(match lock {
+        Lock::Unlocked => "unlocked: requests are dispatched again\n",
+        Lock::Locked => "locked: no requests are dispatched until `ctool hsm unlock`\n",
+        Lock::Quit => "locked: the daemon exits when its running requests have completed\n",
+    });
+    Ok(Outcome::Done)
+}
+
+/// Runs `ctool hsm resume`.
 pub async fn resume(api: &Api, options: ResumeOptions) -> Run {
     let id = options.archive_id;
-    api.post_waiting::<Value>(&format!("/api/v1/hsm/archives/{id}/resume"), &json!({}), LONG).await?;
+    api.post_waiting::<Value>(&format!("/api/v1/hsm/archives/{id}/resume"), &json!({}), COMMAND_TIMEOUT)
+        .await?;
     match options.plain.json {
         true => print_json(&json!({"archive_id": id, "order": "resume"}))?,
-        false => print(&format!("archive {id} gets requests again\n")),
+        false => print(&format!("archive {id} is resumed\n")),
     }
     Ok(Outcome::Done)
 }
 
-/// `limit`
+/// Runs `ctool mover limit`.
 pub async fn limit(api: &Api, options: &LimitOptions) -> Run {
     let id = &options.mover.mover;
     let most = options.most.0;
     let path = format!("/api/v1/hsm/movers/{}/limit", segment(id));
-    api.post_waiting::<Value>(&path, &json!({"max": most}), LONG).await?;
+    api.post_waiting::<Value>(&path, &json!({"max": most}), COMMAND_TIMEOUT).await?;
     if options.mover.plain.json {
         print_json(&json!({"mover": id, "max": most, "running": running(api, id).await?}))?;
         return Ok(Outcome::Done);
     }
     print(&match most {
-        Some(most) => format!("{id} runs at most {} at the same time\n", count(u64::from(most), "request")),
+        Some(most) => format!("mover {id} is limited to {} at a time\n", count(u64::from(most), "request")),
         None => {
-            format!("{id} runs as many requests as it asks for, within the limits of the configuration\n")
+            format!("the limit of mover {id} is removed; the limits in the configuration still apply\n")
         }
     });
     Ok(Outcome::Done)
 }
 
-/// How much a mover runs; `None` when nobody has heard of it, but that it is drained or limited.
+/// Returns the number of requests that a mover is running, or `None` if it is neither connected nor in its
+/// grace period.
 async fn running(api: &Api, id: &str) -> Result<Option<u64>, ApiError> {
     let movers: Vec<Mover> = api.get("/api/v1/hsm/movers").await?;
     let known = |mover: &&Mover| mover.id == id && (mover.connected || mover.away_until.is_some());
     Ok(movers.iter().find(known).map(|mover| mover.running.sum()))
 }
 
-/// Gives an order about failed requests. Returns the answer, and how many it was about.
-async fn order_letters(api: &Api, verb: &str, select: &Select) -> Result<(Value, u64), Stop> {
+/// Sends the API command `verb` for failed requests. Returns the response and the number of selected
+/// requests.
+async fn command_failed_requests(api: &Api, verb: &str, select: &Select) -> Result<(Value, u64), Stop> {
     let path = format!("/api/v1/hsm/dead-letters/{verb}");
-    let answer: Value = api.post_waiting(&path, &json!({"select": select}), LONG).await?;
+    let answer: Value = api.post_waiting(&path, &json!({"select": select}), COMMAND_TIMEOUT).await?;
     let selected = answer["selected"].as_u64().unwrap_or(0);
     Ok((answer, selected))
 }
 
-/// `forget`: 3 when nothing is selected.
+/// Runs `ctool request forget`.
 pub async fn forget(api: &Api, options: LettersOptions) -> Run {
-    let select = checked(options.which.resolve()?, options.all, "forget")?;
-    let (answer, selected) = order_letters(api, "forget", &select).await?;
+    let select = require_selection(options.which.resolve()?, options.all, "forget")?;
+    let (answer, selected) = command_failed_requests(api, "forget", &select).await?;
     if options.plain.json {
         print_json(&answer)?;
     } else if selected == 0 {
-        print("no such failed request is here\n");
+        print("no matching failed requests\n");
     } else {
         print(&format!("forgot {}\n", count(selected, "failed request")));
     }
     Ok(if selected == 0 { Outcome::Nothing } else { Outcome::Done })
 }
 
-/// What has become of a failed request that is tried again.
+/// The state of a failed request that is being retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Again {
-    /// It is under way.
-    Trying,
-    /// It has failed again, or the MDT does not take it.
+enum RetryState {
+    InProgress,
+    /// The request failed again, or the MDT rejected it.
     Failed,
 }
 
-/// What a failed request has come to since it was as `before`.
-fn again(before: &DeadLetter, now: &DeadLetter) -> Again {
+/// Compares a failed request before and after the retry command.
+fn retry_state(before: &DeadLetter, now: &DeadLetter) -> RetryState {
     let over = !now.trying && !now.asking && now.retry.is_none();
     if over && (now.failures > before.failures || now.refused.is_some()) {
-        Again::Failed
+        RetryState::Failed
     } else {
-        Again::Trying
+        RetryState::InProgress
     }
 }
 
-/// `retry`: 3 when nothing is selected; with `--wait` 1 when something failed again.
+/// Runs `ctool request retry`. With `--wait`, the outcome is a failure if any request failed again.
 pub async fn retry(api: &Api, options: RetryOptions) -> Run {
     let RetryOptions { letters: options, wait } = options;
-    let select = checked(options.which.resolve()?, options.all, "retry")?;
+    let select = require_selection(options.which.resolve()?, options.all, "retry")?;
     if select.user.is_some() {
-        return Err(Stop::Usage("--user: users of failed requests are not kept".to_owned()));
+        return Err(Stop::Usage(
+            "cannot filter failed requests by --user: the daemon does not store their owners".to_owned(),
+        ));
     }
-    let kept = async |trying: bool| -> Result<Vec<DeadLetter>, ApiError> {
+    let fetch_failed = async |trying: bool| -> Result<Vec<DeadLetter>, ApiError> {
         let more = if trying { vec![("trying", "true".to_owned())] } else { Vec::new() };
         let which = Select { all: false, ..select.clone() };
         api.get(&format!("/api/v1/hsm/dead-letters{}", query(&which, &more))).await
     };
-    let before = if wait { kept(false).await? } else { Vec::new() };
-    let (mut answer, selected) = order_letters(api, "retry", &select).await?;
+    let before = if wait { fetch_failed(false).await? } else { Vec::new() };
+    let (mut answer, selected) = command_failed_requests(api, "retry", &select).await?;
     if selected == 0 {
         match options.plain.json {
             true => print_json(&answer)?,
-            false => print("no such failed request is here\n"),
+            false => print("no matching failed requests\n"),
         }
         return Ok(Outcome::Nothing);
     }
     if !options.plain.json {
-        print(&format!("the MDT is asked for {} again\n", count(selected, "request")));
+        print(&format!("resubmitting {} to the MDT\n", count(selected, "request")));
     } else if !wait {
         print_json(&answer)?;
     }
@@ -282,24 +322,29 @@ pub async fn retry(api: &Api, options: RetryOptions) -> Run {
         (one.fid, &one.action, one.archive_id) == (other.fid, &other.action, other.archive_id)
     };
     let mut failed: Vec<DeadLetter> = Vec::new();
+    let mut countdown = Countdown::start("still being retried");
     wait_until(async || {
-        let now = kept(true).await?;
+        let now = fetch_failed(true).await?;
         let found = before.iter().filter_map(|old| Some((old, now.iter().find(|new| same(old, new))?)));
-        let states: Vec<(Again, &DeadLetter)> = found.map(|(old, new)| (again(old, new), new)).collect();
-        if states.iter().any(|(state, _)| *state == Again::Trying) {
+        let states: Vec<(RetryState, &DeadLetter)> =
+            found.map(|(old, new)| (retry_state(old, new), new)).collect();
+        let remaining = states.iter().filter(|(state, _)| *state == RetryState::InProgress).count();
+        countdown.update(remaining as u64);
+        if remaining > 0 {
             return Ok(false);
         }
         failed = states.into_iter().map(|(_, letter)| letter.clone()).collect();
         Ok(true)
     })
     .await?;
-    let well = before.len() - failed.len();
+    drop(countdown);
+    let succeeded = before.len() - failed.len();
     if options.plain.json {
-        answer["ended"] = json!(well);
+        answer["ended"] = json!(succeeded);
         answer["failed"] = json!(failed);
         print_json(&answer)?;
     } else {
-        print(&format!("{} ended well\n", count(well as u64, "request")));
+        print(&format!("{} succeeded\n", count(succeeded as u64, "request")));
         if !failed.is_empty() {
             print(&format!("{} failed again:\n{}", failed.len(), render::letters(&failed, now(), columns())));
         }
@@ -312,28 +357,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_failed_again_is_told_from_what_is_under_way() {
+    fn a_new_failure_is_distinguished_from_a_running_retry() {
         let before = DeadLetter { failures: 2, ..DeadLetter::default() };
         let state = |change: fn(&mut DeadLetter)| {
             let mut now = before.clone();
             change(&mut now);
-            again(&before, &now)
+            retry_state(&before, &now)
         };
-        assert_eq!(state(|_| ()), Again::Trying, "the order is not carried out yet");
-        assert_eq!(state(|now| now.trying = true), Again::Trying);
-        assert_eq!(state(|now| now.asking = true), Again::Trying);
+        assert_eq!(state(|_| ()), RetryState::InProgress, "the retry has not started yet");
+        assert_eq!(state(|now| now.trying = true), RetryState::InProgress);
+        assert_eq!(state(|now| now.asking = true), RetryState::InProgress);
         let planned = |now: &mut DeadLetter| (now.failures, now.retry) = (3, Some(1));
-        assert_eq!(state(planned), Again::Trying, "it is tried again by itself");
-        assert_eq!(state(|now| now.failures = 3), Again::Failed);
-        assert_eq!(state(|now| now.refused = Some(22)), Again::Failed);
+        assert_eq!(state(planned), RetryState::InProgress, "an automatic retry is scheduled");
+        assert_eq!(state(|now| now.failures = 3), RetryState::Failed);
+        assert_eq!(state(|now| now.refused = Some(22)), RetryState::Failed);
     }
 
     #[test]
-    fn everything_must_be_said() {
+    fn selecting_everything_requires_all() {
         let some = Select { archive_id: Some(1), ..Select::default() };
-        assert!(matches!(checked(Select::default(), false, "cancel"), Err(Stop::Usage(_))));
-        assert!(matches!(checked(some.clone(), true, "cancel"), Err(Stop::Usage(_))));
-        assert_eq!(checked(some.clone(), false, "cancel").unwrap(), some);
-        assert!(checked(Select::default(), true, "cancel").unwrap().all);
+        assert!(matches!(require_selection(Select::default(), false, "cancel"), Err(Stop::Usage(_))));
+        assert!(matches!(require_selection(some.clone(), true, "cancel"), Err(Stop::Usage(_))));
+        assert_eq!(require_selection(some.clone(), false, "cancel").unwrap(), some);
+        assert!(require_selection(Select::default(), true, "cancel").unwrap().all);
     }
 }

@@ -1,4 +1,4 @@
-//! `explain`, `history`, `requests`, `movers`, `dead-letters`.
+//! The commands that only query the daemon about requests and movers.
 
 use coordinatool_cli_common::api::{Api, ApiError};
 use coordinatool_cli_common::console::print;
@@ -14,15 +14,16 @@ use super::selection::{file, query};
 use super::{Outcome, Run, Stop, print_json};
 use crate::hsm::render;
 
-/// Says that there is nothing, unless nobody reads it as a text.
-fn nothing(json: bool, text: &str) -> Outcome {
+/// Reports an empty result. The message is omitted with `--json`.
+fn report_empty(json: bool, text: &str) -> Outcome {
     if !json {
         print(&format!("{text}\n"));
     }
     Outcome::Nothing
 }
 
-/// `explain`: 3 when none of the files has a request, neither here nor waiting at its MDT.
+/// Runs `ctool file explain`. The exit code is 3 if no file has a request, either in the daemon or on its
+/// MDT.
 pub async fn explain(api: &Api, options: &ExplainOptions) -> Run {
     let mut found = false;
     let mut reports: Vec<Value> = Vec::new();
@@ -48,7 +49,7 @@ pub async fn explain(api: &Api, options: &ExplainOptions) -> Run {
     Ok(if found { Outcome::Done } else { Outcome::Nothing })
 }
 
-/// `history`
+/// Runs `ctool request history` on the daemon's in-memory history.
 pub async fn history(api: &Api, options: &HistoryOptions) -> Run {
     let mut more = vec![("limit", options.limit.unwrap_or(USUAL).to_string())];
     if let Some(word) = &options.file {
@@ -65,7 +66,7 @@ pub async fn history(api: &Api, options: &HistoryOptions) -> Run {
     let all: Vec<Ended> = api.get(&path).await?;
     let status: Status = api.get("/api/v1/hsm/status").await?;
     if all.is_empty() {
-        nothing(false, "no such request has ended, as far as is remembered");
+        report_empty(false, "no matching completed requests in the daemon's history");
     } else {
         print(&render::history(&all, columns()));
     }
@@ -73,17 +74,17 @@ pub async fn history(api: &Api, options: &HistoryOptions) -> Run {
     Ok(if all.is_empty() { Outcome::Nothing } else { Outcome::Done })
 }
 
-/// Prints a list as the daemon gives it: 3 when it is empty.
+/// Prints a list from the API unchanged. The exit code is 3 if it is empty.
 async fn list_as_json(api: &Api, path: &str) -> Run {
     let list: Value = api.get(path).await?;
     print_json(&list)?;
     Ok(if list.as_array().is_some_and(|list| !list.is_empty()) { Outcome::Done } else { Outcome::Nothing })
 }
 
-/// Requests that a terminal is shown in one table, whose columns are as wide as they need.
-const SCREENS: usize = 500;
+/// On a terminal, requests are printed in tables of this many rows, so that each table can size its columns.
+const ROWS_PER_TABLE: usize = 500;
 
-/// `requests`: printed as they come, there may be millions.
+/// Runs `ctool request list`. The requests are printed as they arrive, because there may be millions.
 pub async fn requests(api: &Api, options: &RequestsOptions) -> Run {
     let select = options.which.resolve()?;
     let state = options.state.clone().map(|state| ("state", state));
@@ -96,7 +97,7 @@ pub async fn requests(api: &Api, options: &RequestsOptions) -> Run {
     let mut ended = false;
     let mut each = |line: &str| -> Result<(), ApiError> {
         let line = line.trim();
-        // The envelope has lines of its own around those of the requests.
+        // The daemon sends one request per line. Skip the envelope's opening and closing lines.
         if line.starts_with("{\"errors\"") || line.is_empty() {
             return Ok(());
         }
@@ -112,7 +113,7 @@ pub async fn requests(api: &Api, options: &RequestsOptions) -> Run {
                 serde_json::from_str(text).map_err(|error| ApiError::Strange(error.to_string()))?;
             if columns < usize::MAX {
                 screen.push(request);
-                if screen.len() == SCREENS {
+                if screen.len() == ROWS_PER_TABLE {
                     print(&render::requests(&std::mem::take(&mut screen), columns));
                 }
             } else {
@@ -130,28 +131,30 @@ pub async fn requests(api: &Api, options: &RequestsOptions) -> Run {
         print(&render::requests(&screen, columns));
     }
     if !ended {
-        return Err(Stop::Failed("the daemon broke off its answer".to_owned()));
+        return Err(Stop::Failed(
+            "the daemon's response was truncated, so the list is incomplete".to_owned(),
+        ));
     }
-    Ok(if seen == 0 { nothing(options.json, "no such request is here") } else { Outcome::Done })
+    Ok(if seen == 0 { report_empty(options.json, "no matching requests") } else { Outcome::Done })
 }
 
-/// `movers`
+/// Runs `ctool mover list`.
 pub async fn movers(api: &Api, plain: Plain) -> Run {
     let path = "/api/v1/hsm/movers";
     if plain.json {
         return list_as_json(api, path).await;
     }
     let all: Vec<Mover> = api.get(path).await?;
-    // Whoever asks for the status over the movers' port is a peer, too.
+    // The list also has clients that connected to the mover port only to query the status.
     let shown: Vec<Mover> = all.into_iter().filter(|mover| mover.is_mover).collect();
     if shown.is_empty() {
-        return Ok(nothing(false, "no mover is connected or awaited"));
+        return Ok(report_empty(false, "no movers are connected or expected to reconnect"));
     }
     print(&render::movers(&shown, now(), columns()));
     Ok(Outcome::Done)
 }
 
-/// `dead-letters`
+/// Runs `ctool request failed`.
 pub async fn dead_letters(api: &Api, plain: Plain) -> Run {
     let path = "/api/v1/hsm/dead-letters";
     if plain.json {
@@ -159,7 +162,7 @@ pub async fn dead_letters(api: &Api, plain: Plain) -> Run {
     }
     let all: Vec<DeadLetter> = api.get(path).await?;
     if all.is_empty() {
-        return Ok(nothing(false, "no failed request waits for anybody"));
+        return Ok(report_empty(false, "no failed requests"));
     }
     print(&render::letters(&all, now(), columns()));
     Ok(Outcome::Done)

@@ -1,4 +1,4 @@
-//! `reconcile`.
+//! `ctool hsm reconcile`: uploads an MDT's request listing and prints the differences.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -17,15 +17,15 @@ use super::options::ReconcileOptions;
 use super::selection::query;
 use super::{Outcome, Run, Stop, print_json, read_answer};
 
-/// Bytes that are sent at a time.
-const PART: usize = 64 << 10;
+/// The listing is uploaded in chunks of this size.
+const CHUNK_BYTES: usize = 64 << 10;
 
-/// `reconcile`: 1 when an MDT could not be asked about something.
+/// Runs `ctool hsm reconcile`. The outcome is a failure if an MDT could not be queried about a difference.
 pub async fn reconcile(api: &Api, options: &ReconcileOptions) -> Run {
     let (input, source): (Box<dyn Read + Send>, _) = if options.file == Path::new("-") {
         (Box::new(io::stdin()), "standard input".to_owned())
     } else {
-        let wrong = |error| Stop::Usage(format!("{}: {error}", options.file.display()));
+        let wrong = |error| Stop::Usage(format!("cannot open {}: {error}", options.file.display()));
         (Box::new(File::open(&options.file).map_err(wrong)?), name(&options.file))
     };
     let mut more = vec![("source", source), ("all_mdts", options.all_mdts.to_string())];
@@ -33,7 +33,7 @@ pub async fn reconcile(api: &Api, options: &ReconcileOptions) -> Run {
         more.push(("adopt", adopt.clone()));
     }
     let (send, parts) = mpsc::channel(4);
-    // Reading may block for as long as whoever writes wants.
+    // Read on a separate thread, because reading from a pipe can block indefinitely.
     std::thread::spawn(move || read(input, &send));
     let path = format!("/api/v1/hsm/reconcile{}", query(&Select::default(), &more));
     let value: Value = api.post_text(&path, parts).await?;
@@ -51,7 +51,7 @@ fn name(path: &Path) -> String {
 }
 
 fn read(mut input: impl Read, out: &mpsc::Sender<io::Result<Bytes>>) {
-    let mut buffer = vec![0; PART];
+    let mut buffer = vec![0; CHUNK_BYTES];
     loop {
         let part = match input.read(&mut buffer) {
             Ok(0) => return,
@@ -60,28 +60,29 @@ fn read(mut input: impl Read, out: &mpsc::Sender<io::Result<Bytes>>) {
             Err(error) => Err(error),
         };
         let last = part.is_err();
-        // The daemon may want no more of it.
+        // Sending fails if the daemon has already responded or disconnected.
         if out.blocking_send(part).is_err() || last {
             return;
         }
     }
 }
 
-/// What came of it, and the differences.
+/// Renders the counts and some examples of the differences.
 fn describe(found: &Reconciled) -> String {
-    let mut text = format!("{} listed, {} of them known here\n", count(found.listed, "request"), found.known);
+    let mut text =
+        format!("{} listed, {} of them known to the daemon\n", count(found.listed, "request"), found.known);
     let lines = [
-        (found.waiting, "not given to an agent yet: will come"),
-        (found.elsewhere, "of another agent"),
-        (found.other_file_systems, "of other file systems: left out"),
-        (found.different, "known here with another action or archive id: what is here stays"),
-        (found.adopted, "unknown here, and adopted"),
-        (found.stale, "unknown here and to the MDT: ended meanwhile"),
-        (found.alive, "here and not listed, but the MDT knows them"),
-        (found.forgotten, "here and forgotten by the MDT: requested again"),
-        (found.dropped, "here, and ended at the MDT: dropped"),
-        (found.undecided, "undecided: the MDT could not be asked"),
-        (found.left, "left to the next reconciliation"),
+        (found.waiting, "not dispatched by the MDT yet"),
+        (found.elsewhere, "dispatched to another copytool"),
+        (found.other_file_systems, "for other file systems: ignored"),
+        (found.different, "known with a different action or archive id: the daemon's version is kept"),
+        (found.adopted, "unknown to the daemon: adopted"),
+        (found.stale, "unknown to both the daemon and the MDT: already completed"),
+        (found.alive, "missing from the listing, but confirmed by the MDT"),
+        (found.forgotten, "lost by the MDT: resubmitted"),
+        (found.dropped, "already completed on the MDT: dropped"),
+        (found.undecided, "undecided: the MDT could not be queried"),
+        (found.left, "postponed to the next reconciliation"),
     ];
     for (number, what) in lines.iter().filter(|(number, _)| *number > 0) {
         text.push_str(&format!("  {number} {what}\n"));
@@ -97,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_differs_is_told() {
+    fn only_nonzero_counts_are_shown() {
         let found = Reconciled {
             listed: 3,
             known: 2,
@@ -107,7 +108,8 @@ mod tests {
         };
         assert_eq!(
             describe(&found),
-            "3 requests listed, 2 of them known here\n  1 unknown here, and adopted\n    x y\n"
+            "3 requests listed, 2 of them known to the daemon\n  1 unknown to the daemon: \
+                 adopted\n    x y\n"
         );
     }
 }

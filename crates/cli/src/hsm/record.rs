@@ -1,4 +1,5 @@
-//! `history` of the record: what ended in months, read from the daemon's files ([`coordinatool_hsm_core::ops::record`]).
+//! Searches the record files, in which the daemon logs completed requests for months, for `ctool request
+//! history`. [`coordinatool_hsm_core::ops::record`] defines the format.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -21,30 +22,34 @@ use super::selection::{file, user};
 use super::{Outcome, Run, Stop};
 use crate::hsm::{render, which_daemon};
 
-/// Ended requests that are shown unless told.
+/// The default number of completed requests to show.
 pub const USUAL: usize = 50;
-/// The longest line that is looked at: the daemon writes far shorter ones.
-const MAX_LINE: u64 = 1 << 20;
+/// Size limit of a line. The daemon writes much shorter lines.
+const MAX_LINE_BYTES: u64 = 1 << 20;
 
-/// Reads a moment: `2026-10-01`, `2026-10-01 12:30`, or how long ago: `3d`, `12h`. Nanoseconds since the epoch.
+/// Parses a point in time (`2026-10-01`, `2026-10-01 12:30`) or an age (`3d`, `12h`) to nanoseconds since the
+/// epoch.
 ///
 /// # Errors
-/// Says how it is to be written.
+/// The message shows the accepted forms.
 pub fn moment(text: &str) -> Result<i64, String> {
     if let Ok(ago) = duration(text) {
         return Ok(now().saturating_sub(i64::try_from(ago.as_nanos()).unwrap_or(i64::MAX)));
     }
     let local = text.parse::<DateTime>().or_else(|_| text.parse::<Date>().map(DateTime::from));
     let local = local.and_then(|at| TimeZone::system().to_timestamp(at));
-    // With an offset it is a moment by itself.
+    // A time with a UTC offset does not depend on the local time zone.
     let at = text.parse::<Timestamp>().or(local);
     let at = at.map_err(|_| {
-        format!("{text:?} is no time: 2026-10-01, \"2026-10-01 12:30\", or 3d for three days ago")
+        format!(
+            "{text:?} is not a time; use a form such as 2026-10-01, \"2026-10-01 12:30\", or 3d for \
+             three days ago"
+        )
     })?;
     i64::try_from(at.as_nanosecond()).map_err(|error| error.to_string())
 }
 
-/// What is wanted of the record.
+/// The criteria that a recorded request must match.
 struct Filter<'a> {
     options: &'a HistoryOptions,
     fid: Option<(FidText, Finder<'static>)>,
@@ -52,7 +57,7 @@ struct Filter<'a> {
 }
 
 impl Filter<'_> {
-    fn wants(&self, ended: &Ended) -> bool {
+    fn matches(&self, ended: &Ended) -> bool {
         let of = self.options;
         let same = |wanted: &Option<String>, is: &str| {
             wanted.as_deref().is_none_or(|one| one.eq_ignore_ascii_case(is))
@@ -69,22 +74,22 @@ impl Filter<'_> {
     }
 }
 
-/// What was found, and what could not be.
+/// The results of a search.
 #[derive(Default)]
 struct Found {
-    /// The last of them, where not all are printed.
+    /// The newest matches. Empty if the matches are streamed instead.
     last: VecDeque<Ended>,
     count: u64,
-    /// Ends that the daemon could not write.
+    /// The number of completed requests that the daemon failed to record.
     lost: u64,
-    /// Lines that are none of the record.
+    /// The number of lines that could not be parsed.
     broken: u64,
 }
 
-/// An open file of the record, unpacked if it is packed.
+/// An open record file, with its decompression process if the file is compressed.
 struct Source {
     reader: Box<dyn BufRead>,
-    unpacker: Option<Child>,
+    decompressor: Option<Child>,
 }
 
 impl Source {
@@ -92,22 +97,28 @@ impl Source {
         let program = match from.packed.as_deref() {
             None => {
                 let reader = BufReader::with_capacity(1 << 16, File::open(&from.path)?);
-                return Ok(Self { reader: Box::new(reader), unpacker: None });
+                return Ok(Self { reader: Box::new(reader), decompressor: None });
             }
             Some("gz") => "gzip",
             Some("zst") => "zstd",
             Some("xz") => "xz",
             Some("bz2") => "bzip2",
-            Some(other) => return Err(io::Error::other(format!("nobody knows how to unpack .{other}"))),
+            Some(other) => return Err(io::Error::other(format!("unsupported compression format .{other}"))),
         };
-        let mut unpacker = Command::new(program)
+        let mut decompressor = Command::new(program)
             .args(["-dc"])
             .stdin(File::open(&from.path)?)
             .stdout(Stdio::piped())
             .spawn()
-            .map_err(|error| io::Error::other(format!("{program}: {error}")))?;
-        let output = unpacker.stdout.take().ok_or_else(|| io::Error::other("no pipe"))?;
-        Ok(Self { reader: Box::new(BufReader::with_capacity(1 << 16, output)), unpacker: Some(unpacker) })
+            .map_err(|error| io::Error::other(format!("cannot run {program}: {error}")))?;
+        let output = decompressor
+            .stdout
+            .take()
+            .ok_or_else(|| io::Error::other("the decompression process has no output pipe"))?;
+        Ok(Self {
+            reader: Box::new(BufReader::with_capacity(1 << 16, output)),
+            decompressor: Some(decompressor),
+        })
     }
 
     /// Calls `each` with each line.
@@ -115,31 +126,34 @@ impl Source {
         let mut line = Vec::new();
         loop {
             line.clear();
-            if (&mut self.reader).take(MAX_LINE).read_until(b'\n', &mut line)? == 0 {
+            if (&mut self.reader).take(MAX_LINE_BYTES).read_until(b'\n', &mut line)? == 0 {
                 break;
             }
             each(line.trim_ascii_end());
         }
-        match self.unpacker.map(|mut unpacker| unpacker.wait()).transpose()? {
-            Some(status) if !status.success() => Err(io::Error::other("it cannot be unpacked to its end")),
+        match self.decompressor.map(|mut decompressor| decompressor.wait()).transpose()? {
+            Some(status) if !status.success() => {
+                Err(io::Error::other("decompression failed before the end of the file"))
+            }
             _ => Ok(()),
         }
     }
 }
 
-/// Where the record is: as told, or as the daemon's configuration has it.
+/// Returns the directory of the record files, from `--record-dir` or the daemon's configuration.
 fn directory(place: &Place, options: &HistoryOptions) -> Result<PathBuf, Stop> {
     if let Some(directory) = &options.record_dir {
         return Ok(directory.clone());
     }
     let configured = which_daemon::settings(place, &super::super::System)?.record_dir;
     configured.map(PathBuf::from).ok_or_else(|| {
-        let text = "there is no record: the configuration has no `record_dir`. --record-dir names the directory of one";
+        let text = "cannot search the record files: `record_dir` is not configured; pass their directory with \
+             --record-dir";
         Stop::Usage(text.to_owned())
     })
 }
 
-/// `history` with an option that needs the record.
+/// Runs `ctool request history` on the record files.
 pub fn history(place: &Place, options: &HistoryOptions) -> Run {
     let directory = directory(place, options)?;
     let fid = options.file.as_deref().map(file).transpose()?;
@@ -151,24 +165,24 @@ pub fn history(place: &Place, options: &HistoryOptions) -> Run {
     let all = coordinatool_system::files::entries(&directory)
         .map(|paths| select(paths, place.fs.as_deref()))
         .map_err(|error| {
-            Stop::Failed(format!("cannot read the record in {}: {error}", directory.display()))
+            Stop::Failed(format!("cannot list the record files in {}: {error}", directory.display()))
         })?;
     let json = options.plain.json;
-    // Programs want all of it.
-    let most = options.limit.unwrap_or(if json { usize::MAX } else { USUAL });
-    let streamed = json && most == usize::MAX;
+    // JSON output is unlimited by default.
+    let limit = options.limit.unwrap_or(if json { usize::MAX } else { USUAL });
+    let streamed = json && limit == usize::MAX;
     let mut found = Found::default();
     let mut failed = false;
     for (at, from) in all.iter().enumerate() {
-        // It ends where the next one of its file system begins.
+        // A file covers the time until the next file of the same file system starts.
         let next = all[at + 1..].iter().find(|next| next.fsname == from.fsname);
         let over = |since: i64| next.is_some_and(|next| next.begun.saturating_add(SECOND) <= since);
         if options.since.is_some_and(over) || options.until.is_some_and(|until| from.begun >= until) {
             continue;
         }
-        let mut each = |line: &[u8]| take(line, &filter, streamed, most, &mut found);
+        let mut each = |line: &[u8]| take(line, &filter, streamed, limit, &mut found);
         if let Err(error) = Source::open(from).and_then(|source| source.lines(&mut each)) {
-            complain(&format!("{}: {error}", from.path.display()));
+            complain(&format!("cannot read {}: {error}", from.path.display()));
             failed = true;
         }
     }
@@ -180,10 +194,10 @@ pub fn history(place: &Place, options: &HistoryOptions) -> Run {
     })
 }
 
-/// A file's name has no parts of a second.
+/// One second in nanoseconds. File names have the start time rounded down to whole seconds.
 const SECOND: i64 = 1_000_000_000;
 
-fn take(line: &[u8], filter: &Filter<'_>, streamed: bool, most: usize, found: &mut Found) {
+fn take(line: &[u8], filter: &Filter<'_>, streamed: bool, limit: usize, found: &mut Found) {
     if let Some(rest) = line.strip_prefix(LOST.as_bytes()) {
         let digits = rest.iter().take_while(|byte| byte.is_ascii_digit());
         let lost =
@@ -198,7 +212,7 @@ fn take(line: &[u8], filter: &Filter<'_>, streamed: bool, most: usize, found: &m
         found.broken += 1;
         return;
     };
-    if !filter.wants(&ended) {
+    if !filter.matches(&ended) {
         return;
     }
     found.count += 1;
@@ -206,7 +220,7 @@ fn take(line: &[u8], filter: &Filter<'_>, streamed: bool, most: usize, found: &m
         print(&format!("{}\n", String::from_utf8_lossy(line)));
         return;
     }
-    if found.last.len() >= most {
+    if found.last.len() >= limit {
         found.last.pop_front();
     }
     found.last.push_back(ended);
@@ -214,11 +228,14 @@ fn take(line: &[u8], filter: &Filter<'_>, streamed: bool, most: usize, found: &m
 
 fn show(found: &Found, directory: &Path, all: &[RecordFile], json: bool) {
     if found.lost > 0 {
-        complain(&format!("{} ended requests are missing: the daemon could not write them", found.lost));
+        complain(&format!(
+            "{} completed requests are missing from the record, because the daemon could not write them",
+            found.lost
+        ));
     }
     if found.broken > 0 {
         complain(&format!(
-            "{} lines cannot be read: a crash has cut them, or they are not the daemon's",
+            "skipped {} unreadable lines; they were truncated by a crash or not written by the daemon",
             found.broken
         ));
     }
@@ -231,9 +248,9 @@ fn show(found: &Found, directory: &Path, all: &[RecordFile], json: bool) {
         return;
     }
     if found.last.is_empty() {
-        print("no such request has ended, as far as is recorded\n");
+        print("no matching completed requests in the record\n");
     } else {
-        // The last first, as elsewhere.
+        // Newest first, like the in-memory history.
         let last: Vec<Ended> = found.last.iter().rev().cloned().collect();
         print(&render::history(&last, columns()));
     }
@@ -248,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moments_are_read() {
+    fn times_are_parsed() {
         let hour = 3600 * SECOND;
         assert!((moment("2h").unwrap() - (now() - 2 * hour)).abs() < hour);
         assert_eq!(moment("2026-12-23T00:21:00Z"), Ok(1_797_985_260 * SECOND));

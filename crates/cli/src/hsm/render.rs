@@ -1,4 +1,4 @@
-//! What is known of requests, in words and tables. Tables are for a terminal of so many `columns`, see [`table`].
+//! Renders requests and movers as text. `columns` is always the terminal width; see [`table`].
 //!
 //! [`table`]: coordinatool_cli_common::table
 
@@ -7,7 +7,6 @@ use coordinatool_hsm_core::ops::{DeadLetter, Ended, FileReport, History, Mover, 
 pub use coordinatool_hsm_text::{data, errno};
 use coordinatool_hsm_text::{milliseconds, result, took};
 
-/// Rows under a header.
 fn table<const N: usize>(
     header: [&str; N],
     rows: impl Iterator<Item = [String; N]>,
@@ -20,7 +19,7 @@ fn table<const N: usize>(
     out
 }
 
-/// Requests, one a row.
+/// Renders a table of requests.
 pub fn requests(requests: &[Request], columns: usize) -> String {
     let header = ["FID", "COOKIE", "ACTION", "ARCHIVE", "STATE", "MOVER", "AGE", "DATA"];
     table(header, requests.iter().map(request_row), columns)
@@ -39,7 +38,7 @@ fn request_row(request: &Request) -> [String; 8] {
     ]
 }
 
-/// A request on one line of its own, with fixed columns: there may be too many to measure all of them.
+/// Formats a request with fixed column widths, for lists that are too long to measure first.
 pub fn request_line(request: &Request) -> String {
     let [fid, cookie, action, archive, state, mover, age, data] = request_row(request);
     let line =
@@ -47,7 +46,7 @@ pub fn request_line(request: &Request) -> String {
     line.trim_end().to_owned()
 }
 
-/// What [`request_line`] has over its columns.
+/// Returns the header for [`request_line`].
 pub fn request_header() -> String {
     format!(
         "{:<30} {:<12} {:<8} {:>3}  {:<9} {:<12} {:>12}  {}",
@@ -60,13 +59,13 @@ pub fn report(report: &FileReport, name: &str) -> String {
     coordinatool_hsm_text::report(report, name, moment)
 }
 
-/// A user by name, where this host knows it.
+/// Returns a user's name, or the uid if this host cannot resolve it.
 fn user(uid: u32) -> String {
     let known = nix::unistd::User::from_uid(uid.into()).ok().flatten();
     known.map_or_else(|| uid.to_string(), |user| one_line(&user.name))
 }
 
-/// Requests that ended, one a row.
+/// Renders a table of completed requests.
 pub fn history(history: &[Ended], columns: usize) -> String {
     let header = [
         "ENDED", "FID", "COOKIE", "ACTION", "ARCHIVE", "USER", "SIZE", "MOVER", "WAITED", "RAN", "RESULT",
@@ -92,26 +91,20 @@ pub fn history(history: &[Ended], columns: usize) -> String {
     table(header, history.iter().map(row), columns)
 }
 
-/// What there is to be found in a history, and what not.
+/// Returns a footer that states how much the in-memory history covers.
 pub fn remembered(history: History, started: i64) -> String {
     let since = moment(started);
-    format!("({} of at most {} remembered, in memory, since {since})\n", history.kept, history.most)
+    format!(
+        "(the in-memory history holds {} of at most {} requests, since {since})\n",
+        history.kept, history.most
+    )
 }
 
-/// Movers, one a row.
+/// Renders a table of movers.
 pub fn movers(movers: &[Mover], now: i64, columns: usize) -> String {
     let header = [
-        "MOVER",
-        "STATE",
-        "ARCHIVES",
-        "RESTORE",
-        "REMOVE",
-        "ARCHIVE",
-        "WAIT FOR IT",
-        "DONE",
-        "FAILED",
-        "BATCHES",
-        "NOTE",
+        "MOVER", "STATE", "ARCHIVES", "RESTORE", "REMOVE", "ARCHIVE", "RESERVED", "DONE", "FAILED",
+        "BATCHES", "NOTE",
     ];
     let row = |mover: &Mover| {
         let archives: Vec<String> = mover.archive_ids.iter().map(ToString::to_string).collect();
@@ -144,31 +137,31 @@ fn note(mover: &Mover, now: i64) -> String {
     if let Some(since) = mover.away_since.filter(|_| !mover.connected) {
         let until = mover.away_until.filter(|until| *until > now && mover.running.sum() > 0);
         let keeps =
-            until.map(|until| format!(", keeps its work for {}", ago(until, now))).unwrap_or_default();
-        notes.push(format!("away for {}{keeps}", ago(now, since)));
+            until.map(|until| format!(", grace period ends in {}", ago(until, now))).unwrap_or_default();
+        notes.push(format!("disconnected for {}{keeps}", ago(now, since)));
     }
     if let Some(until) = mover.quarantined {
-        notes.push(format!("in quarantine for {}", ago(until, now)));
+        notes.push(format!("quarantine ends in {}", ago(until, now)));
     }
     if mover.drained && mover.state() != "drained" {
         notes.push("drained".to_owned());
     }
     if let Some(limit) = mover.limit {
-        notes.push(format!("at most {}", count(u64::from(limit), "request")));
+        notes.push(format!("limited to {}", count(u64::from(limit), "request")));
     }
     if mover.cancels > 0 {
         notes.push(format!("{} to be sent", count(mover.cancels, "cancel")));
     }
     if let Some(most) = mover.errors.iter().max_by_key(|error| error.count).filter(|_| mover.failed > 0) {
-        notes.push(format!("{} ended with {}", most.count, errno(most.errno)));
+        notes.push(format!("{} failed with {}", most.count, errno(most.errno)));
     }
     if mover.recent_errors > 0 {
-        notes.push(format!("{} lately", count(u64::from(mover.recent_errors), "error")));
+        notes.push(format!("{} recently", count(u64::from(mover.recent_errors), "error")));
     }
     notes.join("; ")
 }
 
-/// Requests that failed, one a row.
+/// Renders a table of failed requests.
 pub fn letters(letters: &[DeadLetter], now: i64, columns: usize) -> String {
     let header = ["FAILED", "FID", "COOKIE", "ACTION", "ARCHIVE", "MOVER", "TIMES", "ERROR", "NEXT", "DATA"];
     let row = |letter: &DeadLetter| {
@@ -176,10 +169,10 @@ pub fn letters(letters: &[DeadLetter], now: i64, columns: usize) -> String {
             _ if letter.missing.is_some() => {
                 format!("NO COPY of {}", one_line(letter.missing.as_deref().unwrap_or_default()))
             }
-            (true, _, _) => "the MDT is being asked".to_owned(),
-            (_, Some(retry), _) => format!("in {}", ago(retry, now)),
-            (_, None, Some(refused)) => format!("the MDT refused: {}", errno(refused)),
-            (_, None, None) => "given up".to_owned(),
+            (true, _, _) => "resubmitting".to_owned(),
+            (_, Some(retry), _) => format!("retry in {}", ago(retry, now)),
+            (_, None, Some(refused)) => format!("rejected by the MDT: {}", errno(refused)),
+            (_, None, None) => "no automatic retry".to_owned(),
         };
         [
             format!("{} ago", ago(now, letter.failed)),

@@ -1,4 +1,4 @@
-//! Files, users and other words that say which requests are meant.
+//! Converts request filters from the command line to the API's form.
 
 use std::path::Path;
 
@@ -9,46 +9,48 @@ use coordinatool_lustre::path::fid_of;
 use super::Stop;
 use super::options::Selection;
 
-/// The file that a word names: a FID, or a path in a mounted file system.
+/// Resolves a FID, or a path in a mounted file system, to a FID.
 ///
 /// # Errors
-/// Says what is wrong with it.
+/// Fails if the FID is malformed or the path cannot be resolved.
 pub fn file(word: &str) -> Result<FidText, Stop> {
     if let Ok(fid) = word.parse::<FidText>() {
         return Ok(fid);
     }
     if word.starts_with('[') && !Path::new(word).exists() {
-        // A path of that name is unlikely; a FID with a mistake is not.
+        // This is more likely a mistyped FID than a path.
         return Err(Stop::Usage(word.parse::<FidText>().err().unwrap_or_default()));
     }
     fid_of(Path::new(word)).map(FidText).map_err(|error| Stop::Failed(error.to_string()))
 }
 
-/// A user by number or name.
+/// Resolves a user name or number to a uid.
 ///
 /// # Errors
-/// When this host does not know the name.
+/// Fails if the name is unknown on this host.
 pub fn user(word: &str) -> Result<u32, Stop> {
     if let Ok(number) = word.parse() {
         return Ok(number);
     }
     match nix::unistd::User::from_name(word) {
         Ok(Some(user)) => Ok(user.uid.as_raw()),
-        Ok(None) => Err(Stop::Usage(format!("--user: this host knows no user {word:?}; give the number"))),
-        Err(error) => Err(Stop::Failed(format!("--user: {word}: {error}"))),
+        Ok(None) => {
+            Err(Stop::Usage(format!("user {word:?} is unknown on this host; pass the numeric uid to --user")))
+        }
+        Err(error) => Err(Stop::Failed(format!("cannot look up user {word}: {error}"))),
     }
 }
 
 impl Selection {
-    /// As the API takes it.
+    /// Resolves paths and user names, and returns the selection in the API's form.
     ///
     /// # Errors
-    /// Says which word is wrong.
+    /// Names the invalid argument.
     pub fn resolve(&self) -> Result<Select, Stop> {
         let cookie = self.cookie.as_deref().map(str::parse).transpose();
         Ok(Select {
             fids: self.files.iter().map(|word| file(word)).collect::<Result<_, _>>()?,
-            cookie: cookie.map_err(|error: String| Stop::Usage(format!("--cookie: {error}")))?,
+            cookie: cookie.map_err(|error: String| Stop::Usage(format!("invalid --cookie: {error}")))?,
             hint: self.hint.clone(),
             user: self.user.as_deref().map(user).transpose()?,
             mover: self.mover.clone(),
@@ -60,7 +62,7 @@ impl Selection {
     }
 }
 
-/// A selection as the query of a URL, with `?` unless it is empty.
+/// Encodes a selection and the parameters in `more` as a URL query. A non-empty result starts with `?`.
 pub fn query(select: &Select, more: &[(&str, String)]) -> String {
     let mut pairs: Vec<(&str, String)> = Vec::new();
     if !select.fids.is_empty() {
@@ -85,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_are_files() {
+    fn files_and_users_are_resolved() {
         assert_eq!(file("0x200000401:0x1:0x0").unwrap().to_string(), "[0x200000401:0x1:0x0]");
         assert!(matches!(file("[0x200000401:0x1]"), Err(Stop::Usage(_))));
         assert!(matches!(file("/etc/hostname.missing"), Err(Stop::Failed(_))));

@@ -1,4 +1,4 @@
-//! Explanations for a line that names no file.
+//! Explains why a line of a file list matches no existing file.
 
 use std::ops::RangeInclusive;
 
@@ -10,10 +10,10 @@ const MAX_WORDS: usize = 32;
 /// The Unicode block "Combining Diacritical Marks".
 const COMBINING_ACCENTS: RangeInclusive<char> = '\u{300}'..='\u{36f}';
 
-/// Why a name may be meant for a file that exists. `None` if the file is simply missing.
+/// Returns a likely formatting mistake in `name`, or `None` if the file is simply missing.
 pub(super) fn cause(name: &[u8], exists: Exists<'_>) -> Option<String> {
     let cause = if name.contains(&0x1b) {
-        "the line contains terminal colour codes; produce the list with --color=never"
+        "the line contains terminal color codes; produce the list with --color=never"
     } else if name.starts_with(b"[0x") && !name.contains(&b'/')
         || name.starts_with(b"0x") && name.contains(&b':')
     {
@@ -43,7 +43,7 @@ pub(super) fn cause(name: &[u8], exists: Exists<'_>) -> Option<String> {
     Some(cause.to_owned())
 }
 
-/// The longest word of a line that names a file, as in the output of `ls -l` or `du`.
+/// Returns the longest word of a line that is an existing path, as in the output of `ls -l` or `du`.
 fn existing_word<'a>(line: &'a [u8], exists: Exists<'_>) -> Option<&'a [u8]> {
     let words = line.split(|byte| b" \t,;:|\"'".contains(byte)).map(trimmed);
     let words = words.filter(|word| !word.is_empty() && word.len() < line.len()).take(MAX_WORDS);

@@ -1,4 +1,4 @@
-//! File lists, and the files below a directory.
+//! Reads file lists, and lists the files below a directory.
 
 mod hints;
 mod parse;
@@ -14,15 +14,15 @@ use coordinatool_system::files::read_up_to;
 
 pub use self::parse::{Entry, ListError, parse};
 
-/// The longest list, in bytes: ten million paths of a hundred.
-const MAX_LIST: u64 = 1 << 30;
+/// Size limit of a list. It fits ten million paths of 100 bytes.
+const MAX_LIST_BYTES: u64 = 1 << 30;
 
-/// A file that is meant.
+/// A path to act on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Named {
-    /// As it was given.
     pub path: PathBuf,
-    /// By a list or a directory, not by name: what is there beside files is left out.
+    /// True if the path came from a list or a directory rather than from an argument. Such a path is skipped,
+    /// and not a failure, if it is not a regular file.
     pub listed: bool,
 }
 
@@ -43,18 +43,19 @@ pub fn read(path: &Path, null: bool) -> Result<Vec<Named>, String> {
 /// Reads a list; `-` is standard input.
 pub(super) fn entries(path: &Path, null: bool) -> Result<Vec<Entry>, String> {
     let content = match path.as_os_str() == "-" {
-        true => read_up_to(io::stdin(), MAX_LIST + 1),
-        false => File::open(path).and_then(|file| read_up_to(file, MAX_LIST + 1)),
+        true => read_up_to(io::stdin(), MAX_LIST_BYTES + 1),
+        false => File::open(path).and_then(|file| read_up_to(file, MAX_LIST_BYTES + 1)),
     };
     let content = content.map_err(|error| format!("cannot read the list {}: {error}", path.display()))?;
-    if content.len() as u64 > MAX_LIST {
-        return Err(format!("the list {} is longer than 1 GiB: hand it in in parts", path.display()));
+    if content.len() as u64 > MAX_LIST_BYTES {
+        return Err(format!("the list {} is larger than 1 GiB; split it into several lists", path.display()));
     }
     parse(&content, null, &may_exist)
         .map_err(|error| format!("cannot read the list {}: {error}", path.display()))
 }
 
-/// False only if it is certain that nothing has this name. After any other error the name must not be replaced by a similar one.
+/// Returns false only if the path certainly does not exist. After any other error, the caller must not
+/// substitute a similar name.
 pub(super) fn may_exist(path: &Path) -> bool {
     use io::ErrorKind::{InvalidFilename, NotADirectory, NotFound};
     !path
@@ -62,7 +63,7 @@ pub(super) fn may_exist(path: &Path) -> bool {
         .is_err_and(|error| matches!(error.kind(), NotFound | NotADirectory | InvalidFilename))
 }
 
-/// All files below a directory. What cannot be read is told to `failed`.
+/// Returns all regular files below a directory. Calls `failed` for each directory that cannot be read.
 pub fn below(directory: &Path, failed: &mut dyn FnMut(PathBuf, io::Error)) -> Vec<Named> {
     let mut found = Vec::new();
     let mut left = vec![directory.to_owned()];
@@ -80,7 +81,7 @@ pub fn below(directory: &Path, failed: &mut dyn FnMut(PathBuf, io::Error)) -> Ve
                 Ok((path, _)) if path.ends_with(GUARD_DIRECTORY) => {}
                 Ok((path, kind)) if kind.is_dir() => left.push(path),
                 Ok((path, kind)) if kind.is_file() => found.push(Named { path, listed: true }),
-                // Links lead out of the tree or to what is in it.
+                // Skip symbolic links: the target is either outside the tree or is found anyway.
                 Ok(_) => {}
                 Err(error) => failed(directory.clone(), error),
             }
@@ -94,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn directories_are_gone_through() {
+    fn directories_are_searched_recursively() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir_all(dir.path().join("a/b")).unwrap();
         std::fs::create_dir(dir.path().join(GUARD_DIRECTORY)).unwrap();

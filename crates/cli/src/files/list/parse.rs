@@ -1,7 +1,8 @@
 //! Interprets the content of a file list.
 //!
-//! A file name may contain any byte but NUL, so every line could be a name as it stands. A line is therefore cleaned up step by
-//! step, and the first spelling that names a file wins. Names that end with a NUL are never changed.
+//! A file name may contain any byte but NUL, so every line could be a name exactly as written. A line is
+//! therefore cleaned up step by step, and the first spelling that exists wins. NUL-terminated names are never
+//! changed.
 
 use std::path::{Path, PathBuf};
 
@@ -11,13 +12,13 @@ use lustreapi_sys::Fid;
 use super::hints;
 use super::spelling::{as_fid, as_path, is_plain, lfs_path, trimmed, unquoted, without_windows_marks};
 use super::table::{Table, is_column_title, is_robinhood_remark, robinhood_path, starts_with_cell_error};
-use crate::files::at_once;
+use crate::files::parallel_map;
 
 /// The first bytes of gzip, xz, zstd, zip (also xlsx and ods) and xls files.
 const BINARY_MAGICS: [&[u8]; 5] =
     [b"\x1f\x8b", b"\xfd7zXZ", b"\x28\xb5\x2f\xfd", b"PK\x03\x04", b"\xd0\xcf\x11\xe0"];
 
-/// Tests whether something has a name.
+/// Tests whether a path exists.
 pub(super) type Exists<'a> = &'a (dyn Fn(&Path) -> bool + Sync);
 
 /// A line of a list that is not blank.
@@ -25,30 +26,28 @@ pub(super) type Exists<'a> = &'a (dyn Fn(&Path) -> bool + Sync);
 pub enum Entry {
     /// A path. The file may be missing.
     Path(PathBuf),
-    /// A FID.
     Fid(Fid),
     /// A comment, or the header or summary of a table.
     Comment,
     /// A line that names no file, for a reason that the user can correct.
     Refused {
-        /// The number of the line, counted from 1.
+        /// The line number, counted from 1.
         line: usize,
-        /// Its content.
         text: PathBuf,
-        /// The reason.
         cause: String,
     },
 }
 
-/// Why content is not a file list.
+/// The reason why the input is not a file list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ListError {
-    /// It has the magic number of a binary format.
-    #[error("it is compressed or a spreadsheet; unpack it, or save it as text or CSV")]
+    /// The input starts with the magic number of a binary format.
+    #[error("the file is compressed or a spreadsheet; unpack it, or save it as text or CSV")]
     Binary,
-    /// Most of its characters are followed by a NUL.
+    /// Most characters of the input are followed by a NUL.
     #[error(
-        "it looks like UTF-16 without a byte order mark, or UTF-32; save it as UTF-8, or use -0 if NULs separate its names"
+        "the file looks like UTF-16 without a byte order mark, or UTF-32; save it as UTF-8, or use \
+             -0 if NULs separate its names"
     )]
     WideCharacters,
 }
@@ -62,13 +61,14 @@ struct Line<'a> {
 #[derive(Clone, Copy)]
 enum Role {
     Name,
-    /// Precedes the first header: a name, or the title of a table.
+    /// The line precedes the first header, so it is either a file name or the title of a table.
     AboveTable,
     Header,
     Row(Table),
 }
 
-/// The entries of a list. Names end with a NUL if `null` is set or the list contains one; otherwise each line is an entry.
+/// Parses a list. The names are NUL-terminated if `null` is set or the list contains a NUL; otherwise each
+/// line is an entry.
 ///
 /// # Errors
 /// See [`ListError`].
@@ -87,7 +87,7 @@ pub fn parse(
     let content = decode(content);
     if !content.contains(&0) {
         let lines = lines(&content, exists);
-        return Ok(at_once(&lines, |line| line.entry(exists)).into_iter().flatten().collect());
+        return Ok(parallel_map(&lines, |line| line.entry(exists)).into_iter().flatten().collect());
     }
     if has_wide_characters(&content) { Err(ListError::WideCharacters) } else { Ok(exact(&content)) }
 }
@@ -96,7 +96,8 @@ fn nul_separated(content: &[u8]) -> impl Iterator<Item = &[u8]> {
     content.split(|byte| *byte == 0).filter(|name| !name.is_empty())
 }
 
-/// Read as NUL-separated names, UTF-16 would yield the "names" `/` and `.`, and `-r` would search those.
+/// Detects UTF-16 and UTF-32. Read as NUL-separated names, they would yield the "names" `/` and `.`, and `-r`
+/// would search those.
 fn has_wide_characters(content: &[u8]) -> bool {
     let names = nul_separated(content).count();
     let single_bytes = nul_separated(content).filter(|name| name.len() == 1).count();
@@ -136,7 +137,7 @@ fn lines<'a>(content: &'a [u8], exists: Exists<'_>) -> Vec<Line<'a>> {
 }
 
 impl Line<'_> {
-    /// `None` for a blank line.
+    /// Interprets the line. Returns `None` if it is blank.
     fn entry(&self, exists: Exists<'_>) -> Option<Entry> {
         let path = |name: &[u8]| Some(Entry::Path(as_path(name).to_owned()));
         let table = match self.role {
@@ -210,7 +211,8 @@ mod tests {
         parse(content, null, &|path| FILES.iter().any(|name| path.as_os_str() == *name))
     }
 
-    /// Paths as they are, FIDs after `fid`, comments as `#`, refusals as `LINE: CAUSE`.
+    /// Parses a list and describes each entry: a path as itself, a FID as `fid FID`, a comment as `#`, and a
+    /// rejected line as `LINE: CAUSE`.
     fn read(content: impl AsRef<[u8]>) -> Vec<String> {
         let describe = |entry| match entry {
             Entry::Path(path) => path.display().to_string(),
@@ -319,7 +321,7 @@ mod tests {
             (b"~/run7/mesh", "not expanded"),
             (b"run7/*.h5", "wildcards"),
             (b"run7\\mesh", "backslash"),
-            (b"\x1b[0ma\x1b[0m", "colour"),
+            (b"\x1b[0ma\x1b[0m", "color codes"),
             (b"[0x200000401:0x1]", "a FID must"),
             (b"\"run7", "quote"),
             (b"m\xe4sh", "not UTF-8"),

@@ -40,7 +40,7 @@ pub(super) fn trimmed(mut text: &[u8]) -> &[u8] {
     text
 }
 
-/// The names that quoted text may stand for: as a person, a spreadsheet or a shell quotes it.
+/// Returns the names that `text` may stand for if a person, a spreadsheet or a shell quoted it.
 pub(super) fn unquoted(text: &[u8]) -> Vec<Vec<u8>> {
     let inside = |open: &str, close: &str| text.strip_prefix(open.as_bytes())?.strip_suffix(close.as_bytes());
     let mut names = Vec::new();

@@ -51,7 +51,7 @@ impl Table {
         Some(Self { separator, file_column, end })
     }
 
-    /// The cell of a row that identifies the file; `None` if the row has too few columns.
+    /// Returns the cell that identifies the file, or `None` if the row has too few columns.
     pub(super) fn file_cell<'a>(&self, row: &'a [u8]) -> Option<&'a [u8]> {
         let fields = fields(row, self.separator);
         let from_path = fields.get(self.file_column..)?;
