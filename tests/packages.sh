@@ -72,7 +72,7 @@ for kind in "${kinds[@]}"; do
 		unit=${unit##*/}
 		SYSTEMD_UNIT_PATH=$work/$kind/units: systemd-analyze --man=no verify "${unit/@/@mnt-lustre}" || fail "$unit is not sound"
 	done
-	for page in docs/man/*; do
+	for page in docs/reference/man/*; do
 		ls "$root/usr/share/man/man${page##*.}/${page##*/}"* >/dev/null || fail "${page##*/} is not installed"
 	done
 	for unit in systemd/*.service; do

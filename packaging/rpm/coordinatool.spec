@@ -1,10 +1,10 @@
-# Built by packaging/build.sh rpm. Package names are those of the C version, which these replace: its versions count
-# from 0.4, so the epoch is what makes ours newer.
+# Built by packaging/build.sh rpm. These packages replace those of the C version and have the same names. Its
+# version numbers start at 0.4, so the epoch is needed to make these packages count as newer.
 %global debug_package %{nil}
 %global _build_id_links none
 %{!?_unitdir: %global _unitdir /usr/lib/systemd/system}
 %{!?coordinatool_version: %global coordinatool_version 0.0.0}
-# Where packaging/build.sh, which calls this, has put the programs.
+# The directory in which packaging/build.sh, the caller, has built the programs.
 %global built %(echo ${COORDINATOOL_BUILT:-target/dist})
 %global _binary_payload %([ -n "$COORDINATOOL_QUICK" ] && echo w0.gzdio || echo w7.xzdio)
 
@@ -20,36 +20,36 @@ BuildRequires:  gcc
 # Rust 1.88 or later comes from rustup.
 
 %description
-Registers as the copytool of a Lustre file system, takes every request and hands it to movers by tag, host, archive and
-fair share; keeps the targets of failover pairs running through resource agents and fencing.
+The HSM coordinator registers as the copytool of a Lustre file system and dispatches its requests to movers by tag, host,
+archive and fair share. The HA manager keeps Lustre targets running, using resource agents and fencing.
 
 %package client
-Summary:        Command line of coordinatool
+Summary:        Command line of coordinatool (ctool)
 %description client
-Shows and steers the HSM coordinator and the HA manager.
+Monitors and controls the HSM coordinator and the HA manager.
 
 %package lib
-Summary:        Library that lets copytools work for coordinatool
+Summary:        Library that connects copytools to coordinatool
 %description lib
-Loaded with LD_PRELOAD into an unmodified copytool, it stands in for the copytool half of liblustreapi.
+When loaded into an unmodified copytool with LD_PRELOAD, the library replaces the copytool functions of liblustreapi.
 
 %package agent
-Summary:        Agent of coordinatool's HA manager on Lustre servers
+Summary:        HA agent and metrics exporter for Lustre servers
 Recommends:     resource-agents
 %description agent
-Starts, stops and monitors resources as a manager orders.
+The agent starts, stops and monitors resources for coordinatool's HA manager. The observer exports the server's metrics.
 
 %package halo
-Summary:        The command halo, for coordinatool's HA manager
+Summary:        HALO-compatible command line for coordinatool's HA manager
 Conflicts:      halo
 %description halo
-HALO's syntax and output, for people and scripts that are used to it.
+Provides the command halo with HALO's syntax and output, for existing scripts.
 
 %package web
-Summary:        Page of a Lustre site
+Summary:        Web UI for a Lustre site
 Requires(post): systemd
 %description web
-Shows and steers file systems, HSM and high availability in a browser, live and with a year of history.
+Monitors and controls file systems, HSM and high availability in a browser, with live data and a year of history.
 
 %prep
 %setup -q
@@ -62,10 +62,11 @@ export DESTDIR=%{buildroot} LIBDIR=%{_libdir} UNITDIR=%{_unitdir} ZSHDIR=%{_data
 packaging/install.sh --from %{built}
 install -D -m 644 %{buildroot}%{_sysconfdir}/coordinatool.conf %{buildroot}%{_datadir}/coordinatool/coordinatool.conf
 
-# Nothing starts because a package was installed, and nothing is restarted behind the administrator's back: a second
-# coordinator or manager would be worse than none, and an upgrade has its own order (docs/migration.md).
+# Installing a package starts no service, because a second coordinator or manager would be worse than none. An upgrade
+# restarts none, because the services must be restarted in a specific order.
 %post
-# Who upgrades, or had the C version, keeps the configuration that he has, also if it is none.
+# Install the sample only on a first installation. An upgrade, also from the C version, keeps the existing
+# configuration, or its absence.
 if [ "$1" = 1 ] && [ ! -e %{_sysconfdir}/coordinatool.conf ]; then
 	install -m 644 %{_datadir}/coordinatool/coordinatool.conf %{_sysconfdir}/coordinatool.conf
 fi
@@ -104,6 +105,11 @@ if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
 
 %files client
 %{_bindir}/coordinatool-client
+%{_bindir}/ctool
+%{_mandir}/man1/ctool.1*
+%{_datadir}/bash-completion/completions/ctool
+%{_datadir}/zsh/site-functions/_ctool
+%{_datadir}/fish/vendor_completions.d/ctool.fish
 %{_mandir}/man1/coordinatool-client.1*
 %{_mandir}/man1/coordinatool-client-ha.1*
 %{_datadir}/bash-completion/completions/coordinatool-client

@@ -93,7 +93,7 @@ fn missing_agents_are_reported() {
         .env("PATH", "/nowhere");
     let ran = run(command);
     assert_eq!(ran.code, Some(1), "{ran:?}");
-    assert!(ran.err.contains("fence_nowhere is not installed: not in"), "{ran:?}");
+    assert!(ran.err.contains("fence_nowhere is not installed: not found in"), "{ran:?}");
     assert!(ran.err.contains("resource.d/lustre/Lustre"), "{ran:?}");
     assert!(!ran.err.contains("ZFS"), "{ran:?}");
 }
@@ -257,7 +257,7 @@ fn configurations_of_others_are_imported() {
         ("primitive ost ocf:lustre:Lustre\n", "cibadmin -Q"),
         ("[[hosts]]\nhostname = \"a\"\n", "tomllib"),
         ("<html/>", "<html>"),
-        ("what is this\n", "a mapping is expected"),
+        ("what is this\n", "expected a mapping"),
     ] {
         let ran = ha(&["import", &write("other", text)]);
         assert_eq!((ran.code, ran.out.as_str()), (Some(1), ""), "{text}: {ran:?}");
@@ -282,7 +282,7 @@ fn certificates_are_issued_and_shown() {
     // `--renew` with a mistyped name does not issue a new certificate.
     let ran = ha(&["ca", "issue", "osss1", "--dir", dir, "--renew"]);
     assert_eq!(ran.code, Some(1), "{ran:?}");
-    assert!(ran.err.contains("osss1.crt") && ran.err.contains("nothing to renew"), "{ran:?}");
+    assert!(ran.err.contains("osss1.crt") && ran.err.contains("cannot renew"), "{ran:?}");
     assert_eq!(ha(&["ca", "issue", "mgmt", "--dir", dir, "--role", "manager"]).code, Some(0));
     assert_eq!(ha(&["ca", "issue", "oss[1-2]", "--dir", dir, "--renew", "--also", "x"]).code, Some(2));
     let ran = ha(&["ca", "show", "--dir", dir]);
@@ -330,52 +330,4 @@ fn reports_come_as_json() {
     assert_eq!(ha(&["ca", "issue", "oss1", "--dir", dir]).code, Some(0));
     let shown = json(&ha(&["ca", "show", "--json", "--dir", dir]));
     assert_eq!((&shown[1]["name"], &shown[1]["role"]), (&"oss1".into(), &"agent".into()), "{shown}");
-}
-
-/// Words as a shell makes them, as far as documents need it; ends where a command does.
-fn words(text: &str) -> Vec<String> {
-    let mut words = vec![String::new()];
-    let mut quote = None;
-    for c in text.chars() {
-        let Some(word) = words.last_mut() else { break };
-        match (c, quote) {
-            (c, Some(open)) if c == open => quote = None,
-            (c, Some(_)) => word.push(c),
-            ('\'' | '"', None) => quote = Some(c),
-            ('`' | '#' | '>' | '|' | '&' | ';' | '\n', None) => break,
-            (' ', None) if word.is_empty() => {}
-            (' ', None) => words.push(String::new()),
-            (c, None) => word.push(c),
-        }
-    }
-    words.retain(|word| !word.is_empty());
-    words
-}
-
-/// What the documents tell to type can be typed.
-#[test]
-fn the_commands_in_the_documents_exist() {
-    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
-    let mut checked = 0;
-    for file in std::fs::read_dir(docs).unwrap().map(|entry| entry.unwrap().path()) {
-        if file.extension().is_none_or(|extension| extension != "md") {
-            continue;
-        }
-        let text = std::fs::read_to_string(&file).unwrap();
-        for (at, name) in text.match_indices("coordinatool-client ha ") {
-            let words = words(&text[at + name.len()..]);
-            // A pattern, not a command: `ha COMMAND`, `ha fence HOST ...`.
-            let is_pattern =
-                |word: &String| word.starts_with('[') || word.contains("...") || word.contains('…');
-            let upper = |word: &String| word.len() > 1 && word.bytes().all(|byte| byte.is_ascii_uppercase());
-            if words.iter().any(|word| is_pattern(word) || upper(word)) {
-                continue;
-            }
-            let called = std::iter::once("ha".to_owned()).chain(words.iter().cloned());
-            let parsed = <coordinatool_cli_ha::options::Options as clap::Parser>::try_parse_from(called);
-            assert!(parsed.is_ok(), "{}: {words:?}: {}", file.display(), parsed.unwrap_err());
-            checked += 1;
-        }
-    }
-    assert!(checked > 0);
 }

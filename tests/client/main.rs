@@ -1,6 +1,7 @@
 //! Tests of `ctool`, `coordinatool-client` and `halo`, mostly against mock servers.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod command_tree;
 mod connection;
 mod ha;
 mod ha_manager;

@@ -90,7 +90,7 @@ fn bad_lines_are_numbered_and_the_good_ones_queued() {
     let input = format!("{LINE}\ngarbage\n\n{LINE}\n{torn}\n{long}\n{LINE}");
     let (got, items) = queue(input.as_bytes());
     assert_eq!((got.code, got.stdout), (Some(1), queued(3)));
-    let want = "ERROR line 2: expected words of `key=value`, found `garbage`\n\
+    let want = "ERROR line 2: expected `key=value` fields, found `garbage`\n\
                 ERROR line 5: `done=` is missing: the line was cut off, or wrapped by an editor or a mail program\n\
                 ERROR line 6: longer than 16384 bytes\n \
                 WARN 3 invalid lines not queued\n";

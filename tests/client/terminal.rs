@@ -97,6 +97,7 @@ fn help_lists_specific_options_first() {
         (&["ha", "maintenance", "--help"], "--for", "--socket"),
     ] {
         let help = run(client(&daemon, arguments)).out;
+        let help = help.split("Examples:").next().unwrap();
         let at =
             |option: &str| help.rfind(&format!("{option} ")).or_else(|| help.rfind(&format!("{option}\n")));
         assert!(at(own).unwrap() < at(common).unwrap(), "{arguments:?}: {help}");
@@ -106,7 +107,7 @@ fn help_lists_specific_options_first() {
 #[test]
 fn a_mistyped_subcommand_gets_the_nearest() {
     for (typed, meant) in
-        [("stauts", "status"), ("mover", "movers"), ("dead-leters", "dead-letters"), ("hp", "ha")]
+        [("stauts", "status"), ("requst", "request"), ("dead-leters", "dead-letters"), ("hp", "ha")]
     {
         let ran = run(client(&daemon(), &[typed]));
         assert_eq!(ran.code, Some(1));
@@ -117,11 +118,7 @@ fn a_mistyped_subcommand_gets_the_nearest() {
 /// Returns the candidates that `shell` offers at the end of `line`.
 fn offered(daemon: &Manager, shell: &str, line: &str) -> Vec<String> {
     let name = line.split(' ').next().unwrap();
-    let mut halo = vec!["ha", "completion", shell];
-    if name == "halo" {
-        halo.push("--halo");
-    }
-    let script = run(client(daemon, &halo)).out;
+    let script = run(client(daemon, &["completion", shell, "--program", name])).out;
     let file = daemon.directory.path().join(format!("{name}.{shell}"));
     std::fs::write(&file, script).unwrap();
     let file = file.display();
@@ -160,7 +157,11 @@ fn shells_complete_words_options_and_names() {
     let daemon = daemon();
     for shell in ["bash", "zsh", "fish"] {
         for (line, wanted) in [
-            ("coordinatool-client h", &["ha", "history"][..]),
+            ("coordinatool-client h", &["ha", "hsm"][..]),
+            ("ctool mover un", &["undrain", "unquarantine"]),
+            ("ctool mover drain ", &["mover-a.example.org", "mover-b.example.org"]),
+            ("ctool ha move ", &["pool1"]),
+            ("ctool status --ha", &["--ha-socket"]),
             ("coordinatool-client --lo", &["--lock", "--lock-quit"]),
             ("coordinatool-client drain ", &["mover-a.example.org", "mover-b.example.org"]),
             ("coordinatool-client history --mover mover-a", &["mover-a.example.org"]),

@@ -9,6 +9,7 @@ use std::process::{Command, Stdio};
 
 use clap::Parser;
 use clap::error::ErrorKind;
+use coordinatool_cli::router::{Invocation, Program, route};
 
 use super::page::{Page, root};
 
@@ -32,7 +33,7 @@ fn ours(piece: &str) -> Option<Vec<String>> {
         }
     }
     let program = words.first()?;
-    ["coordinatool", "coordinatool-client", "halo"].contains(&program.as_str()).then_some(words)
+    ["coordinatool", "coordinatool-client", "ctool", "halo"].contains(&program.as_str()).then_some(words)
 }
 
 /// Pieces of a line that the shell runs one by one.
@@ -60,16 +61,16 @@ fn parses(words: &[String]) -> Result<(), String> {
             coordinatool_hsm_daemon::options::Command::Fail(error) => Err(error),
             _ => Ok(()),
         },
-        (_, "ha") => by::<coordinatool_cli_ha::options::Options>(&words[1..]),
-        (_, "ca" | "fs" | "param" | "site" | "storage") => by::<coordinatool_cli_ha::options::Options>(words),
-        // Typed by the page that has it.
-        (_, "psk") => Ok(()),
-        (_, word) if coordinatool_cli::hsm::is_subcommand(word.as_ref()) => {
-            by::<coordinatool_cli::hsm::options::Options>(words)
+        (name, _) => {
+            let program = if name == "ctool" { Program::Ctool } else { Program::Client };
+            match route(program, words[1..].iter().map(Into::into).collect()) {
+                Ok(Invocation::CClient(args)) => {
+                    coordinatool_cli::args::parse(args).map(drop).map_err(|error| error.to_string())
+                }
+                Err(error) if error.use_stderr() => Err(error.to_string()),
+                _ => Ok(()),
+            }
         }
-        _ => coordinatool_cli::args::parse(words[1..].iter().map(Into::into))
-            .map(|_| ())
-            .map_err(|error| error.to_string()),
     }
 }
 

@@ -10,6 +10,7 @@ mod commands;
 mod links;
 mod manuals;
 mod page;
+mod roff;
 mod shown;
 mod situations;
 mod typed;

@@ -6,6 +6,7 @@ mod ci;
 mod debian;
 mod features;
 mod fuzz;
+mod man;
 mod mutate;
 mod process;
 mod shellcheck;
@@ -47,6 +48,7 @@ Usage: cargo xtask COMMAND
 
   architecture               Check the dependency rules between the crates
   features                   Check that each feature builds alone
+  man                        Regenerate the commands and options in the man pages
   shellcheck                 Check all shell scripts
 ";
 
@@ -74,6 +76,7 @@ fn run() -> Result {
         "ci" => ci::run(args),
         "features" => args.finish().and_then(|()| features::run()),
         "fuzz" => fuzz::run(args),
+        "man" => args.finish().and_then(|()| man::run()),
         "mutate" => mutate::run(args),
         "shellcheck" => args.finish().and_then(|()| shellcheck::run()),
         "sim" => sim::run(args),

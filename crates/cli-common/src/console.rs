@@ -1,49 +1,67 @@
-//! How subcommands print, complain and end.
+//! Output, error messages and the async runtime of a command.
 
 use std::io::{self, Write};
 use std::process::ExitCode;
 use std::sync::OnceLock;
 
-/// What errors begin with.
+use crate::progress::suspend;
+
+/// The name under which the program was called. Set it before printing any error.
 pub static PROGRAM: OnceLock<&str> = OnceLock::new();
 
-/// Lines that cannot steer a terminal: they may quote what a program on a server has printed.
+/// Returns the name under which the program was called.
+pub fn program_name() -> &'static str {
+    PROGRAM.get_or_init(|| "coordinatool-client")
+}
+
+/// Replaces control characters other than tab and newline, so that text from a server cannot send escape
+/// sequences to the terminal.
 pub fn plain(text: &str) -> String {
     text.replace(|letter: char| letter.is_control() && !"\t\n".contains(letter), " ")
 }
 
-/// Says why something failed; nobody can be told if that does not work.
+/// Prints an error or warning to standard error, prefixed with the program name.
 pub fn complain(message: &str) {
-    let message = plain(message);
-    let _ = writeln!(io::stderr(), "{}: {message}", PROGRAM.get_or_init(|| "coordinatool-client"));
+    // A failed write to standard error cannot be reported.
+    let _ = suspend(|| writeln!(io::stderr(), "{}: {}", program_name(), plain(message)));
 }
 
-/// Prints a line. A reader that has gone away (`| head`) ends the program, as it would by SIGPIPE.
+/// Like [`print()`], and appends a newline.
 pub fn say(line: &str) {
     print(&format!("{line}\n"));
 }
 
-/// See [`say`].
+/// Prints to standard output. Exits with 1 if the write fails, for example because `head` closed the pipe.
 pub fn print(text: &str) {
-    let mut out = io::stdout().lock();
-    if out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_err() {
+    let written = suspend(|| {
+        let mut out = io::stdout().lock();
+        out.write_all(text.as_bytes()).and_then(|()| out.flush())
+    });
+    if written.is_err() {
         std::process::exit(1);
     }
 }
 
-/// Runs a subcommand to its end.
+/// Runs a command on a single-threaded runtime and returns its exit code.
 pub fn run_async(work: impl Future<Output = impl Into<ExitCode>>) -> ExitCode {
     match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime.block_on(work).into(),
         Err(error) => {
-            complain(&format!("cannot begin: {error}"));
+            complain(&format!("cannot start the async runtime: {error}"));
             ExitCode::FAILURE
         }
     }
 }
 
-/// Help and version end well, everything else with 2.
+/// Prints clap's output. Returns exit code 0 for `--help` and `--version`, and 2 for a usage error.
 pub fn usage(error: &clap::Error) -> ExitCode {
     let _ = error.print();
     if error.use_stderr() { ExitCode::from(2) } else { ExitCode::SUCCESS }
+}
+
+/// Formats the examples at the end of a command's help. Each is a description and a command line.
+pub fn examples(examples: &[(&str, &str)]) -> String {
+    let examples: Vec<String> =
+        examples.iter().map(|(description, line)| format!("  # {description}\n  {line}")).collect();
+    format!("Examples:\n{}", examples.join("\n\n"))
 }

@@ -6,6 +6,7 @@
 pub mod api;
 pub mod console;
 pub mod daemons;
+pub mod progress;
 pub mod remote;
 pub mod table;
 pub mod text;

@@ -1,15 +1,17 @@
 //! Submits commands to the HA manager, waits for them and reports their progress.
 
 use std::collections::VecDeque;
-use std::io::{self, IsTerminal, Write};
+use std::convert::Infallible;
 use std::time::Duration;
 
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_cli_common::api::{Api, ApiError, Failure};
 use coordinatool_cli_common::console::{complain, say};
+use coordinatool_cli_common::progress::Bar;
 use coordinatool_cli_common::text::one_line;
 use coordinatool_ha_model::command::{Accepted, Progress};
 use coordinatool_ha_model::ids::CommandId;
+use coordinatool_ha_model::jobs::status::{JobState, JobsStatus};
 use coordinatool_ha_model::status::CommandStatus;
 use coordinatool_http_client::address::segment;
 use hyper::{Method, StatusCode};
@@ -25,6 +27,9 @@ use super::options::Acting;
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a wait continues while the manager is unreachable, for example during a restart.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How often the progress bar queries the number of completed jobs.
+const BAR_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A command to submit to the manager.
 #[derive(Debug, Clone)]
@@ -87,16 +92,14 @@ pub enum End {
 /// Prints the progress and results of commands.
 trait Reporter {
     fn accepted(&mut self, about: &str, accepted: &Accepted, acting: &Acting);
-    /// What a command does from now on; `None`: time passes.
-    fn doing(&mut self, _about: &str, _doing: Option<&str>) {}
+    /// Reports that a command has started a new activity.
+    fn doing(&mut self, _about: &str, _doing: &str) {}
     fn ended(&mut self, about: &str, command: CommandId, end: &End);
     fn failed(&mut self, about: &str, error: &ApiError);
 }
 
 fn reporter(json: bool, several: bool) -> Box<dyn Reporter> {
-    let terminal = io::stderr().is_terminal() && io::stdout().is_terminal();
-    let people = TextReporter { several, terminal, doing: String::new(), turn: 0, since: Instant::now() };
-    if json { Box::new(JsonReporter) } else { Box::new(people) }
+    if json { Box::new(JsonReporter) } else { Box::new(TextReporter { several }) }
 }
 
 /// Submits `orders` and waits until they complete, unless `--no-wait` or `--dry-run` is set.
@@ -204,19 +207,44 @@ pub async fn wait_for(api: &Api, id: CommandId, json: bool) -> Outcome {
 /// Runs `work`. Returns `None` if Ctrl-C interrupts it.
 pub(super) async fn unless_interrupted<T>(work: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
-        result = work => return Some(result),
-        _ = tokio::signal::ctrl_c() => clear_line(io::stderr().is_terminal()),
+        result = work => Some(result),
+        _ = tokio::signal::ctrl_c() => None,
     }
-    None
 }
 
 /// Reports a command's progress until it completes. Returns whether it succeeded, or `None` if the result is
 /// unknown.
 async fn report_end(api: &Api, about: &str, id: CommandId, reporter: &mut dyn Reporter) -> Option<bool> {
-    let end = wait(api, id, |doing| reporter.doing(about, doing)).await;
+    let on_progress = |doing: Option<&str>| {
+        if let Some(doing) = doing {
+            reporter.doing(about, doing);
+        }
+    };
+    let end = tokio::select! {
+        end = wait(api, id, on_progress) => end,
+        never = show_bar(api, id) => match never {},
+    };
     let end = end.map_err(|error| reporter.failed(about, &error)).ok()?;
     reporter.ended(about, id, &end);
     Some(matches!(end, End::Done(_)))
+}
+
+/// Displays a progress bar over a command's jobs until the future is dropped. A command without jobs, such as
+/// `move`, gets a spinner. Does nothing if standard error is not a terminal.
+async fn show_bar(api: &Api, id: CommandId) -> Infallible {
+    let Some(bar) = Bar::start() else { return std::future::pending().await };
+    bar.set_message(&format!("waiting for command {id}"));
+    loop {
+        sleep(BAR_INTERVAL).await;
+        // Errors are ignored here because `wait` reports them.
+        if let Ok(JobsStatus { jobs, .. }) = api.get(&format!("/api/v1/ha/commands/{id}/jobs")).await
+            && !jobs.is_empty()
+        {
+            let done = jobs.iter().filter(|job| job.state == JobState::Done).count();
+            bar.set_progress(done as u64, jobs.len() as u64);
+            bar.set_message(&format!("command {id}: {done} of {} jobs done", jobs.len()));
+        }
+    }
 }
 
 /// Waits until a command completes. Calls `on_progress` with each new activity of the command, and with
@@ -294,25 +322,14 @@ pub(super) fn is_invalid_configuration(failure: &Failure) -> bool {
 
 const RECONNECTING: &str = "lost the connection to the HA manager; reconnecting";
 
-fn clear_line(terminal: bool) {
-    if terminal {
-        // Nothing is lost if that fails.
-        let _ = write!(io::stderr(), "\r\x1b[K");
-    }
-}
-
 /// Reports as text on standard output.
 struct TextReporter {
+    /// Whether lines need the name of their object, because several commands were submitted.
     several: bool,
-    terminal: bool,
-    doing: String,
-    turn: usize,
-    since: Instant,
 }
 
 impl TextReporter {
     fn line(&self, about: &str, text: &str) {
-        clear_line(self.terminal);
         let text = one_line(text);
         if self.several && !about.is_empty() { say(&format!("{about}: {text}")) } else { say(&text) }
     }
@@ -332,21 +349,11 @@ impl Reporter for TextReporter {
         }
     }
 
-    fn doing(&mut self, about: &str, doing: Option<&str>) {
-        if let Some(doing) = doing {
-            self.line(about, &format!("... {doing}"));
-            self.doing = one_line(doing);
-            self.since = Instant::now();
-        } else if self.terminal && !self.doing.is_empty() {
-            let bar = ["|", "/", "-", "\\"][self.turn % 4];
-            self.turn += 1;
-            let text = format!("\r\x1b[K{bar} {} s ", self.since.elapsed().as_secs());
-            let _ = io::stderr().write_all(text.as_bytes());
-        }
+    fn doing(&mut self, about: &str, doing: &str) {
+        self.line(about, &format!("... {doing}"));
     }
 
     fn ended(&mut self, about: &str, command: CommandId, end: &End) {
-        clear_line(self.terminal);
         match end {
             End::Done(result) if result.is_empty() || result == "done" => self.line(about, "done"),
             End::Done(result) => self.line(about, &format!("done: {}", result.trim_start_matches("done; "))),
@@ -358,7 +365,6 @@ impl Reporter for TextReporter {
     }
 
     fn failed(&mut self, about: &str, error: &ApiError) {
-        clear_line(self.terminal);
         let text = error.to_string();
         // Most errors from the manager already name their object.
         let general = text.contains(about) || is_unreachable(error);

@@ -81,7 +81,7 @@ pub enum RoleName {
     /// Mover with this id
     Mover,
     /// Viewer, with read-only access
-    #[value(name = "read_only", alias = "read-only")]
+    #[value(name = "viewer", aliases = ["read_only", "read-only"])]
     ReadOnly,
     /// Web UI, which calls the APIs on behalf of its users
     Web,
@@ -158,7 +158,8 @@ fn issue(options: &Issue) -> Outcome {
         request.renew = options.renew;
         match authority.issue(&request) {
             Ok(Paths { certificate, key, .. }) => say(&format!(
-                "{name} ({role}): {} and {}; copy both and ca.crt to {destination}",
+                "{name} ({}): {} and {}; copy both and ca.crt to {destination}",
+                role.label(),
                 certificate.display(),
                 key.display()
             )),
@@ -245,6 +246,8 @@ fn show(dir: &Path, json: bool) -> Outcome {
     let mut table = Table::new(&["NAME", "ROLE", "UNTIL", "ALSO", "NOTES"]);
     for CertificateInfo { name, role, until, also, notes } in found {
         let until = until.map(moment).unwrap_or_default();
+        // The JSON output keeps the role's stable name; the table shows its label.
+        let role = role.map(|role| role.parse::<Role>().map_or(role, |known| known.label().to_owned()));
         table.row(vec![name, role.unwrap_or_default(), until, also.join(" "), notes.join("; ")]);
     }
     let mut out = String::new();

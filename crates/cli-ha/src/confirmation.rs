@@ -86,7 +86,7 @@ fn read_reply(question: &str, accepted: &[&str], otherwise: &str) -> bool {
 }
 
 fn prompt_to_continue() -> bool {
-    read_reply("Continue? [y/N] ", &["y", "Y", "yes"], "aborted; nothing was changed")
+    read_reply("Continue? [y/N] ", &["y", "Y", "yes"], "aborted; no changes were made")
 }
 
 /// Prompts for confirmation. Returns false if there is no terminal.
@@ -106,7 +106,7 @@ pub(super) async fn confirm_off(api: &Api, host: &str, asking: Asking) -> Outcom
         read_reply(
             "To confirm, type the name of the host that is off: ",
             &[host],
-            "the name does not match; nothing was changed",
+            "the name does not match; no changes were made",
         )
     };
     let hint = "if you have verified that the host is off, pass --yes-it-is-off";

@@ -27,25 +27,23 @@ pub mod storage;
 
 pub mod validate;
 
-use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{CommandFactory, FromArgMatches};
+use clap::{Args, Subcommand};
 use coordinatool_base::sockets::HA_SOCKET;
 use coordinatool_cli_common::api::Api;
-use coordinatool_cli_common::console::{complain, print, run_async, usage};
+use coordinatool_cli_common::console::{complain, print, program_name, run_async};
+use coordinatool_cli_common::daemons::ENABLED;
+use coordinatool_cli_common::remote::RemoteOptions;
 use coordinatool_cli_common::text;
 use coordinatool_ha_model::ids::CommandId;
 use coordinatool_http_client::address::HA_PORT;
 use serde_json::{Map, Value};
 
 use self::act::{Order, carry_out};
-use self::options::{Asking, Command, EventsCommand, Hosts, Options, Target};
-
-/// Subcommands that may be typed without `ha`: they are not about failover alone.
-pub const WITHOUT_HA: [&str; 5] = ["ca", "fs", "param", "site", "storage"];
+use self::options::{Asking, COMMON, Command, EventsCommand, Hosts, Options, Target};
 
 /// The result of a command, which determines the exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,15 +91,54 @@ impl From<Outcome> for ExitCode {
 /// HSM commands.
 pub type CompletionScript = fn(clap_complete::Shell, &str) -> String;
 
-/// The program `coordinatool-client ha`: arguments from `ha` on.
-pub fn main(args: impl Iterator<Item = OsString>, script: CompletionScript) -> ExitCode {
-    let mut command = Options::command().bin_name("coordinatool-client ha");
-    let parsed = command.try_get_matches_from_mut(args);
-    let options = match parsed.and_then(|matches| Options::from_arg_matches(&matches)) {
-        Ok(options) => options,
-        Err(error) => return usage(&error),
-    };
-    run_async(run(options, script))
+/// The environment variables that set the manager's socket, in order of precedence.
+const SOCKET_VARIABLES: [&str; 2] = ["COORDINATOOL_HA_SOCKET", "HALO_SOCKET"];
+
+/// The arguments of a noun whose verbs `C` use the HA manager.
+#[derive(Debug, Args)]
+pub struct WithManager<C: Subcommand> {
+    /// Socket of the HA manager [default: $COORDINATOOL_HA_SOCKET, $HALO_SOCKET, /run/coordinatool/ha.sock]
+    #[arg(long, global = true, value_name = "PATH", help_heading = COMMON)]
+    socket: Option<PathBuf>,
+    #[command(flatten)]
+    remote: RemoteOptions,
+    #[command(subcommand)]
+    command: C,
+}
+
+impl<C: Subcommand> WithManager<C> {
+    /// Runs the verb with `run`, and returns the exit code.
+    pub fn run(self, run: impl AsyncFnOnce(&Api, C) -> Outcome) -> ExitCode {
+        let api = match self.remote.open(HA_PORT) {
+            Ok(Some(remote)) => Api::remote(remote),
+            Ok(None) => Api::new(&manager_socket(self.socket)),
+            Err(error) => return Outcome::usage(&error).into(),
+        };
+        run_async(run(&api, self.command))
+    }
+}
+
+/// Runs a verb of `ctool ha`.
+pub fn run(Options { socket, remote, command }: Options, script: CompletionScript) -> ExitCode {
+    WithManager { socket, remote, command }
+        .run(async |api, command| run_subcommand(api, command, script).await)
+}
+
+/// Returns a client for the manager that the options select, or for the local one if this host is set up to run
+/// a manager. The signs of that are a socket, an enabled unit, or a configuration file.
+///
+/// # Errors
+/// Fails if `--server` or the client certificate is invalid.
+pub fn configured_manager(socket: Option<PathBuf>, remote: &RemoteOptions) -> Result<Option<Api>, String> {
+    if let Some(remote) = remote.open(HA_PORT)? {
+        return Ok(Some(Api::remote(remote)));
+    }
+    let unit = Path::new(ENABLED).join("coordinatool-ha.service");
+    let signs = [Path::new(HA_SOCKET), &unit, Path::new(validate::DEFAULT_FILE)];
+    let is_configured = socket.is_some()
+        || SOCKET_VARIABLES.iter().any(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()))
+        || signs.iter().any(|path| path.symlink_metadata().is_ok());
+    Ok(is_configured.then(|| Api::new(&manager_socket(socket))))
 }
 
 /// Returns `given`, else the first non-empty environment variable of `variables`, else the default socket
@@ -113,53 +150,49 @@ fn socket(given: Option<PathBuf>, variables: &[&str]) -> PathBuf {
 
 /// Returns the manager's socket path: `given`, else the one in the environment, else the default.
 pub fn manager_socket(given: Option<PathBuf>) -> PathBuf {
-    socket(given, &["COORDINATOOL_HA_SOCKET", "HALO_SOCKET"])
+    socket(given, &SOCKET_VARIABLES)
 }
 
-async fn run(options: Options, script: CompletionScript) -> Outcome {
-    let api = match options.remote.open(HA_PORT) {
-        Ok(remote) => remote.map_or_else(|| Api::new(&manager_socket(options.socket)), Api::remote),
-        Err(error) => return Outcome::usage(&error),
-    };
-    let (orders, acting) = match options.command {
-        Command::Status(options) => return status::run(&api, &options).await,
-        Command::Hastat => return hastat::run(&api).await,
+async fn run_subcommand(api: &Api, command: Command, script: CompletionScript) -> Outcome {
+    let (orders, acting) = match command {
+        Command::Status(options) => return status::run(api, &options).await,
+        Command::Hastat => return hastat::run(api).await,
         Command::Events(options) => match options.clear {
             Some(EventsCommand::Clear(acting)) => (vec![Order::at("clear_events", "events")], acting),
-            None => return events::run(&api, &options).await,
+            None => return events::run(api, &options).await,
         },
-        Command::History { object, json } => return events::history(&api, &object, json).await,
-        Command::Wait { number, json } => return act::wait_for(&api, CommandId(number), json).await,
-        Command::Command(options) => return jobs::run(&api, options).await,
-        Command::Fs(command) => return fs::run(&api, command).await,
-        Command::Site(order) => return fs::orders::site(&api, order).await,
-        Command::Validate(options) => return validate::run_with(&api, &options).await,
-        Command::Discover(options) => return fs::drafts::discover(&api, &options).await,
+        Command::History { object, json } => return events::history(api, &object, json).await,
+        Command::Wait { number, json } => return act::wait_for(api, CommandId(number), json).await,
+        Command::Command(options) => return jobs::run(api, options).await,
+        Command::Fs(command) => return fs::run(api, command).await,
+        Command::Site(order) => return fs::commands::site(api, order).await,
+        Command::Validate(options) => return validate::run_with(api, &options).await,
+        Command::Discover(options) => return fs::drafts::discover(api, &options).await,
         Command::Import(options) => return import::run(&options),
         Command::Completion { shell, halo } => {
-            print(&script(shell, if halo { "halo" } else { "coordinatool-client" }));
+            print(&script(shell, if halo { "halo" } else { program_name() }));
             return Outcome::Done;
         }
-        Command::Param(options) => return param::run(&api, options).await,
+        Command::Param(options) => return param::run(api, options).await,
         Command::Ca(command) => return ca::run(&command),
-        Command::Reload(options) => return confirmation::reload(&api, options).await,
-        Command::Takeover(options) => return confirmation::takeover(&api, options).await,
-        Command::Storage(options) => return storage::run(&api, options).await,
-        Command::Etcd(command) => return confirmation::etcd(&api, command).await,
+        Command::Reload(options) => return confirmation::reload(api, options).await,
+        Command::Takeover(options) => return confirmation::takeover(api, options).await,
+        Command::Storage(options) => return storage::run(api, options).await,
+        Command::Etcd(command) => return confirmation::etcd(api, command).await,
         Command::ConfirmOff { host, yes_it_is_off, acting } => {
-            return confirmation::confirm_off(&api, &host, Asking { acting, yes: yes_it_is_off }).await;
+            return confirmation::confirm_off(api, &host, Asking { acting, yes: yes_it_is_off }).await;
         }
-        Command::Activate(hosts) => return on_hosts(&api, hosts, "activate", None).await,
-        Command::Leave(hosts) => return on_hosts(&api, hosts, "leave", None).await,
-        Command::Reset(hosts) => return on_hosts(&api, hosts, "reset", None).await,
+        Command::Activate(hosts) => return on_hosts(api, hosts, "activate", None).await,
+        Command::Leave(hosts) => return on_hosts(api, hosts, "leave", None).await,
+        Command::Reset(hosts) => return on_hosts(api, hosts, "reset", None).await,
         Command::Deactivate { hosts, force } => {
-            return on_hosts(&api, hosts, "deactivate", Some(("force", force.into()))).await;
+            return on_hosts(api, hosts, "deactivate", Some(("force", force.into()))).await;
         }
         Command::Fence { hosts, force } => {
-            return on_hosts(&api, hosts, "fence", Some(("force", force.into()))).await;
+            return on_hosts(api, hosts, "fence", Some(("force", force.into()))).await;
         }
         Command::Power { action, hosts } => {
-            return on_hosts(&api, hosts, "power", Some(("action", action.word().into()))).await;
+            return on_hosts(api, hosts, "power", Some(("action", action.word().into()))).await;
         }
         Command::Manage(options) => (on_groups(&options.groups, "manage"), options.acting),
         Command::Unmanage(options) => (on_groups(&options.groups, "unmanage"), options.acting),
@@ -177,7 +210,7 @@ async fn run(options: Options, script: CompletionScript) -> Outcome {
             (vec![Order::at("clear", "all").with_some("target", what.target)], what.acting)
         }
         Command::Maintenance { object, time, end: _, acting } => {
-            match maintenance(&api, object.as_deref()).await {
+            match maintenance(api, object.as_deref()).await {
                 Ok(order) => {
                     (vec![order.with("seconds", maintenance_seconds(time.unwrap_or_default()))], acting)
                 }
@@ -185,7 +218,7 @@ async fn run(options: Options, script: CompletionScript) -> Outcome {
             }
         }
     };
-    carry_out(&api, &orders, &acting).await
+    carry_out(api, &orders, &acting).await
 }
 
 fn on_groups(groups: &[String], verb: &str) -> Vec<Order> {

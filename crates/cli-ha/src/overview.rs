@@ -334,7 +334,8 @@ fn host_cells(host: &HostStatus, now: i64, options: &StatusOptions) -> Vec<Strin
     cells
 }
 
-fn commands(status: &Status, now: i64, options: &StatusOptions) -> Table {
+/// Builds the table of running commands. With `--verbose` it also has the recently completed ones.
+pub(super) fn commands(status: &Status, now: i64, options: &StatusOptions) -> Table {
     let is_running = |command: &&CommandStatus| matches!(command.progress, Progress::Running { .. });
     let mut table = Table::new(&["COMMAND", "DESCRIPTION", "BY", "AGE", "PROGRESS"]);
     for command in

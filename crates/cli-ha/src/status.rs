@@ -3,11 +3,12 @@
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
-use coordinatool_cli_common::api::Api;
+use coordinatool_cli_common::api::{Api, ApiError};
 use coordinatool_cli_common::console::print;
 use coordinatool_cli_common::table::{columns, screen};
 use coordinatool_cli_common::text;
 use coordinatool_ha_model::status::Status;
+use serde::Deserialize;
 
 use super::Outcome;
 use super::options::StatusOptions;
@@ -34,6 +35,15 @@ pub async fn run(api: &Api, options: &StatusOptions) -> Outcome {
         print(&if options.json { text } else { screen(&text, terminal) });
         tokio::time::sleep(WATCH_INTERVAL).await;
     }
+}
+
+/// Renders a status that was fetched as untyped JSON, with the default options.
+///
+/// # Errors
+/// Fails if `status` is not a valid status.
+pub fn render_json(status: &serde_json::Value) -> Result<String, ApiError> {
+    let status = Status::deserialize(status).map_err(|error| ApiError::Strange(error.to_string()))?;
+    Ok(overview::render(&status, text::now(), &StatusOptions::default(), columns()))
 }
 
 async fn show(api: &Api, options: &StatusOptions) -> Result<String, String> {

@@ -36,8 +36,10 @@ pub(super) const MAX_FILE: u64 = 64 << 20;
 const PROGRAM_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the manager may take to return the service nodes. `validate` must also work while no manager runs.
 const MANAGER_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const DEFAULT_FILE: &str = "/etc/coordinatool/ha.yaml";
+
 /// The default configuration files, in order of preference.
-const DEFAULT_FILES: [&str; 2] = ["/etc/coordinatool/ha.yaml", "/etc/halo/halo.conf"];
+const DEFAULT_FILES: [&str; 2] = [DEFAULT_FILE, "/etc/halo/halo.conf"];
 
 /// The result of checking a configuration.
 #[derive(Debug, Default)]

@@ -1,16 +1,17 @@
-//! The entry points of the HA commands, with shell completion added.
+//! Entry points for the HA commands, which add shell completion to those of `coordinatool-cli-ha`.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use super::complete;
+use crate::complete;
+use crate::router::{self, Program};
 
-/// The program `coordinatool-client ha`: arguments from `ha` on.
+/// Runs `coordinatool-client ha`. The first of `args` is ignored. Exported by earlier releases.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
-    coordinatool_cli_ha::main(args, complete::script)
+    router::run(Program::Client, std::iter::once("ha".into()).chain(args.skip(1)).collect())
 }
 
-/// The program `halo`.
+/// Runs the program `halo`. `args` starts with the program name.
 pub fn halo_main(args: impl Iterator<Item = OsString>) -> ExitCode {
     let mut args = args.peekable();
     let name = args.next();

@@ -1,77 +1,116 @@
-//! What `--help` prints.
+//! The top-level help of `ctool` and `coordinatool-client`. clap generates the help of all subcommands.
 
-/// Where explanations begin in [`OPTIONS`].
-const COLUMN: usize = 23;
+use crate::router::Program;
+use crate::tree;
 
-const OPTIONS: &str = "\
+/// The nouns of the command tree, by group. Nouns that this build lacks are skipped.
+const GROUPS: [(&str, &[&str]); 4] = [
+    ("Overview", &["status", "doctor"]),
+    ("HSM", &["file", "request", "mover", "hsm"]),
+    ("HA", &["ha", "fs", "job", "site"]),
+    ("Setup", &["cert", "psk", "completion"]),
+];
+
+/// A command line and its description.
+const EXAMPLES: &[(&str, &str)] = &[
+    ("status", "Show alerts and their fixes"),
+    ("file restore -r --wait run7", "Bring a directory back from the archive"),
+    ("mover drain mover3 --wait", "Take a mover out of service"),
+    #[cfg(feature = "ha")]
+    ("ha move ost0 --to oss2", "Move a target to another server"),
+];
+
+/// The column at which the descriptions in [`C_OPTIONS`] start.
+const DESCRIPTION_COLUMN: usize = 23;
+
+const C_OPTIONS: &str = "\
 Usage: coordinatool-client [OPTIONS]
-       coordinatool-client SUBCOMMAND ...
+       coordinatool-client COMMAND [ARGS]...
 
-Without options, shows the status of the server.
+Without arguments, prints the status of the HSM daemon as JSON.
 
-What to do:
-  -Q, --queue          read requests from standard input, in the format of
-                       Lustre's active_requests or actions, and queue them
-      --fsname NAME    after -Q: the server refuses the requests unless it
-                       serves this file system
-      --lock           give no more work to movers
-      --unlock         give work to movers again
-      --lock-quit      give no more work, and stop the server once nothing runs
-  -R, --recv           for debugging: take work and show it; the server gives it
-                       to others when this client ends
-      --drain          for debugging: take work and report it as done
-  -V, --version        show the version
-  -h, --help           show this help
+Modes:
+  -Q, --queue          queue the requests on standard input
+                       (in the format of Lustre's active_requests or actions)
+      --fsname NAME    after -Q: the file system that the daemon must serve
+      --lock           stop dispatching requests to movers
+      --unlock         dispatch requests again
+      --lock-quit      lock, and stop the daemon when no request is running
+  -R, --recv           for debugging: receive requests and print them
+                       (they are requeued when this client exits)
+      --drain          for debugging: receive requests and DISCARD them
+                       (for maintenance, use `ctool mover drain` instead)
+  -V, --version        print the version
+  -h, --help           print this help
 
 Options:
   -c, --config FILE    configuration file (default: /etc/coordinatool.conf)
-  -H, --host HOST      server
-  -p, --port PORT      its port
-  -I, --client-id ID   with -R and --drain: take the work of this mover
-  -A, --archive ID     with -R and --drain: take work of this archive id only;
-                       may be repeated
-  -i, --iters N        after -R or --drain: end after N answers; 0 waits for none
-      --timeout SEC    give up when the server cannot be reached for so long or
-                       does not answer; default: try to connect for ever, wait
-                       60 s for an answer
-  -v, --verbose        log more; twice also shows every request in the status
+  -H, --host HOST      host of the daemon
+  -p, --port PORT      port of the daemon
+  -I, --client-id ID   with -R or --drain: act as this mover
+  -A, --archive ID     with -R or --drain: accept this archive id (repeatable)
+  -i, --iters N        after -R or --drain: exit after N replies
+      --timeout SEC    give up if the daemon does not respond for this long
+                       (default: connect forever, wait 60 s for a reply)
+  -v, --verbose        log more; twice also lists every request in the status
   -q, --quiet          log less
 
 Examples:
   coordinatool-client --timeout 10
-                       the status, for cron and scripts: never waits for ever
+                       print the status from cron, without waiting forever
   lctl get_param mdt.*.hsm.active_requests | coordinatool-client -Q --timeout 60
-                       hand in what an MDT still knows
+                       queue the requests that an MDT considers active
 
-Subcommands (`coordinatool-client SUBCOMMAND --help` says more):
+Commands (also available as `ctool COMMAND`; see `ctool --help`):
 ";
 
-/// What an option does, in a few words; nothing for one that is not there.
-pub fn about(long: &str) -> &'static str {
-    let of =
-        |line: &&str| line.trim_start().split([' ', ',']).any(|word| word.strip_prefix("--") == Some(long));
-    let line = OPTIONS.lines().filter(|line| line.starts_with("  ")).find(of);
-    line.and_then(|line| line.get(COLUMN..)).unwrap_or_default()
-}
-
-/// The whole text.
-pub fn text() -> String {
-    let mut text = OPTIONS.to_owned();
-    let others = [
-        ("ha", "high availability of Lustre servers"),
-        ("fs", "list, create, extend, start and stop Lustre file systems"),
-        ("param", "show and set their parameters"),
-        ("site", "shut all servers down, and start them"),
-        ("storage", "have a storage plugin change something"),
-        ("ca", "make certificates for servers, movers and clients"),
-        ("psk", "make a pre-shared key for movers and clients"),
-        ("help", "show this help"),
-    ];
-    let others = others.map(|(name, what)| (name.to_owned(), what.to_owned()));
-    for (name, what) in super::hsm::subcommands().into_iter().chain(others) {
-        text.push_str(&format!("  {name:<14} {what}\n"));
+/// Lists the nouns of `root` with their descriptions, by group.
+fn command_list(root: &clap::Command, describe: impl Fn(&clap::Command) -> String) -> String {
+    let mut text = String::new();
+    for (group, names) in GROUPS {
+        for (index, noun) in names.iter().filter_map(|name| root.find_subcommand(name)).enumerate() {
+            let title = if index == 0 { group } else { "" };
+            text += &format!("{title:<10}{:<12}{}\n", noun.get_name(), describe(noun));
+        }
     }
     text
+}
+
+fn description(noun: &clap::Command) -> String {
+    noun.get_about().map(ToString::to_string).unwrap_or_default()
+}
+
+/// Returns the top-level help for the command tree `root`. It fits a terminal of 80 by 24 characters.
+pub(crate) fn overview(root: &clap::Command) -> String {
+    let name = root.get_name();
+    let commands = command_list(root, description);
+    let examples: String =
+        EXAMPLES.iter().map(|(line, about)| format!("  {name} {line:<29}# {about}\n")).collect();
+    format!(
+        "Manage Lustre HSM and the high availability (HA) of Lustre servers.\n\
+         Usage: {name} COMMAND [ARGS]...   (details: {name} COMMAND --help, man ctool)\n\
+         \n\
+         {commands}\n\
+         Examples:\n\
+         {examples}"
+    )
+}
+
+/// Returns the first line of a C-compatible option's description, or an empty string for an unknown option.
+pub fn about(long: &str) -> &'static str {
+    let names_option =
+        |line: &&str| line.trim_start().split([' ', ',']).any(|word| word.strip_prefix("--") == Some(long));
+    let line = C_OPTIONS.lines().filter(|line| line.trim_start().starts_with('-')).find(names_option);
+    line.and_then(|line| line.get(DESCRIPTION_COLUMN..)).unwrap_or_default()
+}
+
+/// Returns the help of `coordinatool-client`: the C-compatible options, followed by the commands.
+pub fn text() -> String {
+    let describe = |noun: &clap::Command| match noun.get_name() {
+        "status" => "Show alerts and the state of HSM".to_owned(),
+        _ => description(noun),
+    };
+    C_OPTIONS.to_owned() + &command_list(&tree::command(Program::Client), describe)
 }
 
 #[cfg(test)]
@@ -79,9 +118,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_option_is_explained() {
-        assert_eq!(about("lock"), "give no more work to movers");
-        for (long, ..) in super::super::args::long_options() {
+    fn every_c_option_is_described() {
+        assert_eq!(about("lock"), "stop dispatching requests to movers");
+        for (long, ..) in crate::args::long_options() {
             assert!(!about(long).is_empty(), "--{long}");
         }
     }

@@ -1,12 +1,23 @@
-//! `coordinatool-client`: what the C client does, with the same bytes on standard output.
+//! The command line of coordinatool: the program `ctool`, which is also installed as `coordinatool-client`.
 //!
-//! [`args`] and [`settings`] say what to do and with whom, [`connection`] speaks with the server, [`queue`] hands in
-//! requests, [`mover`] takes some; [`output`] keeps C's order of bytes.
+//! Start with [`tree`], which defines all commands as `ctool NOUN VERB`. [`router`] decides whether a command
+//! line goes to that tree, to the [`aliases`] from earlier releases, or to the C-compatible client, whose
+//! options [`args`] parses.
 //!
-//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
-//! stable names.
+//! | commands | implementation |
+//! |---|---|
+//! | `status` | [`status`] |
+//! | `file` | [`files`], which calls Lustre directly |
+//! | `request`, `mover`, `hsm` | [`hsm`], which calls the daemon's API |
+//! | `ha`, `fs`, `job`, `site`, `cert` | the crate `coordinatool-cli-ha`, with the feature `ha` |
+//! | `-Q`, `--lock` and the other C options | [`connection`], [`queue`] and [`mover`], which use the mover protocol |
+//!
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
+//! has the stable names.
 
+pub mod aliases;
 pub mod args;
+mod c_client;
 pub mod complete;
 pub mod connection;
 pub mod files;
@@ -19,300 +30,12 @@ pub mod mover;
 pub mod output;
 pub mod psk;
 pub mod queue;
+pub mod router;
 pub mod settings;
+pub mod status;
 pub mod stream;
+pub mod tree;
 
-use std::ffi::OsString;
-use std::io::{self, BufReader, IsTerminal, Write};
-use std::process::ExitCode;
-use std::time::Duration;
-
-use coordinatool_base::config::Verbosity;
-use coordinatool_cli_common::console::complain;
-use coordinatool_hsm_protocol::message::{Ehlo, Features};
-use coordinatool_hsm_protocol::wire::client::{ServerMessage, parse_reply, write_lock, write_status};
-use coordinatool_tls::mover::{Asking, server_name};
-
-use self::args::{Command, Mode, Options};
-use self::connection::{Connection, ConnectionError, Target, Way};
-use self::output::Output;
-use self::queue::{QueueError, Queuer};
-use self::settings::{Settings, Surroundings};
-
-/// Reads the real environment variables and files.
-struct System;
-
-impl Surroundings for System {
-    fn variable(&self, name: &str) -> Option<OsString> {
-        std::env::var_os(name)
-    }
-
-    fn file(&self, path: &str) -> io::Result<Vec<u8>> {
-        coordinatool_system::files::read_whole(path.as_ref(), settings::MAX_FILE)
-    }
-}
-
-/// Runs the program that its arguments ask for: HALO's command line if it is called `halo`, high availability if the first
-/// argument is `ha`, certificates and keys with `ca` and `psk`, a subcommand about requests if it is one of those, else what
-/// the C client does.
-pub fn program(args: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let mut args: Vec<OsString> = args.into_iter().collect();
-    subcommand_first(args.get_mut(1..).unwrap_or_default());
-
-    #[cfg(feature = "ha")]
-    if args.first().is_some_and(|name| std::path::Path::new(name).ends_with("halo")) {
-        return ha_programs::halo_main(args.into_iter());
-    }
-    if args.get(1).is_some_and(|word| word == complete::ASK) {
-        return complete::answer(complete::client(), args.into_iter().skip(2));
-    }
-    #[cfg(feature = "ha")]
-    if args.get(1).is_some_and(|word| word == "ha") {
-        return ha_programs::main(args.into_iter().skip(1));
-    }
-    #[cfg(feature = "ha")]
-    if args.get(1).is_some_and(|word| coordinatool_cli_ha::WITHOUT_HA.iter().any(|own| word == own)) {
-        return ha_programs::main(std::iter::once("ha".into()).chain(args.into_iter().skip(1)));
-    }
-    if args.get(1).is_some_and(|word| word == "psk") {
-        return psk::main(args.into_iter().skip(1));
-    }
-    if args.get(1).is_some_and(|word| hsm::is_subcommand(word)) {
-        return hsm::main(args.into_iter());
-    }
-    main(args.into_iter().skip(1))
-}
-
-/// `--server HOST status` is `status --server HOST`.
-fn subcommand_first(args: &mut [OsString]) {
-    let mut at = 0;
-    while let Some(word) = args.get(at).and_then(|word| word.to_str()) {
-        match word.split('=').next() {
-            Some("--server" | "--certificate") => at += if word.contains('=') { 1 } else { 2 },
-            _ => return args[..=at].rotate_right(1),
-        }
-    }
-}
-
-/// Runs the C-compatible client. `args` excludes the program name.
-pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let options = match args::parse(args) {
-        Ok(Command::Run(options)) => options,
-        Ok(Command::Help) => return print(&help::text()),
-        Ok(Command::Version) => {
-            return print(&format!("Coordinatool client version {}\n", coordinatool_base::VERSION));
-        }
-        Err(error) => return fail(&format!("{error}\nTry `coordinatool-client --help`.")),
-    };
-    let mut warnings = Vec::new();
-    let settings = match Settings::resolve(&options, &System, &mut warnings) {
-        Ok(settings) => settings,
-        Err(problem) => return fail(&problem.to_string()),
-    };
-    start_log(settings.verbosity);
-    for warning in warnings {
-        tracing::warn!("{warning}");
-    }
-    let stdout = io::stdout();
-    let terminal = stdout.is_terminal();
-    let mut output = Output::new(stdout.lock(), terminal);
-    let result = run(&options, &settings, &mut output);
-    let finished = output.finish();
-    match result.and_then(|good| finished.map(|()| good).map_err(|error| error.to_string())) {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
-        Err(error) => fail(&error),
-    }
-}
-
-fn fail(why: &str) -> ExitCode {
-    complain(why);
-    ExitCode::FAILURE
-}
-
-/// Prints the help or version text.
-fn print(text: &str) -> ExitCode {
-    match io::stdout().write_all(text.as_bytes()) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(_) => ExitCode::FAILURE,
-    }
-}
-
-fn start_log(verbosity: Verbosity) {
-    use tracing::level_filters::LevelFilter;
-    let level = match verbosity {
-        Verbosity::Off => LevelFilter::OFF,
-        Verbosity::Fatal | Verbosity::Error => LevelFilter::ERROR,
-        Verbosity::Warn | Verbosity::Normal => LevelFilter::WARN,
-        Verbosity::Info => LevelFilter::INFO,
-        Verbosity::Debug => LevelFilter::DEBUG,
-    };
-    let subscriber = tracing_subscriber::fmt()
-        .with_writer(io::stderr)
-        .with_ansi(false)
-        .with_target(false)
-        .without_time()
-        .with_max_level(level);
-    // This fails only if a subscriber is already installed.
-    let _ = subscriber.try_init();
-}
-
-/// Runs the selected mode. Returns `Ok(false)` for a failure that has already been reported.
-fn run(options: &Options, settings: &Settings, output: &mut Output<impl Write>) -> Result<bool, String> {
-    let timeout = options.timeout.map(|seconds| Duration::from_secs(seconds.into()));
-    let target = target(settings, timeout)?;
-    let ehlo = Ehlo {
-        id: options.client_id.clone(),
-        fsname: None,
-        archive_ids: options.archive_ids.clone(),
-        hai_list: None,
-        features: Features::default(),
-    };
-    let advice = |error: &ConnectionError| advice(error, &target, settings);
-    let connect = || target.connect(&ehlo).map_err(|error| error.to_string() + &advice(&error));
-    match options.mode {
-        Mode::Status | Mode::Lock(_) => {
-            let asked = send_status_or_lock(&mut connect()?, options, settings, output);
-            asked.map(|()| true).map_err(|error| error.to_string())
-        }
-        Mode::Recv | Mode::Drain => {
-            let done = options.mode == Mode::Drain;
-            let mut connection = connect()?;
-            let ended = mover::run(&mut connection, settings, done, options.iterations, output);
-            ended.map(|()| true).map_err(|error| error.to_string())
-        }
-        Mode::Queue => queue(&mut Queuer::new(&target, &ehlo, options.fsname.as_deref()), &advice, output),
-    }
-}
-
-/// Returns troubleshooting advice for an unreachable server, or an empty string if the error needs none.
-fn advice(error: &ConnectionError, target: &Target, settings: &Settings) -> String {
-    if !matches!(error, ConnectionError::GaveUp { .. } | ConnectionError::Unknown { .. }) {
-        return String::new();
-    }
-    let choice = if settings.server_set {
-        "To use another server, pass -H HOST and -p PORT, or set `host` and `port` in the \
-             configuration file"
-    } else {
-        "No host or port is configured, so the default was used; pass -H HOST, or set `host HOST` \
-             in /etc/coordinatool.conf"
-    };
-    let check = match (error, &target.way) {
-        (ConnectionError::Unknown { .. }, _) => "",
-        (_, Way::Local(_)) => "Check that the daemon is running: systemctl status 'coordinatool*'. ",
-        _ => {
-            "Check that the daemon is running on that host (systemctl status 'coordinatool*'), \
-                 that it listens on this port, and that no firewall blocks the port. "
-        }
-    };
-    format!("\n{check}{choice}.")
-}
-
-/// Chooses the server address and the transport: local socket, TLS or plain TCP.
-fn target(settings: &Settings, timeout: Option<Duration>) -> Result<Target, String> {
-    let plain = Target { host: settings.host.clone(), port: settings.port.clone(), way: Way::Plain, timeout };
-    if settings.host.starts_with('/') {
-        let way = Way::Local(settings.host.clone().into());
-        return Ok(Target { way, ..plain });
-    }
-    if !settings.server_set
-        && let Some(socket) = local::find(&settings.local_socket, &settings.host)?
-    {
-        return Ok(Target { host: socket.display().to_string(), way: Way::Local(socket), ..plain });
-    }
-    let Some(credentials) = settings.security.credentials(Asking::Anybody)? else { return Ok(plain) };
-    let name =
-        server_name(settings.security.server_name.as_deref().unwrap_or(&settings.host)).map_err(|error| {
-            format!(
-                "invalid host name for TLS: {error}; set tls_server_name to the name in the server's \
-                 certificate"
-            )
-        })?;
-    let config = credentials.load().map_err(|error| format!("cannot load the TLS credentials: {error}"))?;
-    let way = Way::Tls { config: std::sync::Arc::new(config), name };
-    Ok(Target { port: settings.security.port.clone(), way, ..plain })
-}
-
-/// Sends a `status` or `lock` request and prints the reply, unless `-i 0` was given. As in the C client, a
-/// rejected lock is printed but is not a failure.
-fn send_status_or_lock(
-    connection: &mut Connection,
-    options: &Options,
-    settings: &Settings,
-    output: &mut Output<impl Write>,
-) -> Result<(), Box<dyn std::error::Error>> {
-    let mut message = Vec::new();
-    let name = if let Mode::Lock(lock) = options.mode {
-        write_lock(lock, &mut message);
-        "lock"
-    } else {
-        write_status(settings.verbose.into(), &mut message);
-        "status"
-    };
-    connection.send(&message)?;
-    if options.iterations == Some(0) {
-        return Ok(());
-    }
-    let reply = connection.receive(Some(connection.patience()))?;
-    match (name, parse_reply(&reply)?) {
-        ("status", ServerMessage::Status(_)) => mover::show(name, &reply, output)?,
-        ("lock", ServerMessage::Lock(Ok(()))) => output.text("ok\n")?,
-        ("lock", ServerMessage::Lock(Err(failure))) => {
-            output.text(&format!("error locking: {}\n", failure.error))?
-        }
-        (_, other) => return Err(format!("unexpected reply to `{name}`: {other:?}").into()),
-    }
-    Ok(())
-}
-
-fn queue(
-    queuer: &mut Queuer,
-    advice: &dyn Fn(&ConnectionError) -> String,
-    output: &mut Output<impl Write>,
-) -> Result<bool, String> {
-    let mut input = BufReader::with_capacity(64 << 10, io::stdin().lock());
-    let result = queuer.run(&mut input);
-    let summary = &queuer.summary;
-    for note in summary.notes() {
-        tracing::warn!("{note}");
-    }
-    let stopped = match result {
-        Ok(()) => None,
-        Err(QueueError::Connection(error)) => {
-            let mut text = error.to_string();
-            if summary.sent > 0 {
-                let unanswered = summary.sent - summary.answered;
-                text.push_str(&format!(
-                    ": {} requests were acknowledged ({} queued, {} already known), {unanswered} \
-                         were sent but not acknowledged, and the rest were not sent; run the command \
-                         again, known requests are skipped",
-                    summary.answered, summary.enqueued, summary.skipped
-                ));
-            }
-            text.push_str(&advice(&error));
-            return Err(text);
-        }
-        Err(error @ QueueError::Answer(_)) => return Err(error.to_string()),
-        Err(error @ (QueueError::Input(_) | QueueError::Stopped(_))) => Some(error.to_string()),
-    };
-    if summary.sent > 0 {
-        mover::show("queue", &summary.reply(), output).map_err(|error| error.to_string())?;
-        let handled = summary.enqueued + summary.skipped;
-        if summary.failure.is_none() && summary.sent != handled {
-            let line = format!(
-                "didn't process all records (expected {}, got {}+{})\n",
-                summary.sent, summary.enqueued, summary.skipped
-            );
-            output.text(&line).map_err(|error| error.to_string())?;
-            return Ok(false);
-        }
-        // The C client exits with 0 after -EINVAL, which the server returns for items that it cannot parse.
-        if let (None, Some(failure)) = (&stopped, &summary.failure) {
-            return Err(format!("the server rejected some requests: {failure}"));
-        }
-    }
-    match stopped {
-        Some(error) => Err(error),
-        None => Ok(summary.bad_lines == 0),
-    }
-}
+use self::c_client::System;
+pub use self::c_client::main;
+pub use self::router::program;

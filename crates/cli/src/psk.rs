@@ -1,74 +1,61 @@
-//! `psk`: pre-shared keys for movers and clients.
+//! `ctool psk`: pre-shared keys, with which the HSM daemon and its movers and clients authenticate each other.
 
 use std::ffi::OsString;
-use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser, Subcommand};
-use coordinatool_tls::mover::{FileError, Psk, psk};
+use clap::Subcommand;
+use coordinatool_cli_common::console::{complain, say};
+use coordinatool_tls::mover::{Psk, psk};
 
-#[derive(Debug, Parser)]
-#[command(
-    name = "psk",
-    bin_name = "coordinatool-client psk",
-    about = "Pre-shared keys, by which servers and movers know each other"
-)]
-struct Options {
-    #[command(subcommand)]
-    command: PskCommand,
-}
+use crate::router::{self, Program};
 
+/// The verbs of `ctool psk`.
 #[derive(Debug, Subcommand)]
-enum PskCommand {
+pub enum PskCommand {
     /// Write a new key to a file that only its owner can read
     New {
-        /// Which file; it must not be there yet
+        /// File to create; an existing file is never overwritten
         file: PathBuf,
     },
-    /// Check a key file and show its id, which is the same wherever the key is
+    /// Check a key file and print the key's id, which is the same for every copy of the key
     Show {
-        /// Which file
+        /// Key file to check
         file: PathBuf,
     },
 }
 
-/// What it can be asked, for the completion of shells.
-pub fn command() -> clap::Command {
-    Options::command()
-}
-
-/// Runs it; the first argument is its name.
-pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
-    let options = match Options::try_parse_from(args) {
-        Ok(options) => options,
-        Err(error) => {
-            // Nobody can be told if that does not work.
-            let _ = error.print();
-            return if error.use_stderr() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
+pub(crate) fn run(command: &PskCommand) -> ExitCode {
+    let result = match command {
+        PskCommand::New { file } => psk::create(file).map(|id| {
+            format!(
+                "{}: key {id}; copy it to the daemon's host and every mover (owner root, mode 0600), and set \
+                 psk_file there",
+                file.display()
+            )
+        }),
+        PskCommand::Show { file } => {
+            Psk::read(file).map(|key| format!("{}: key {}", file.display(), key.id()))
         }
     };
-    match run(&options.command) {
-        Ok(text) => match writeln!(std::io::stdout(), "{text}") {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(_) => ExitCode::FAILURE,
-        },
+    match result {
+        Ok(text) => {
+            say(&text);
+            ExitCode::SUCCESS
+        }
         Err(error) => {
-            coordinatool_cli_common::console::complain(&error.to_string());
+            complain(&error.to_string());
             ExitCode::FAILURE
         }
     }
 }
 
-fn run(command: &PskCommand) -> Result<String, FileError> {
-    match command {
-        PskCommand::New { file } => {
-            let id = psk::create(file)?;
-            Ok(format!(
-                "{}: key {id}; copy it to the server and to every mover, as root's, mode 0600, and set psk_file",
-                file.display()
-            ))
-        }
-        PskCommand::Show { file } => Ok(format!("{}: key {}", file.display(), Psk::read(file)?.id())),
-    }
+/// Returns the clap definition of `psk`. Exported by earlier releases.
+pub fn command() -> clap::Command {
+    PskCommand::augment_subcommands(clap::Command::new("psk"))
+}
+
+/// Runs `psk`. The first of `args` is ignored. Exported by earlier releases.
+pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
+    router::run(Program::Client, std::iter::once("psk".into()).chain(args.skip(1)).collect())
 }

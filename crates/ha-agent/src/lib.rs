@@ -24,7 +24,7 @@ mod isolation;
 mod listener;
 mod main_processes;
 pub mod mounts;
-mod options;
+pub mod options;
 mod orphans;
 mod process;
 mod root;

@@ -14,7 +14,7 @@ use crate::service;
 /// Web UI for monitoring and managing the file systems, HSM and high availability of a Lustre site
 #[derive(Debug, Parser)]
 #[command(name = "coordinatool-web", version = coordinatool_base::VERSION)]
-struct Options {
+pub struct Options {
     #[command(subcommand)]
     command: Option<Command>,
     /// Configuration file with the servers to monitor and the listening address. A minimal file has one line:
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn the_manual_has_all_options_and_keys() {
-        let manual = include_str!("../../../docs/man/coordinatool-web.8").replace("\\-", "-");
+        let manual = include_str!("../../../docs/reference/man/coordinatool-web.8").replace("\\-", "-");
         let mut commands = vec![Options::command()];
         while let Some(command) = commands.pop() {
             for option in command.get_arguments().filter_map(|argument| argument.get_long()) {

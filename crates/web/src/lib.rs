@@ -32,4 +32,4 @@ pub mod time;
 mod units;
 pub mod widget;
 
-pub use cli::main;
+pub use cli::{Options, main};

@@ -185,6 +185,7 @@ pub fn program(name: &str) -> Command {
     let mut command = Command::new(match name {
         "halo" => env!("CARGO_BIN_EXE_halo"),
         "coordinatool-client" => env!("CARGO_BIN_EXE_coordinatool-client"),
+        "ctool" => env!("CARGO_BIN_EXE_ctool"),
         other => other,
     });
     for variable in

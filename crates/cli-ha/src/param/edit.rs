@@ -39,7 +39,7 @@ pub(super) fn on_terminal(parameter: &ParameterStatus) -> Result<String, Outcome
         line(&prompt, &one_line(parameter.present().unwrap_or_default()), io::stdin().lock(), io::stderr());
     tcsetattr(io::stdin(), OptionalActions::Now, &before).map_err(Outcome::failed)?;
     line.map_err(Outcome::failed)?.ok_or_else(|| {
-        complain("aborted; nothing was changed");
+        complain("aborted; no changes were made");
         Outcome::Interrupted
     })
 }

@@ -1,7 +1,8 @@
-//! Completion for shells: a script of a few lines for each of them asks the program itself what can come next.
+//! Shell completion. A short script for each shell calls the program to get the candidates.
 //!
-//! So all shells know the same, an upgrade needs no new script, and names of movers, hosts and groups are those that there
-//! are. [`words`] finds out what can stand there, [`names`] asks for names, [`scripts`] are what shells read.
+//! All shells therefore offer the same candidates, an upgrade needs no new script, and the names of movers,
+//! hosts and groups are current. [`words`] finds the candidates, [`names`] looks up names, and [`scripts`] has
+//! the scripts.
 
 #[cfg(feature = "ha")]
 mod ha;
@@ -13,63 +14,108 @@ use std::ffi::OsString;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-use clap::{Arg, CommandFactory};
+use clap::{Arg, Args, CommandFactory};
 use clap_complete::Shell;
+use coordinatool_cli_common::console::{print, program_name};
 
 pub use self::ha::halo;
 use self::words::Next;
-use super::hsm::options::Options as HsmOptions;
+use crate::router::Program;
+use crate::{aliases, tree};
 
-/// The word by which scripts ask; what follows are the words until the cursor, the program's name left out.
+/// The hidden command that the scripts call. Its arguments are the words up to the cursor, without the program
+/// name.
 pub const ASK: &str = "__complete";
-/// Answered instead of words where a file is wanted.
+
+/// The output that tells a script to complete file names.
 pub const FILES: &str = ":files";
 
-/// All that `coordinatool-client` can be asked, C's options among them.
-pub fn client() -> clap::Command {
-    let mut hsm = HsmOptions::command();
-    hsm.build();
-
-    let c = super::args::long_options().map(|(long, short, value)| {
-        let arg = Arg::new(long).long(long).short(short).help(super::help::about(long));
-        match value {
-            Some(name) => arg.value_name(name).num_args(1),
-            None => arg.num_args(0),
-        }
-    });
-    clap::Command::new("coordinatool-client")
-        .disable_help_flag(true)
-        .disable_version_flag(true)
-        .args(c)
-        .subcommands(hsm.get_subcommands().filter(|one| one.get_name() != "help").cloned())
-        .subcommands(ha::subcommands())
-        .subcommand(super::psk::command())
+/// Options of `ctool completion`.
+#[derive(Debug, Args)]
+pub struct Options {
+    /// Shell to print the script for
+    pub shell: Shell,
+    /// Program to complete [default: this one]
+    #[arg(long, value_name = "NAME", value_parser = ["ctool", "coordinatool-client", "halo"])]
+    pub program: Option<String>,
 }
 
-/// Answers a shell: a word a line, a tab and what it means behind it.
+pub(crate) fn run(options: &Options) -> ExitCode {
+    print(&script(options.shell, options.program.as_deref().unwrap_or(program_name())));
+    ExitCode::SUCCESS
+}
+
+/// Returns everything that `program` completes. Aliases are not offered, but their arguments are completed.
+pub(crate) fn tree_of(program: Program) -> clap::Command {
+    let mut tree = tree::command(program);
+    tree.build();
+    let mut old_verbs = aliases::Options::command();
+    old_verbs.build();
+
+    let nouns = tree.get_subcommands().map(|noun| match old_verbs.find_subcommand("status") {
+        Some(hsm_status) if program == Program::Client && noun.get_name() == "status" => hsm_status.clone(),
+        _ => noun.clone(),
+    });
+    let hsm_aliases =
+        old_verbs.get_subcommands().filter(|verb| tree.find_subcommand(verb.get_name()).is_none());
+    let ha_aliases =
+        aliases::HA_VERBS.iter().filter_map(|verb| tree.find_subcommand("ha")?.find_subcommand(verb));
+    let root = clap::Command::new(program.name())
+        .subcommands(nouns)
+        .subcommands(hsm_aliases.chain(ha_aliases).map(|alias| alias.clone().hide(true)))
+        .disable_help_subcommand(true)
+        .disable_help_flag(true);
+    match program {
+        Program::Ctool => {
+            root.args(tree.get_arguments()).version(coordinatool_base::VERSION).disable_version_flag(true)
+        }
+        Program::Client => root.args(c_options()),
+    }
+}
+
+fn c_options() -> impl Iterator<Item = Arg> {
+    crate::args::long_options().map(|(long, short, value)| {
+        let arg = Arg::new(long).long(long).short(short).help(crate::help::about(long));
+        match value {
+            Some(name) => arg.value_name(name).num_args(1),
+            None => arg.action(clap::ArgAction::SetTrue),
+        }
+    })
+}
+
+/// Returns everything that `coordinatool-client` completes, including the C-compatible options.
+pub fn client() -> clap::Command {
+    tree_of(Program::Client)
+}
+
+/// Prints the candidates for a script: one per line, followed by a tab and its description.
 pub fn answer(program: clap::Command, args: impl Iterator<Item = OsString>) -> ExitCode {
     let words: Vec<String> = args.map(|word| word.to_string_lossy().into_owned()).collect();
     let out = match words::next(program, &words) {
         Next::Files => FILES.to_owned(),
         Next::Words(words) => words.iter().map(|(word, about)| format!("{word}\t{about}\n")).collect(),
     };
-    // The shell may have changed its mind.
+    // The shell closes the pipe if the user interrupts the completion.
     let _ = io::stdout().write_all(out.as_bytes());
     ExitCode::SUCCESS
 }
 
-/// The script that a shell reads.
+/// Returns the completion script of `program` for `shell`.
 pub fn script(shell: Shell, program: &str) -> String {
     scripts::script(shell, program).unwrap_or_else(|| {
-        // Shells that nobody has asked about get the words alone.
-        let mut command = if program == "halo" { halo() } else { client() };
+        // Other shells get a static script, which completes commands and options but no names.
+        let mut command = match program {
+            "halo" => halo(),
+            "ctool" => tree::command(Program::Ctool),
+            _ => client(),
+        };
         let mut script = Vec::new();
         clap_complete::generate(shell, &mut command, program, &mut script);
         String::from_utf8_lossy(&script).into_owned()
     })
 }
 
-/// A build without high availability has nothing of it to complete.
+/// Stubs for a build without high availability.
 #[cfg(not(feature = "ha"))]
 mod ha {
     use std::collections::BTreeSet;
@@ -77,10 +123,6 @@ mod ha {
     pub use super::client as halo;
     use super::names::Kind;
     use super::words::Given;
-
-    pub(super) fn subcommands() -> Vec<clap::Command> {
-        Vec::new()
-    }
 
     pub(super) fn names(_: Kind, _: &Given) -> Option<BTreeSet<String>> {
         None

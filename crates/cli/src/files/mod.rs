@@ -6,6 +6,7 @@
 //! for each action, `request` submits the requests, `wait` polls for their completion, and `progress` reports
 //! it.
 
+pub mod commands;
 mod daemon;
 pub mod list;
 pub mod operation;
@@ -28,7 +29,7 @@ use serde::Serialize;
 use self::operation::Aim;
 use self::options::{Files, Patience};
 use self::progress::Amount;
-use super::hsm::options::{Command, Options, Place};
+use super::hsm::options::Place;
 use super::hsm::{Outcome, Run, Stop, print_json};
 
 /// The number of concurrent Lustre calls. Their duration is dominated by the round trip to the servers.
@@ -100,30 +101,6 @@ fn shown(path: &Path) -> String {
         Some(text) if text.trim() == text && !text.contains(char::is_control) => text.to_owned(),
         _ => format!("{path:?}"),
     }
-}
-
-/// Runs a subcommand about files; `None` if it is another one.
-pub fn run(options: &Options) -> Option<Run> {
-    let place = &options.place;
-    let new = |aim| Job { aim, archive_id: 0, data: &[], force: false, submits: true, wait: None, place };
-    let (job, ask) = match &options.command {
-        Command::Archive(options) => {
-            (Job { archive_id: options.archive, force: options.force, ..new(Aim::Archive) }, &options.ask)
-        }
-        Command::Restore(ask) => (new(Aim::Restore), ask),
-        Command::Remove(ask) => (new(Aim::Remove), ask),
-        Command::Release(release) if release.mover().is_none() => {
-            return Some(new(Aim::Release).run(&release.which, release.plain.json));
-        }
-        Command::Wait(wait) => {
-            let job = Job { submits: false, wait: Some(wait.patience), ..new(wait.aim) };
-            return Some(job.run(&wait.which, wait.plain.json));
-        }
-        _ => return None,
-    };
-    let waits = ask.wait || ask.patience.timeout.is_some();
-    let job = Job { data: ask.data.as_bytes(), wait: waits.then_some(ask.patience), ..job };
-    Some(job.run(&ask.which, ask.plain.json))
 }
 
 /// Applies `work` to all items concurrently, and returns the results in the order of the items.

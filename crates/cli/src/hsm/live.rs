@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coordinatool_cli_common::api::Api;
 use coordinatool_cli_common::console::print;
-use coordinatool_cli_common::table::{Table, columns, folded, screen};
+use coordinatool_cli_common::table::{Table, columns, folded, page, screen};
 use coordinatool_cli_common::text::{one_line, span};
 use coordinatool_hsm_core::ops::{Counts, Load, Lock, OwnerLoad, Severity, Status, Top};
 use nix::unistd::{Gid, Group, Uid, User};
@@ -135,14 +135,14 @@ pub fn overview(status: &Status, columns: usize) -> String {
     }
     for order in &status.orders {
         let share = order.progress / 10;
-        out.push_str(&format!(
-            "an operator's cancel command is in progress: {share} % done, {} requests selected so \
-                 far\n",
+        let line = format!(
+            "a cancel command is in progress: {share} % done, {} requests selected so far",
             order.selected
-        ));
+        );
+        out.push_str(&page(&line, columns));
     }
     if status.store.kind.is_empty() {
-        out.push_str("no store is configured: requests are kept only in memory and are lost on a restart\n");
+        out.push_str(&page("no store is configured: a restart loses all queued requests", columns));
     }
     // The table adds to the totals above only if requests are waiting on an MDT. `top` always shows it.
     if status.top.mdts.iter().any(|load| load.at_mdt > 0) {

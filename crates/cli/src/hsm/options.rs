@@ -3,10 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand};
+use clap::Args;
 
 use super::record::moment;
-use crate::files::options::{ArchiveOptions, AskOptions, ReleaseOptions, WaitOptions};
 
 /// The help heading of the options that select a daemon.
 const DAEMON: &str = "Daemon selection";
@@ -15,21 +14,6 @@ const REQUESTS: &str = "Request filters";
 
 /// The help heading of the options that search the record files.
 const RECORD: &str = "Searching the record files";
-
-/// Show, explain and steer the requests of a coordinatool daemon.
-#[derive(Debug, Parser)]
-#[command(name = "coordinatool-client", version = coordinatool_base::VERSION, max_term_width = 110, disable_help_subcommand = true)]
-pub struct Options {
-    /// Where the daemon is.
-    #[command(flatten)]
-    pub place: Place,
-    /// Or on another host.
-    #[command(flatten)]
-    pub remote: coordinatool_cli_common::remote::RemoteOptions,
-    /// What to do.
-    #[command(subcommand)]
-    pub command: Command,
-}
 
 /// The options that select a daemon on this host.
 #[derive(Debug, Clone, Default, Args)]
@@ -44,76 +28,6 @@ pub struct Place {
     /// Configuration file [default: $COORDINATOOL_CONF, /etc/coordinatool.conf]
     #[arg(short, long, global = true, value_name = "FILE", help_heading = DAEMON)]
     pub config: Option<PathBuf>,
-}
-
-/// Subcommands.
-#[derive(Debug, Subcommand)]
-pub enum Command {
-    /// Show what needs attention, what waits and runs, and the movers
-    Status(StatusOptions),
-    /// Say why the requests of files are where they are, and how earlier ones ended
-    Explain(ExplainOptions),
-    /// Show requests that ended, the last first; months ago as well, where they are recorded
-    History(HistoryOptions),
-    /// Show what goes through, by action and archive, mover, owner and tag; live on a terminal
-    Top(TopOptions),
-    /// Show what happens as it happens: requests, movers, alerts
-    Events(EventsOptions),
-    /// List requests
-    Requests(RequestsOptions),
-    /// Show the movers
-    Movers(Plain),
-    /// Print how many more archives may be requested, for policy engines
-    Room(RoomOptions),
-    /// Cancel requests: shows what would be cancelled and asks first
-    Cancel(CancelOptions),
-    /// Give a mover nothing new; it finishes what it has
-    Drain(DrainOptions),
-    /// Give a drained mover work again
-    Undrain(MoverOptions),
-    /// Let a mover run at most so many requests at the same time
-    Limit(LimitOptions),
-    /// Have Lustre archive files
-    Archive(ArchiveOptions),
-    /// Have Lustre bring files back from the archive, for instance before a job reads them
-    Restore(AskOptions),
-    /// Wait for files that somebody has asked for
-    Wait(WaitOptions),
-    /// Free the room of archived files in Lustre; or give a mover in quarantine work again at once
-    Release(ReleaseOptions),
-    /// Remove the archive's copies of files that are in Lustre
-    Remove(AskOptions),
-    /// Archive to an archive again that took nothing
-    Resume(ResumeOptions),
-    /// Show requests that failed and may be asked for again
-    DeadLetters(Plain),
-    /// Ask the MDT again for requests that failed
-    Retry(RetryOptions),
-    /// Forget requests that failed
-    Forget(LettersOptions),
-    /// Compare what is here with a listing of the MDTs: lctl get_param mdt.*.hsm.actions
-    Reconcile(ReconcileOptions),
-    /// Print a script that has a shell complete all commands
-    Completion {
-        /// Which shell
-        shell: clap_complete::Shell,
-    },
-}
-
-impl Command {
-    /// The files that it is about: FIDs and paths.
-    pub fn files(&self) -> &[String] {
-        match self {
-            Self::Explain(options) => &options.files,
-            Self::History(options) => options.file.as_slice(),
-            Self::Events(options) => options.file.as_slice(),
-            Self::Requests(options) => &options.which.files,
-            Self::Cancel(options) => &options.which.files,
-            Self::Retry(options) => &options.letters.which.files,
-            Self::Forget(options) => &options.which.files,
-            _ => &[],
-        }
-    }
 }
 
 /// The `--json` option.
@@ -409,7 +323,7 @@ pub struct ReconcileOptions {
     pub all_mdts: bool,
     /// Which unknown requests to adopt: those dispatched to this daemon's Lustre client, all (if there is no
     /// other copytool), or none [default: the daemon's reconcile_adopt]
-    #[arg(long, value_name = "WHOSE", value_parser = ["own", "all", "none"])]
+    #[arg(long, value_name = "SCOPE", value_parser = ["own", "all", "none"])]
     pub adopt: Option<String>,
     #[command(flatten)]
     pub plain: Plain,

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 
 use super::options::ReconcileOptions;
 use super::selection::query;
-use super::{Outcome, Run, Stop, print_json, read_answer};
+use super::{Outcome, Run, Stop, parse_response, print_json};
 
 /// The listing is uploaded in chunks of this size.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -37,7 +37,7 @@ pub async fn reconcile(api: &Api, options: &ReconcileOptions) -> Run {
     std::thread::spawn(move || read(input, &send));
     let path = format!("/api/v1/hsm/reconcile{}", query(&Select::default(), &more));
     let value: Value = api.post_text(&path, parts).await?;
-    let found: Reconciled = read_answer(&value)?;
+    let found: Reconciled = parse_response(&value)?;
     if options.plain.json {
         print_json(&value)?;
     } else {

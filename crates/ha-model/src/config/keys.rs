@@ -431,7 +431,7 @@ mod tests {
 
     #[test]
     fn the_manual_explains_every_key_with_its_default() {
-        let manual = include_str!("../../../../docs/man/coordinatool-ha.yaml.5");
+        let manual = include_str!("../../../../docs/reference/man/coordinatool-ha.yaml.5");
         for section in SECTIONS {
             for (name, about) in section.keys {
                 let is_entry = |line: &str| {

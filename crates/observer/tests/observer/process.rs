@@ -294,7 +294,8 @@ fn targets_of_lustre_2_12_are_read() {
 
 #[test]
 fn the_manual_has_all_options() {
-    let manual = fs::read_to_string("../../docs/man/coordinatool-observer.8").unwrap().replace("\\-", "-");
+    let manual =
+        fs::read_to_string("../../docs/reference/man/coordinatool-observer.8").unwrap().replace("\\-", "-");
     let help = Command::new(env!("CARGO_BIN_EXE_coordinatool-observer")).arg("--help").output().unwrap();
     let help = String::from_utf8(help.stdout).unwrap();
     let words = help.split(|c: char| c != '-' && !c.is_ascii_alphanumeric());

@@ -16,7 +16,7 @@ use super::options::{
     CancelOptions, LettersOptions, LimitOptions, MoverOptions, Plain, ResumeOptions, RetryOptions,
 };
 use super::selection::query;
-use super::{Outcome, Run, Stop, print_json, read_answer};
+use super::{Outcome, Run, Stop, parse_response, print_json};
 use crate::hsm::render;
 
 /// Timeout for a command. It is long because the daemon processes millions of requests in slices.
@@ -105,7 +105,7 @@ pub async fn cancel(api: &Api, options: CancelOptions) -> Run {
     let json = options.plain.json;
     if !options.yes {
         let value = send_cancel(api, &select, true, options.examples).await?;
-        let report: CancelReport = read_answer(&value)?;
+        let report: CancelReport = parse_response(&value)?;
         match json {
             true => print_json(&value)?,
             false if report.selected == 0 => print("no matching requests\n"),
@@ -118,12 +118,12 @@ pub async fn cancel(api: &Api, options: CancelOptions) -> Run {
             return Ok(Outcome::Done);
         }
         if !confirm(&format!("Cancel {}? [y/N] ", if report.selected == 1 { "it" } else { "them" }))? {
-            print("aborted; nothing was changed\n");
+            print("aborted; no changes were made\n");
             return Ok(Outcome::Usage);
         }
     }
     let value = send_cancel(api, &select, false, if options.yes { options.examples } else { 0 }).await?;
-    let report: CancelReport = read_answer(&value)?;
+    let report: CancelReport = parse_response(&value)?;
     if json {
         print_json(&value)?;
     } else if report.selected == 0 {

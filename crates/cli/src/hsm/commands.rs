@@ -1,0 +1,192 @@
+//! The verbs of `ctool request`, `ctool mover` and `ctool hsm`.
+
+use clap::Subcommand;
+use coordinatool_cli_common::console::examples;
+use coordinatool_hsm_core::ops::Lock;
+
+use super::options::{
+    CancelOptions, DrainOptions, EventsOptions, HistoryOptions, LettersOptions, LimitOptions, MoverOptions,
+    Plain, ReconcileOptions, RequestsOptions, ResumeOptions, RetryOptions, RoomOptions, StatusOptions,
+    TopOptions,
+};
+use super::{Daemon, Run, Stop, actions, block_on, capacity, events, live, queries, reconcile, record};
+
+/// The verbs of `ctool request`.
+#[derive(Debug, Subcommand)]
+pub enum RequestCommand {
+    /// List queued and running requests, in no particular order
+    List(RequestsOptions),
+
+    /// List failed requests that can be retried
+    Failed(Plain),
+
+    /// List completed requests, newest first
+    ///
+    /// By default the command shows the daemon's in-memory history, which holds `history_size` requests. The
+    /// options under "Searching the record files" read the files in `record_dir` instead, which go back for
+    /// months. That needs read access to the files but no running daemon, and --json then prints one object
+    /// per line, oldest first.
+    #[command(after_help = examples(&[
+        ("Show recent failures", "ctool request history --failed"),
+        ("Show one user's restores of the last week", "ctool request history --since 7d --user alice --action restore"),
+    ]))]
+    History(HistoryOptions),
+
+    /// Cancel requests, after showing them and prompting for confirmation
+    ///
+    /// Queued requests are ended on the MDT immediately. For a running request, the daemon sends a cancel to
+    /// its mover; a mover that cannot cancel runs the request to completion.
+    #[command(after_help = examples(&[
+        ("Preview cancelling a user's requests", "ctool request cancel --user alice --dry-run"),
+        ("Cancel the queued requests of one tag", "ctool request cancel --hint tag=a --waiting --yes"),
+    ]))]
+    Cancel(CancelOptions),
+
+    /// Resubmit failed requests to the MDT
+    Retry(RetryOptions),
+
+    /// Remove failed requests from the list without retrying them
+    Forget(LettersOptions),
+}
+
+impl RequestCommand {
+    pub(crate) fn run(self, daemon: &Daemon) -> Run {
+        match self {
+            Self::List(options) => block_on(queries::requests(&daemon.api(&options.which.files)?, &options)),
+            Self::Failed(plain) => block_on(queries::dead_letters(&daemon.api(&[])?, plain)),
+            Self::History(options) if !options.wants_record() => {
+                block_on(queries::history(&daemon.api(options.file.as_slice())?, &options))
+            }
+            Self::History(_) if daemon.remote.server.is_some() => Err(Stop::Usage(
+                "cannot search the record files with --server; run this command on the daemon's host"
+                    .to_owned(),
+            )),
+            Self::History(options) => record::history(&daemon.place, &options),
+            Self::Cancel(options) => block_on(actions::cancel(&daemon.api(&options.which.files)?, options)),
+            Self::Retry(options) => {
+                block_on(actions::retry(&daemon.api(&options.letters.which.files)?, options))
+            }
+            Self::Forget(options) => block_on(actions::forget(&daemon.api(&options.which.files)?, options)),
+        }
+    }
+}
+
+/// The verbs of `ctool mover`.
+#[derive(Debug, Subcommand)]
+pub enum MoverCommand {
+    /// List the movers with their state, load and errors
+    List(Plain),
+
+    /// Stop dispatching requests to a mover, and let its running requests complete
+    ///
+    /// No request is lost. The mover stays drained until `ctool mover undrain`, even if the daemon restarts.
+    #[command(after_help = examples(&[
+        ("Reboot a mover without interrupting a request", "ctool mover drain mover3 --wait && ssh mover3 reboot"),
+    ]))]
+    Drain(DrainOptions),
+
+    /// Dispatch requests to a drained mover again
+    Undrain(MoverOptions),
+
+    /// Limit the number of requests that a mover runs at a time
+    ///
+    /// The limit survives a restart of the daemon. `limit_mover` in the configuration applies as well.
+    Limit(LimitOptions),
+
+    /// End a mover's quarantine now, and dispatch requests to it again
+    Unquarantine(MoverOptions),
+}
+
+impl MoverCommand {
+    pub(crate) fn run(self, daemon: &Daemon) -> Run {
+        let api = &daemon.api(&[])?;
+        match self {
+            Self::List(plain) => block_on(queries::movers(api, plain)),
+            Self::Drain(options) => block_on(actions::mover(api, "drain", &options.mover, options.wait)),
+            Self::Undrain(options) => block_on(actions::mover(api, "undrain", &options, false)),
+            Self::Limit(options) => block_on(actions::limit(api, &options)),
+            Self::Unquarantine(options) => block_on(actions::mover(api, "release", &options, false)),
+        }
+    }
+}
+
+/// The verbs of `ctool hsm`.
+#[derive(Debug, Subcommand)]
+pub enum DaemonCommand {
+    /// Show alerts with their fixes, request counts and movers
+    Status(StatusOptions),
+
+    /// Show load and throughput by action, archive, mover, owner and tag
+    ///
+    /// On a terminal, the display refreshes until you interrupt it. Owners are shown only if `fair_share` is
+    /// configured.
+    Top(TopOptions),
+
+    /// Print events of requests, movers and alerts as they occur
+    ///
+    /// Requests are admitted, sent, claimed (by a mover that reconnected), requeued, done, cancelled or dropped.
+    /// Movers are connected, away, gone, drained, undrained, limited, quarantined, on trial or released. Alerts
+    /// are raised or cleared, and the active ones are printed first. If the reader is too slow, the command
+    /// reports how many events it missed and continues. It reconnects if the daemon restarts.
+    Events(EventsOptions),
+
+    /// Stop dispatching requests to all movers
+    ///
+    /// Running requests continue and new requests are queued. The lock stays until `ctool hsm unlock`, even if
+    /// the daemon restarts.
+    Lock {
+        /// Also stop the daemon as soon as no request is running
+        #[arg(long)]
+        quit: bool,
+        #[command(flatten)]
+        plain: Plain,
+    },
+
+    /// Dispatch requests again after `lock`
+    Unlock(Plain),
+
+    /// Resume a paused archive now
+    ///
+    /// The daemon pauses an archive that accepts no data, for example because it is full. Resuming it also
+    /// resubmits its failed requests.
+    Resume(ResumeOptions),
+
+    /// Print how many more archive requests a policy engine may submit
+    ///
+    /// If the result is 0, the exit code is 3 and the reason is printed on standard error. That is also the
+    /// case while the archive is paused, the daemon is locked, or no mover is available for the archive id.
+    #[command(after_help = examples(&[
+        ("Keep at most two hours of work queued", "ctool hsm capacity --archive 1 --within 2h"),
+    ]))]
+    Capacity(RoomOptions),
+
+    /// Compare the daemon's requests with a listing from the MDTs, and fix the differences
+    ///
+    /// The daemon verifies each difference with the MDT before it acts. It adopts unknown requests that the MDT
+    /// dispatched to this Lustre client, and resubmits requests that the MDT has lost. A truncated listing
+    /// changes nothing.
+    #[command(after_help = examples(&[
+        ("Reconcile with one MDS", "ssh mds1 lctl get_param 'mdt.*.hsm.actions' | ctool hsm reconcile"),
+    ]))]
+    Reconcile(ReconcileOptions),
+}
+
+impl DaemonCommand {
+    pub(crate) fn run(self, daemon: &Daemon) -> Run {
+        let api = &match &self {
+            Self::Events(options) => daemon.api(options.file.as_slice())?,
+            _ => daemon.api(&[])?,
+        };
+        match self {
+            Self::Status(options) => block_on(live::status(api, options)),
+            Self::Top(options) => block_on(live::top(api, &options)),
+            Self::Events(options) => block_on(events::events(api, &options)),
+            Self::Lock { quit: false, plain } => block_on(actions::set_lock(api, Lock::Locked, plain)),
+            Self::Lock { quit: true, plain } => block_on(actions::set_lock(api, Lock::Quit, plain)),
+            Self::Unlock(plain) => block_on(actions::set_lock(api, Lock::Unlocked, plain)),
+            Self::Resume(options) => block_on(actions::resume(api, options)),
+            Self::Capacity(options) => block_on(capacity::room(api, &options)),
+            Self::Reconcile(options) => block_on(reconcile::reconcile(api, &options)),
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Decides which parser a command line belongs to.
+//!
+//! Both program names accept the [`tree`], the [`aliases`] and the C-compatible options. They differ only where
+//! `coordinatool-client` must behave as it always has:
+//!
+//! | arguments | `ctool` | `coordinatool-client` |
+//! |---|---|---|
+//! | none | prints help | prints the status as JSON, like the C client |
+//! | `status` | shows HSM and HA | shows HSM |
+//! | `--help`, `--version` | describe the tree | use the C client's format |
+//! | an unknown word or option | clap's error, exit code 2 | the C client's exit code 1 |
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::process::ExitCode;
+
+use clap::error::ErrorKind;
+use coordinatool_cli_common::console::{PROGRAM, usage};
+
+use crate::{aliases, args, c_client, complete, tree};
+
+/// The name under which the program was called.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Program {
+    Ctool,
+    /// `coordinatool-client`, or any other name.
+    Client,
+}
+
+impl Program {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Ctool => "ctool",
+            Self::Client => "coordinatool-client",
+        }
+    }
+}
+
+/// The result of routing a command line.
+#[derive(Debug)]
+pub enum Invocation {
+    Command(Box<tree::Command>),
+    /// The arguments for the C-compatible client, which parses them itself.
+    CClient(Vec<OsString>),
+}
+
+/// Runs the command line. `args` starts with the program name, which selects `ctool`, `coordinatool-client` or
+/// `halo`.
+pub fn program(args: impl IntoIterator<Item = OsString>) -> ExitCode {
+    let mut args = args.into_iter();
+    let path = args.next().unwrap_or_default();
+    let program = match Path::new(&path).file_name().and_then(|name| name.to_str()) {
+        #[cfg(feature = "ha")]
+        Some("halo") => return crate::ha_programs::halo_main(std::iter::once(path).chain(args)),
+        Some("ctool") => Program::Ctool,
+        _ => Program::Client,
+    };
+    PROGRAM.get_or_init(|| program.name());
+    run(program, args.collect())
+}
+
+/// Runs `args`, which exclude the program name.
+pub(crate) fn run(program: Program, args: Vec<OsString>) -> ExitCode {
+    if first_word(&args) == complete::ASK {
+        return complete::answer(complete::tree_of(program), args.into_iter().skip(1));
+    }
+    let is_psk = first_word(&args) == "psk";
+    match route(program, args) {
+        Ok(Invocation::Command(command)) => command.run(),
+        Ok(Invocation::CClient(args)) => c_client::main(args),
+        Err(error) => {
+            let code = usage(&error);
+            // `psk` was released with exit code 1 for usage errors.
+            if is_psk && error.use_stderr() { ExitCode::FAILURE } else { code }
+        }
+    }
+}
+
+/// Parses `args`, which exclude the program name.
+///
+/// # Errors
+/// Returns clap's error for invalid arguments, and also for `--help` and `--version`.
+pub fn route(program: Program, mut args: Vec<OsString>) -> Result<Invocation, clap::Error> {
+    move_command_first(&mut args);
+    if program == Program::Ctool && (args.is_empty() || first_word(&args) == "help") {
+        args = args.into_iter().skip(1).chain(["--help".into()]).collect();
+    }
+    let command = match first_word(&args) {
+        "status" if program == Program::Ctool => tree::parse(program, &args)?,
+        // The alias also accepts, and ignores, the options that select a daemon.
+        "completion" => match tree::parse(program, &args) {
+            Err(error) if error.kind() == ErrorKind::UnknownArgument => {
+                aliases::parse_hsm_verb(program, &args)?
+            }
+            result => result?,
+        },
+        word if aliases::is_hsm_verb(word.as_ref()) => aliases::parse_hsm_verb(program, &args)?,
+        word if aliases::HA_VERBS.contains(&word) => aliases::parse_ha_verb(program, &args)?,
+        _ if is_for_c_client(program, &args) => return Ok(Invocation::CClient(args)),
+        _ => tree::parse(program, &args)?,
+    };
+    Ok(Invocation::Command(Box::new(command)))
+}
+
+fn is_for_c_client(program: Program, args: &[OsString]) -> bool {
+    match program {
+        Program::Ctool => matches!(args::parse(args.to_vec()), Ok(args::Command::Run(_))),
+        Program::Client => tree::command(program).find_subcommand(first_word(args)).is_none(),
+    }
+}
+
+/// Returns every word that can start a command: the nouns of the tree, and the aliases.
+pub(crate) fn command_names() -> Vec<String> {
+    let tree = tree::command(Program::Client);
+    let nouns = tree.get_subcommands().map(|noun| noun.get_name().to_owned());
+    let hsm_verbs = aliases::hsm_verbs().into_iter().map(|(name, _)| name);
+    nouns.chain(hsm_verbs).chain(aliases::HA_VERBS.iter().map(ToString::to_string)).collect()
+}
+
+fn first_word(args: &[OsString]) -> &str {
+    args.first().and_then(|word| word.to_str()).unwrap_or_default()
+}
+
+/// Turns `--server HOST status` into `status --server HOST`, so that a shell alias can preset the server.
+fn move_command_first(args: &mut [OsString]) {
+    let mut index = 0;
+    while let Some(word) = args.get(index).and_then(|word| word.to_str()) {
+        match word.split('=').next() {
+            Some("--server" | "--certificate") => index += if word.contains('=') { 1 } else { 2 },
+            _ => return args[..=index].rotate_right(1),
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! `ctool status`: the status of every HSM daemon and the HA manager on one host.
+
+use std::io::{self, IsTerminal};
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use coordinatool_base::sockets::{DIRECTORY, HSM_PREFIX};
+use coordinatool_cli_common::api::{Api, ApiError};
+use coordinatool_cli_common::console::{complain, plain, print};
+use coordinatool_cli_common::daemons::{ENABLED, enabled_instances, sockets};
+use coordinatool_cli_common::table::{columns, screen};
+use coordinatool_http_client::address::{HA_PORT, HSM_PORT};
+use hyper::StatusCode;
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::System;
+use crate::hsm::{Daemon, Outcome, Run, Stop, block_on, live, parse_response, print_json, which_daemon};
+
+const WATCH_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A service that hangs must not hide the status of the others for long.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Options of `ctool status`.
+#[derive(Debug, Args)]
+pub struct Options {
+    /// Print a JSON object with `hsm` (a list with the status of each daemon), `ha` and `errors`; a service
+    /// without a status is omitted
+    #[arg(long)]
+    json: bool,
+    /// Refresh every two seconds
+    #[arg(short, long)]
+    watch: bool,
+    /// Socket of the HA manager [default: $COORDINATOOL_HA_SOCKET, $HALO_SOCKET, /run/coordinatool/ha.sock]
+    #[cfg(feature = "ha")]
+    #[arg(long, value_name = "PATH", conflicts_with = "server")]
+    ha_socket: Option<std::path::PathBuf>,
+    #[command(flatten)]
+    daemon: Daemon,
+}
+
+/// The combined status. Each service's part is the API's response, unchanged.
+#[derive(Debug, Default, Serialize)]
+struct Report {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    hsm: Vec<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ha: Option<Value>,
+    errors: Vec<String>,
+}
+
+pub(crate) fn run(options: &Options) -> ExitCode {
+    block_on(show(options)).unwrap_or_else(|error| error.report()).into()
+}
+
+async fn show(options: &Options) -> Run {
+    loop {
+        let mut report = collect(options).await?;
+        if options.json {
+            print_json(&report)?;
+        } else if options.watch {
+            let text = report.render() + &plain(&report.errors.join("\n"));
+            print(&screen(&text, io::stdout().is_terminal()));
+        } else {
+            print(&report.render());
+            report.errors.iter().for_each(|error| complain(error));
+        }
+        if !options.watch {
+            return Ok(if report.errors.is_empty() { Outcome::Done } else { Outcome::Failed });
+        }
+        tokio::time::sleep(WATCH_INTERVAL).await;
+    }
+}
+
+/// Queries all services. Only invalid arguments are returned as an error; other failures are in the report.
+async fn collect(options: &Options) -> Result<Report, Stop> {
+    let mut report = Report::default();
+    let server = options.daemon.remote.server.as_deref();
+    let daemons = match hsm_daemons(&options.daemon, &mut report.errors) {
+        Ok(daemons) => daemons,
+        Err(Stop::Failed(error)) => {
+            report.errors.push(error);
+            Vec::new()
+        }
+        Err(usage) => return Err(usage),
+    };
+    for api in daemons {
+        match query(&api, "/api/v1/hsm/status").await {
+            Ok(status) => report.hsm.push(status),
+            Err(error) if server.is_some() && is_not_served(&error) => {}
+            Err(error) => report.errors.push(Stop::from(error).message().to_owned()),
+        }
+    }
+    #[cfg(feature = "ha")]
+    if let Some(api) =
+        coordinatool_cli_ha::configured_manager(options.ha_socket.clone(), &options.daemon.remote)
+            .map_err(Stop::Usage)?
+    {
+        match query(&api, "/api/v1/ha/status").await {
+            Ok(status) => report.ha = Some(status),
+            Err(error) if server.is_some() && is_not_served(&error) => {}
+            Err(error) => report.errors.push(error.to_string()),
+        }
+    }
+    if report.hsm.is_empty() && report.ha.is_none() && report.errors.is_empty() {
+        report.errors.push(match server {
+            Some(server) => format!(
+                "no HSM daemon or HA manager accepts API connections at {server}; check that the service is \
+                 running and serves its API over TLS (default ports: {HSM_PORT} for HSM, {HA_PORT} for HA)"
+            ),
+            None => format!(
+                "no HSM daemon or HA manager was found on this host: {DIRECTORY} has no API socket; run this \
+                 command on the host that runs them, or pass --server HOST"
+            ),
+        });
+    }
+    Ok(report)
+}
+
+async fn query(api: &Api, path: &str) -> Result<Value, ApiError> {
+    let timed_out = || ApiError::Lost(format!("no response within {} s", QUERY_TIMEOUT.as_secs()));
+    tokio::time::timeout(QUERY_TIMEOUT, api.get(path)).await.map_err(|_| timed_out())?
+}
+
+/// Returns whether a remote host does not offer this API: the port is closed, or belongs to the other service.
+/// The host's configuration is not visible from here, so such a service counts as not configured.
+fn is_not_served(error: &ApiError) -> bool {
+    match error {
+        ApiError::NoManager { why, .. } => why.kind() == io::ErrorKind::ConnectionRefused,
+        ApiError::Refused { status, .. } => *status == StatusCode::NOT_FOUND,
+        _ => false,
+    }
+}
+
+/// Returns the daemon that the options or the configuration select, or else all daemons on this host. Appends an
+/// error if a daemon is enabled in systemd but has no socket.
+fn hsm_daemons(daemon: &Daemon, errors: &mut Vec<String>) -> Result<Vec<Api>, Stop> {
+    if daemon.remote.server.is_some() || daemon.place.socket.is_some() || daemon.place.fs.is_some() {
+        return Ok(vec![daemon.api(&[])?]);
+    }
+    match which_daemon::settings(&daemon.place, &System)?.api_socket {
+        Some(socket) if socket.eq_ignore_ascii_case("none") => Ok(Vec::new()),
+        Some(socket) => Ok(vec![Api::new(Path::new(&socket))]),
+        None => Ok(local_daemons(Path::new(DIRECTORY), Path::new(ENABLED), errors)),
+    }
+}
+
+fn local_daemons(socket_directory: &Path, enabled: &Path, errors: &mut Vec<String>) -> Vec<Api> {
+    const PLAIN_UNIT: &str = "coordinatool.service";
+    let found = sockets(socket_directory, HSM_PREFIX);
+    let mut units = enabled_instances(enabled);
+    if enabled.join(PLAIN_UNIT).symlink_metadata().is_ok() {
+        units.push(PLAIN_UNIT.to_owned());
+    }
+    if found.len() < units.len() {
+        errors.push(format!(
+            "an enabled HSM daemon has no API socket in {}; check `systemctl status {}`",
+            socket_directory.display(),
+            units.join(" ")
+        ));
+    }
+    found.iter().map(|socket| Api::new(&socket.path)).collect()
+}
+
+impl Report {
+    /// Renders one section for each service. A status that cannot be parsed is added to the errors instead.
+    fn render(&mut self) -> String {
+        let mut sections = Vec::new();
+        for status in &self.hsm {
+            match parse_response(status) {
+                Ok(status) => sections.push(format!("== HSM ==\n{}", live::overview(&status, columns()))),
+                Err(error) => self.errors.push(error.message().to_owned()),
+            }
+        }
+        #[cfg(feature = "ha")]
+        if let Some(status) = &self.ha {
+            match coordinatool_cli_ha::status::render_json(status) {
+                Ok(text) => sections.push(format!("== HA ==\n{text}")),
+                Err(error) => self.errors.push(error.to_string()),
+            }
+        }
+        sections.join("\n")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::net::UnixListener;
+
+    use super::*;
+
+    #[test]
+    fn an_enabled_daemon_without_a_socket_is_an_error() {
+        let run = tempfile::tempdir().unwrap();
+        let enabled = tempfile::tempdir().unwrap();
+        let find = || {
+            let mut errors = Vec::new();
+            (local_daemons(run.path(), enabled.path(), &mut errors).len(), errors.len())
+        };
+        assert_eq!(find(), (0, 0));
+        std::fs::write(enabled.path().join("coordinatool@mnt-one.service"), "").unwrap();
+        assert_eq!(find(), (0, 1));
+        let _one = UnixListener::bind(run.path().join("hsm-one.sock")).unwrap();
+        assert_eq!(find(), (1, 0));
+        // The socket of a killed daemon is queried too, which reports the failure.
+        drop(UnixListener::bind(run.path().join("hsm-two.sock")).unwrap());
+        assert_eq!(find(), (2, 0));
+    }
+}

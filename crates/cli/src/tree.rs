@@ -1,0 +1,163 @@
+//! The command tree: `ctool NOUN VERB`.
+//!
+//! Help, shell completion and the man page are all generated from this definition. To add a noun, add a
+//! variant to [`Command`] and list it in a group in [`crate::help`]. Then run `cargo xtask man`.
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use coordinatool_cli_common::console::examples;
+#[cfg(feature = "ha")]
+use coordinatool_cli_ha::{self as ha, WithManager};
+
+use crate::files::commands::FileCommand;
+use crate::hsm::WithDaemon;
+use crate::hsm::commands::{DaemonCommand, MoverCommand, RequestCommand};
+use crate::router::Program;
+use crate::{complete, help, psk, status};
+
+#[derive(Debug, Parser)]
+#[command(version = coordinatool_base::VERSION, max_term_width = 110, disable_help_subcommand = true)]
+struct Root {
+    #[command(subcommand)]
+    command: Command,
+}
+
+/// The nouns. The first line of each doc comment must fit in 58 columns of the top-level help.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Show alerts and the state of HSM and HA
+    ///
+    /// The command shows every HSM daemon and the HA manager that are configured on this host. A service that
+    /// is configured but does not respond is an error; one that is not configured is left out. With --server,
+    /// the command shows the services that listen on that host.
+    #[command(after_help = examples(&[
+        ("Show everything that runs on this host", "ctool status"),
+        ("Watch another host", "ctool status --watch --server mgmt1"),
+    ]))]
+    Status(status::Options),
+
+    /// Archive, restore, release and explain files
+    #[command(after_help = examples(&[
+        ("Restore a directory before a job reads it", "ctool file restore --recursive --wait run7"),
+        ("Find out why a file is not back yet", "ctool file explain run7/mesh.h5"),
+    ]))]
+    File(WithDaemon<FileCommand>),
+
+    /// List, cancel and retry HSM requests
+    #[command(after_help = examples(&[
+        ("List the requests of one mover", "ctool request list --mover mover3"),
+        ("Retry all failed requests", "ctool request retry --all --wait"),
+    ]))]
+    Request(WithDaemon<RequestCommand>),
+
+    /// List, drain and limit movers (copytools)
+    #[command(after_help = examples(&[
+        ("Take a mover out of service", "ctool mover drain mover3 --wait"),
+        ("Put it back", "ctool mover undrain mover3"),
+    ]))]
+    Mover(WithDaemon<MoverCommand>),
+
+    /// Monitor, lock and reconcile the HSM daemon
+    #[command(after_help = examples(&[
+        ("Watch the queues and the throughput", "ctool hsm top"),
+        ("Stop dispatching requests, for maintenance of the archive", "ctool hsm lock"),
+    ]))]
+    Hsm(WithDaemon<DaemonCommand>),
+
+    /// Monitor and control hosts, resources and failover
+    #[cfg(feature = "ha")]
+    #[command(display_name = "coordinatool-client ha", after_help = examples(&[
+        ("Show only problems", "ctool ha status --abnormal"),
+        ("Move all targets off a server", "ctool ha deactivate oss3 --reason 'new controller'"),
+        ("Bring them back", "ctool ha activate oss3 && ctool ha failback --onto oss3"),
+    ]))]
+    Ha(ha::options::Options),
+
+    /// Create, start, stop and tune Lustre file systems
+    #[cfg(feature = "ha")]
+    #[command(after_help = examples(&[
+        ("Draft a file system on the free devices", "ctool fs discover --devices scratch"),
+        ("Format and start it, after reviewing the draft", "ctool fs create scratch"),
+        ("Set a parameter on all targets", "ctool fs param set max_dirty_mb=512"),
+    ]))]
+    Fs(WithManager<ha::fs::FsSubcommand>),
+
+    /// Follow, pause and retry commands on the HA manager
+    #[cfg(feature = "ha")]
+    #[command(after_help = examples(&[
+        ("Find the step of command 12 that failed", "ctool job show 12"),
+        ("Read the output of that step", "ctool job output 12 3"),
+        ("Continue after fixing the cause", "ctool job retry 12"),
+    ]))]
+    Job(WithManager<ha::jobs::JobCommand>),
+
+    /// Shut down or start all servers
+    #[cfg(feature = "ha")]
+    #[command(after_help = examples(&[
+        ("Preview a shutdown", "ctool site shutdown --dry-run"),
+        ("Start everything after the power is back", "ctool site start"),
+    ]))]
+    Site(WithManager<ha::fs::commands::SiteOrder>),
+
+    /// Create a certificate authority and issue certificates
+    #[cfg(feature = "ha")]
+    #[command(subcommand, after_help = examples(&[
+        ("Create the certificate authority", "ctool cert init --name lustre"),
+        ("Issue certificates for the agents", "ctool cert issue 'oss[1-4]' mds1 mds2"),
+    ]))]
+    Cert(ha::ca::CaCommand),
+
+    /// Create and check pre-shared keys for TLS
+    #[command(subcommand)]
+    Psk(psk::PskCommand),
+
+    /// Print a shell completion script
+    ///
+    /// The scripts for bash, zsh and fish also complete the names of movers, file systems, hosts, groups and
+    /// resources. They query the daemon or manager, and give up after half a second. If no manager responds,
+    /// they read the HA configuration instead.
+    #[command(after_help = examples(&[
+        ("Enable completion in the current bash", "source <(ctool completion bash)"),
+    ]))]
+    Completion(complete::Options),
+}
+
+/// Returns the clap definition of the tree, named after `program`.
+pub fn command(program: Program) -> clap::Command {
+    let root = Root::command().name(program.name()).bin_name(program.name());
+    let help = help::overview(&root);
+    root.override_help(help)
+}
+
+/// Parses `args`, which exclude the program name.
+pub(crate) fn parse(program: Program, args: &[OsString]) -> Result<Command, clap::Error> {
+    let matches = command(program).no_binary_name(true).try_get_matches_from(args)?;
+    Ok(Root::from_arg_matches(&matches)?.command)
+}
+
+impl Command {
+    /// Runs the command, prints any error, and returns the exit code.
+    pub fn run(self) -> ExitCode {
+        match self {
+            Self::Status(options) => status::run(&options),
+            Self::File(args) => args.run(FileCommand::run),
+            Self::Request(args) => args.run(RequestCommand::run),
+            Self::Mover(args) => args.run(MoverCommand::run),
+            Self::Hsm(args) => args.run(DaemonCommand::run),
+            #[cfg(feature = "ha")]
+            Self::Ha(options) => ha::run(options, complete::script),
+            #[cfg(feature = "ha")]
+            Self::Fs(args) => args.run(ha::fs::run_subcommand),
+            #[cfg(feature = "ha")]
+            Self::Job(args) => args.run(ha::jobs::run_subcommand),
+            #[cfg(feature = "ha")]
+            Self::Site(args) => args.run(ha::fs::commands::site),
+            #[cfg(feature = "ha")]
+            Self::Cert(command) => ha::ca::run(&command).into(),
+            Self::Psk(command) => psk::run(&command),
+            Self::Completion(options) => complete::run(&options),
+        }
+    }
+}
