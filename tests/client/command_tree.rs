@@ -27,7 +27,9 @@ fn is_recognized(line: &str) -> bool {
     let error = match words[0].to_str().unwrap() {
         "coordinatool-client" => match route(Program::Client, words[1..].to_vec()) {
             Ok(Invocation::CClient(args)) => {
-                return matches!(args::parse(args), Ok(_) | Err(args::UsageError::BadValue { .. }));
+                let is_option = args[0].to_string_lossy().starts_with('-');
+                return is_option
+                    && matches!(args::parse(args), Ok(_) | Err(args::UsageError::BadValue { .. }));
             }
             result => result.err().map(|error| error.kind()),
         },
