@@ -404,7 +404,7 @@ mod tests {
             ("-A x", "`--archive`: `x` is not a whole number from 0 to 2147483647"),
             ("-A 2147483648", "`--archive`: `2147483648` is not a whole number from 0 to 2147483647"),
             ("-i -1", "`--iters`: `-1` is not a whole number from 0 to 2147483647"),
-            ("-Q requests.txt", "unknown command `requests.txt` (see `coordinatool-client help`)"),
+            ("-Q list.txt", "unknown command `list.txt` (see `coordinatool-client help`)"),
             ("-Q -- -v", "unknown command `-v` (see `coordinatool-client help`)"),
             ("help me", "extra argument `me`"),
             (

@@ -272,6 +272,6 @@ mod tests {
         world.files.clear();
         world.variables.push(("COORDINATOOL_VERBOSE", "loud"));
         let error = resolve(&Options::default(), &world).unwrap_err();
-        assert!(error.starts_with("COORDINATOOL_VERBOSE: `loud` is not a level"), "{error}");
+        assert!(error.starts_with("COORDINATOOL_VERBOSE: `loud` is not a log level"), "{error}");
     }
 }
