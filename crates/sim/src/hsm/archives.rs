@@ -71,7 +71,7 @@ impl World {
         let archive_id = rng.between(1, 2) as u32;
         let delay = rng.between(1, 60) * SECOND;
         self.archives.closed.push(Closed { archive_id, mover, until, errno });
-        self.note(format_args!("archive {archive_id} takes nothing ({mover:?}: {errno})"));
+        self.note(format_args!("archive {archive_id} rejects writes with errno {errno} (mover {mover:?})"));
         self.after(delay, Task::CloseArchive);
     }
 

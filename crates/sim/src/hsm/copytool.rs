@@ -97,12 +97,12 @@ impl World {
 
     fn shim_effect(&mut self, mover: usize, effect: Effect) -> Result<(), String> {
         let state = &mut self.movers[mover];
-        let life = state.life;
+        let incarnation = state.incarnation;
         match effect {
-            Effect::Resolve => self.after(1_000_000, Task::Resolved { mover, life }),
+            Effect::Resolve => self.after(1_000_000, Task::Resolved { mover, incarnation }),
             Effect::Connect { conn, .. } => {
                 let delay = self.rng.below(10_000_000);
-                self.after(delay, Task::Connecting { mover, life, conn });
+                self.after(delay, Task::Connecting { mover, incarnation, conn });
             }
             Effect::Send { conn, bytes } => {
                 if let Some(link) = state.links.get(&conn).copied() {
@@ -129,7 +129,7 @@ impl World {
             Effect::EndAtLustre { item, errno } => {
                 let client = state.client;
                 let end = end_of(&item, item.fid, errno, 0);
-                self.call(client, Call::CopyEnd(end), Continuation::Nobody);
+                self.call(client, Call::CopyEnd(end), Continuation::Ignore);
             }
             Effect::Log { level, text } => {
                 if self.trace {
@@ -140,12 +140,12 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn connecting(&mut self, mover: usize, life: u64, conn: u64) -> Result<(), String> {
+    pub(super) fn connecting(&mut self, mover: usize, incarnation: u64, conn: u64) -> Result<(), String> {
         if self.daemon.is_none() {
             return self.shim(mover, Event::Disconnected { conn, reason: "connection refused" });
         }
         let link = self.net.connect();
-        self.link_owner.insert(link, Owner::Mover { mover, life, conn, boot: self.boots });
+        self.link_owner.insert(link, Owner::Mover { mover, incarnation, conn, boot: self.boots });
         self.archives.mover_connected();
         self.with_daemon(|daemon, clock| daemon.accept(clock, link, format!("mover{mover}:{}", link.0)))?;
         self.movers[mover].links.insert(conn, link);
@@ -160,7 +160,7 @@ impl World {
             .map_err(|error| format!("mover{mover} received an invalid action list: {error}"))?;
         for item in &list.items {
             let Some(item) = ActionItem::from_list(&list, item) else { continue };
-            self.note(format_args!("mover{mover}: gets {} {}", item.action, item.key()));
+            self.note(format_args!("mover{mover}: receives {} {}", item.action, item.key()));
             self.check_durable(&item)?;
             self.check_archive_not_full(mover, &item)?;
             self.lose_host_after(item.key());
@@ -213,12 +213,12 @@ impl World {
             if silent {
                 // lhsmtool_posix: the MDT index cannot be looked up, so the thread returns without begin and end.
                 state.attempts.remove(&number);
-                self.note(format_args!("mover{mover}: drops it without a word"));
+                self.note(format_args!("mover{mover}: silently drops the request"));
                 continue;
             }
-            let life = state.life;
+            let incarnation = state.incarnation;
             let delay = self.rng.below(5_000_000) + self.time_in_copytool_queue(action);
-            self.after(delay, Task::Step { mover, life, attempt: number });
+            self.after(delay, Task::Step { mover, incarnation, attempt: number });
         }
         Ok(())
     }
@@ -228,7 +228,7 @@ impl World {
         let now = self.clock().mono;
         let state = &self.movers[mover];
         let Some(attempt) = state.attempts.get(&number).cloned() else { return Ok(()) };
-        let life = state.life;
+        let incarnation = state.incarnation;
         let client = state.client;
         let may_continue = state.may_continue(now, &attempt);
         if !may_continue {
@@ -255,13 +255,13 @@ impl World {
                     self.call(
                         client,
                         Call::CopyStart(start),
-                        Continuation::Begun { mover, life, attempt: number },
+                        Continuation::Begun { mover, incarnation, attempt: number },
                     );
                 }
                 Action::Restore => {
                     let file = NewFile { volatile: true, ..NewFile::default() };
                     let create = Call::Create { mdt: self.volatile_mdt(mover, item.key()), file };
-                    self.call(client, create, Continuation::Volatile { mover, life, attempt: number });
+                    self.call(client, create, Continuation::Volatile { mover, incarnation, attempt: number });
                 }
                 Action::Remove | Action::Cancel => self.plan_step(mover, number),
             }
@@ -280,7 +280,7 @@ impl World {
                 self.call(
                     client,
                     Call::Progress(report),
-                    Continuation::Progress { mover, life, attempt: number },
+                    Continuation::Progress { mover, incarnation, attempt: number },
                 );
             } else {
                 self.plan_step(mover, number);
@@ -290,7 +290,7 @@ impl World {
         let c_library = state.plan.c_library;
         if item.action == Action::Archive && !attempt.readable && self.blocks_archive(item.fid) {
             let read = Call::Access { fid: item.fid };
-            self.call(client, read, Continuation::Readable { mover, life, attempt: number });
+            self.call(client, read, Continuation::Readable { mover, incarnation, attempt: number });
             return Ok(());
         }
         if item.action == Action::Remove && attempt.cancel_acked && !attempt.cannot_cancel && !c_library {
@@ -341,10 +341,10 @@ impl World {
     pub(super) fn plan_step(&mut self, mover: usize, attempt: u64) {
         let hangs = self.hangs(mover);
         let state = &self.movers[mover];
-        let life = state.life;
+        let incarnation = state.incarnation;
         let longest = state.plan.step;
         let delay = 1 + self.rng.below(longest) + hangs;
-        self.after(delay, Task::Step { mover, life, attempt });
+        self.after(delay, Task::Step { mover, incarnation, attempt });
     }
 
     /// Stores an MDT's reply in an attempt through `update`, and schedules the next step.
@@ -364,7 +364,7 @@ impl World {
 
     pub(super) fn volatile(&mut self, mover: usize, number: u64, fid: Option<Fid>) -> Result<(), String> {
         let state = &mut self.movers[mover];
-        let life = state.life;
+        let incarnation = state.incarnation;
         let client = state.client;
         let Some(attempt) = state.attempts.get_mut(&number) else { return Ok(()) };
         attempt.volatile = fid;
@@ -374,7 +374,11 @@ impl World {
             return Ok(());
         }
         let start = start_of(&attempt.item);
-        self.call(client, Call::CopyStart(start), Continuation::Begun { mover, life, attempt: number });
+        self.call(
+            client,
+            Call::CopyStart(start),
+            Continuation::Begun { mover, incarnation, attempt: number },
+        );
         Ok(())
     }
 
@@ -387,7 +391,7 @@ impl World {
         }
         let fid = attempt.volatile.filter(|_| attempt.error == 0).unwrap_or(attempt.item.fid);
         let end = end_of(&attempt.item, fid, attempt.error, attempt.data_version);
-        let then = Continuation::Ended { mover, life: state.life, attempt: number };
+        let then = Continuation::Ended { mover, incarnation: state.incarnation, attempt: number };
         self.call(state.client, Call::CopyEnd(end), then);
         Ok(())
     }
@@ -398,7 +402,7 @@ impl World {
         let c_library = state.plan.c_library;
         let Some(attempt) = state.attempts.remove(&number) else { return Ok(()) };
         if let Some(volatile) = attempt.volatile {
-            self.call(client, Call::Close { fid: volatile }, Continuation::Nobody);
+            self.call(client, Call::Close { fid: volatile }, Continuation::Ignore);
         }
         if attempt.dead {
             // The daemon revoked the request while the completion was in transit, so the result is not
@@ -412,7 +416,7 @@ impl World {
             _ if refused => ENOENT,
             error => error,
         };
-        self.note(format_args!("mover{mover}: ended {} with {status}", attempt.item.key()));
+        self.note(format_args!("mover{mover}: completed {} with status {status}", attempt.item.key()));
         // The daemon draws no conclusion about the archive from a cancelled request, even if the copytool
         // continued with it.
         let is_cancelled = attempt.cancel_acked || attempt.cannot_cancel;
@@ -445,7 +449,7 @@ impl World {
         self.report.fenced += 1;
         self.note(format_args!("mover{mover}: abandons {}", attempt.item.key()));
         if let Some(volatile) = attempt.volatile {
-            self.call(client, Call::Close { fid: volatile }, Continuation::Nobody);
+            self.call(client, Call::Close { fid: volatile }, Continuation::Ignore);
         }
         if attempt.dead {
             return Ok(());
@@ -478,13 +482,13 @@ impl World {
             attempt.cancel_acked = errno == ECANCELED;
             attempt.cannot_cancel = errno == ENOSYS;
         }
-        let life = state.life;
+        let incarnation = state.incarnation;
         let client = state.client;
         let end = end_of(&item, item.fid, errno, 0);
         self.call(
             client,
             Call::CopyEnd(end),
-            Continuation::CancelEnded { mover, life, item: Box::new(item) },
+            Continuation::CancelEnded { mover, incarnation, item: Box::new(item) },
         );
         Ok(())
     }

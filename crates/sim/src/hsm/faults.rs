@@ -104,7 +104,7 @@ impl World {
 
     /// Ends fault injection and restarts all components. Every request must complete from here on.
     pub(super) fn end_faults(&mut self) -> Result<(), String> {
-        self.note(format_args!("calm"));
+        self.note(format_args!("fault injection ends"));
         self.faults_over = true;
         self.redis_back(Loss::Nothing);
         self.crash_unsynced = false;
@@ -133,7 +133,7 @@ impl World {
         self.after(91 * SECOND, Task::Operator(ClientCommand::Status));
         // TCP keepalive detects the half-open connections of dead movers.
         for (link, owner) in &self.link_owner {
-            if matches!(*owner, Owner::Mover { mover, life, .. } if !self.lives(mover, life)) {
+            if matches!(*owner, Owner::Mover { mover, incarnation, .. } if !self.lives(mover, incarnation)) {
                 self.net.cut(self.now, *link, SECOND, SECOND);
             }
         }

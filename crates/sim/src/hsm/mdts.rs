@@ -50,7 +50,7 @@ impl World {
                     _ => {}
                 }
                 let mut delay = self.rng.below(2_000_000);
-                if matches!(then, Continuation::DaemonAsk { .. }) && self.now < self.slow_until {
+                if matches!(then, Continuation::DaemonCall { .. }) && self.now < self.slow_until {
                     self.report.slow_answers += 1;
                     delay += self.quirk_rng.below(40 * SECOND);
                 }

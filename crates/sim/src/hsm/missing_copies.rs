@@ -71,7 +71,7 @@ impl World {
         let client = state.client;
         let Some(attempt) = state.attempts.remove(&number) else { return Ok(()) };
         if let Some(volatile) = attempt.volatile {
-            self.call(client, Call::Close { fid: volatile }, Continuation::Nobody);
+            self.call(client, Call::Close { fid: volatile }, Continuation::Ignore);
         }
         let key = attempt.item.key();
         let dfid = attempt.item.dfid;

@@ -16,7 +16,7 @@ pub struct Mover {
     /// The generated behavior of this mover.
     pub plan: MoverPlan,
     /// Incremented at each start and crash. Events for an earlier value are dropped.
-    pub life: u64,
+    pub incarnation: u64,
     /// The Lustre client mount of the current process.
     pub client: ClientId,
     /// The state machine, while the process is running.
@@ -66,7 +66,7 @@ impl Mover {
     pub fn new(plan: MoverPlan) -> Self {
         Self {
             plan,
-            life: 0,
+            incarnation: 0,
             client: ClientId(0),
             shim: None,
             links: BTreeMap::new(),
@@ -79,7 +79,7 @@ impl Mover {
 
     /// Starts the mover process.
     pub fn start(&mut self, client: ClientId, fsname: &str) {
-        self.life += 1;
+        self.incarnation += 1;
         self.client = client;
         let [max_archive, max_restore, max_remove] = self.plan.limits;
         self.shim = Some(Shim::new(ShimConfig {
@@ -100,7 +100,7 @@ impl Mover {
 
     /// Discards the state of the mover process.
     pub fn crash(&mut self) {
-        self.life += 1;
+        self.incarnation += 1;
         self.paused_until = 0;
         self.shim = None;
         self.links.clear();

@@ -53,7 +53,7 @@ impl World {
             self.report.orphans += 1;
             self.last_orphan += 1;
             let number = self.last_orphan;
-            self.note(format_args!("mover{mover}: a child goes on with {}", attempt.item.key()));
+            self.note(format_args!("mover{mover}: an orphaned child continues {}", attempt.item.key()));
             self.orphans.insert(number, Orphan { client, attempt, until, step, progress });
             self.orphan_later(number);
         }
@@ -79,7 +79,7 @@ impl World {
             if orphan.progress && item.action != Action::Remove {
                 let extent = Extent { offset: orphan.attempt.steps * 10, length: 10 };
                 let report = Progress { extent, ..Progress::keepalive(item.fid, item.cookie) };
-                self.call(client, Call::Progress(report), Continuation::Nobody);
+                self.call(client, Call::Progress(report), Continuation::Ignore);
             }
             self.orphan_later(number);
             return Ok(());
@@ -93,7 +93,11 @@ impl World {
             }
             let fid = volatile.filter(|_| attempt.error == 0).unwrap_or(item.fid);
             let end = end_of(&item, fid, attempt.error, attempt.data_version);
-            self.note(format_args!("a child ends {} with {}", item.key(), attempt.error));
+            self.note(format_args!(
+                "an orphaned child completes {} with status {}",
+                item.key(),
+                attempt.error
+            ));
             let failed = attempt.error != 0;
             self.call(client, Call::CopyEnd(end), Continuation::OrphanEnded { key: item.key(), failed });
         }
@@ -101,7 +105,7 @@ impl World {
             // Close the volatile file late enough that the completion reaches the MDT first.
             self.after(
                 super::scenario::SECOND,
-                Task::Call { client, call: Call::Close { fid }, then: Continuation::Nobody },
+                Task::Call { client, call: Call::Close { fid }, then: Continuation::Ignore },
             );
         }
         Ok(())

@@ -118,7 +118,7 @@ impl World {
         let until = now + if state.plan.c_library { time.min(10 * SECOND) } else { time };
         state.paused_until = until;
         self.report.paused += u64::from(!state.attempts.is_empty());
-        self.note(format_args!("mover{mover}: stopped until {}", until / SECOND));
+        self.note(format_args!("mover{mover}: paused until {} s", until / SECOND));
     }
 
     /// Pauses the movers that work for an MDT that is about to restart. They then report rejected completions
@@ -169,7 +169,7 @@ impl World {
         let offset = self.quirk_rng.below(2 * most as u64) as i64 - most;
         self.wall_offset = offset;
         self.report.clock_jumps += 1;
-        self.note(format_args!("daemon: the clock is {} s off", offset / 1_000_000_000));
+        self.note(format_args!("daemon: the wall clock is off by {} s", offset / 1_000_000_000));
     }
 }
 

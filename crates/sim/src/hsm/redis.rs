@@ -77,7 +77,7 @@ enum Behind {
 pub struct Redis {
     down: bool,
     /// Incremented at each restart of the server.
-    life: u64,
+    incarnation: u64,
     tables: Tables,
     /// The contents on the server's disk.
     synced: Tables,
@@ -122,7 +122,7 @@ impl Redis {
             Loss::Everything => self.tables = Tables::default(),
         }
         self.synced = self.tables.clone();
-        self.life += 1;
+        self.incarnation += 1;
     }
 
     /// Syncs the server's contents to its disk.
@@ -204,7 +204,7 @@ impl Redis {
 
 impl Store for Redis {
     fn recover(&mut self, found: &mut dyn FnMut(ActionItem, Option<String>)) -> Result<Recovery, StoreError> {
-        let mut suspect = self.tables.clean != Some(self.life) || !self.spill.is_empty();
+        let mut suspect = self.tables.clean != Some(self.incarnation) || !self.spill.is_empty();
         if std::mem::take(&mut self.needs_rewrite) {
             self.tables = Tables::default();
         } else {
@@ -296,7 +296,7 @@ impl Store for Redis {
 
     fn close(&mut self) -> Result<(), StoreError> {
         if self.behind.is_none() && !self.down {
-            self.tables.clean = Some(self.life);
+            self.tables.clean = Some(self.incarnation);
         }
         Ok(())
     }

@@ -63,7 +63,7 @@ impl World {
         redis.stop();
         let running = self.daemon.as_ref().is_some_and(|d| d.core.counters().running.iter().any(|n| *n > 0));
         self.report.hosts_lost += u64::from(running);
-        self.note(format_args!("redis: down, with its host"));
+        self.note(format_args!("redis: down after a power loss of its host"));
         let delay = self.outage_rng.below(3 * SECOND);
         self.after(delay, Task::RedisBack { loss: Loss::Unsynced });
         self.end_daemon(false)
@@ -100,7 +100,7 @@ impl World {
             Loss::Everything => self.report.redis_emptied += u64::from(work),
             Loss::Unsynced | Loss::Older => self.report.redis_older += u64::from(work),
         }
-        self.note(format_args!("redis: back, {loss:?} lost"));
+        self.note(format_args!("redis: up again, data loss: {loss:?}"));
     }
 
     /// Runs the periodic disk sync, backup and store maintenance for redis.
@@ -123,7 +123,7 @@ impl World {
     /// cannot be recovered.
     pub(super) fn forget_with_redis(&mut self) {
         self.report.redis_lost += 1;
-        self.note(format_args!("redis: what it had lost is lost"));
+        self.note(format_args!("redis: the lost data cannot be recovered"));
         let keys = std::mem::take(&mut self.must_survive);
         self.excused_requests.extend(keys);
         let open = self.fs.ledger().filter(|e| !e.status.is_final());

@@ -1,4 +1,4 @@
-//! Drives the life cycle of the simulated daemon (start, registration, stop and crash) and executes its
+//! Drives the incarnation cycle of the simulated daemon (start, registration, stop and crash) and executes its
 //! outputs.
 
 use coordinatool_base::time::Now;
@@ -112,7 +112,7 @@ impl World {
                 self.after(delay, Task::Call { client: DAEMON, call: Call::CopyEnd(end), then });
             }
             Output::Effect(Effect::AskLustre(call)) => {
-                self.call(DAEMON, mdt_call(&call), Continuation::DaemonAsk { boot, call });
+                self.call(DAEMON, mdt_call(&call), Continuation::DaemonCall { boot, call });
             }
             Output::Effect(Effect::LookUp { keys, wanted }) => self.look_up(boot, keys, wanted),
             Output::Effect(Effect::Locate(sought)) => self.locate(boot, sought),
@@ -151,7 +151,7 @@ impl World {
         self.daemon = Some(daemon);
         self.sync_planned = false;
         let boots = self.boots;
-        self.note(format_args!("daemon: started for the {boots}. time"));
+        self.note(format_args!("daemon: started as process {boots}"));
         self.register(boots);
         if self.boots > 1 && !self.unaided() {
             // The operator requeues requests that were lost between the pipe and the store, or by a daemon
@@ -212,7 +212,7 @@ impl World {
             let delay = self.rng.below(SECOND);
             self.net.cut(self.now, link, delay, 0);
         }
-        self.call(DAEMON, Call::Unregister { receiver: 1 }, Continuation::Nobody);
+        self.call(DAEMON, Call::Unregister { receiver: 1 }, Continuation::Ignore);
         let delay = self.rng.between(SECOND / 100, 8 * SECOND);
         self.after(delay, Task::DaemonStart);
         Ok(())

@@ -56,18 +56,18 @@ pub(super) enum Task {
     /// A mover's name lookup completes.
     Resolved {
         mover: usize,
-        life: u64,
+        incarnation: u64,
     },
     /// A mover's connection attempt completes.
     Connecting {
         mover: usize,
-        life: u64,
+        incarnation: u64,
         conn: u64,
     },
     /// A copytool thread executes its next step.
     Step {
         mover: usize,
-        life: u64,
+        incarnation: u64,
         attempt: u64,
     },
     /// An orphaned copytool child executes its next step.
@@ -129,23 +129,23 @@ pub(super) enum Continuation {
     /// The daemon completes a request itself.
     DaemonEnd { boot: u64, key: RequestKey },
     /// The daemon makes another Lustre call.
-    DaemonAsk { boot: u64, call: LustreCall },
+    DaemonCall { boot: u64, call: LustreCall },
     /// The daemon registers as a copytool.
     Registered { boot: u64 },
     /// A mover begins an action.
-    Begun { mover: usize, life: u64, attempt: u64 },
+    Begun { mover: usize, incarnation: u64, attempt: u64 },
     /// A mover creates a volatile file.
-    Volatile { mover: usize, life: u64, attempt: u64 },
+    Volatile { mover: usize, incarnation: u64, attempt: u64 },
     /// A mover reads a file that it archives.
-    Readable { mover: usize, life: u64, attempt: u64 },
+    Readable { mover: usize, incarnation: u64, attempt: u64 },
     /// A mover reports progress.
-    Progress { mover: usize, life: u64, attempt: u64 },
+    Progress { mover: usize, incarnation: u64, attempt: u64 },
     /// A mover completes an action.
-    Ended { mover: usize, life: u64, attempt: u64 },
+    Ended { mover: usize, incarnation: u64, attempt: u64 },
     /// An orphaned child completes an action.
     OrphanEnded { key: RequestKey, failed: bool },
     /// A mover completes a cancel.
-    CancelEnded { mover: usize, life: u64, item: Box<ActionItem> },
+    CancelEnded { mover: usize, incarnation: u64, item: Box<ActionItem> },
     /// A user creates a file.
     Created { file: usize },
     /// A user reads a file and may block on its restore.
@@ -153,7 +153,7 @@ pub(super) enum Continuation {
     /// A user writes to a file.
     Wrote { fid: Fid },
     /// The reply is ignored.
-    Nobody,
+    Ignore,
 }
 
 impl World {
@@ -221,10 +221,10 @@ impl World {
             // Drop tasks for a process that has exited.
             Task::Crash { boot } | Task::Register { boot } | Task::Probed { boot, .. }
                 if !self.is_daemon(boot) => {}
-            Task::Resolved { mover, life }
-            | Task::Connecting { mover, life, .. }
-            | Task::Step { mover, life, .. }
-                if !self.lives(mover, life) => {}
+            Task::Resolved { mover, incarnation }
+            | Task::Connecting { mover, incarnation, .. }
+            | Task::Step { mover, incarnation, .. }
+                if !self.lives(mover, incarnation) => {}
             Task::Crash { .. } => return self.end_daemon(false),
             Task::DaemonStart => return self.start_daemon(),
             Task::Register { boot } => self.register(boot),
@@ -240,7 +240,9 @@ impl World {
             Task::Resolved { mover, .. } => {
                 return self.shim(mover, coordinatool_hsm_protocol::shim::Event::Resolved { servers: 1 });
             }
-            Task::Connecting { mover, life, conn } => return self.connecting(mover, life, conn),
+            Task::Connecting { mover, incarnation, conn } => {
+                return self.connecting(mover, incarnation, conn);
+            }
             Task::Step { mover, attempt, .. } => return self.step(mover, attempt),
             Task::Orphan { number } => return self.orphan_step(number),
             Task::User { file } => self.user(file),
@@ -286,7 +288,7 @@ impl World {
             Continuation::DaemonEnd { boot, key } => {
                 self.notify_daemon(boot, Event::LustreEnded { key, errno })?
             }
-            Continuation::DaemonAsk { boot, call } => {
+            Continuation::DaemonCall { boot, call } => {
                 if let (LustreCall::Request { item, .. }, Err(_)) = (&call, &result) {
                     // The daemon is not at fault if the MDT rejects a resubmitted request.
                     self.excused_requests.insert(item.key());
@@ -301,30 +303,30 @@ impl World {
             Continuation::Registered { boot } if errno != 0 => {
                 self.after(SECOND, Task::Register { boot });
             }
-            Continuation::Begun { mover, life, attempt } if self.lives(mover, life) => {
+            Continuation::Begun { mover, incarnation, attempt } if self.lives(mover, incarnation) => {
                 let version = match result {
                     Ok(mdt::Answer::DataVersion(version)) => version,
                     _ => 0,
                 };
                 self.resume_attempt(mover, attempt, errno, |attempt| attempt.data_version = version);
             }
-            Continuation::Volatile { mover, life, attempt } if self.lives(mover, life) => {
+            Continuation::Volatile { mover, incarnation, attempt } if self.lives(mover, incarnation) => {
                 let fid = match result {
                     Ok(mdt::Answer::Fid(fid)) => Some(fid),
                     _ => None,
                 };
                 return self.volatile(mover, attempt, fid);
             }
-            Continuation::Readable { mover, life, attempt } if self.lives(mover, life) => {
+            Continuation::Readable { mover, incarnation, attempt } if self.lives(mover, incarnation) => {
                 self.resume_attempt(mover, attempt, errno, |attempt| attempt.readable = true);
             }
-            Continuation::Progress { mover, life, attempt } if self.lives(mover, life) => {
+            Continuation::Progress { mover, incarnation, attempt } if self.lives(mover, incarnation) => {
                 self.resume_attempt(mover, attempt, errno, |_| {});
             }
-            Continuation::Ended { mover, life, attempt } if self.lives(mover, life) => {
+            Continuation::Ended { mover, incarnation, attempt } if self.lives(mover, incarnation) => {
                 return self.ended(mover, attempt, errno);
             }
-            Continuation::CancelEnded { mover, life, item } if self.lives(mover, life) => {
+            Continuation::CancelEnded { mover, incarnation, item } if self.lives(mover, incarnation) => {
                 return self.cancel_ended(mover, &item);
             }
             Continuation::Created { file } => {

@@ -90,7 +90,7 @@ impl World {
         steps.extend(feed.finish().0);
         daemon.reconcile(clock, steps)?;
         self.report.compared += 1;
-        self.note(format_args!("operator: compares {parameter}"));
+        self.note(format_args!("operator: reconciles with {parameter}"));
         Ok(())
     }
 

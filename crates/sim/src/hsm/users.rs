@@ -68,16 +68,16 @@ impl World {
         match (pending, self.rng.below(8)) {
             (true, 0) => {
                 self.report.cancels += 1;
-                self.call(USERS, request(Action::Cancel), Continuation::Nobody);
+                self.call(USERS, request(Action::Cancel), Continuation::Ignore);
             }
             (true, 1) if !released => {
                 self.report.changed_while_archived += u64::from(archiving);
                 self.call(USERS, Call::Write { fid, version: None }, Continuation::Wrote { fid });
             }
-            (true, 2) if !released => self.call(USERS, request(Action::Archive), Continuation::Nobody),
+            (true, 2) if !released => self.call(USERS, request(Action::Archive), Continuation::Ignore),
             (true, 3) if released => self.read(number, fid),
             (true, 4 | 5) if archived && !dirty && !released => {
-                self.call(USERS, Call::Release { fid }, Continuation::Nobody);
+                self.call(USERS, Call::Release { fid }, Continuation::Ignore);
             }
             (true, _) => {}
             (false, 0 | 1) if !released => {
@@ -86,19 +86,19 @@ impl World {
             (false, 2) if archived && !released => {
                 // Some users keep using the file and may release it while the remove is still queued.
                 self.users[number].retired = self.rng.one_in(2);
-                self.call(USERS, request(Action::Remove), Continuation::Nobody);
+                self.call(USERS, request(Action::Remove), Continuation::Ignore);
             }
             (false, 3) if self.rng.one_in(4) => {
                 self.users[number].retired = true;
                 if !released {
-                    self.call(USERS, request(Action::Archive), Continuation::Nobody);
+                    self.call(USERS, request(Action::Archive), Continuation::Ignore);
                 }
-                self.call(USERS, Call::Unlink { fid }, Continuation::Nobody);
+                self.call(USERS, Call::Unlink { fid }, Continuation::Ignore);
             }
-            (false, 4) if released => self.call(USERS, request(Action::Restore), Continuation::Nobody),
+            (false, 4) if released => self.call(USERS, request(Action::Restore), Continuation::Ignore),
             (false, _) if released => self.read(number, fid),
-            (false, _) if archived && !dirty => self.call(USERS, Call::Release { fid }, Continuation::Nobody),
-            (false, _) => self.call(USERS, request(Action::Archive), Continuation::Nobody),
+            (false, _) if archived && !dirty => self.call(USERS, Call::Release { fid }, Continuation::Ignore),
+            (false, _) => self.call(USERS, request(Action::Archive), Continuation::Ignore),
         }
     }
 

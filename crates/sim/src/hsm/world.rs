@@ -130,7 +130,7 @@ pub(super) struct World {
 /// The process at the client end of a connection. `boot` is the daemon process that accepted it.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Owner {
-    Mover { mover: usize, life: u64, conn: u64, boot: u64 },
+    Mover { mover: usize, incarnation: u64, conn: u64, boot: u64 },
     Operator,
 }
 
@@ -369,36 +369,41 @@ impl World {
                 self.with_daemon(|daemon, clock| daemon.receive(clock, link, &bytes))
             }
             (End::Daemon, Arrival::Broken) => {
-                self.note(format_args!("daemon: {link:?} is gone"));
+                self.note(format_args!("daemon: {link:?} is closed"));
                 self.with_daemon(|daemon, clock| daemon.gone(clock, link))
             }
             (End::Peer, arrival) => match self.link_owner.get(&link).copied() {
-                Some(Owner::Mover { mover, life, .. })
-                    if self.lives(mover, life) && self.movers[mover].paused_until > self.now =>
+                Some(Owner::Mover { mover, incarnation, .. })
+                    if self.lives(mover, incarnation) && self.movers[mover].paused_until > self.now =>
                 {
                     self.after(self.movers[mover].paused_until - self.now, Task::Frozen { link, arrival });
                     Ok(())
                 }
-                Some(Owner::Mover { mover, life, conn, boot }) if self.lives(mover, life) => match arrival {
-                    Arrival::Bytes(bytes) => {
-                        self.note(format_args!("mover{mover}: {} bytes", bytes.len()));
-                        self.trace_bytes(&bytes);
-                        // Data in transit belongs to the daemon process that sent it, even if that process
-                        // has died since.
-                        self.movers[mover].connection_boot = boot;
-                        self.shim(
-                            mover,
-                            coordinatool_hsm_protocol::shim::Event::Received { conn, bytes: &bytes },
-                        )
+                Some(Owner::Mover { mover, incarnation, conn, boot }) if self.lives(mover, incarnation) => {
+                    match arrival {
+                        Arrival::Bytes(bytes) => {
+                            self.note(format_args!("mover{mover}: {} bytes", bytes.len()));
+                            self.trace_bytes(&bytes);
+                            // Data in transit belongs to the daemon process that sent it, even if that process
+                            // has died since.
+                            self.movers[mover].connection_boot = boot;
+                            self.shim(
+                                mover,
+                                coordinatool_hsm_protocol::shim::Event::Received { conn, bytes: &bytes },
+                            )
+                        }
+                        Arrival::Broken => {
+                            self.note(format_args!("mover{mover}: connection {conn} is closed"));
+                            self.shim(
+                                mover,
+                                coordinatool_hsm_protocol::shim::Event::Disconnected {
+                                    conn,
+                                    reason: "reset",
+                                },
+                            )
+                        }
                     }
-                    Arrival::Broken => {
-                        self.note(format_args!("mover{mover}: connection {conn} is gone"));
-                        self.shim(
-                            mover,
-                            coordinatool_hsm_protocol::shim::Event::Disconnected { conn, reason: "reset" },
-                        )
-                    }
-                },
+                }
                 Some(Owner::Operator) => self.operator_arrival(link, arrival),
                 _ => Ok(()),
             },
@@ -447,7 +452,7 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn lives(&self, mover: usize, life: u64) -> bool {
-        self.movers.get(mover).is_some_and(|m| m.life == life && m.shim.is_some())
+    pub(super) fn lives(&self, mover: usize, incarnation: u64) -> bool {
+        self.movers.get(mover).is_some_and(|m| m.incarnation == incarnation && m.shim.is_some())
     }
 }
