@@ -1,11 +1,11 @@
 //! coordinatool: a Lustre HSM coordinator in user space, and high availability for Lustre servers.
 //!
-//! This package holds the programs. Their code is in the internal crates below `crates/`, which `docs/development.md`
+//! This package holds the programs. Their code is in the internal crates below `crates/`, which `docs/dev/architecture.md`
 //! describes.
 //!
 //! # As a library
 //!
-//! The supported interfaces are the programs, the HTTP API (`docs/api.md`) and the mover protocol. This library re-exports
+//! The supported interfaces are the programs, the HTTP API (`docs/reference/api.md`) and the mover protocol. This library re-exports
 //! the Rust names of earlier releases. They stay importable, but their behaviour can change in any version. The crate
 //! `lustreapi-sys` provides the formats of Lustre's HSM interface and can be used on its own.
 //!

@@ -17,7 +17,7 @@ use serde_json::Value;
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
-use crate::console::complain;
+use crate::console::print_error;
 use crate::remote::Remote;
 
 /// Size limit of a response body. The status of thousands of hosts takes a few MiB.
@@ -258,7 +258,7 @@ impl Api {
                 return answer;
             }
             if !std::mem::replace(&mut is_waiting, true) {
-                complain(&format!(
+                print_error(&format!(
                     "no HA manager is the leader; waiting up to {} s for an election",
                     LEADER_TIMEOUT.as_secs()
                 ));

@@ -21,7 +21,7 @@ pub fn plain(text: &str) -> String {
 }
 
 /// Prints an error or warning to standard error, prefixed with the program name.
-pub fn complain(message: &str) {
+pub fn print_error(message: &str) {
     // A failed write to standard error cannot be reported.
     let _ = suspend(|| writeln!(io::stderr(), "{}: {}", program_name(), plain(message)));
 }
@@ -47,7 +47,7 @@ pub fn run_async(work: impl Future<Output = impl Into<ExitCode>>) -> ExitCode {
     match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime.block_on(work).into(),
         Err(error) => {
-            complain(&format!("cannot start the async runtime: {error}"));
+            print_error(&format!("cannot start the async runtime: {error}"));
             ExitCode::FAILURE
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_cli_common::api::{Api, ApiError, Failure};
-use coordinatool_cli_common::console::{complain, say};
+use coordinatool_cli_common::console::{print_error, say};
 use coordinatool_cli_common::progress::Bar;
 use coordinatool_cli_common::text::one_line;
 use coordinatool_ha_model::command::{Accepted, Progress};
@@ -121,7 +121,7 @@ pub(super) async fn submit_dry_run(api: &Api, order: &Order, acting: &Acting) ->
 
 /// Prints an informational line: to standard output, or to standard error with `--json`.
 pub(super) fn print_notice(acting: &Acting, text: &str) {
-    if acting.json { complain(text) } else { say(text) }
+    if acting.json { print_error(text) } else { say(text) }
 }
 
 /// Like [`carry_out`], but reports and waits for the command `other`, if given. Used to resume or retry that
@@ -158,7 +158,7 @@ pub(super) async fn carry_out_for(
         while let Some((about, id)) = pending.front().copied().filter(|_| !acting.no_wait) {
             let done = report_end(api, about, id, &mut *reporter).await;
             if done.is_none() {
-                complain(&format!(
+                print_error(&format!(
                     "command {id} may still be running; wait for it with `ctool job wait {id}`"
                 ));
             }
@@ -175,13 +175,15 @@ pub(super) async fn carry_out_for(
         return outcome;
     }
     if pending.is_empty() {
-        complain(
+        print_error(
             "interrupted before the manager responded; check with `ctool job list` whether the \
                  command is running",
         );
     }
     for (_, id) in pending {
-        complain(&format!("command {id} continues on the manager; wait for it with `ctool job wait {id}`"));
+        print_error(&format!(
+            "command {id} continues on the manager; wait for it with `ctool job wait {id}`"
+        ));
     }
     Outcome::Interrupted
 }
@@ -198,7 +200,7 @@ pub async fn wait_for(api: &Api, id: CommandId, json: bool) -> Outcome {
         Some(Some(true)) => Outcome::Done,
         Some(_) => Outcome::Failed,
         None => {
-            complain(&format!("command {id} continues on the manager"));
+            print_error(&format!("command {id} continues on the manager"));
             Outcome::Interrupted
         }
     }
@@ -359,7 +361,7 @@ impl Reporter for TextReporter {
             End::Done(result) => self.line(about, &format!("done: {}", result.trim_start_matches("done; "))),
             End::Failed(reason) => {
                 let about = if self.several { format!("{about}: ") } else { String::new() };
-                complain(&format!("{about}command {command} failed: {reason}"));
+                print_error(&format!("{about}command {command} failed: {reason}"));
             }
         }
     }
@@ -368,7 +370,7 @@ impl Reporter for TextReporter {
         let text = error.to_string();
         // Most errors from the manager already name their object.
         let general = text.contains(about) || is_unreachable(error);
-        complain(&if self.several && !general { format!("{about}: {text}") } else { text });
+        print_error(&if self.several && !general { format!("{about}: {text}") } else { text });
     }
 }
 

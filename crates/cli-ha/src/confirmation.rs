@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, IsTerminal, Write};
 
 use coordinatool_cli_common::api::{Api, ApiError};
-use coordinatool_cli_common::console::{complain, say};
+use coordinatool_cli_common::console::{print_error, say};
 use coordinatool_cli_common::text::one_line;
 use coordinatool_ha_model::command::Accepted;
 use serde::Deserialize;
@@ -18,7 +18,7 @@ const YES_HINT: &str = "pass -y to proceed without confirmation";
 fn can_prompt(hint: &str) -> bool {
     let can = io::stdin().is_terminal();
     if !can {
-        complain(&format!("cannot prompt for confirmation: standard input is not a terminal; {hint}"));
+        print_error(&format!("cannot prompt for confirmation: standard input is not a terminal; {hint}"));
     }
     can
 }
@@ -80,7 +80,7 @@ fn read_reply(question: &str, accepted: &[&str], otherwise: &str) -> bool {
     }
     let is_accepted = accepted.contains(&answer.trim());
     if !is_accepted {
-        complain(otherwise);
+        print_error(otherwise);
     }
     is_accepted
 }
@@ -97,7 +97,7 @@ pub(super) fn prompt() -> bool {
 /// Runs `ha confirm-off`, with which the operator vouches that a host is powered off.
 pub(super) async fn confirm_off(api: &Api, host: &str, asking: Asking) -> Outcome {
     let prompt = || {
-        complain(&format!(
+        print_error(&format!(
             "you are about to confirm that {host} is powered off, although no fence device has \
                  verified it.\nIts resource groups will then start on other hosts. If {host} is still \
                  running, two servers will mount\nthe same target and destroy it. Check the host in \
@@ -138,14 +138,14 @@ pub(super) async fn reload(api: &Api, asking: Asking) -> Outcome {
         let (value, difference) = match parsed {
             Ok(answer) => answer,
             Err(failure) if is_invalid_configuration(&failure) => {
-                complain(&failure.error.to_string());
+                print_error(&failure.error.to_string());
                 return Outcome::BadConfiguration;
             }
             Err(failure) => return Outcome::failed(failure.error),
         };
         if show {
             for warning in &difference.warnings {
-                complain(&format!("warning: {warning}"));
+                print_error(&format!("warning: {warning}"));
             }
             for line in &difference.difference {
                 say(&one_line(line));
@@ -172,7 +172,7 @@ pub(super) async fn reload(api: &Api, asking: Asking) -> Outcome {
 /// Runs `ha takeover`: prompts, and makes this manager take control of all agents.
 pub(super) async fn takeover(api: &Api, asking: Asking) -> Outcome {
     let prompt = || {
-        complain(
+        print_error(
             "after a takeover, the agents accept operations only from this manager and reject the \
                  previous one.\nMake sure that the previous manager is stopped, and that this \
                  manager's state is not a copy of its state.",

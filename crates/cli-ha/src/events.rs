@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coordinatool_cli_common::api::{Api, ApiError};
-use coordinatool_cli_common::console::{complain, say};
+use coordinatool_cli_common::console::{print_error, say};
 use coordinatool_cli_common::text::{moment, now, one_line};
 use coordinatool_ha_model::state::Event;
 use coordinatool_ha_model::status::{Failure, Status};
@@ -96,7 +96,7 @@ async fn follow(api: &Api, object: Option<&str>, mut last: i64, json: bool) -> O
         match result {
             Ok(()) | Err(ApiError::Lost(_) | ApiError::NoManager { .. }) => {
                 if !warned {
-                    complain("lost the connection to the HA manager; reconnecting");
+                    print_error("lost the connection to the HA manager; reconnecting");
                     warned = true;
                 }
                 tokio::time::sleep(RECONNECT_DELAY).await;

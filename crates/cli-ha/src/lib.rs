@@ -34,7 +34,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use coordinatool_base::sockets::HA_SOCKET;
 use coordinatool_cli_common::api::Api;
-use coordinatool_cli_common::console::{complain, print, program_name, run_async};
+use coordinatool_cli_common::console::{print, print_error, program_name, run_async};
 use coordinatool_cli_common::daemons::ENABLED;
 use coordinatool_cli_common::remote::RemoteOptions;
 use coordinatool_cli_common::text;
@@ -64,13 +64,13 @@ pub enum Outcome {
 impl Outcome {
     /// Prints a usage error.
     fn usage(error: &str) -> Self {
-        complain(error);
+        print_error(error);
         Outcome::Usage
     }
 
     /// Prints the error that made the command fail.
     fn failed(error: impl ToString) -> Self {
-        complain(&error.to_string());
+        print_error(&error.to_string());
         Outcome::Failed
     }
 }

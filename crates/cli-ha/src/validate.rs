@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use coordinatool_base::host_name::short_name;
 use coordinatool_cli_common::api::Api;
-use coordinatool_cli_common::console::{complain, print, say};
+use coordinatool_cli_common::console::{print, print_error, say};
 use coordinatool_cli_common::table::{Table, columns};
 use coordinatool_cli_common::text::count;
 use coordinatool_ha_io::config_files;
@@ -65,7 +65,7 @@ pub(super) async fn run_with(api: &Api, options: &ValidateOptions) -> Outcome {
             let report = Report { problems: vec![Problem::of_file("", text)], ..Report::default() };
             say(&report.json(Path::new("")).to_string());
         } else {
-            complain(&text);
+            print_error(&text);
         }
         return Outcome::BadConfiguration;
     };
@@ -87,7 +87,7 @@ pub(super) async fn run_with(api: &Api, options: &ValidateOptions) -> Outcome {
         let problems = host_problems(loaded, &options.ocf_root).await;
         if !options.json {
             for problem in &problems {
-                complain(&problem.to_string());
+                print_error(&problem.to_string());
             }
             if problems.is_empty() {
                 say("host checks passed: all required agents are installed, and no managed resource \
@@ -190,15 +190,15 @@ fn check(path: &Path) -> Report {
 impl Report {
     fn print(&self, path: &Path) {
         for warning in &self.warnings {
-            complain(&format!("warning: {warning}"));
+            print_error(&format!("warning: {warning}"));
         }
         for problem in &self.problems {
-            complain(&problem.to_string());
+            print_error(&problem.to_string());
         }
         match &self.loaded {
             Some(loaded) => print(&summary(&loaded.config)),
             None => {
-                complain(&format!("{}: {}", path.display(), count(self.problems.len() as u64, "problem")))
+                print_error(&format!("{}: {}", path.display(), count(self.problems.len() as u64, "problem")))
             }
         }
     }
@@ -352,7 +352,7 @@ async fn host_problems(loaded: &Loaded, ocf_root: &Path) -> Vec<Problem> {
     let name = coordinatool_system::hostname();
     let of_this = |host: &&HostId| short_name(host.as_str()) == short_name(&name);
     let Some(host) = loaded.config.hosts.keys().find(of_this) else {
-        complain(&format!(
+        print_error(&format!(
             "skipped the check for mounts at boot, because this host ({name}) is not in the \
                  configuration"
         ));
@@ -379,7 +379,7 @@ async fn is_enabled(unit: &str) -> bool {
 async fn output(name: &str, command: &mut Command) -> String {
     let output = program::output(command, PROGRAM_TIMEOUT).await;
     if let Err(RunError::Timeout) = output {
-        complain(&format!("warning: {name} timed out after {} s", PROGRAM_TIMEOUT.as_secs()));
+        print_error(&format!("warning: {name} timed out after {} s", PROGRAM_TIMEOUT.as_secs()));
     }
     output.unwrap_or_default()
 }

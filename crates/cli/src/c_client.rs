@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use coordinatool_base::config::Verbosity;
-use coordinatool_cli_common::console::complain;
+use coordinatool_cli_common::console::print_error;
 use coordinatool_hsm_protocol::message::{Ehlo, Features};
 use coordinatool_hsm_protocol::wire::client::{ServerMessage, parse_reply, write_lock, write_status};
 use coordinatool_tls::mover::{Asking, server_name};
@@ -65,7 +65,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
 }
 
 fn fail(why: &str) -> ExitCode {
-    complain(why);
+    print_error(why);
     ExitCode::FAILURE
 }
 

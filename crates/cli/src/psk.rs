@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use coordinatool_cli_common::console::{complain, say};
+use coordinatool_cli_common::console::{print_error, say};
 use coordinatool_tls::mover::{Psk, psk};
 
 use crate::router::{self, Program};
@@ -44,7 +44,7 @@ pub(crate) fn run(command: &PskCommand) -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(error) => {
-            complain(&error.to_string());
+            print_error(&error.to_string());
             ExitCode::FAILURE
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::Args;
 use coordinatool_base::sockets::{DIRECTORY, HSM_PREFIX};
 use coordinatool_cli_common::api::{Api, ApiError};
-use coordinatool_cli_common::console::{complain, plain, print};
+use coordinatool_cli_common::console::{plain, print, print_error};
 use coordinatool_cli_common::daemons::{ENABLED, enabled_instances, sockets};
 use coordinatool_cli_common::table::{columns, screen};
 use coordinatool_http_client::address::{HA_PORT, HSM_PORT};
@@ -66,7 +66,7 @@ async fn show(options: &Options) -> Run {
             print(&screen(&text, io::stdout().is_terminal()));
         } else {
             print(&report.render());
-            report.errors.iter().for_each(|error| complain(error));
+            report.errors.iter().for_each(|error| print_error(error));
         }
         if !options.watch {
             return Ok(if report.errors.is_empty() { Outcome::Done } else { Outcome::Failed });

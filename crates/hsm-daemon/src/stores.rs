@@ -150,7 +150,7 @@ fn warn_about_previous_redis(state: &Path) {
     let Ok(server) = std::fs::read_to_string(&used) else { return };
     tracing::warn!(
         "a previous run stored requests in {}, which this run does not read; to finish those \
-             requests, start once with `store redis`, run `ctool hsm lock` and let them complete",
+             requests, start once with `store redis` and wait until the queue is empty",
         server.trim_end()
     );
     let _ = std::fs::remove_file(used);

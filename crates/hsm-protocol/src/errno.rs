@@ -10,7 +10,7 @@ pub(super) const EBADMSG: i32 = 74;
 pub const NO_COPY: [i32; 2] = [ENOENT, EBADMSG];
 pub const ECANCELED: i32 = 125;
 /// Transient errors: the MDT may accept the same completion report if it is retried later.
-pub const LATER: [i32; 10] =
+pub const TRANSIENT_ERRNOS: [i32; 10] =
     [EINTR, EIO, EAGAIN, EBUSY, ENODEV, ENOTCONN, ESHUTDOWN, ETIMEDOUT, EHOSTUNREACH, EINPROGRESS];
 
 const EINTR: i32 = 4;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use coordinatool_cli_common::console::{complain, print};
+use coordinatool_cli_common::console::{print, print_error};
 use coordinatool_cli_common::text::{hosts, one_line};
 use coordinatool_system::program;
 use coordinatool_system::program::{Keep, Run, RunError};
@@ -62,7 +62,7 @@ pub async fn run(options: &DiscoverOptions, verbose: bool) -> Outcome {
             Ok(text) => {
                 let ldev = parse::ldev_conf(&text, &shown);
                 lines = ldev.lines;
-                ldev.warnings.iter().for_each(|warning| complain(warning));
+                ldev.warnings.iter().for_each(|warning| print_error(warning));
                 if ldev.incomplete {
                     outcome = Outcome::Failed;
                 }
@@ -89,7 +89,7 @@ pub async fn run(options: &DiscoverOptions, verbose: bool) -> Outcome {
         match task.await.unwrap_or_else(|error| Err(error.to_string())) {
             Ok(seen) => {
                 if verbose {
-                    complain(&format!(
+                    print_error(&format!(
                         "{host}: {} mounted targets, {} pools",
                         seen.mounts.len(),
                         seen.pools.len()
@@ -105,10 +105,10 @@ pub async fn run(options: &DiscoverOptions, verbose: bool) -> Outcome {
     }
     let (groups, warnings) = layout::groups(&found, &lines, options.mountpoints.trim_end_matches('/'));
     for warning in warnings {
-        complain(&warning);
+        print_error(&warning);
     }
     if groups.is_empty() {
-        complain("no Lustre target was found");
+        print_error("no Lustre target was found");
     }
     let hosts: Vec<String> = found.into_iter().map(|(host, _)| host).collect();
     print(&yaml::render(&hosts, &groups));

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use coordinatool_cli_common::api::{Api, ApiError, Failure};
-use coordinatool_cli_common::console::{complain, print, say};
+use coordinatool_cli_common::console::{print, print_error, say};
 use coordinatool_cli_common::text::{hosts, one_line};
 use coordinatool_ha_io::config_files;
 use coordinatool_ha_model::config;
@@ -79,7 +79,7 @@ async fn devices(api: &Api, name: &str, options: &Discover) -> Result<Outcome, O
         return Ok(Outcome::Done);
     }
     if draft.extends && !options.append {
-        complain(&format!(
+        print_error(&format!(
             "file system {name} already exists, so the draft was not written; pass --append to add \
              these OSTs to its file"
         ));
@@ -88,7 +88,7 @@ async fn devices(api: &Api, name: &str, options: &Discover) -> Result<Outcome, O
     let file = PlannedFile::new(options.config.as_deref(), name, &draft)?;
     file.write()?;
     let verb = if draft.extends { "extend" } else { "create" };
-    complain(&format!("wrote {}; review it, then run: ctool fs {verb} {name}", file.path.display()));
+    print_error(&format!("wrote {}; review it, then run: ctool fs {verb} {name}", file.path.display()));
     Ok(Outcome::Done)
 }
 
@@ -112,10 +112,10 @@ pub(super) async fn import(api: &Api, options: ImportOptions) -> Result<Outcome,
     };
     let earlier_changes = changes().await?;
     for line in &earlier_changes {
-        complain(&format!("the reload will also apply this pending change: {}", one_line(line)));
+        print_error(&format!("the reload will also apply this pending change: {}", one_line(line)));
     }
     if !yes {
-        complain(&format!(
+        print_error(&format!(
             "the draft will be written to {}, and the manager will reload its configuration",
             file.path.display()
         ));
@@ -138,14 +138,14 @@ pub(super) async fn import(api: &Api, options: ImportOptions) -> Result<Outcome,
 async fn fetch(api: &Api, name: &str, from: &str) -> Result<Draft, Outcome> {
     let path = format!("/api/v1/ha/file-systems/{name}/draft?from={from}");
     let draft: Draft = api.request(Method::GET, &path, None, QUERY_TIME).await.map_err(refused)?;
-    draft.warnings.iter().for_each(|warning| complain(&format!("warning: {}", one_line(warning))));
+    draft.warnings.iter().for_each(|warning| print_error(&format!("warning: {}", one_line(warning))));
     Ok(draft)
 }
 
 fn refused(failure: Failure) -> Outcome {
     match &failure.error {
-        ApiError::Refused { errors, .. } => errors.iter().for_each(|line| complain(&one_line(line))),
-        other => complain(&other.to_string()),
+        ApiError::Refused { errors, .. } => errors.iter().for_each(|line| print_error(&one_line(line))),
+        other => print_error(&other.to_string()),
     }
     if is_invalid_configuration(&failure) { Outcome::BadConfiguration } else { Outcome::Failed }
 }
@@ -160,7 +160,7 @@ struct PlannedFile {
 impl PlannedFile {
     fn new(config: Option<&Path>, name: &str, draft: &Draft) -> Result<Self, Outcome> {
         let invalid = |problem: String| {
-            complain(&format!("{problem}\nthe draft was not written"));
+            print_error(&format!("{problem}\nthe draft was not written"));
             Outcome::BadConfiguration
         };
         let config = config.map(Path::to_owned).or_else(validate::usual_file);

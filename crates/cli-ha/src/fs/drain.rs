@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::Args;
 use coordinatool_base::sockets::{DIRECTORY, HSM_PREFIX};
 use coordinatool_cli_common::api::Api;
-use coordinatool_cli_common::console::complain;
+use coordinatool_cli_common::console::print_error;
 use coordinatool_cli_common::daemons::sockets;
 use coordinatool_cli_common::remote::RemoteOptions;
 use coordinatool_cli_common::text::{duration, span};
@@ -137,7 +137,7 @@ impl HsmOptions {
         };
         let result = unless_interrupted(work).await.unwrap_or(Err(Outcome::Interrupted));
         if result.is_err() {
-            complain("aborted; no target was stopped");
+            print_error("aborted; no target was stopped");
             unless_interrupted(unlock(&locked, acting)).await;
         }
         result
@@ -231,7 +231,7 @@ impl HsmOptions {
             && let Some(Ok(all)) = unless_interrupted(self.coordinators(manager, name)).await
         {
             for (_, system) in only_locked(all) {
-                complain(&format!(
+                print_error(&format!(
                     "the HSM coordinator of {system} stays locked; after all running commands have \
                          completed, unlock it with {}",
                     start_command(name)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use coordinatool_cli_common::api::Api;
-use coordinatool_cli_common::console::{complain, print, say};
+use coordinatool_cli_common::console::{print, print_error, say};
 use coordinatool_cli_common::table::{Table, columns};
 use coordinatool_cli_common::text::one_line;
 use coordinatool_ha_model::file_system::Role;
@@ -17,7 +17,7 @@ pub(super) async fn run(api: &Api, name: Option<&str>, json: bool) -> Outcome {
         Ok(listing) => listing,
         Err(error) => return Outcome::failed(error),
     };
-    listing.warnings.iter().for_each(|warning| complain(&format!("warning: {}", one_line(warning))));
+    listing.warnings.iter().for_each(|warning| print_error(&format!("warning: {}", one_line(warning))));
     match name.map(|name| listing.find(name)) {
         Some(Err(error)) => return Outcome::failed(error),
         Some(Ok(system)) if json => say(&format!("{:#}", serde_json::json!(system))),

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use coordinatool_cli_common::api::{Api, ApiError};
-use coordinatool_cli_common::console::{PROGRAM, complain, print, run_async, usage};
+use coordinatool_cli_common::console::{PROGRAM, print, print_error, run_async, usage};
 use coordinatool_ha_model::command::Accepted;
 
 use self::options::{Command, EventsCommand, Group, Host, Options};
@@ -103,7 +103,7 @@ async fn run(options: Options) -> Outcome {
             let ended = tokio::select! {
                 ended = waited => ended,
                 _ = tokio::signal::ctrl_c() => {
-                    complain(&format!("command {id} continues on the manager"));
+                    print_error(&format!("command {id} continues on the manager"));
                     return Outcome::Interrupted;
                 }
             };

@@ -14,7 +14,7 @@ mod secrets;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use coordinatool_cli_common::console::{complain, print};
+use coordinatool_cli_common::console::{print, print_error};
 use coordinatool_ha_model::config;
 use coordinatool_system::files::read_up_to;
 
@@ -45,7 +45,7 @@ pub struct ImportOptions {
 
 /// Reads the files and prints the configuration. Fails if it lacks a resource or a restriction of the files.
 pub fn run(options: &ImportOptions) -> Outcome {
-    let Ok(hosts) = coordinatool_cli_common::text::hosts(&options.hosts).map_err(|error| complain(&error))
+    let Ok(hosts) = coordinatool_cli_common::text::hosts(&options.hosts).map_err(|error| print_error(&error))
     else {
         return Outcome::Usage;
     };
@@ -59,7 +59,7 @@ pub fn run(options: &ImportOptions) -> Outcome {
     let mut all = match read_all(options, &mut secrets, &mut report) {
         Ok(all) => all,
         Err(errors) => {
-            errors.iter().for_each(|error| complain(error));
+            errors.iter().for_each(|error| print_error(error));
             return Outcome::Failed;
         }
     };
@@ -75,7 +75,7 @@ pub fn run(options: &ImportOptions) -> Outcome {
         return Outcome::failed(error);
     }
     // On a terminal the errors come last, where they stay visible. In the file they come first.
-    report.warnings.iter().chain(&report.errors).for_each(|message| complain(message));
+    report.warnings.iter().chain(&report.errors).for_each(|message| print_error(message));
     all.notes.push("Written by `import`. Read it all, then check it with `validate`.".to_owned());
     if !report.errors.is_empty() {
         all.notes.push("INCOMPLETE: resolve each `left out` below before you use this file.".to_owned());
@@ -85,7 +85,7 @@ pub fn run(options: &ImportOptions) -> Outcome {
     print(&text);
     // `validate` would find these too, but the exit code must already show them.
     let problems = config::load(&text, "the result").err().unwrap_or_default();
-    problems.iter().for_each(|problem| complain(&problem.to_string()));
+    problems.iter().for_each(|problem| print_error(&problem.to_string()));
     if problems.is_empty() && report.errors.is_empty() { Outcome::Done } else { Outcome::Failed }
 }
 

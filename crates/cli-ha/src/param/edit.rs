@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use coordinatool_cli_common::console::complain;
+use coordinatool_cli_common::console::print_error;
 use coordinatool_cli_common::text::one_line;
 use coordinatool_ha_model::file_system::parameters::status::ParameterStatus;
 use rustix::termios::{OptionalActions, tcgetattr, tcsetattr};
@@ -39,7 +39,7 @@ pub(super) fn on_terminal(parameter: &ParameterStatus) -> Result<String, Outcome
         line(&prompt, &one_line(parameter.present().unwrap_or_default()), io::stdin().lock(), io::stderr());
     tcsetattr(io::stdin(), OptionalActions::Now, &before).map_err(Outcome::failed)?;
     line.map_err(Outcome::failed)?.ok_or_else(|| {
-        complain("aborted; no changes were made");
+        print_error("aborted; no changes were made");
         Outcome::Interrupted
     })
 }

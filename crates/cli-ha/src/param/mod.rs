@@ -8,7 +8,7 @@ use std::io::{self, IsTerminal};
 
 use clap::{Args, Subcommand};
 use coordinatool_cli_common::api::Api;
-use coordinatool_cli_common::console::{complain, print, say};
+use coordinatool_cli_common::console::{print, print_error, say};
 use coordinatool_cli_common::table::columns;
 use coordinatool_cli_common::text::one_line;
 use coordinatool_ha_model::file_system::parameters::status::{ParameterStatus, ParametersStatus};
@@ -151,7 +151,7 @@ fn print_status(
         say(&serde_json::to_string_pretty(status).map_err(Outcome::failed)?);
     } else {
         print(&text());
-        status.warnings.iter().for_each(|warning| complain(&format!("warning: {}", one_line(warning))));
+        status.warnings.iter().for_each(|warning| print_error(&format!("warning: {}", one_line(warning))));
     }
     Ok(Outcome::Done)
 }

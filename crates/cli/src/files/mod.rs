@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use coordinatool_cli_common::console::{complain, print};
+use coordinatool_cli_common::console::{print, print_error};
 use coordinatool_cli_common::text::{count, size, span};
 use coordinatool_lustre::file::{Mounts, most_files};
 use lustreapi_sys::Fid;
@@ -90,7 +90,7 @@ impl Report {
     /// Records a failure and prints it immediately, because the remaining files may take hours.
     fn fail(&mut self, path: &Path, error: impl Into<String>) {
         let failure = Failure { path: path.display().to_string(), error: error.into() };
-        complain(&format!("{}: {}", shown(path), failure.error));
+        print_error(&format!("{}: {}", shown(path), failure.error));
         self.failures.push(failure);
     }
 }

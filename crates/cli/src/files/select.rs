@@ -4,7 +4,7 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 
-use coordinatool_cli_common::console::complain;
+use coordinatool_cli_common::console::print_error;
 use coordinatool_lustre::file;
 use coordinatool_lustre::file::{HsmFile, LookError, Mounts};
 use coordinatool_lustre::path::by_fid_directory;
@@ -150,7 +150,7 @@ impl Selection<'_> {
         let Some(target) = target else { return self.report.fail(path, error.to_string()) };
         let dangling = format!("is a dangling symbolic link to {}", shown(&target));
         if *listed {
-            complain(&format!("{}: skipped: {dangling}", shown(path)));
+            print_error(&format!("{}: skipped: {dangling}", shown(path)));
             self.report.left_out += 1;
         } else {
             self.report.fail(path, dangling);
@@ -167,8 +167,8 @@ impl Selection<'_> {
         self.report.left_out += listed.len() as u64;
         match listed[..] {
             [] => {}
-            [only] => complain(&format!("{}: skipped: is a directory; {HINT}", shown(&only.path))),
-            [first, ..] => complain(&format!(
+            [only] => print_error(&format!("{}: skipped: is a directory; {HINT}", shown(&only.path))),
+            [first, ..] => print_error(&format!(
                 "skipped {} directories, such as {}; pass -r to include the files below them",
                 listed.len(),
                 shown(&first.path)

@@ -4,7 +4,7 @@ use std::io::{self, BufRead, IsTerminal};
 use std::time::Duration;
 
 use coordinatool_cli_common::api::{Api, ApiError};
-use coordinatool_cli_common::console::{complain, print};
+use coordinatool_cli_common::console::{print, print_error};
 use coordinatool_cli_common::progress::Countdown;
 use coordinatool_cli_common::table::columns;
 use coordinatool_cli_common::text::{count, now};
@@ -45,7 +45,7 @@ async fn wait_until(mut done: impl AsyncFnMut() -> Result<bool, ApiError>) -> Re
             Ok(false) => {}
             Err(ApiError::Lost(_) | ApiError::NoManager { .. }) => {
                 if !std::mem::replace(&mut warned, true) {
-                    complain("lost the connection to the HSM daemon; reconnecting");
+                    print_error("lost the connection to the HSM daemon; reconnecting");
                 }
             }
             Err(error) => return Err(error.into()),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coordinatool_cli_common::api::Api;
-use coordinatool_cli_common::console::{complain, print};
+use coordinatool_cli_common::console::{print, print_error};
 use coordinatool_cli_common::text::{count, one_line, span};
 use coordinatool_hsm_core::ops::{Alert, Load, Mover, Severity, Status, Top};
 use serde::Serialize;
@@ -89,7 +89,7 @@ pub async fn room(api: &Api, options: &RoomOptions) -> Run {
     if room.room > 0 {
         return Ok(Outcome::Done);
     }
-    complain(&format!("archive {} has no capacity for more requests: {}", room.archive_id, room.why()));
+    print_error(&format!("archive {} has no capacity for more requests: {}", room.archive_id, room.why()));
     Ok(Outcome::Nothing)
 }
 

@@ -4,7 +4,7 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use coordinatool_cli_common::api::{Api, ApiError};
-use coordinatool_cli_common::console::{complain, print};
+use coordinatool_cli_common::console::{print, print_error};
 use coordinatool_cli_common::table::{columns, folded};
 use coordinatool_cli_common::text::{count, moment, one_line};
 use coordinatool_hsm_core::ops::{Event, EventKind, Select, Severity};
@@ -77,7 +77,7 @@ pub async fn events(api: &Api, options: &EventsOptions) -> Run {
                 serde_json::from_str(data).map_err(|error| ApiError::Strange(error.to_string()))?;
             (was_connected, warned) = (true, false);
             if event.kind == EventKind::End {
-                complain(event.text.as_deref().unwrap_or("the daemon closed the event stream"));
+                print_error(event.text.as_deref().unwrap_or("the daemon closed the event stream"));
             }
             let shown = match options.plain.json {
                 true => data.to_owned(),
@@ -98,7 +98,7 @@ pub async fn events(api: &Api, options: &EventsOptions) -> Run {
         }
         was_connected = true;
         if !std::mem::replace(&mut warned, true) {
-            complain("lost the connection to the HSM daemon; reconnecting");
+            print_error("lost the connection to the HSM daemon; reconnecting");
         }
         tokio::time::sleep(RECONNECT_DELAY).await;
     }

@@ -20,7 +20,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use coordinatool_cli_common::api::{Api, ApiError};
-use coordinatool_cli_common::console::{complain, print};
+use coordinatool_cli_common::console::{print, print_error};
 use coordinatool_cli_common::remote::RemoteOptions;
 use coordinatool_http_client::address::HSM_PORT;
 
@@ -73,7 +73,7 @@ impl Stop {
 
     /// Prints the error and returns the outcome to exit with.
     pub(crate) fn report(&self) -> Outcome {
-        complain(self.message());
+        print_error(self.message());
         match self {
             Self::Usage(_) => Outcome::Usage,
             Self::Failed(_) => Outcome::Failed,

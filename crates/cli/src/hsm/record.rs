@@ -7,7 +7,7 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use coordinatool_cli_common::console::{complain, print};
+use coordinatool_cli_common::console::{print, print_error};
 use coordinatool_cli_common::table::columns;
 use coordinatool_cli_common::text::{duration, now};
 use coordinatool_hsm_core::ops::record::{LOST, RecordFile, select};
@@ -182,7 +182,7 @@ pub fn history(place: &Place, options: &HistoryOptions) -> Run {
         }
         let mut each = |line: &[u8]| take(line, &filter, streamed, limit, &mut found);
         if let Err(error) = Source::open(from).and_then(|source| source.lines(&mut each)) {
-            complain(&format!("cannot read {}: {error}", from.path.display()));
+            print_error(&format!("cannot read {}: {error}", from.path.display()));
             failed = true;
         }
     }
@@ -228,13 +228,13 @@ fn take(line: &[u8], filter: &Filter<'_>, streamed: bool, limit: usize, found: &
 
 fn show(found: &Found, directory: &Path, all: &[RecordFile], json: bool) {
     if found.lost > 0 {
-        complain(&format!(
+        print_error(&format!(
             "{} completed requests are missing from the record, because the daemon could not write them",
             found.lost
         ));
     }
     if found.broken > 0 {
-        complain(&format!(
+        print_error(&format!(
             "skipped {} unreadable lines; they were truncated by a crash or not written by the daemon",
             found.broken
         ));

@@ -127,8 +127,8 @@ pub const CLUSTER: Section = Section {
         ),
         (
             "web",
-            "Highest API permission granted to the web UI: `read`, `operate` or `administer`. Default: \
-             read.",
+            "Highest role of the web UI on the API: `viewer`, `operator` or `admin` (aliases: `read`, \
+             `operate`, `administer`). Default: viewer.",
         ),
         ("barred", "Names of certificates that the API rejects."),
         (

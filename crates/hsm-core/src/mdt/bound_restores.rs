@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coordinatool_hsm_protocol::action::{Kind, RequestKey};
-use coordinatool_hsm_protocol::errno::{ENOENT, LATER};
+use coordinatool_hsm_protocol::errno::{ENOENT, TRANSIENT_ERRNOS};
 use coordinatool_hsm_protocol::lustre_call::LustreCall;
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::HSM_REQ_BLOCKING;
@@ -222,7 +222,7 @@ impl Mdt {
         match errno {
             0 => tracing::info!(%key, "resubmitted the restore that was bound to a lost mover"),
             ENOENT => tracing::info!(%key, "not resubmitting the restore: its file no longer exists"),
-            _ if LATER.contains(&errno) => {
+            _ if TRANSIENT_ERRNOS.contains(&errno) => {
                 let pause = Duration::from_secs(1 << bound.tries.min(6)).min(MAX_RETRY_DELAY);
                 bound.tries += 1;
                 self.bound.due.set(handle, cx.now.mono + pause);

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind, RequestKey};
-use coordinatool_hsm_protocol::errno::{EALREADY, ECANCELED, ENOENT, ENOSYS, LATER};
+use coordinatool_hsm_protocol::errno::{EALREADY, ECANCELED, ENOENT, ENOSYS, TRANSIENT_ERRNOS};
 use coordinatool_hsm_protocol::store_op::StoreOp;
 use lustreapi_sys::Fid;
 
@@ -228,7 +228,7 @@ impl Mdt {
         let Some(end) = self.pending_ends.of.get(&key) else {
             return self.removal_ended(cx, key, errno, effects);
         };
-        if LATER.contains(&errno) && end.tries < MAX_ATTEMPTS {
+        if TRANSIENT_ERRNOS.contains(&errno) && end.tries < MAX_ATTEMPTS {
             self.pending_ends.again.insert(key);
             if !self.timers.is_set(&MdtTimer::PendingEnd) {
                 self.timers.set(MdtTimer::PendingEnd, cx.now.mono + RETRY_AFTER);

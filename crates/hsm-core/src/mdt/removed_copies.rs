@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinatool_hsm_protocol::action::{Kind, RequestKey};
-use coordinatool_hsm_protocol::errno::{ENOENT, ENOSYS, LATER};
+use coordinatool_hsm_protocol::errno::{ENOENT, ENOSYS, TRANSIENT_ERRNOS};
 use lustreapi_sys::Fid;
 
 use super::lost_requests::{LostRequest, Stage};
@@ -149,7 +149,7 @@ impl Mdt {
         effects: &mut Effects,
     ) -> Decision {
         let Some(handle) = self.lost_answered(cx, key, u64::MAX, Stage::End) else { return Decision::Wait };
-        let later = LATER.contains(&errno) || errno == ENOSYS;
+        let later = TRANSIENT_ERRNOS.contains(&errno) || errno == ENOSYS;
         match errno {
             0 => {
                 cx.counts.removes_told += 1;

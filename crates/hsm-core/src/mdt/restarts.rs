@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::{Action, Kind, RequestKey};
-use coordinatool_hsm_protocol::errno::{ENOENT, ENOSYS, LATER};
+use coordinatool_hsm_protocol::errno::{ENOENT, ENOSYS, TRANSIENT_ERRNOS};
 use coordinatool_hsm_protocol::lustre_call::{FileState, LustreCall};
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_RELEASED};
@@ -358,7 +358,7 @@ impl Mdt {
                 cx.table.set(handle, LISTED, false);
                 self.confirm(cx, handle);
             }
-            Err(errno) if LATER.contains(&errno) => self.ask_later(cx, handle),
+            Err(errno) if TRANSIENT_ERRNOS.contains(&errno) => self.ask_later(cx, handle),
             _ => {
                 tracing::warn!(
                     %key, %action,
@@ -381,7 +381,7 @@ impl Mdt {
         let Answer { key, number, value: errno } = answer;
         let Some(handle) = self.lost_answered(cx, key, number, Stage::Request) else { return Decision::Wait };
         let back = self.lost.of.get(&handle).is_some_and(|lost| lost.back);
-        let later = LATER.contains(&errno) || errno == ENOSYS;
+        let later = TRANSIENT_ERRNOS.contains(&errno) || errno == ENOSYS;
         match errno {
             _ if back => {
                 tracing::info!(%key, "MDT still knows the original request; requeuing it");

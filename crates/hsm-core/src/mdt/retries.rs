@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use coordinatool_base::time::Wall;
 use coordinatool_hsm_protocol::action::{Kind, RequestKey, Target};
-use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT, LATER};
+use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT, TRANSIENT_ERRNOS};
 use coordinatool_hsm_protocol::lustre_call::LustreCall;
 
 use super::MdtTimer;
@@ -356,7 +356,7 @@ impl Mdt {
                 cx.counts.retried += 1;
                 Stage::Alive
             }
-            _ if LATER.contains(&errno) && failure.asks < MAX_RESUBMISSIONS => {
+            _ if TRANSIENT_ERRNOS.contains(&errno) && failure.asks < MAX_RESUBMISSIONS => {
                 Stage::Waiting(cx.now.mono + RESUBMIT_INTERVAL)
             }
             _ => Stage::Dead,
