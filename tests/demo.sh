@@ -1,7 +1,9 @@
 #!/bin/bash
-# Hierarchical storage management on this machine, without Lustre: an embedded Lustre, the daemon, and two movers that run an
-# unmodified copytool. Tells what happens, and why that matters to a site; -v lists every file and request at the end.
-# --shell opens a shell to try commands in, on a site with users at work.
+# Demonstrates hierarchical storage management (HSM) on this machine. It needs no Lustre: it runs an embedded
+# Lustre, the daemon, and two movers with an unmodified copytool, and explains each step.
+#
+#     -v        list every file and request at the end
+#     --shell   open a shell on a site with simulated users, to try `ctool` yourself
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . tests/demo_build.sh

@@ -1,8 +1,9 @@
-# Sourced by the demos in the top directory: `build ROLES PACKAGE... -- PROGRAM...` builds the programs with what the crate
-# `coordinatool` needs for these roles, and the libraries of the packages; `programs` is where they are then.
+# Sourced by the demo scripts from the repository root. `build FEATURES PACKAGE... -- PROGRAM...` builds the
+# programs with the given features of the `coordinatool` crate, and the libraries of the packages. It sets
+# `programs` to the output directory.
 # shellcheck shell=bash
 
-# Said without a build.
+# For --help, print the header comment of the calling script without building anything.
 case " $* " in *" --help "* | *" -h "*) sed -n '2,/^set/{/^set/d;s/^# //;p}' "tests/${0##*/}"; exit ;; esac
 
 build() {
@@ -23,13 +24,13 @@ build() {
 		shift
 	done
 	shift
-	# In a log, only what is wrong.
+	# Without a terminal, print only errors.
 	[[ -t 2 ]] || options+=(--quiet)
 	# rustc's allocator, jemalloc, is faster with huge pages.
 	MALLOC_CONF=thp:always,metadata_thp:always cargo build --no-default-features --features "$roles" -p coordinatool -p harness "${options[@]}" --lib "${@/#/--bin=}"
 }
 
-# For a quick build: nobody debugs a demo, or builds it again and again.
+# These settings make the first build fast. A demo needs neither debug information nor incremental builds.
 export CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG-false} CARGO_INCREMENTAL=${CARGO_INCREMENTAL-0}
 export CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false CARGO_PROFILE_DEV_OVERFLOW_CHECKS=false CARGO_PROFILE_DEV_PANIC=abort
 export CARGO_PROFILE_DEV_CODEGEN_UNITS=2 CARGO_PROFILE_DEV_BUILD_OVERRIDE_CODEGEN_UNITS=1

@@ -1,7 +1,10 @@
 #!/bin/bash
-# High availability on this machine, without Lustre: four agents that each play a server, and managers. Tells what happens when
-# servers die and come back, and why that matters to a site; -v lists every start and stop at the end. --shell opens a shell to
-# try commands in; --disks opens one with two servers and blank disks, to make a file system on.
+# Demonstrates high availability (HA) on this machine. It needs no Lustre: four agents simulate four servers.
+# The demo shows how the HA manager handles servers that crash, hang and return, and explains each step.
+#
+#     -v        list every start and stop of a resource at the end
+#     --shell   open a shell on the cluster, to try `ctool` yourself
+#     --disks   open a shell with two servers and blank disks, to create a file system
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . tests/demo_build.sh

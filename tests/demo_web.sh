@@ -1,8 +1,10 @@
 #!/bin/bash
-# A Lustre site to look at in a browser: two file systems with made-up figures, HSM with users at work, and servers that fail now
-# and then. Prints the address and a login, and goes on until Ctrl-C.
-#   --osts N      so many OSTs (24); each takes 1.4 MB below /tmp
-#   --shots DIR   save pictures of each page instead, light, dark and on a phone (needs chromedriver)
+# Runs the web UI for a simulated Lustre site: two file systems with generated metrics, HSM with simulated
+# users, and servers that fail occasionally. Prints the address and a login, and runs until you press Ctrl-C.
+#
+#     --osts N           number of OSTs (default 24); each uses 1.4 MB under /tmp
+#     --shots DIR        save light, dark and phone screenshots of each page and exit (needs chromedriver)
+#     --dashboard FILE   save the README's screenshot (docs/web/dashboard.png) and exit (needs chromedriver)
 set -euo pipefail
 case " $* " in *" --help "* | *" -h "*) sed -n '2,/^set/{/^set/d;s/^# //;p}' "$0"; exit ;; esac
 top=$(dirname "$0")/..

@@ -1,11 +1,14 @@
 #!/bin/bash
-# The README's installation, typed on a fresh host: a minimal Debian 12 of its own, booted by its own systemd, with the
-# embedded Lustre in place of the kernel's. Runs every block of README.md that is marked `sh host`, then the acceptance suite.
+# Tests the README's installation instructions on a fresh host: a minimal Debian 12 container that boots its
+# own systemd, with the embedded Lustre in place of the kernel modules. Runs every block of README.md that is
+# marked `sh host`, then the acceptance suite.
 #
-#   tests/fresh_host.sh [DIRECTORY]     where tests/packages.sh has left packages; default: it is run first
+#     tests/fresh_host.sh [DIRECTORY]
 #
-# Needs root. Changes nothing on this machine: the host has its own mounts, processes, network and cgroup. Debian's
-# packages come from where apt gets them here, and are kept in target/fresh-host.
+# DIRECTORY holds the output of tests/packages.sh. Without it, the packages are built first.
+#
+# Needs root. The container has its own mounts, processes, network and cgroup, so this machine is not changed.
+# Debian's packages come from this machine's apt mirror and are cached in target/fresh-host.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -20,7 +23,7 @@ debian=$cache/debian-12
 if [[ ! -d $debian ]]; then
 	echo "Getting a minimal Debian 12 ..."
 	if ! command -v debootstrap >/dev/null; then
-		# Unpacked only: it is a script.
+		# debootstrap is a script, so unpacking the package is enough.
 		(cd "$cache" && apt-get -qq download debootstrap && dpkg-deb -x debootstrap_*.deb .)
 		export DEBOOTSTRAP_DIR=$cache/usr/share/debootstrap PATH=$PATH:$cache/usr/sbin
 	fi
@@ -40,7 +43,7 @@ boot=
 clean() {
 	status=$?
 	((status == 0)) || [[ -z $boot ]] || on_host journalctl --no-pager -o cat -u 'coordinatool*' -n 60 >&2 || :
-	# Process 1 takes all others of its namespace with it, and they the mounts.
+	# Killing process 1 kills all processes of its namespace, which also releases the mounts.
 	[[ -z $boot ]] || kill -KILL "$boot" || :
 	wait
 	[[ ! -d $cgroup ]] || find "$cgroup" -depth -type d -exec rmdir {} +
@@ -52,20 +55,20 @@ trap 'exit 130' INT TERM
 cp -a "$debian/." "$root"
 rm -f "$root/etc/resolv.conf"
 echo fresh-host >"$root/etc/hostname"
-# Nobody is there to answer, and only the packages themselves are.
+# apt runs unattended, and recommended packages are not available in the container.
 printf '%s;\n' 'APT::Get::Assume-Yes "true"' 'APT::Install-Recommends "false"' 'quiet "2"' >"$root/etc/apt/apt.conf.d/90unattended"
 echo "127.0.0.1 localhost fresh-host coordinatool" >"$root/etc/hosts"
 mkdir "$root/root/tree" "$root/archive"
 cp -r "$packages" "$root/root/packages"
 
-# The embedded Lustre, under the names that a Lustre client has.
+# Install the embedded Lustre under the names of Lustre's own programs.
 install "$built/lustre-sim" "$root/usr/sbin/lustre-sim"
 ln -s lustre-sim "$root/usr/sbin/lctl"
 ln -s ../sbin/lustre-sim "$root/usr/bin/lfs"
 install "$built/lustre-sim-copytool" "$root/usr/sbin/lhsmtool_posix"
 install "$built/liblustreapi.so" "$root/usr/lib/liblustreapi.so.1"
 install "$built/lustre-sim-site" "$root/usr/sbin"
-# The server without the package that would start it: Debian's redis-server is this link.
+# Provide redis-server without its package, which would start it. In Debian, redis-server is this link.
 ln -s redis-check-rdb "$root/usr/bin/redis-server"
 mkdir "$root/mnt/lustre2"
 echo "lustre /mnt/lustre tmpfs" >"$root/etc/fstab"
@@ -79,7 +82,8 @@ start() { # as process 1 of the host
 	mount --bind "$root" "$root"
 	cd "$root"
 	mount -t proc proc proc
-	# What is not the host's own, but this machine's, it must not set: here the kernel's settings, below clock and modules.
+	# The container must not change this machine: make the kernel settings read-only here, and drop the
+	# capabilities for the clock and for modules below.
 	mount --bind proc/sys proc/sys
 	mount -o remount,bind,ro proc/sys
 	mount -t sysfs -o ro sysfs sys
@@ -126,7 +130,7 @@ within 30 child
 up() { on_host systemctl is-system-running --wait 2>/dev/null | grep -q running; }
 within 60 up
 on_host systemctl start lustre-sim
-# As if the kernel answered: every program that asks is answered by the embedded Lustre.
+# Preload the embedded Lustre's library into every program, in place of the kernel's Lustre client.
 echo /usr/lib/liblustreapi.so.1 >"$root/etc/ld.so.preload"
 served() { on_host lctl get_param mdt.*.hsm_control &>/dev/null; }
 within 30 served

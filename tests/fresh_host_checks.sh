@@ -1,6 +1,6 @@
 #!/bin/bash
-# Run by tests/fresh_host.sh on its host, once the README's commands have been typed there: the units, who may do what, and
-# which configuration an installation leaves.
+# Runs inside the container of tests/fresh_host.sh, after the README's commands. Checks the systemd units, the
+# permissions, and the configuration files that an installation leaves.
 set -euo pipefail
 cd /root/packages
 
@@ -15,7 +15,7 @@ within() { # SECONDS COMMAND...: until it succeeds
 }
 daemon=coordinatool@mnt-lustre mover=coordinatool-mover@mnt-lustre
 
-# Files come back as they were, and a restart of the daemon in between is noticed by nobody.
+# Restored files have their original content, even if the daemon restarts between release and restore.
 mkdir /mnt/lustre/files
 for name in a b c; do seq 1000 | sed "s/^/$name /" >/mnt/lustre/files/$name; done
 sha256sum /mnt/lustre/files/* >sums
@@ -23,13 +23,13 @@ lfs hsm_archive /mnt/lustre/files/*
 within 60 lfs hsm_release /mnt/lustre/files/*
 registered=$(lustre-sim calls | grep -c CT_START)
 systemctl restart $daemon
-# At once: the new daemon renews an inherited registration after ten seconds.
+# Check immediately, because the new daemon renews an inherited registration after ten seconds.
 [[ $(lustre-sim calls | grep -c CT_START) == "$registered" ]] || fail "the registration was not handed over at the restart"
 for name in a b c; do lustre-sim read /mnt/lustre/files/$name | cmp - <(seq 1000 | sed "s/^/$name /"); done
 sha256sum --quiet -c sums
 systemctl reload $daemon
 
-# Only root of this host may lock.
+# Only root on this host may lock the daemon.
 coordinatool-client --lock
 coordinatool-client --unlock
 [[ $(coordinatool-client -H localhost --lock 2>&1) == *"not permitted"* ]] || fail "anybody may lock the daemon"
@@ -43,7 +43,7 @@ mv "$library" .
 mv "${library##*/}" "$library"
 within 30 systemctl is-active $mover # by itself
 
-# Two for one mount, as libcoordinatool_client(7) says.
+# Run two movers for one mount, as described in libcoordinatool_client(7).
 cp /usr/lib/systemd/system/coordinatool-mover@.service /etc/systemd/system/coordinatool-mover2@.service
 echo COORDINATOOL_CLIENT_ID=second >/etc/sysconfig/coordinatool-mover2.mnt-lustre
 systemctl start coordinatool-mover2@mnt-lustre
@@ -51,7 +51,8 @@ second() { coordinatool-client | grep '"client_id": "second"'; }
 within 30 second
 systemctl stop coordinatool-mover2@mnt-lustre $mover $daemon
 
-# High availability: the manager starts a resource through the agent, and what runs does not notice when either is restarted.
+# High availability: the manager starts a resource through the agent, and the resource survives a restart of
+# both.
 dpkg -i deb/coordinatool-agent_*.deb >/dev/null
 coordinatool-client ha ca init --name test >/dev/null
 coordinatool-client ha ca issue manager --role manager >/dev/null
@@ -98,7 +99,7 @@ within 30 test ! -e "/proc/$job"
 ! systemctl -q is-active gateway || fail "the unit was not stopped"
 systemctl stop coordinatool-agent coordinatool-ha
 
-# Figures: the observer reads, and answers.
+# The observer collects and serves metrics.
 systemctl start coordinatool-observer
 has_figures() {
 	exec 3<>/dev/tcp/127.0.0.1/32221
@@ -107,7 +108,8 @@ has_figures() {
 }
 within 30 has_figures
 
-# The page asks it, as a user of its own that reads accounts which root has made.
+# The web UI queries the observer. It runs as its own user and must be able to read accounts that root
+# created.
 dpkg -i deb/coordinatool-web_*.deb >/dev/null
 echo 'observe: localhost' >>/etc/coordinatool-web/web.conf
 echo correct horse | coordinatool-web user add anna --role administrator
@@ -120,13 +122,14 @@ within 60 shows_this_host
 systemctl stop coordinatool-web coordinatool-observer
 dpkg --purge coordinatool-web >/dev/null
 
-# Which configuration an installation leaves: the packages' own only where there was nothing before.
+# A package installs its own configuration file only if none exists.
 conf=/etc/coordinatool.conf
 grep -qx 'plain_role mover' $conf || fail "a first installation lets anybody lock"
 dpkg --purge coordinatool >/dev/null
 [[ ! -e $conf ]] || fail "purging leaves the configuration"
 
-# What an earlier version, or C's, had: the same file as a configuration file of the package.
+# Build packages like those of an earlier version or the C version, which mark the file as a configuration
+# file.
 mkdir -p old/DEBIAN old/etc
 echo '#plain_role admin' >old$conf
 printf '%s\n' 'Package: coordinatool' 'Version: 0.0.1' 'Architecture: all' 'Maintainer: nobody' 'Description: old' >old/DEBIAN/control
@@ -156,7 +159,6 @@ kept() { # HOW PACKAGE CONTENT
 	[[ $(cat $conf) == "$3" ]] || fail "$1 does not keep \`$3\` in the configuration"
 	"$1_remove"
 }
-# (echo puts the files for the patterns.)
 for how in "dpkg deb/coordinatool_*.deb old.deb" "rpm rpm/coordinatool-[0-9]*.rpm old.rpm"; do
 	# shellcheck disable=SC2086,SC2116 # Expands the patterns.
 	read -r how ours old <<<"$(echo $how)"
@@ -172,7 +174,8 @@ for how in "dpkg deb/coordinatool_*.deb old.deb" "rpm rpm/coordinatool-[0-9]*.rp
 	kept "$how" "$ours" 'port 5124'
 done
 
-# Without packages, below /usr/local: the units start what was installed, the loader finds the library, and all goes again.
+# Installation without packages, under /usr/local: the units start the installed programs, the loader finds
+# the library, and --uninstall removes everything except the configuration.
 dpkg --purge coordinatool-client coordinatool-lib coordinatool-agent >/dev/null
 for package in deb/*.deb; do dpkg-deb -x "$package" built; done
 cp "$(find built -name '*.so')" built/usr/bin

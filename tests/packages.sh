@@ -1,10 +1,10 @@
 #!/bin/bash
-# Builds the packages from the tree, unpacks them, and runs what they hold. Installs nothing.
+# Builds the packages from the source tree, unpacks them, and runs their programs. It does not install them.
 #
-#   tests/packages.sh [deb|rpm]...     default: both
+#     tests/packages.sh [deb|rpm]...     default: both
 #
-# The packages stay in target/packages-dev/deb, for tests/fresh_host.sh, and .../rpm.
-# As root on Debian it installs first what it needs.
+# The packages remain in target/packages-dev/deb (used by tests/fresh_host.sh) and target/packages-dev/rpm. As
+# root on Debian, the script first installs the build tools that it needs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -64,7 +64,8 @@ for kind in "${kinds[@]}"; do
 			fail "${program##*/} should have the names of functions, and no more debug information"
 	done
 
-	# Every unit is sound with what it starts, for a mount that is there. Every page of the tree is installed.
+	# Verify every unit and the program that it starts, using a mock mount unit. Then check that all man pages
+	# and units are installed.
 	mkdir "$work/$kind/units"
 	printf '[Mount]\nWhat=lustre\nWhere=/mnt/lustre\n' >"$work/$kind/units/mnt-lustre.mount"
 	for unit in "$root"/usr/lib/systemd/system/*.service; do
@@ -83,7 +84,7 @@ for kind in "${kinds[@]}"; do
 	[[ $kind == rpm ]] || zsh=vendor-completions # as Debian's zsh looks for them
 	[[ -s $root/usr/share/zsh/$zsh/_coordinatool-client ]] || fail "zsh does not find the completions"
 	if [[ $kind == rpm ]]; then
-		# The C version counts from 0.4: without the epoch ours would be older.
+		# The C version is numbered from 0.4. Without the epoch, rpm would consider this package older.
 		[[ $(rpm -qp --qf '%{EPOCH}' "$work"/rpm/coordinatool-lib-*.rpm) == 1 ]] || fail "the epoch is missing"
 	fi
 	echo "$kind: six packages built, unpacked and tried"

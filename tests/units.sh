@@ -1,8 +1,9 @@
 #!/bin/bash
-# Two things about units that no unit tells by itself.
-# Are ours in nobody's way on a server with OpenZFS and Lustre? systemd breaks a circle of orders by leaving out a unit that is
-# in it: the import of the pools, for instance.
-# Do fence agents reach what they need: ssh keys below /root, serial ports, /dev/ipmi0?
+# Checks two properties of the systemd units:
+#
+# 1. They cause no ordering cycle on a server with OpenZFS and Lustre. systemd breaks a cycle by dropping one
+#    of its units, which could be the import of the pools.
+# 2. Their sandboxing lets fence agents reach ssh keys under /root, serial ports and /dev/ipmi0.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

@@ -1,7 +1,8 @@
-//! Whatever happens to a cluster, nothing is ever started twice, and once all is well again, everything runs.
+//! Injects random faults into a cluster. No resource may ever be started twice, and all groups must run after
+//! the faults are repaired.
 //!
-//! What happens is drawn from a seed, 1 unless `COORDINATOOL_CHAOS_SEED` gives another one; real processes repeat it only as far
-//! as they can. `COORDINATOOL_CHAOS_SECONDS` says how long.
+//! `COORDINATOOL_CHAOS_SEED` sets the seed (default 1); the timing of real processes limits how exactly a run
+//! repeats. `COORDINATOOL_CHAOS_SECONDS` sets the duration.
 
 use std::time::{Duration, Instant};
 
@@ -12,11 +13,11 @@ use serde_json::json;
 const HOSTS: [&str; 3] = ["h0", "h1", "h2"];
 const GROUPS: [&str; 3] = ["g0", "g1", "g2"];
 
-/// Good enough to play with (splitmix64).
-struct Dice(u64);
+/// A small random number generator (splitmix64).
+struct Rng(u64);
 
-impl Dice {
-    fn roll(&mut self, sides: usize) -> usize {
+impl Rng {
+    fn below(&mut self, sides: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut bits = self.0;
         bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -25,7 +26,7 @@ impl Dice {
     }
 
     fn one_of<T: Copy>(&mut self, all: &[T]) -> T {
-        all[self.roll(all.len())]
+        all[self.below(all.len())]
     }
 }
 
@@ -42,12 +43,12 @@ fn shape() -> Shape {
     shape
 }
 
-/// One thing happens.
-fn happen(cluster: &mut Cluster, dice: &mut Dice, manager: &mut bool) -> String {
-    let host = dice.one_of(&HOSTS);
-    let group = dice.one_of(&GROUPS);
-    let member = if dice.roll(2) == 0 { group.to_owned() } else { format!("{group}c") };
-    let what = dice.roll(22);
+/// Performs one random fault, repair or command, and returns its description.
+fn random_event(cluster: &mut Cluster, rng: &mut Rng, manager: &mut bool) -> String {
+    let host = rng.one_of(&HOSTS);
+    let group = rng.one_of(&GROUPS);
+    let member = if rng.below(2) == 0 { group.to_owned() } else { format!("{group}c") };
+    let what = rng.below(22);
     match what {
         0 => {
             cluster.kill_agent(host);
@@ -76,8 +77,8 @@ fn happen(cluster: &mut Cluster, dice: &mut Dice, manager: &mut bool) -> String 
             format!("stop {member} by hand")
         }
         10 => {
-            let action = dice.one_of(&["start", "stop", "monitor", "probe"]);
-            let words: &[&str] = dice.one_of(&[
+            let action = rng.one_of(&["start", "stop", "monitor", "probe"]);
+            let words: &[&str] = rng.one_of(&[
                 &["code 1", "once"] as &[&str],
                 &["delay 0.7", "once"],
                 &["hang", "once"],
@@ -91,8 +92,8 @@ fn happen(cluster: &mut Cluster, dice: &mut Dice, manager: &mut bool) -> String 
         }
         11 => {
             let words: &[&str] =
-                dice.one_of(&[&["code 1", "once"] as &[&str], &["delay 0.5", "once"], &["flood", "once"]]);
-            let action = dice.one_of(&["off", "status"]);
+                rng.one_of(&[&["code 1", "once"] as &[&str], &["delay 0.5", "once"], &["flood", "once"]]);
+            let action = rng.one_of(&["off", "status"]);
             cluster.behave(&format!("fence.{action}"), words);
             format!("fence.{action} {words:?}")
         }
@@ -104,8 +105,8 @@ fn happen(cluster: &mut Cluster, dice: &mut Dice, manager: &mut bool) -> String 
             "kill manager".to_owned()
         }
         20 if *manager => {
-            // Longer than it takes to lose a host.
-            let pause = Duration::from_millis(100 + dice.roll(2500) as u64);
+            // The pause can exceed the time after which a host counts as lost.
+            let pause = Duration::from_millis(100 + rng.below(2500) as u64);
             cluster.signal_manager(Signal::STOP);
             std::thread::sleep(pause);
             cluster.signal_manager(Signal::CONT);
@@ -124,11 +125,11 @@ fn happen(cluster: &mut Cluster, dice: &mut Dice, manager: &mut bool) -> String 
             let (order, body) = match what {
                 13 => (format!("groups/{group}/move"), json!({"to": host})),
                 14 => (format!("hosts/{host}/failback"), json!({})),
-                15 => (format!("hosts/{host}/deactivate"), json!({"force": dice.roll(2) == 0})),
+                15 => (format!("hosts/{host}/deactivate"), json!({"force": rng.below(2) == 0})),
                 16 => (format!("hosts/{host}/activate"), json!({})),
-                17 => (format!("hosts/{host}/fence"), json!({"force": dice.roll(2) == 0})),
-                18 => (dice.one_of(&["stop", "start"]).to_owned(), json!({"target": member})),
-                _ => (format!("groups/{group}/{}", dice.one_of(&["manage", "unmanage"])), json!({})),
+                17 => (format!("hosts/{host}/fence"), json!({"force": rng.below(2) == 0})),
+                18 => (rng.one_of(&["stop", "start"]).to_owned(), json!({"target": member})),
+                _ => (format!("groups/{group}/{}", rng.one_of(&["manage", "unmanage"])), json!({})),
             };
             let answer = cluster.order(&order, &body);
             format!("{order} {body}: {answer:?}")
@@ -136,8 +137,8 @@ fn happen(cluster: &mut Cluster, dice: &mut Dice, manager: &mut bool) -> String 
     }
 }
 
-/// Everything is mended.
-fn mend(cluster: &mut Cluster, manager: bool) {
+/// Removes all injected faults and starts all agents and the manager.
+fn repair_all(cluster: &mut Cluster, manager: bool) {
     for entry in std::fs::read_dir(cluster.directory().join("control")).unwrap().flatten() {
         let _ = std::fs::remove_file(entry.path());
     }
@@ -152,23 +153,23 @@ fn mend(cluster: &mut Cluster, manager: bool) {
     }
 }
 
-fn play(seed: u64, time: Duration) {
+fn run_chaos(seed: u64, time: Duration) {
     eprintln!("COORDINATOOL_CHAOS_SEED={seed}");
-    let mut dice = Dice(seed);
+    let mut rng = Rng(seed);
     let mut cluster = Cluster::start(shape());
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1"), ("g2", "h2")]);
     let mut manager = true;
     let begun = Instant::now();
     while begun.elapsed() < time {
-        let told = happen(&mut cluster, &mut dice, &mut manager);
-        eprintln!("{:6.2} {told}", begun.elapsed().as_secs_f64());
+        let description = random_event(&mut cluster, &mut rng, &mut manager);
+        eprintln!("{:6.2} {description}", begun.elapsed().as_secs_f64());
         if manager && let Some(ended) = cluster.manager_ended() {
-            cluster.fail(&format!("the manager ended with {ended}"));
+            cluster.fail(&format!("the manager exited with {ended}"));
         }
-        std::thread::sleep(Duration::from_millis(20 + dice.roll(250) as u64));
+        std::thread::sleep(Duration::from_millis(20 + rng.below(250) as u64));
     }
-    eprintln!("{:6.2} all is mended", begun.elapsed().as_secs_f64());
-    mend(&mut cluster, manager);
+    eprintln!("{:6.2} repairing all faults", begun.elapsed().as_secs_f64());
+    repair_all(&mut cluster, manager);
     let placed = |cluster: &Cluster| {
         cluster.try_status("manager").is_some_and(|status| {
             GROUPS.iter().all(|group| {
@@ -179,7 +180,7 @@ fn play(seed: u64, time: Duration) {
     let deadline = Instant::now() + harness::patience();
     while !placed(&cluster) {
         if Instant::now() > deadline {
-            cluster.fail("it never came to this: all groups run");
+            cluster.fail("timed out waiting until all groups run");
         }
         for host in HOSTS {
             if !cluster.agent_runs(host) {
@@ -201,13 +202,13 @@ fn play(seed: u64, time: Duration) {
     let starts =
         cluster.history().iter().filter(|record| record.what == "start" && record.code == "0").count();
     let fenced = cluster.fenced().len();
-    eprintln!("{:6.2} all is well; {starts} starts, {fenced} fencings", begun.elapsed().as_secs_f64());
+    eprintln!("{:6.2} all groups run; {starts} starts, {fenced} fencings", begun.elapsed().as_secs_f64());
 }
 
 #[test]
 fn nothing_is_started_twice_and_everything_runs_in_the_end() {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    play(
+    run_chaos(
         number("COORDINATOOL_CHAOS_SEED").unwrap_or(1),
         Duration::from_secs(number("COORDINATOOL_CHAOS_SECONDS").unwrap_or(8)),
     );

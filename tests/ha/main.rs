@@ -1,4 +1,4 @@
-//! High availability with managers, agents, resource agents and fence agents as real processes.
+//! HA tests that run managers, agents, resource agents and fence agents as real processes.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod agent;

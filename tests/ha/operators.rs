@@ -1,11 +1,11 @@
-//! What operators do to a cluster, through `coordinatool-client ha` and with real agents.
+//! Operator commands, run through the command line against real agents.
 
 use std::process::Output;
 
 use harness::ha::{Cluster, GroupShape, Shape};
 
-/// Three hosts; g0 may run on all of them, g1 at home on h1.
-fn three() -> Shape {
+/// Returns three hosts. g0 may run on all of them; g1 has the home host h1 and fails over to h2.
+fn three_hosts() -> Shape {
     Shape::hosts(3).group(GroupShape::new("g0", "h0", &["h1", "h2"])).group(GroupShape::new(
         "g1",
         "h1",
@@ -14,7 +14,7 @@ fn three() -> Shape {
 }
 
 fn running() -> Cluster {
-    let cluster = Cluster::start(three());
+    let cluster = Cluster::start(three_hosts());
     cluster.wait_connected();
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
     cluster
@@ -24,14 +24,14 @@ fn text(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
-/// Does it, and waits for its end.
-fn does(cluster: &Cluster, arguments: &[&str]) -> String {
+/// Runs a command that must succeed, and returns its output.
+fn run_ok(cluster: &Cluster, arguments: &[&str]) -> String {
     let output = cluster.client(arguments);
     assert!(output.status.success(), "{arguments:?}: {}", text(&output));
     text(&output)
 }
 
-/// Must not be done.
+/// Runs a command that must fail with exit code 1, and returns its output.
 fn refused(cluster: &Cluster, arguments: &[&str]) -> String {
     let output = cluster.client(arguments);
     assert_eq!(output.status.code(), Some(1), "{arguments:?}: {}", text(&output));
@@ -41,9 +41,9 @@ fn refused(cluster: &Cluster, arguments: &[&str]) -> String {
 #[test]
 fn a_group_is_moved() {
     let cluster = running();
-    does(&cluster, &["move", "g0", "--to", "h2", "--reason", "test"]);
+    run_ok(&cluster, &["move", "g0", "--to", "h2", "--reason", "test"]);
     cluster.wait_placed(&[("g0", "h2"), ("g1", "h1")]);
-    does(&cluster, &["move", "g0"]);
+    run_ok(&cluster, &["move", "g0"]);
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
     let why = refused(&cluster, &["move", "g1", "--to", "h0"]);
     assert!(why.contains("h0"), "{why}");
@@ -51,15 +51,15 @@ fn a_group_is_moved() {
 }
 
 #[test]
-fn what_is_stopped_stays_stopped() {
+fn a_stopped_resource_stays_stopped() {
     let mut cluster = running();
-    does(&cluster, &["stop", "g0"]);
+    run_ok(&cluster, &["stop", "g0"]);
     cluster.wait_phase(&["g0"], "stopped");
     assert!(!cluster.active().iter().any(|(name, _)| name.starts_with("g0")));
-    does(&cluster, &["stop", "g1c"]);
+    run_ok(&cluster, &["stop", "g1c"]);
     cluster.wait_phase(&["g1"], "partial");
     assert!(cluster.is_active("g1", "h1") && !cluster.is_active("g1c", "h1"));
-    // Neither a restart of the manager nor a failover starts it.
+    // The stopped resource is started neither by a manager restart nor by a failover.
     cluster.crash_manager();
     cluster.wait_connected();
     cluster.kill_agent("h1");
@@ -69,24 +69,27 @@ fn what_is_stopped_stays_stopped() {
     });
     cluster.settle();
     assert_eq!(cluster.active(), [("g1".to_owned(), "h2".to_owned())]);
-    does(&cluster, &["start", "g1c"]);
-    does(&cluster, &["start", "g0"]);
+    run_ok(&cluster, &["start", "g1c"]);
+    run_ok(&cluster, &["start", "g0"]);
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h2")]);
 }
 
 #[test]
 fn nothing_is_done_during_maintenance() {
     let cluster = running();
-    does(&cluster, &["maintenance", "g0", "--for", "1h"]);
+    run_ok(&cluster, &["maintenance", "g0", "--for", "1h"]);
     cluster.stop_group_by_hand("g0");
     cluster.wait_phase(&["g0"], "stopped");
     cluster.settle();
-    assert!(!cluster.active().iter().any(|(name, _)| name.starts_with("g0")), "it was left alone");
-    does(&cluster, &["maintenance", "g0", "--end"]);
+    assert!(
+        !cluster.active().iter().any(|(name, _)| name.starts_with("g0")),
+        "the manager must not start a group in maintenance"
+    );
+    run_ok(&cluster, &["maintenance", "g0", "--end"]);
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
 
-    // It ends by itself, too.
-    does(&cluster, &["maintenance", "--for", "2s"]);
+    // Maintenance also ends when its time expires.
+    run_ok(&cluster, &["maintenance", "--for", "2s"]);
     cluster.stop_by_hand("g1c");
     cluster.wait_phase(&["g1"], "partial");
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
@@ -105,7 +108,7 @@ fn a_dry_run_changes_nothing() {
         &["unmanage", "g0", "--dry-run"],
         &["power", "off", "h0", "--dry-run"],
     ] {
-        let said = does(&cluster, arguments);
+        let said = run_ok(&cluster, arguments);
         assert!(said.contains("h0") || said.contains("g0"), "{arguments:?}: {said}");
     }
     cluster.settle();
@@ -116,16 +119,16 @@ fn a_dry_run_changes_nothing() {
 }
 
 #[test]
-fn hosts_are_emptied_one_after_the_other() {
+fn hosts_are_deactivated_one_after_another() {
     let cluster = running();
-    does(&cluster, &["deactivate", "h[0-1]", "--reason", "new kernel"]);
+    run_ok(&cluster, &["deactivate", "h[0-1]", "--reason", "new kernel"]);
     let status = cluster.wait_placed(&[("g0", "h2"), ("g1", "h2")]);
     assert!(!status.host("h0").active && !status.host("h1").active);
     let why = refused(&cluster, &["deactivate", "h2"]);
     assert!(why.contains("h2"), "{why}");
-    does(&cluster, &["activate", "h[0-1]"]);
-    does(&cluster, &["failback", "--onto", "h0"]);
-    does(&cluster, &["failback", "--onto", "h1"]);
+    run_ok(&cluster, &["activate", "h[0-1]"]);
+    run_ok(&cluster, &["failback", "--onto", "h0"]);
+    run_ok(&cluster, &["failback", "--onto", "h1"]);
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
     assert_eq!(cluster.fenced(), [""; 0]);
 }
@@ -145,11 +148,11 @@ fn a_failure_is_cleared() {
     for host in ["h0", "h1", "h2"] {
         cluster.behave(&format!("g0c.start.{host}"), &[]);
     }
-    does(&cluster, &["clear", "g0c"]);
+    run_ok(&cluster, &["clear", "g0c"]);
     cluster.wait_phase(&["g0"], "running");
 }
 
-/// Another host, another group, and a group that is no longer there: all while the rest runs.
+/// Adds a host and a group, and removes a group, while the other groups keep running.
 #[test]
 fn a_configuration_is_changed_while_everything_runs() {
     let mut cluster = running();
@@ -158,23 +161,26 @@ fn a_configuration_is_changed_while_everything_runs() {
         shape.hosts.push(("h3".to_owned(), harness::ha::Fencing::Test));
         shape.groups.push(GroupShape::new("g2", "h3", &["h2"]));
     });
-    does(&cluster, &["reload", "--yes"]);
+    run_ok(&cluster, &["reload", "--yes"]);
     cluster.wait("the new group waits for the new host", |status| status.group("g2").phase == "unknown");
     cluster.start_agent("h3");
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1"), ("g2", "h3")]);
     cluster.kill_agent("h3");
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1"), ("g2", "h2")]);
     cluster.reshape(|shape| shape.groups.retain(|group| group.root != "g1"));
-    does(&cluster, &["reload", "--yes"]);
+    run_ok(&cluster, &["reload", "--yes"]);
     assert!(cluster.status().groups.iter().all(|group| group.id != "g1"));
     assert!(cluster.is_placed("g0", "h0"));
-    assert!(cluster.is_active("g1", "h1") && cluster.is_active("g1c", "h1"), "it is left as it is");
+    assert!(
+        cluster.is_active("g1", "h1") && cluster.is_active("g1c", "h1"),
+        "a removed group must stay active"
+    );
     assert_eq!(cluster.history().iter().filter(|record| record.what == "stop").count(), before);
 }
 
-/// HALO's own status, from the same cluster.
+/// `halo status` shows the same cluster in HALO's format.
 #[test]
-fn halo_shows_it_in_its_own_words() {
+fn halo_status_uses_halos_format() {
     let mut cluster = Cluster::start(Shape::pair());
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
     cluster.wait_connected();

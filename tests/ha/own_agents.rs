@@ -1,4 +1,4 @@
-//! The resource agents of `conf/ocf`, and clones, under real managers and agents.
+//! Tests the resource agents in `conf/ocf`, and clones, with real managers and agents.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +8,8 @@ use harness::ha::{Cluster, GroupShape, Shape};
 use harness::{TestDirectory, write_program};
 use serde_json::json;
 
-/// An OCF root as the package installs it, with `lnetctl` and `lctl` that go by files in it: `HOST.down`, `NID.dead`.
+/// Creates an OCF root like the packaged one, with mocks of `lnetctl` and `lctl`. The files `HOST.down` and
+/// `NID.dead` in the root make the mocks report failures. Returns `None` if the test must be skipped.
 fn ocf_root() -> Option<TestDirectory> {
     if !rustix::process::geteuid().is_root() {
         harness::skip("own_resource_agents", "needs root, to write to /run");
@@ -29,7 +30,7 @@ fn ocf_root() -> Option<TestDirectory> {
     Some(root)
 }
 
-/// Prints as Lustre 2.17.57 does. A ping takes 20 ms, and the NID `fd00:0::1@tcp` is this host.
+/// Mock `lnetctl` with the output format of Lustre 2.17.57. The NID `fd00:0::1@tcp` belongs to this host.
 const LNETCTL: &str = r#"#!/bin/sh
 if [ "$1" = ping ]; then
     [ "$2" = --timeout ] && [ "$LUSTRE_VERSION" != 2.10.8 ] && [ ! -e "$OCF_ROOT/$4.dead" ] || exit 255
@@ -49,7 +50,7 @@ echo "net:
             status: $status"
 "#;
 
-/// From Lustre 2.16 on, the timeout of `lctl ping` is in milliseconds.
+/// Mock `lctl`. A ping takes 20 ms; from Lustre 2.16 on, the timeout of `lctl ping` is in milliseconds.
 const LCTL: &str = r#"#!/bin/sh
 case $1 in
 --version) echo "lctl ${LUSTRE_VERSION:-2.17.0}" ;;
@@ -61,7 +62,8 @@ ping)
 esac
 "#;
 
-/// Tells a score as `healthLNET` does, and like it fails only if that does.
+/// A resource agent that reports a score like `healthLNET`. Like that agent, it fails only if `attrd_updater`
+/// fails.
 const SCORE: &str = r#"#!/bin/sh
 host=$OCF_ROOT/$OCF_RESKEY_CRM_meta_on_node
 case $1 in
@@ -74,7 +76,8 @@ esac
 attrd_updater -n pingd -v $score -d 5s -q
 "#;
 
-/// Mounts a `volume` on a `path`, and finds it only there. Each mount is a line of `mounts`.
+/// A resource agent that mounts `volume` on `path` and checks only that path. Each mount is a line in the
+/// file `mounts`.
 const VOLUME: &str = r#"#!/bin/sh
 line="$OCF_RESKEY_CRM_meta_on_node $OCF_RESKEY_path"
 case $1 in
@@ -106,18 +109,18 @@ fn lines(path: &Path) -> Vec<String> {
     fs::read_to_string(path).unwrap_or_default().lines().map(str::to_owned).collect()
 }
 
-fn lives(pid: &str) -> bool {
+fn is_alive(pid: &str) -> bool {
     fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
 }
 
 #[test]
 fn a_command_is_kept_running_and_leaves_nothing_behind() {
     let Some(root) = ocf_root() else { return };
-    // Its child does not listen to SIGTERM.
+    // The command's child ignores SIGTERM.
     let command = "(trap '' TERM; exec sleep 300) & echo $! >>children; echo $$ >>leaders; wait";
     let job = resource("job", "exec", &[("command", command), ("directory", root.path().to_str().unwrap())]);
     let cluster = Cluster::start(pair(&root).group(job));
-    let living = |file: &str| lines(&root.join(file)).iter().map(|pid| lives(pid)).collect::<Vec<_>>();
+    let living = |file: &str| lines(&root.join(file)).iter().map(|pid| is_alive(pid)).collect::<Vec<_>>();
     cluster.wait_phase(&["job"], "running");
     let leader = lines(&root.join("leaders"))[0].parse().unwrap();
     rustix::process::kill_process(
@@ -125,17 +128,17 @@ fn a_command_is_kept_running_and_leaves_nothing_behind() {
         rustix::process::Signal::KILL,
     )
     .unwrap();
-    cluster.wait_until("it is started again", |_| living("leaders") == [false, true]);
+    cluster.wait_until("the command is restarted", |_| living("leaders") == [false, true]);
     assert_eq!(living("children"), [false, true]);
     cluster.command_with("stop", &json!({"target": "job"})).unwrap();
     assert_eq!([living("leaders"), living("children")], [[false; 2]; 2]);
 }
 
 #[test]
-fn a_command_that_cannot_run_says_so() {
+fn a_command_that_cannot_run_is_reported() {
     let Some(root) = ocf_root() else { return };
     let cluster = Cluster::start(pair(&root).group(resource("job", "exec", &[("command", "/nonexistent")])));
-    cluster.wait("it is told", |status| {
+    cluster.wait("the failure is reported", |status| {
         status.resource("job").failures.iter().any(|one| one.what.contains("ended at once"))
     });
 }
@@ -154,7 +157,7 @@ fn a_group_leaves_a_host_whose_network_is_down() {
         cluster.wait_phase(&["ost", &instances[0], &instances[1]], "running");
         cluster.command("hosts/h0/failback").unwrap();
         fs::write(root.join("h0.down"), "").unwrap();
-        cluster.wait("it has moved, and says why", |status| {
+        cluster.wait("the group has moved and an alert gives the reason", |status| {
             status.runs_on("ost", "h1") && status.has_alert(&instances[0], said)
         });
         assert_eq!((lines(&root.join("mounts")), cluster.fenced()), (vec!["h1 ost".to_owned()], vec![]));
@@ -208,10 +211,10 @@ fn at_home_on_h1(group: GroupShape) -> GroupShape {
 }
 
 #[test]
-fn what_an_agent_calls_unique_is_started_once() {
+fn resources_with_equal_unique_parameters_are_started_once() {
     let Some(root) = ocf_root() else { return };
     let cluster = Cluster::start(pair(&root).group(volume("a")).group(at_home_on_h1(volume("b"))));
-    cluster.wait("one runs, and the other one is told of", |status| {
+    cluster.wait("one group runs and the other has an alert", |status| {
         let phases = ["a", "b"].map(|name| status.group(name).phase.as_str());
         phases.contains(&"running") && phases.contains(&"frozen") && status.has_alert("b", "the same as a")
     });
@@ -219,13 +222,13 @@ fn what_an_agent_calls_unique_is_started_once() {
 }
 
 #[test]
-fn what_an_agent_calls_unique_is_known_under_a_new_name() {
+fn a_renamed_resource_is_recognized_by_its_unique_parameters() {
     let Some(root) = ocf_root() else { return };
     let mut cluster = Cluster::start(pair(&root).group(volume("a")));
     cluster.wait_phase(&["a"], "running");
     cluster.reshape(|shape| shape.groups = vec![at_home_on_h1(volume("b"))]);
     cluster.command("reload").unwrap();
-    cluster.wait("it waits for the old one", |status| status.has_alert("b", "a is active on h0"));
+    cluster.wait("an alert reports that b waits for a", |status| status.has_alert("b", "a is active on h0"));
     assert_eq!(lines(&root.join("mounts")), ["h0 a"]);
     for verb in ["stop", "start"] {
         cluster.command_with(verb, &json!({"target": "b"})).unwrap();

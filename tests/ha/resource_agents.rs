@@ -1,4 +1,4 @@
-//! Resource agents of the distribution (package resource-agents) under real agents of ours.
+//! Tests the distribution's resource agents (package resource-agents) with real HA agents.
 
 use std::fs;
 use std::path::Path;
@@ -9,12 +9,13 @@ use serde_json::json;
 
 const ROOT: &str = "/usr/lib/ocf";
 
-/// Whether such an agent is there; `tests/run.sh` installs them.
+/// Asserts that a `heartbeat` resource agent is installed. `tests/run.sh` installs them.
 fn assert_installed(agent: &str) {
     assert!(Path::new(ROOT).join("resource.d/heartbeat").join(agent).exists(), "install resource-agents");
 }
 
-/// A name that no other test on this machine uses: these agents keep files in /run, whatever the test's directory is.
+/// Returns a resource name that no other test on this machine uses. These agents keep files in /run, outside
+/// the test's directory.
 fn unique(name: &str) -> String {
     format!("{name}-{}", std::process::id())
 }
@@ -26,7 +27,7 @@ fn group(kind: &str, root: &str, home: &str, failover: &[&str]) -> GroupShape {
     group
 }
 
-/// HALO passes no name of the instance, so that all resources of this agent share one file.
+/// HALO passes no instance name, so there all `Dummy` resources share one state file.
 #[test]
 fn two_dummies_do_not_collide() {
     assert_installed("Dummy");
@@ -34,7 +35,7 @@ fn two_dummies_do_not_collide() {
     let two = unique("two");
     let dummy = |name: &str| {
         let mut dummy = group("Dummy", name, "h0", &[]);
-        // It means nothing, but no two resources may be the same thing.
+        // The parameter has no effect, but the configuration rejects two resources with identical parameters.
         dummy.parameters.insert("fake".to_owned(), name.to_owned());
         dummy
     };
@@ -45,12 +46,12 @@ fn two_dummies_do_not_collide() {
     cluster.wait_phase(&[&one], "stopped");
     cluster.settle();
     let status = cluster.wait_phase(&[&two], "running");
-    assert!(status.resource(&two).failures.is_empty(), "it ran all the time");
+    assert!(status.resource(&two).failures.is_empty(), "the other resource must keep running");
     cluster.command_with("stop", &json!({"target": two})).unwrap();
     cluster.wait_phase(&[&two], "stopped");
 }
 
-/// HALO's example of NFS: each host mounts the same export, and may take over the other's mount.
+/// HALO's NFS example: both hosts mount the same export, and each can take over the other's mount.
 #[test]
 fn an_export_of_another_machine_is_mounted_on_both_hosts() {
     let mut shape = Shape::pair();
@@ -63,16 +64,17 @@ fn an_export_of_another_machine_is_mounted_on_both_hosts() {
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
     assert!(cluster.is_active("g0", "h0") && cluster.is_active("g1", "h1"));
 
-    // An export needs no proof: h1 may mount it before the harness has cleared what was active on h0.
+    // An export needs no proof of inactivity, so h1 may mount it before the harness has cleared the mount on
+    // h0.
     cluster.expect_double();
     cluster.power_off("h0");
     cluster.wait_placed(&[("g0", "h1"), ("g1", "h1")]);
-    assert_eq!(cluster.count("stop", "g1", "h1"), 0, "the other's mount is none of its business");
+    assert_eq!(cluster.count("stop", "g1", "h1"), 0, "the existing mount on h1 must not be stopped");
 }
 
-/// A slow start delays nothing else on that host, and is not taken for a failure.
+/// A slow start does not delay other resources on the host and does not count as a failure.
 #[test]
-fn a_slow_start_delays_nobody() {
+fn a_slow_start_does_not_delay_other_resources() {
     assert_installed("Delay");
     let slow = unique("slow");
     let quick = unique("quick");
@@ -82,7 +84,7 @@ fn a_slow_start_delays_nobody() {
     }
     let shape = Shape::hosts(1).ocf_root(ROOT).group(delayed).group(group("Dummy", &quick, "h0", &[]));
     let cluster = Cluster::start(shape);
-    cluster.wait("one runs while the other still starts", |status| {
+    cluster.wait("one resource runs while the other is still starting", |status| {
         status.group(&quick).phase == "running" && status.seen(&slow, "h0") == "starting"
     });
     let status = cluster.wait_phase(&[&slow, &quick], "running");
@@ -93,13 +95,13 @@ fn a_slow_start_delays_nobody() {
     cluster.wait_phase(&[&slow, &quick], "stopped");
 }
 
-/// Our own agent for units of systemd, with every state that a unit may have (ActiveState in systemd's D-Bus API).
+/// Tests the `systemd` resource agent with each `ActiveState` of systemd's D-Bus API.
 #[test]
-fn states_of_units_are_understood() {
+fn systemd_unit_states_map_to_ocf_exit_codes() {
     let directory = tempfile::tempdir().unwrap();
     let systemctl = directory.path().join("systemctl");
-    let code = |says: &str| {
-        fs::write(&systemctl, format!("#!/bin/sh\n{says}\n")).unwrap();
+    let code = |script: &str| {
+        fs::write(&systemctl, format!("#!/bin/sh\n{script}\n")).unwrap();
         Command::new("chmod").arg("+x").arg(&systemctl).status().unwrap();
         let path = format!("{}:{}", directory.path().display(), std::env::var("PATH").unwrap());
         let agent = Path::new(env!("CARGO_MANIFEST_DIR")).join("conf/ocf/systemd");
@@ -114,10 +116,10 @@ fn states_of_units_are_understood() {
         assert_eq!(state(name), Some(wanted), "{name}");
     }
     assert_eq!(code("echo LoadState=not-found; echo ActiveState=inactive"), Some(5));
-    // Without an answer it may well run.
+    // If systemctl fails, the unit may still be running, so the result must not be "not running".
     assert_eq!(code("echo 'Failed to connect to bus' >&2; exit 1"), Some(1));
     let stopping = "[ -e $0.2 ] && state=inactive || state=deactivating; : > $0.2; echo LoadState=loaded; echo ActiveState=$state";
-    assert_eq!(code(stopping), Some(7), "only once it has stopped");
+    assert_eq!(code(stopping), Some(7), "monitor must wait until the unit has stopped");
 }
 
 fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
@@ -127,7 +129,7 @@ fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }
 
-/// A loop device with a file system, while this lives.
+/// A loop device with an ext4 file system, detached on drop.
 struct Disk(String);
 
 impl Disk {
@@ -145,7 +147,8 @@ impl Drop for Disk {
     }
 }
 
-/// Each host has mounts of its own. The file system moves with what is on it, and a dead host's mount is gone with it.
+/// Each host has its own mount namespace. The file system moves with its data, and the mount of a dead host
+/// disappears.
 #[test]
 fn a_file_system_fails_over() {
     assert_installed("Filesystem");
@@ -169,14 +172,17 @@ fn a_file_system_fails_over() {
     shape.agent_prefix = ["unshare", "--mount", "--propagation", "private"].map(str::to_owned).to_vec();
     let mut cluster = Cluster::start(shape);
     let on = |cluster: &Cluster, host: &str| {
-        cluster.wait("it is mounted", |status| status.runs_on(&name, host));
+        cluster.wait("the file system is mounted", |status| status.runs_on(&name, host));
         fs::read_to_string(cluster.inside(host, &point).join("who")).unwrap_or_default()
     };
     assert_eq!(on(&cluster, "h0"), "");
     fs::write(cluster.inside("h0", &point).join("who"), "h0").unwrap();
     cluster.command_with(&format!("groups/{name}/move"), &json!({"to": "h1"})).unwrap();
-    assert_eq!(on(&cluster, "h1"), "h0", "what was written on one is there on the other");
-    assert!(fs::read_dir(cluster.inside("h0", &point)).unwrap().next().is_none(), "it is mounted once");
+    assert_eq!(on(&cluster, "h1"), "h0", "data written on h0 must be readable on h1");
+    assert!(
+        fs::read_dir(cluster.inside("h0", &point)).unwrap().next().is_none(),
+        "the file system must be unmounted on h0"
+    );
     cluster.kill_agent("h1");
     assert_eq!(on(&cluster, "h0"), "h0");
     assert_eq!(cluster.fenced(), ["h1 off"]);
@@ -185,7 +191,8 @@ fn a_file_system_fails_over() {
     drop(cluster);
 }
 
-/// Whatever its agent says: a device that is mounted on a host is in use there.
+/// A device that is mounted on a host counts as in use there, even if its resource agent reports "not
+/// running".
 #[test]
 fn a_mounted_device_is_not_stopped() {
     if !rustix::process::geteuid().is_root() {
@@ -204,7 +211,8 @@ fn a_mounted_device_is_not_stopped() {
     group.children.clear();
     group.parameters.insert("device".to_owned(), disk.0.clone());
     let cluster = Cluster::start(Shape::hosts(1).group(group));
-    let status = cluster.wait("it is seen", |status| status.seen("g0", "h0") == "error");
+    let status =
+        cluster.wait("the resource is in the error state", |status| status.seen("g0", "h0") == "error");
     let comment = status.resource("g0").on["h0"].comment.clone().unwrap_or_default();
     let unmounted = run("umount", &[point.to_str().unwrap()]);
     assert!(comment.contains("not running (7), but") && comment.contains(" is mounted on "), "{comment}");
@@ -213,8 +221,8 @@ fn a_mounted_device_is_not_stopped() {
     cluster.wait_phase(&["g0"], "running");
 }
 
-/// `heartbeat/ZFS` says "not running" of a pool that is imported and faulted. It is exported before it is imported again. The
-/// `zpool` of this test has one pool, and is in its place for the agent alone.
+/// `heartbeat/ZFS` reports "not running" for a pool that is imported but faulted. Such a pool must be
+/// exported before it is imported again. The mock `zpool` has one pool and is visible only to the agent.
 #[test]
 fn a_faulted_pool_is_exported_first() {
     assert_installed("ZFS");
@@ -249,7 +257,7 @@ esac
     cluster.wait_phase(&["pool"], "running");
     fs::write(scratch.join("pool"), "FAULTED\n").unwrap();
     let log = || fs::read_to_string(scratch.join("log")).unwrap_or_default();
-    cluster.wait_until("it is imported again", |_| log().matches("import").count() >= 2);
+    cluster.wait_until("the pool is imported again", |_| log().matches("import").count() >= 2);
     assert_eq!(log(), "import\nexport\nimport\n");
     let status = cluster.wait_phase(&["pool"], "running");
     let failure = &status.resource("pool").failures[0];
@@ -258,7 +266,7 @@ esac
     cluster.wait_phase(&["pool"], "stopped");
 }
 
-/// An address in a network of its own: started, started again when somebody takes it away, stopped.
+/// An IP address in a network namespace is started, restarted after its manual removal, and stopped.
 #[test]
 fn an_address_is_kept() {
     assert_installed("IPaddr2");
@@ -296,14 +304,14 @@ fn an_address_is_kept() {
     shape.agent_prefix = ["ip", "netns", "exec", &namespace].map(str::to_owned).to_vec();
     shape.manager_prefix.clone_from(&shape.agent_prefix);
     let cluster = Cluster::start(shape);
-    let is_there = || ip(&["-4", "address", "show"]).is_ok_and(|shown| shown.contains("198.51.100.7/24"));
+    let has_address = || ip(&["-4", "address", "show"]).is_ok_and(|shown| shown.contains("198.51.100.7/24"));
     cluster.wait_phase(&[&name], "running");
-    assert!(is_there());
+    assert!(has_address());
     ip(&["address", "del", "198.51.100.7/24", "dev", "public"]).unwrap();
-    cluster.wait("that is noticed", |status| !status.resource(&name).failures.is_empty());
+    cluster.wait("the missing address is detected", |status| !status.resource(&name).failures.is_empty());
     cluster.wait_phase(&[&name], "running");
-    assert!(is_there());
+    assert!(has_address());
     cluster.command_with("stop", &json!({"target": name})).unwrap();
     cluster.wait_phase(&[&name], "stopped");
-    assert!(!is_there());
+    assert!(!has_address());
 }

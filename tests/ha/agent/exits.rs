@@ -1,4 +1,4 @@
-//! An agent that cannot start: the service manager tries again what may be better the next time, and only that.
+//! Exit codes of an agent that cannot start. systemd restarts it only after errors that may be temporary.
 
 use std::process::Command;
 
@@ -7,7 +7,7 @@ use harness::{Programs, TestDirectory};
 use super::player::Agent;
 
 #[test]
-fn only_what_the_user_has_to_change_ends_for_good() {
+fn only_configuration_errors_exit_with_64() {
     let other = Agent::start("exits");
     let taken = other.connect().peer_addr().unwrap().port().to_string();
     let used = other.file("agent");

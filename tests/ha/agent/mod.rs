@@ -1,4 +1,4 @@
-//! The agent as a real process, with managers played by hand that speak its protocol.
+//! Tests the agent as a real process, with mock managers that use its protocol.
 
 mod epochs;
 mod exits;

@@ -1,4 +1,4 @@
-//! Operations: their environment, their results, their limits, and what they leave behind.
+//! Tests the environment, results and limits of operations, and the processes that they leave behind.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,12 +14,12 @@ use super::player::{Agent, DONE, id};
 const MONITOR: Action = Action::Monitor { depth: 10, interval_ms: 3000 };
 
 #[test]
-fn resource_agents_find_the_environment_of_the_standard() {
+fn resource_agents_get_the_standard_ocf_environment() {
     let agent = Agent::with("environment", &["--test-id", "77"]);
     let mut manager = agent.manager(1);
     let file = agent.file("env");
     let say = format!("env > {file}; pwd >> {file}; umask >> {file}; readlink /proc/self/fd/0 >> {file}");
-    assert_eq!(manager.does("ost1", MONITOR, &say).outcome, DONE);
+    assert_eq!(manager.execute("ost1", MONITOR, &say).outcome, DONE);
     let text = fs::read_to_string(&file).unwrap();
     let has = |line: &str| assert!(text.lines().any(|found| found == line), "no {line} in\n{text}");
     has(&format!("OCF_ROOT={}", agent.file("ocf")));
@@ -41,9 +41,9 @@ fn resource_agents_find_the_environment_of_the_standard() {
     ] {
         has(line);
     }
-    // Nothing of the agent's own environment.
+    // The agent's own environment is not inherited.
     assert!(!text.contains("CARGO"), "{text}");
-    assert_eq!(manager.does("ost1", Action::Probe, &say).outcome, DONE);
+    assert_eq!(manager.execute("ost1", Action::Probe, &say).outcome, DONE);
     let text = fs::read_to_string(&file).unwrap();
     assert!(text.contains("OCF_RESKEY_CRM_meta_interval=0\n"), "a probe is a monitor without an interval");
     assert!(!text.contains("OCF_CHECK_LEVEL"), "{text}");
@@ -53,18 +53,18 @@ fn resource_agents_find_the_environment_of_the_standard() {
 fn two_dummies_do_not_collide() {
     let agent = Agent::with("dummies", &["--ocf-root", "/usr/lib/ocf"]);
     let mut manager = agent.manager(1);
-    let mut does = |resource: &str, action| {
+    let mut execute = |resource: &str, action| {
         let state = agent.file(&format!("{resource}.state"));
         let parameters = BTreeMap::from([("state".to_owned(), state)]);
         let order = manager.order_of("heartbeat/Dummy", resource, action, parameters, None);
         manager.finished(order).outcome
     };
-    assert_eq!(does("a", Action::Probe), Outcome::Exited(7));
-    assert_eq!(does("a", Action::Start), DONE);
-    assert_eq!(does("a", Action::Probe), DONE);
-    assert_eq!(does("b", Action::Probe), Outcome::Exited(7));
-    assert_eq!(does("a", Action::Stop), DONE);
-    assert_eq!(does("a", Action::Probe), Outcome::Exited(7));
+    assert_eq!(execute("a", Action::Probe), Outcome::Exited(7));
+    assert_eq!(execute("a", Action::Start), DONE);
+    assert_eq!(execute("a", Action::Probe), DONE);
+    assert_eq!(execute("b", Action::Probe), Outcome::Exited(7));
+    assert_eq!(execute("a", Action::Stop), DONE);
+    assert_eq!(execute("a", Action::Probe), Outcome::Exited(7));
 }
 
 #[test]
@@ -73,25 +73,29 @@ fn every_exit_code_arrives_with_its_reason() {
     let mut manager = agent.manager(1);
     for code in [0, 1, 2, 5, 6, 7, 8, 9, 124, 125, 126, 137, 190, 191, 255] {
         let say = format!("echo first >&2; echo ocf-exit-reason:because $1 >&2; echo last >&2; exit {code}");
-        let finished = manager.does("r", MONITOR, &say);
+        let finished = manager.execute("r", MONITOR, &say);
         assert_eq!(finished.outcome, Outcome::Exited(code));
         assert_eq!(
             (finished.reason.as_str(), finished.unfinished),
             ("because monitor | first | last", false)
         );
-        assert_eq!(finished.advised_interval_ms, Some(7000), "as its meta-data say");
+        assert_eq!(
+            finished.advised_interval_ms,
+            Some(7000),
+            "the interval must come from the resource agent's meta-data"
+        );
     }
-    let killed = manager.does("r", Action::Probe, "kill -SEGV $$");
+    let killed = manager.execute("r", Action::Probe, "kill -SEGV $$");
     assert_eq!(killed.outcome, Outcome::Signaled(11));
 }
 
 #[test]
-fn a_hanging_operation_delays_nobody_and_is_ended() {
+fn a_hanging_operation_delays_no_other_and_is_killed() {
     let agent = Agent::start("hang");
     let mut manager = agent.manager(1);
     let parameters = BTreeMap::from([("say".to_owned(), "trap '' TERM; sleep 1000; sleep 1000".to_owned())]);
     let hanging = manager.order_of("test/Script", "a", Action::Stop, parameters, Some(300));
-    assert_eq!(manager.does("b", Action::Start, "exit 0").outcome, DONE);
+    assert_eq!(manager.execute("b", Action::Start, "exit 0").outcome, DONE);
     let busy = manager.order("a", Action::Probe, "exit 0");
     manager.wait("a refusal", |message| match message {
         FromAgent::Refused { order, reason } if *order == busy => {
@@ -105,7 +109,11 @@ fn a_hanging_operation_delays_nobody_and_is_ended() {
     if finished.unfinished {
         manager.emptied(hanging);
     }
-    assert_eq!(manager.does("a", Action::Probe, "exit 7").outcome, Outcome::Exited(7), "it is free again");
+    assert_eq!(
+        manager.execute("a", Action::Probe, "exit 7").outcome,
+        Outcome::Exited(7),
+        "the resource must accept operations again"
+    );
 }
 
 #[test]
@@ -188,16 +196,16 @@ fn processes_of_a_started_resource_live_until_it_is_stopped() {
     let agent = Agent::start("daemon");
     let mut manager = agent.manager(1);
     let file = agent.file("pid");
-    // It keeps standard error open, and writes to it when nobody reads any more.
+    // The daemon keeps standard error open and writes to it after the agent has stopped reading.
     let say = format!(
         "setsid sh -c 'echo $$ > {file}; while :; do echo alive >&2; sleep 0.1; done' & while [ ! -s {file} ]; do :; done"
     );
-    let started = manager.does("a", Action::Start, &say);
+    let started = manager.execute("a", Action::Start, &say);
     assert_eq!((started.outcome, started.unfinished), (DONE, false));
-    assert_eq!(manager.does("a", MONITOR, "exit 0").outcome, DONE);
+    assert_eq!(manager.execute("a", MONITOR, "exit 0").outcome, DONE);
     let process = format!("/proc/{}/cwd", fs::read_to_string(&file).unwrap().trim());
     assert!(fs::exists(&process).unwrap());
-    // This stop leaves it alive: the agent does not.
+    // This stop action leaves the daemon running, so the agent must kill it.
     let order = manager.order("a", Action::Stop, "exit 0");
     let stopped = manager.finished(order);
     assert_eq!((stopped.outcome, stopped.unfinished), (DONE, true));
@@ -206,12 +214,12 @@ fn processes_of_a_started_resource_live_until_it_is_stopped() {
 }
 
 #[test]
-fn output_without_end_is_bounded() {
+fn huge_output_is_truncated() {
     let agent = Agent::start("output");
     let mut manager = agent.manager(1);
     let say = "head -c 100000000 /dev/zero | tr '\\0' x >&2; head -c 100000000 /dev/zero; echo >&2; \
                echo ocf-exit-reason:at the end >&2; exit 1";
-    let finished = manager.does("a", Action::Start, say);
+    let finished = manager.execute("a", Action::Start, say);
     assert_eq!(finished.outcome, Outcome::Exited(1));
     assert!(
         finished.reason.starts_with("at the end | xxx") && finished.reason.len() == 500,
@@ -252,8 +260,8 @@ fn an_operation_that_is_abandoned_before_it_begins_never_begins() {
     let order = manager.order_of("test/Slow", "a", Action::Start, BTreeMap::new(), None);
     assert!(poll(patience(), || fs::metadata(&asked).ok()).is_some());
     manager.send(&ToAgent::Abandon { order });
-    // What was sent before this has been heard.
-    manager.does("b", Action::Probe, "exit 0");
+    // Messages are processed in order, so the agent has received `Abandon` when this probe finishes.
+    manager.execute("b", Action::Probe, "exit 0");
     fs::write(&go, "").unwrap();
     let finished = manager.finished(order);
     assert_eq!((finished.outcome, finished.unfinished), (Outcome::Signaled(9), false));

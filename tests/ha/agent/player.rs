@@ -1,4 +1,4 @@
-//! An agent with resource agents of the test's own, and managers played by hand.
+//! Test support: a real agent with a scriptable resource agent, and a mock manager.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,7 +17,7 @@ use coordinatool_ha_model::protocol::{
 };
 use harness::{Process, Programs, TestDirectory, patience, poll};
 
-/// A resource agent whose parameter `say` is a shell command for each action, with `$1` the action.
+/// A resource agent that runs its parameter `say` as a shell command for each action. `$1` is the action.
 const SCRIPT: &str = r#"#!/bin/sh
 [ "$1" = meta-data ] && { echo '<resource-agent name="script"><actions><action name="start" timeout="30s"/><action name="monitor" timeout="30s" interval="7s"/></actions></resource-agent>'; exit 0; }
 eval "$OCF_RESKEY_say"
@@ -36,7 +36,8 @@ impl Agent {
         Self::with(name, &[])
     }
 
-    /// With its state on a file system of 64 KiB; `None` where nothing can be mounted.
+    /// Starts an agent with its state on a 64 KiB file system. Returns `None` and skips the test if mounting
+    /// is not possible.
     pub fn on_a_small_disk(name: &str) -> Option<Self> {
         let directory = TestDirectory::new(name);
         let state = directory.subdirectory("agent");
@@ -49,7 +50,7 @@ impl Agent {
         Some(Self::within(directory, &[]))
     }
 
-    /// With more options.
+    /// Starts an agent with additional options.
     pub fn with(name: &str, options: &[&str]) -> Self {
         Self::within(TestDirectory::new(name), options)
     }
@@ -64,7 +65,7 @@ impl Agent {
         Self { directory, process, options, root }
     }
 
-    /// Kills it and starts it again.
+    /// Kills the agent and starts it again.
     pub fn restart(&mut self) {
         self.process.kill();
         let _ = fs::remove_file(self.directory.join("address"));
@@ -74,20 +75,20 @@ impl Agent {
     pub fn connect(&self) -> TcpStream {
         let address = self.directory.join("address");
         let found = poll(patience(), || fs::read_to_string(&address).ok());
-        let address = found.unwrap_or_else(|| panic!("the agent does not listen: {}", self.process.log()));
+        let address = found.unwrap_or_else(|| panic!("the agent is not listening: {}", self.process.log()));
         TcpStream::connect(address.trim()).unwrap()
     }
 
-    /// A manager that has sealed it.
+    /// Connects a manager and registers its epoch.
     pub fn manager(&self, epoch: u64) -> Manager {
-        let mut manager = self.stranger(1, epoch);
+        let mut manager = self.connect_manager(1, epoch);
         manager.welcome();
         manager.seal();
         manager
     }
 
-    /// A manager that has said nothing yet.
-    pub fn stranger(&self, id: u64, epoch: u64) -> Manager {
+    /// Connects a manager that has not sent any message yet.
+    pub fn connect_manager(&self, id: u64, epoch: u64) -> Manager {
         Manager {
             stream: self.connect(),
             host: host(&self.directory),
@@ -100,18 +101,18 @@ impl Agent {
             unfinished: Vec::new(),
             heartbeat: 0,
             number: 0,
-            heard: Vec::new(),
+            received: Vec::new(),
         }
     }
 
-    /// The mount point of the cgroup hierarchy that it uses, from its log.
+    /// Returns the mount point of the agent's cgroup hierarchy, as found in its log.
     pub fn cgroup_hierarchy(&self) -> Option<PathBuf> {
         let log = self.process.log();
         let (_, rest) = log.split_once("a cgroup of its own below ")?;
         Some(Path::new(rest.split(' ').next()?).parent()?.to_owned())
     }
 
-    /// A file that scripts of the test may use.
+    /// Returns the path of a file in the test's directory.
     pub fn file(&self, name: &str) -> String {
         self.directory.join(name).display().to_string()
     }
@@ -120,7 +121,7 @@ impl Agent {
 impl Drop for Agent {
     fn drop(&mut self) {
         self.process.kill();
-        // What it started has its agent's name in its environment.
+        // Remove the agent's cgroups, whose names start with this prefix.
         let marks = format!("coordinatool-agent-{}", host(&self.directory));
         for mount in ["/sys/fs/cgroup", "/sys/fs/cgroup/unified", "/sys/fs/cgroup/freezer"] {
             for entry in fs::read_dir(mount).into_iter().flatten().flatten() {
@@ -145,7 +146,7 @@ fn remove(cgroup: &Path) {
     poll(Duration::from_secs(5), || fs::remove_dir(cgroup).ok());
 }
 
-/// Hosts of different tests have different names.
+/// Returns a host name that is unique to the test.
 pub fn host(directory: &TestDirectory) -> String {
     directory.path().file_name().unwrap().to_string_lossy().into_owned()
 }
@@ -164,7 +165,7 @@ fn spawn(directory: &TestDirectory, root: &Path, options: &[String]) -> Process 
     Process::spawn("agent", command, &directory.join("agent.log"))
 }
 
-/// A connection of a manager.
+/// A mock manager's connection to the agent.
 pub struct Manager {
     pub stream: TcpStream,
     host: String,
@@ -175,11 +176,11 @@ pub struct Manager {
     pub fresh_ms: u64,
     pub welcome: Option<Welcome>,
     pub unfinished: Vec<Unfinished>,
-    /// The last heartbeat.
+    /// The number of the last heartbeat received.
     pub heartbeat: u64,
     number: u64,
-    /// What nobody asked for yet.
-    heard: Vec<FromAgent>,
+    /// Received messages that no `wait` has consumed yet.
+    received: Vec<FromAgent>,
 }
 
 impl Manager {
@@ -221,7 +222,7 @@ impl Manager {
         });
     }
 
-    /// An order for a resource with the script `say`; returns its name.
+    /// Sends an operation that runs the shell command `say`, and returns the operation's id.
     pub fn order(&mut self, resource: &str, action: Action, say: &str) -> OrderId {
         let parameters = BTreeMap::from([("say".to_owned(), say.to_owned())]);
         self.order_of("test/Script", resource, action, parameters, Some(20_000))
@@ -272,9 +273,9 @@ impl Manager {
         (welcome.boot.clone(), welcome.agent)
     }
 
-    /// The end of an order.
+    /// Waits for the result of an operation.
     pub fn finished(&mut self, order: OrderId) -> Finished {
-        self.wait(&format!("the end of {order}"), |message| match message {
+        self.wait(&format!("the result of {order}"), |message| match message {
             FromAgent::Finished(finished) if finished.order == order => Some(finished.clone()),
             FromAgent::Refused { order: refused, reason } if *refused == order => {
                 panic!("refused: {reason:?}")
@@ -284,43 +285,43 @@ impl Manager {
     }
 
     pub fn emptied(&mut self, order: OrderId) {
-        self.wait(&format!("{order} to be emptied"), |message| {
+        self.wait(&format!("all processes of {order} to exit"), |message| {
             matches!(message, FromAgent::Emptied { order: emptied, .. } if *emptied == order).then_some(())
         });
     }
 
-    /// Runs an order to its end.
-    pub fn does(&mut self, resource: &str, action: Action, say: &str) -> Finished {
+    /// Sends an operation and waits for its result.
+    pub fn execute(&mut self, resource: &str, action: Action, say: &str) -> Finished {
         let order = self.order(resource, action, say);
         self.finished(order)
     }
 
-    /// Waits for a message, and keeps the others for later.
+    /// Waits for a message that `wanted` accepts, and keeps the other messages for later.
     pub fn wait<T>(&mut self, what: &str, mut wanted: impl FnMut(&FromAgent) -> Option<T>) -> T {
         let deadline = Instant::now() + patience();
-        let mut looked = 0;
+        let mut checked = 0;
         loop {
-            while looked < self.heard.len() {
-                if let FromAgent::Heartbeat { number } = &self.heard[looked] {
+            while checked < self.received.len() {
+                if let FromAgent::Heartbeat { number } = &self.received[checked] {
                     self.heartbeat = *number;
                 }
-                if let Some(found) = wanted(&self.heard[looked]) {
-                    self.heard.remove(looked);
+                if let Some(found) = wanted(&self.received[checked]) {
+                    self.received.remove(checked);
                     return found;
                 }
-                looked += 1;
+                checked += 1;
             }
-            self.heard.retain(|message| !matches!(message, FromAgent::Heartbeat { .. }));
-            looked = self.heard.len();
-            assert!(Instant::now() < deadline, "no {what}, but {:?}", self.heard);
+            self.received.retain(|message| !matches!(message, FromAgent::Heartbeat { .. }));
+            checked = self.received.len();
+            assert!(Instant::now() < deadline, "timed out waiting for {what}; received: {:?}", self.received);
             match self.read(deadline) {
-                Some(message) => self.heard.push(message),
-                None => panic!("closed while waiting for {what}; before: {:?}", self.heard),
+                Some(message) => self.received.push(message),
+                None => panic!("connection closed while waiting for {what}; received: {:?}", self.received),
             }
         }
     }
 
-    /// The next message; `None` when the connection is closed.
+    /// Returns the next message, or `None` if the connection is closed.
     fn read(&mut self, deadline: Instant) -> Option<FromAgent> {
         loop {
             if let Some(message) = self.decoder.pop().unwrap() {
@@ -333,7 +334,7 @@ impl Manager {
                 Ok(0) => return None,
                 Ok(read) => self.decoder.push(&bytes[..read]),
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
-                    panic!("nothing is said any more")
+                    panic!("timed out waiting for a message from the agent")
                 }
                 Err(_) => return None,
             }
@@ -347,7 +348,7 @@ impl Manager {
     }
 }
 
-/// Success.
+/// The outcome of a successful operation.
 pub const DONE: Outcome = Outcome::Exited(0);
 
 pub fn id(name: &str) -> ResourceId {

@@ -1,4 +1,4 @@
-//! An agent that is killed and comes back.
+//! Tests an agent that is killed and restarted.
 
 use std::fs;
 use std::process::Command;
@@ -10,8 +10,8 @@ use harness::{Programs, TestDirectory, patience, poll};
 
 use super::player::{Agent, DONE, Manager};
 
-fn exists(path: &str) {
-    assert!(poll(patience(), || fs::metadata(path).ok()).is_some(), "no {path}");
+fn wait_for_file(path: &str) {
+    assert!(poll(patience(), || fs::metadata(path).ok()).is_some(), "{path} was not created");
 }
 
 #[test]
@@ -22,11 +22,11 @@ fn a_start_goes_on_while_the_agent_is_restarted_and_is_unfinished_until_it_ends(
         let go = agent.file("go");
         let ended = agent.file("ended");
         let mut manager = agent.manager(1);
-        let say = format!(
+        let script = format!(
             "touch {begun}; while [ ! -e {go} ]; do echo waiting >&2; sleep 0.05; done; touch {ended}; exit 0"
         );
-        let order = manager.order("a", Action::Start, &say);
-        exists(&begun);
+        let order = manager.order("a", Action::Start, &script);
+        wait_for_file(&begun);
         agent.restart();
         let mut manager = agent.manager(2);
         let unfinished: Vec<_> =
@@ -35,25 +35,30 @@ fn a_start_goes_on_while_the_agent_is_restarted_and_is_unfinished_until_it_ends(
         fs::write(&go, "").unwrap();
         let finished = manager.finished(order);
         assert_eq!((finished.outcome, finished.unfinished), (Outcome::Lost, false));
-        exists(&ended);
+        wait_for_file(&ended);
         manager.emptied(order);
-        assert_eq!(manager.does("a", Action::Probe, "exit 0").outcome, DONE, "it may be looked at now");
+        assert_eq!(
+            manager.execute("a", Action::Probe, "exit 0").outcome,
+            DONE,
+            "the resource must accept a probe now"
+        );
     }
 }
 
 #[test]
-fn what_was_started_survives_the_agent() {
+fn a_started_resource_survives_an_agent_restart() {
     let mut agent = Agent::start("survives");
     let file = agent.file("pid");
     let mut manager = agent.manager(1);
-    let say = format!("setsid sh -c 'echo $$ > {file}; exec sleep 1000' & while [ ! -s {file} ]; do :; done");
-    assert_eq!(manager.does("a", Action::Start, &say).outcome, DONE);
+    let script =
+        format!("setsid sh -c 'echo $$ > {file}; exec sleep 1000' & while [ ! -s {file} ]; do :; done");
+    assert_eq!(manager.execute("a", Action::Start, &script).outcome, DONE);
     let process = format!("/proc/{}/cwd", fs::read_to_string(&file).unwrap().trim());
     agent.restart();
     let mut manager = agent.manager(2);
     assert!(manager.unfinished.is_empty(), "{:?}", manager.unfinished);
     assert!(fs::exists(&process).unwrap());
-    // And its stop still knows what belongs to it.
+    // After the restart, a stop still finds the resource's processes.
     let order = manager.order("a", Action::Stop, "exit 0");
     assert!(manager.finished(order).unfinished);
     manager.emptied(order);
@@ -61,14 +66,14 @@ fn what_was_started_survives_the_agent() {
 }
 
 #[test]
-fn a_result_that_nobody_heard_is_told_to_the_next_manager() {
+fn an_undelivered_result_is_sent_to_the_next_manager() {
     let agent = Agent::start("result");
     let begun = agent.file("begun");
     let go = agent.file("go");
     let mut manager = agent.manager(1);
-    let say = format!("touch {begun}; while [ ! -e {go} ]; do sleep 0.02; done; exit 0");
-    let order = manager.order("a", Action::Start, &say);
-    exists(&begun);
+    let script = format!("touch {begun}; while [ ! -e {go} ]; do sleep 0.02; done; exit 0");
+    let order = manager.order("a", Action::Start, &script);
+    wait_for_file(&begun);
     drop(manager);
     fs::write(&go, "").unwrap();
     let mut next = agent.manager(2);
@@ -79,24 +84,25 @@ fn a_result_that_nobody_heard_is_told_to_the_next_manager() {
     assert_eq!(finished.outcome, DONE);
 }
 
-/// Begins a start of "a" that leaves a daemon and ends while no agent is there; returns the file with the daemon's cwd.
+/// Begins a start of the resource "a" that spawns a daemon and finishes while the agent is down. Returns a
+/// new manager, the operation's id, and the daemon's `/proc/PID/cwd` path.
 fn start_that_ends_unseen(agent: &mut Agent) -> (Manager, OrderId, String) {
     let [begun, file, ended] = ["begun", "pid", "ended"].map(|name| agent.file(name));
     let mut manager = agent.manager(1);
-    let say = format!(
+    let script = format!(
         "case $1 in start) setsid sh -c 'echo $$ > {file}; exec sleep 1000' & touch {begun}; \
          while [ -d /proc/{} ]; do sleep 0.02; done; touch {ended};; esac",
         agent.process.id()
     );
-    let order = manager.order("a", Action::Start, &say);
-    exists(&begun);
-    exists(&file);
+    let order = manager.order("a", Action::Start, &script);
+    wait_for_file(&begun);
+    wait_for_file(&file);
     agent.process.kill();
-    exists(&ended);
+    wait_for_file(&ended);
     agent.restart();
     let process = format!("/proc/{}/cwd", fs::read_to_string(&file).unwrap().trim());
     let mut manager = agent.manager(2);
-    // Seen before the manager came, or after.
+    // The agent may detect the end of the start before or after the manager connects.
     assert!(manager.unfinished.iter().all(|one| one.order == order));
     let finished = manager.finished(order);
     assert_eq!((finished.outcome, finished.unfinished), (Outcome::Lost, false));
@@ -104,11 +110,11 @@ fn start_that_ends_unseen(agent: &mut Agent) -> (Manager, OrderId, String) {
 }
 
 #[test]
-fn what_a_start_left_that_ended_unseen_is_the_resource_if_it_runs() {
+fn processes_of_an_unobserved_start_are_kept_if_the_resource_runs() {
     for options in [&[][..], &["--no-cgroups"][..]] {
         let mut agent = Agent::with("unseen", options);
         let (mut manager, order, process) = start_that_ends_unseen(&mut agent);
-        assert_eq!(manager.does("a", Action::Probe, "exit 0").outcome, DONE);
+        assert_eq!(manager.execute("a", Action::Probe, "exit 0").outcome, DONE);
         assert!(fs::exists(&process).unwrap(), "{options:?}");
         let stop = manager.order("a", Action::Stop, "exit 0");
         assert!(manager.finished(stop).unfinished);
@@ -118,25 +124,25 @@ fn what_a_start_left_that_ended_unseen_is_the_resource_if_it_runs() {
 }
 
 #[test]
-fn what_a_start_left_that_ended_unseen_goes_if_the_resource_is_stopped() {
+fn processes_of_an_unobserved_start_are_killed_if_the_resource_is_stopped() {
     let mut agent = Agent::start("unseen-stopped");
     let (mut manager, order, process) = start_that_ends_unseen(&mut agent);
     let probe = manager.order("a", Action::Probe, "exit 7");
-    assert!(manager.finished(probe).unfinished, "no proof yet");
+    assert!(manager.finished(probe).unfinished, "the probe is no proof while the daemon is alive");
     manager.emptied(order);
     assert!(!fs::exists(&process).unwrap());
-    assert_eq!(manager.does("a", Action::Start, "exit 0").outcome, DONE);
+    assert_eq!(manager.execute("a", Action::Start, "exit 0").outcome, DONE);
 }
 
 #[test]
-fn what_runs_survives_an_agent_that_lost_its_records() {
+fn a_running_resource_survives_the_loss_of_the_agents_records() {
     for all in [true, false] {
         let mut agent = Agent::start("lost-records");
         let file = agent.file("pid");
         let mut manager = agent.manager(1);
-        let say =
+        let script =
             format!("setsid sh -c 'echo $$ > {file}; exec sleep 1000' & while [ ! -s {file} ]; do :; done");
-        assert_eq!(manager.does("a", Action::Start, &say).outcome, DONE);
+        assert_eq!(manager.execute("a", Action::Start, &script).outcome, DONE);
         let process = format!("/proc/{}/cwd", fs::read_to_string(&file).unwrap().trim());
         agent.process.kill();
         let intents = agent.file("agent/intents");
@@ -147,13 +153,13 @@ fn what_runs_survives_an_agent_that_lost_its_records() {
         fs::write(&intents, if all { "" } else { &seals }).unwrap();
         agent.restart();
         let mut manager = agent.manager(2);
-        assert_eq!(manager.does("b", Action::Probe, "exit 7").outcome, Outcome::Exited(7));
+        assert_eq!(manager.execute("b", Action::Probe, "exit 7").outcome, Outcome::Exited(7));
         assert!(fs::exists(&process).unwrap(), "{all}");
     }
 }
 
 #[test]
-fn what_was_about_to_begin_when_the_agent_died_never_does() {
+fn an_operation_does_not_begin_after_its_agent_died() {
     let directory = TestDirectory::new("orphan");
     let file = directory.join("touched");
     let mine = std::process::id();

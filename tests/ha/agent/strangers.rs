@@ -1,4 +1,4 @@
-//! Who connects without being a manager.
+//! Tests connections from peers that are not managers.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -25,7 +25,7 @@ fn is_closed(stream: &mut TcpStream) -> bool {
 }
 
 #[test]
-fn garbage_ends_only_its_own_connection() {
+fn garbage_closes_only_its_own_connection() {
     let agent = Agent::start("garbage");
     let mut manager = agent.manager(1);
     for garbage in [
@@ -33,14 +33,14 @@ fn garbage_ends_only_its_own_connection() {
         &[0xff; 64],
         b"\0\0\0\x02{}",
         b"\0\0\0\x16{\"type\":\"acknowledge\"}}",
-        // Orders before it said who it is.
+        // A valid message, but sent before `hello`.
         b"\0\0\0\x1d{\"type\":\"forget\",\"orders\":[]}",
     ] {
         let mut stream = agent.connect();
         stream.write_all(garbage).unwrap();
         assert!(is_closed(&mut stream), "{garbage:?}");
     }
-    assert_eq!(manager.does("a", Action::Probe, "exit 0").outcome, DONE);
+    assert_eq!(manager.execute("a", Action::Probe, "exit 0").outcome, DONE);
 }
 
 #[test]
@@ -48,14 +48,14 @@ fn silent_connections_are_limited() {
     let agent = Agent::start("flood");
     let mut manager = agent.manager(1);
     let held: Vec<TcpStream> = (0..40).map(|_| agent.connect()).collect();
-    assert_eq!(manager.does("a", Action::Probe, "exit 0").outcome, DONE);
+    assert_eq!(manager.execute("a", Action::Probe, "exit 0").outcome, DONE);
     drop(held);
-    // There is room again.
+    // New connections are accepted again.
     poll(patience(), || {
         let mut stream = agent.connect();
         stream.set_read_timeout(Some(Duration::from_millis(50))).unwrap();
         let mut bytes = [0; 1];
-        // Closed at once when there is no room; left open when there is.
+        // The agent closes a connection immediately if it is over the limit, and otherwise leaves it open.
         stream
             .read(&mut bytes)
             .is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
@@ -92,10 +92,11 @@ fn without_certificates_only_loopback_is_served() {
 }
 
 #[test]
-fn with_certificates_nobody_gets_in_without_one() {
+fn with_tls_a_peer_without_a_certificate_is_refused() {
     let certificates = TestDirectory::new("tls");
     let authority = Authority::create(certificates.path(), "test").unwrap();
-    // The agent's name is that of its directory, which is made with it: any name of a certificate can be given.
+    // The agent's host name is that of a directory that does not exist yet, so pass the certificate
+    // explicitly.
     authority.issue(&Request::new("h0", Role::Agent)).unwrap();
     let file = |name: &str| certificates.path().join(name).display().to_string();
     let directory = certificates.path().display().to_string();
@@ -121,7 +122,7 @@ fn with_certificates_nobody_gets_in_without_one() {
 }
 
 #[test]
-fn who_knocks_all_the_time_is_refused_before_others_are() {
+fn excess_connections_from_one_address_are_refused() {
     let certificates = TestDirectory::new("knocks-tls");
     Authority::create(certificates.path(), "test").unwrap().issue(&Request::new("h0", Role::Agent)).unwrap();
     let file = |name: &str| certificates.path().join(name).display().to_string();
@@ -130,10 +131,10 @@ fn who_knocks_all_the_time_is_refused_before_others_are() {
     let key = file("h0.key");
     let options = ["--tls-dir", &directory, "--listen", "127.0.0.1", "--cert", &certificate, "--key", &key];
     let agent = Agent::with("knocks", &options);
-    let mut knocking: Vec<TcpStream> = (0..30).map(|_| agent.connect()).collect();
-    assert!(is_closed(knocking.last_mut().unwrap()));
-    // The first still has time to prove who it is.
-    knocking[0].set_nonblocking(true).unwrap();
-    let still = knocking[0].read(&mut [0; 1]);
+    let mut connections: Vec<TcpStream> = (0..30).map(|_| agent.connect()).collect();
+    assert!(is_closed(connections.last_mut().unwrap()));
+    // The first connection stays open and can still authenticate.
+    connections[0].set_nonblocking(true).unwrap();
+    let still = connections[0].read(&mut [0; 1]);
     assert!(still.as_ref().is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock), "{still:?}");
 }

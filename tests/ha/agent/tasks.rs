@@ -1,4 +1,4 @@
-//! Queries and changes, on a played machine whose programs end as they are told to.
+//! Tests the agent's queries and changes on a mock server whose programs are scripted.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
@@ -16,7 +16,8 @@ use serde::de::DeserializeOwned;
 
 use super::player::{Agent, DONE, Manager};
 
-/// Every program. Each call takes the first line of `NAME.does` and does that first. The disk holds what `blkid` prints.
+/// The mock for every program. Each call first removes and runs the first line of `NAME.apply`. The file
+/// `dev/sdb` holds the output of `blkid`.
 const PROGRAM: &str = r#"#!/bin/sh
 cd "${0%/bin/*}"; name=${0##*/}
 case "$name $1" in blkid*|*--dryrun) ;; *) echo "$name $*" >> calls;; esac
@@ -57,7 +58,8 @@ impl Server {
         fs::write(path, text).unwrap();
     }
 
-    /// Those that change something, since this was last asked.
+    /// Returns the calls logged since the last use of this function. `blkid` and `--dryrun` calls are not
+    /// logged.
     fn calls(&self) -> Vec<String> {
         let calls = fs::read_to_string(self.root.join("calls")).unwrap_or_default();
         self.write("calls", "");
@@ -68,17 +70,17 @@ impl Server {
         self.manager.order_of(&resource.kind, resource.id.as_str(), action, resource.parameters, timeout_ms)
     }
 
-    fn ask<T: DeserializeOwned>(&mut self, query: Query) -> Result<T, String> {
+    fn query<T: DeserializeOwned>(&mut self, query: Query) -> Result<T, String> {
         let order = self.order(query.operation("query".into()));
         let Finished { outcome, reason, .. } = self.manager.finished(order);
         if outcome == DONE { Ok(serde_json::from_str(&reason).unwrap()) } else { Err(reason) }
     }
 
     fn examine(&mut self, wanted: &Format) -> String {
-        format!("{:?}", self.ask::<Condition>(Query::Examine(wanted.clone())).unwrap())
+        format!("{:?}", self.query::<Condition>(Query::Examine(wanted.clone())).unwrap())
     }
 
-    /// The exit code and the reason.
+    /// Runs a change and returns its exit code and reason.
     fn change(&mut self, change: Change) -> (i32, String) {
         let order = self.order(change.operation("job", &Secrets::new()));
         match self.manager.finished(order) {
@@ -87,7 +89,7 @@ impl Server {
         }
     }
 
-    fn does(&mut self, change: Change) {
+    fn apply(&mut self, change: Change) {
         assert_eq!(self.change(change), (0, String::new()));
     }
 }
@@ -107,45 +109,45 @@ fn offline(work: OfflineWork) -> Change {
 }
 
 #[test]
-fn a_format_survives_the_agent_and_is_made_once() {
+fn a_format_survives_an_agent_restart_and_runs_once() {
     let mut server = Server::start("format");
     let wanted = target("--ost");
     assert_eq!(server.examine(&wanted), "Blank");
     server.write("mkfs.lustre.does", "echo begun; while [ ! -e go ]; do sleep 0.02; done; echo ended >&2\n");
     let order = server.order(Change::Format(wanted.clone()).operation("job", &Secrets::new()));
     let has_begun = |text: &String| text.ends_with("begun\n");
-    assert!(poll(patience(), || server.ask(Query::Output(order)).ok().filter(has_begun)).is_some());
+    assert!(poll(patience(), || server.query(Query::Output(order)).ok().filter(has_begun)).is_some());
     server.agent.restart();
     server.manager = server.agent.manager(2);
     assert_eq!(server.manager.unfinished[0].order, order);
     server.write("go", "");
     assert_eq!(server.manager.finished(order).outcome, Outcome::Lost);
     assert_eq!(
-        server.ask(Query::Output(order)),
+        server.query(Query::Output(order)),
         Ok("$ mkfs.lustre --ost /dev/sdb\nbegun\nended\n".to_owned())
     );
     let file = fs::metadata(server.agent.file(&format!("agent/output/{order}"))).unwrap();
     assert_eq!(file.permissions().mode() & 0o777, 0o600);
 
     assert_eq!(server.examine(&wanted), "Formatted { tried: false }");
-    server.does(Change::Format(wanted.clone()));
-    server.does(Change::FirstMount(wanted.clone()));
+    server.apply(Change::Format(wanted.clone()));
+    server.apply(Change::FirstMount(wanted.clone()));
     assert!(server.root.join("mnt/ost1").is_dir());
     server.write("proc/self/mountinfo", "");
     assert_eq!(server.examine(&wanted), "Registered");
     assert_eq!(server.change(Change::Format(target("--other"))).0, 1);
     assert_eq!(server.calls(), ["mkfs.lustre --ost /dev/sdb", "mount -t lustre /dev/sdb /mnt/ost1"]);
-    assert!(!server.agent.process.log().contains("Registered"), "answers are not logged");
+    assert!(!server.agent.process.log().contains("Registered"), "query results must not be logged");
 }
 
 #[test]
-fn an_earlier_format_does_not_pass_for_one_that_has_failed() {
+fn an_earlier_format_is_not_mistaken_for_a_failed_one() {
     let mut server = Server::start("reformat");
-    server.does(Change::Format(target("--old")));
+    server.apply(Change::Format(target("--old")));
     server.write("mkfs.lustre.does", "echo data; printf '\\nFATAL: no\\nexiting\\n' >&2; exit 22\n");
     assert_eq!(server.change(Change::Format(target("--new"))), (22, "FATAL: no | exiting".to_owned()));
     assert_eq!(server.examine(&target("--new")), "Unused");
-    server.does(Change::Format(target("--new")));
+    server.apply(Change::Format(target("--new")));
     assert_eq!(server.examine(&target("--new")), "Formatted { tried: false }");
     assert_eq!(server.calls()[1..], ["mkfs.lustre --reformat --new /dev/sdb"; 2]);
     server.write("tunefs.lustre.does", "exit 19\n");
@@ -153,13 +155,14 @@ fn an_earlier_format_does_not_pass_for_one_that_has_failed() {
 }
 
 #[test]
-fn an_index_is_taken_again_only_after_a_try_of_our_own() {
+fn an_index_is_reused_only_after_our_own_mount_attempt() {
     let mut server = Server::start("index");
     let wanted = target("--ost");
     assert_eq!(server.change(Change::FirstMount(wanted.clone())).1, "/dev/sdb is not formatted yet");
-    server.does(Change::Format(wanted.clone()));
+    server.apply(Change::Format(wanted.clone()));
     server.calls();
-    // What the mounts do; how the step ends; whether it has used writeconf; what it is afterwards, and with other arguments.
+    // Columns: the behavior of `mount`, the step's exit code, whether it used writeconf, and the target's
+    // condition afterwards with the same and with different format arguments.
     for (mounts, code, writeconf, same, other) in [
         ("exit 98\n", 98, false, "tried: false", "Unused"),
         ("exit 98\n", 98, false, "tried: false", "Unused"),
@@ -183,7 +186,7 @@ fn an_index_is_taken_again_only_after_a_try_of_our_own() {
 }
 
 #[test]
-fn what_is_in_doubt_is_not_formatted() {
+fn a_device_that_may_hold_data_is_not_formatted() {
     let mut server = Server::start("doubt");
     for (file, text, why) in [
         ("dev/sdb", "PTTYPE=gpt\n", "/dev/sdb holds gpt"),
@@ -221,7 +224,7 @@ fn offline_work_needs_the_right_target_and_leaves_it_unmounted() {
     server.write("proc/self/mountinfo", "1 1 0:61 / /mnt/a rw - lustre /dev/sdb rw");
     assert_eq!(server.change(tunefs()).1, "/dev/sdb is in use: mounted on /mnt/a");
     server.write("proc/self/mountinfo", "");
-    server.does(tunefs());
+    server.apply(tunefs());
     server.write("e2fsck.does", "exit 1\nexit 4\necho unsupported feature >&2; exit 12\n");
     let checks = [true, false, false].map(|repair| server.change(offline(OfflineWork::Check { repair })));
     assert_eq!(
@@ -278,7 +281,7 @@ fn a_raw_log_that_overflows_the_buffer_of_lctl_is_read_in_ranges() {
     ];
     server.write("lctl.does", &(replies.join("\n") + "\n"));
     let printed: Printed =
-        server.ask(Query::Lctl(coordinatool_ha_model::file_system::llog::print("params"))).unwrap();
+        server.query(Query::Lctl(coordinatool_ha_model::file_system::llog::print("params"))).unwrap();
     assert_eq!((printed.code, printed.output.as_str()), (0, "- { index: 5, event: set_param }\n"));
     let ranges: Vec<_> =
         server.calls().iter().map(|call| call.split_once("--raw ").unwrap().1.to_owned()).collect();
@@ -290,18 +293,18 @@ fn a_query_only_reads_and_its_answer_is_bounded() {
     let mut server = Server::start("query");
     let words = |line: &str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
     server.write("lctl.does", "echo a; echo b >&2; exit 2\nseq 70000\n");
-    let printed = server.ask(Query::Lctl(words("--device MGS llog_print params")));
+    let printed = server.query(Query::Lctl(words("--device MGS llog_print params")));
     assert_eq!(printed, Ok(Printed { code: 2, output: "a\n".to_owned(), errors: "b\n".to_owned() }));
     for (line, why) in [
         ("dl", "the limit is 409600"),
         ("set_param a=1", "no question"),
         ("--device dl cleanup", "no question"),
     ] {
-        let refused = server.ask::<Printed>(Query::Lctl(words(line))).unwrap_err();
+        let refused = server.query::<Printed>(Query::Lctl(words(line))).unwrap_err();
         assert!(refused.contains(why), "{line}: {refused}");
     }
-    server.does(Change::Lctl(words("set_param a=1")));
-    server.does(Change::PowerOff);
+    server.apply(Change::Lctl(words("set_param a=1")));
+    server.apply(Change::PowerOff);
     assert_eq!(server.calls()[2..], ["lctl set_param a=1", "systemctl poweroff --no-block"]);
 
     write_program(
@@ -310,13 +313,13 @@ fn a_query_only_reads_and_its_answer_is_bounded() {
     );
     server.write("blkid.does", "exit 4\n");
     let [plain, read] =
-        [false, true].map(|signatures| server.ask::<Survey>(Query::Survey { signatures }).unwrap());
+        [false, true].map(|signatures| server.query::<Survey>(Query::Survey { signatures }).unwrap());
     assert_eq!((plain.nids, plain.version), (words("1@tcp"), Some("2.17.0".to_owned())));
     assert_eq!(plain.devices[0].signature, None);
     assert_eq!(read.devices[0].signature.as_ref().unwrap().kind, "unreadable");
     for (content, kind) in [("\0\0\0", None), ("\0a\0", Some("unknown data"))] {
         server.write("dev/sdb", content);
-        let read: Survey = server.ask(Query::Survey { signatures: true }).unwrap();
+        let read: Survey = server.query(Query::Survey { signatures: true }).unwrap();
         assert_eq!(read.devices[0].signature.as_ref().map(|found| found.kind.as_str()), kind);
     }
 }
@@ -335,7 +338,7 @@ fn a_mount_point_is_made_for_a_start_that_asks_for_it() {
     }
 }
 
-/// Detached when it is dropped.
+/// A loop device, detached on drop.
 struct Loop(PathBuf);
 
 impl Loop {
@@ -373,15 +376,15 @@ fn a_real_device_is_known_under_another_name() {
     let on = |Loop(path): &Loop| DeviceName { serial: serial.clone(), path: path.display().to_string() };
     let wanted = Format { device: on(&first), ..target("-Lfs:OST0001") };
     assert_eq!(server.examine(&wanted), "Blank");
-    // As on another server, where a process keeps the blank device in the cache.
+    // Simulate another server on which a process keeps the blank device in the page cache.
     let mut open = fs::File::open(&second.0).unwrap();
     std::io::copy(&mut open, &mut std::io::sink()).unwrap();
-    server.does(Change::Format(wanted.clone()));
+    server.apply(Change::Format(wanted.clone()));
     assert_eq!(
         server.examine(&Format { device: on(&second), ..wanted.clone() }),
         "Formatted { tried: false }"
     );
-    server.does(Change::Offline {
+    server.apply(Change::Offline {
         device: on(&second),
         label: wanted.label.clone(),
         work: OfflineWork::Check { repair: true },
@@ -390,10 +393,13 @@ fn a_real_device_is_known_under_another_name() {
     server
         .write("proc/self/mountinfo", &format!("40 28 0:61 / /mnt/a ro - lustre {} ro", second.0.display()));
     assert!(server.examine(&wanted).contains("is in use: mounted on /mnt/a"));
-    let survey: Survey = server.ask(Query::Survey { signatures: true }).unwrap();
-    let told = survey
+    let survey: Survey = server.query(Query::Survey { signatures: true }).unwrap();
+    let devices = survey
         .devices
         .into_iter()
         .map(|one| (one.serial.unwrap(), one.size, one.signature.unwrap().to_string()));
-    assert_eq!(told.collect::<Vec<_>>(), vec![(serial.clone(), 8 << 20, "fs:OST0001 (ext4)".to_owned()); 2]);
+    assert_eq!(
+        devices.collect::<Vec<_>>(),
+        vec![(serial.clone(), 8 << 20, "fs:OST0001 (ext4)".to_owned()); 2]
+    );
 }

@@ -1,4 +1,4 @@
-//! Hosts that shall not run anything.
+//! Deactivated hosts, which must not run any resource.
 
 use harness::ha::{Cluster, Shape};
 use serde_json::json;
@@ -10,7 +10,7 @@ fn deactivate1() {
     cluster.command("hosts/h0/deactivate").unwrap();
     let status = cluster.wait_placed(&[("g0", "h1"), ("g1", "h1")]);
     assert!(!status.host("h0").active && status.is_connected("h0"));
-    assert_eq!(cluster.fenced(), [""; 0], "it was moved gracefully");
+    assert_eq!(cluster.fenced(), [""; 0], "the group must move without fencing");
     cluster.command("hosts/h0/activate").unwrap();
     cluster.settle();
     cluster.wait_placed(&[("g0", "h1"), ("g1", "h1")]);
@@ -29,7 +29,7 @@ fn deactivate2() {
     cluster.wait_host("h1", "lost");
     cluster.settle();
     cluster.wait_phase(&["g0", "g1"], "unknown");
-    assert_eq!(cluster.active(), [], "nothing was started on the deactivated host");
+    assert_eq!(cluster.active(), [], "no resource may start on the deactivated host");
     assert_eq!(cluster.fenced(), [""; 0]);
     cluster.start_agent("h1");
     cluster.wait_placed(&[("g0", "h1"), ("g1", "h1")]);
@@ -59,7 +59,7 @@ fn deactivate4() {
     cluster.start_group_by_hand("g0", "h0");
     cluster.start_manager();
     let status = cluster.wait_placed(&[("g0", "h1"), ("g1", "h1")]);
-    assert!(!status.host("h0").active, "that is remembered");
+    assert!(!status.host("h0").active, "the deactivation must survive the restart");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A host dies: its groups run on its partner. They return when an operator says so.
+//! When a host dies, its groups move to its partner. They return only on an operator's failback.
 
 use harness::ha::{Cluster, Shape};
 
@@ -10,7 +10,7 @@ fn failover1() {
     let status = cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
     assert_eq!(cluster.fenced(), ["h1 off"]);
     assert!(status.host("h1").fenced && !status.host("h0").fenced);
-    assert_eq!(cluster.count("start", "g0", "h0"), 1, "group 0 was left alone");
+    assert_eq!(cluster.count("start", "g0", "h0"), 1, "g0 must not be restarted");
     assert_eq!(cluster.count("stop", "g0", "h0"), 0);
 }
 
@@ -39,7 +39,7 @@ fn failover3() {
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
     cluster.command("hosts/h1/failback").unwrap();
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
-    assert_eq!(cluster.count("stop", "g1", "h0"), 1, "each was moved once");
+    assert_eq!(cluster.count("stop", "g1", "h0"), 1, "each group must move exactly once");
     assert_eq!(cluster.count("stop", "g0", "h1"), 1);
 }
 
@@ -52,7 +52,7 @@ fn failover4() {
     cluster.settle();
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
     let stopped = cluster.history().iter().filter(|record| record.what == "stop").count();
-    assert_eq!(stopped, 0, "nothing was stopped");
+    assert_eq!(stopped, 0, "no resource may be stopped");
 }
 
 #[test]

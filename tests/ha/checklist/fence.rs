@@ -1,10 +1,10 @@
-//! Fencing by operators, how often it happens by itself, and when it may not.
+//! Manual fencing, the limit on automatic fencing, and cases in which fencing is not allowed.
 
 use harness::ha::{Cluster, Shape};
 use harness::{patience, poll};
 use serde_json::json;
 
-/// Both groups on h0.
+/// Starts a cluster with both groups on h0.
 fn all_on_h0() -> Cluster {
     let mut cluster = Cluster::new(Shape::pair());
     cluster.start_group_by_hand("g0", "h0");
@@ -58,12 +58,12 @@ fn fence_reset1() {
 
     cluster.kill_agent("h1");
     cluster.wait_host("h1", "lost");
-    cluster.wait("it says which command helps", |status| {
+    cluster.wait("the status suggests a reset", |status| {
         status.group("g1").waits_for.iter().any(|what| what.contains("reset h1"))
     });
     cluster.settle();
     cluster.wait_phase(&["g1"], "unknown");
-    assert_eq!(cluster.fenced(), ["h1 off"], "it was not fenced a second time");
+    assert_eq!(cluster.fenced(), ["h1 off"], "the host must not be fenced a second time");
     cluster.start_agent("h1");
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
 
@@ -113,14 +113,14 @@ fn auto_fence_illegal2() {
     assert_eq!(cluster.fenced(), [""; 0]);
 }
 
-/// HALO's test of its fence agent: power off, see that it is off, power on, and so on.
+/// HALO's test of its fence agent: repeatedly power a host off and on, and check its power status.
 #[test]
 fn fencing() {
     let mut cluster = Cluster::new(Shape::pair());
     cluster.start_agent("h0");
     cluster.start_manager();
     let power = |cluster: &Cluster, action: &str| {
-        // A host that has just connected is being let in by its fence devices.
+        // Retry while the manager is still unfencing a host that has just connected.
         let done =
             poll(patience(), || match cluster.command_with("hosts/h1/power", &json!({"action": action})) {
                 Err(busy) if busy.contains("is being changed") => None,

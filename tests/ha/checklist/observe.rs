@@ -2,14 +2,14 @@
 
 use harness::ha::{Cluster, Shape};
 
-/// Nothing was changed by the manager.
+/// Asserts that the manager has not started, stopped or fenced anything.
 pub fn assert_untouched(cluster: &Cluster) {
-    let acts: Vec<_> = cluster
+    let starts_and_stops: Vec<_> = cluster
         .history()
         .into_iter()
         .filter(|record| matches!(record.what.as_str(), "start" | "stop"))
         .collect();
-    assert_eq!(acts, []);
+    assert_eq!(starts_and_stops, []);
     assert_eq!(cluster.fenced(), [""; 0]);
 }
 
@@ -35,7 +35,7 @@ fn observe2() {
     assert_untouched(&cluster);
 }
 
-/// Both groups run at home, then group 0 is stopped by hand and started on `host`.
+/// Runs both groups on their home hosts, then manually stops g0 and starts it on `host`.
 fn stopped_and_started_by_hand(host: &str) {
     let mut cluster = Cluster::new(Shape::pair().observing());
     cluster.start_group_by_hand("g0", "h0");

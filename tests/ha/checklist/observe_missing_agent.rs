@@ -1,10 +1,10 @@
-//! A manager that only observes, while not all agents can be asked.
+//! A manager that only observes, while some agents are unreachable.
 
 use harness::ha::{Cluster, Shape};
 
 use super::observe::assert_untouched;
 
-/// Group 0 runs at home; the agent of h1 is absent, and group 1 runs nowhere that can be seen.
+/// Starts a cluster in which g0 runs on h0, the agent of h1 is down, and the state of g1 is unknown.
 fn without_h1() -> Cluster {
     let mut cluster = Cluster::new(Shape::pair().observing());
     cluster.start_group_by_hand("g0", "h0");
@@ -13,8 +13,8 @@ fn without_h1() -> Cluster {
     cluster
 }
 
-/// Both agents are there, both groups run at home.
-fn whole() -> Cluster {
+/// Starts a cluster with both agents up and both groups on their home hosts.
+fn with_both_agents() -> Cluster {
     let mut cluster = Cluster::new(Shape::pair().observing());
     cluster.start_group_by_hand("g0", "h0");
     cluster.start_group_by_hand("g1", "h1");
@@ -36,7 +36,7 @@ fn observe_missing_agent1() {
 fn observe_missing_agent2() {
     let cluster = without_h1();
     cluster.wait_placed(&[("g0", "h0")]);
-    cluster.wait("h0 does not run group 1", |status| status.seen("g1", "h0") == "stopped");
+    cluster.wait("g1 is reported as stopped on h0", |status| status.seen("g1", "h0") == "stopped");
     cluster.wait_phase(&["g1"], "unknown");
     cluster.start_group_by_hand("g1", "h0");
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
@@ -56,7 +56,7 @@ fn observe_missing_agent3() {
 
 #[test]
 fn observe_missing_agent4() {
-    let mut cluster = whole();
+    let mut cluster = with_both_agents();
     cluster.power_off("h1");
     cluster.wait_phase(&["g1"], "unknown");
     cluster.start_group_by_hand("g1", "h0");
@@ -66,7 +66,7 @@ fn observe_missing_agent4() {
 
 #[test]
 fn observe_missing_agent5() {
-    let mut cluster = whole();
+    let mut cluster = with_both_agents();
     cluster.kill_agent("h0");
     cluster.kill_agent("h1");
     cluster.wait_phase(&["g0", "g1"], "unknown");
@@ -80,7 +80,7 @@ fn observe_missing_agent5() {
 
 #[test]
 fn observe_missing_agent6() {
-    let mut cluster = whole();
+    let mut cluster = with_both_agents();
     cluster.kill_agent("h1");
     cluster.wait_phase(&["g1"], "unknown");
     cluster.stop_group_by_hand("g0");

@@ -1,10 +1,10 @@
-//! What survives a restart of the manager.
+//! State that survives a restart of the manager.
 
 use harness::ha::{Cluster, Shape};
 use serde_json::json;
 
-/// HALO's test of a record as text; here a reason with everything in it that breaks lines (HALO's state file cannot be read
-/// any more after a newline).
+/// HALO tests the serialization of a record. This test stores a reason with every character that can break a
+/// line. HALO cannot read its state file after a reason with a newline.
 #[test]
 fn serde1() {
     let mut cluster = Cluster::start(Shape::pair());
@@ -19,7 +19,7 @@ fn serde1() {
     assert!(!cluster.status().group("g0").managed);
 }
 
-/// Records of HALO's state file are applied when there is no state yet.
+/// HALO's state file is imported if the manager has no state of its own yet.
 #[test]
 fn state() {
     let mut cluster = Cluster::new(Shape::pair());
@@ -38,7 +38,7 @@ fn state() {
     assert!(!status.group("g0").managed && status.group("g1").managed);
     assert!(status.host("h1").fenced && !status.host("h0").fenced);
     assert!(!cluster.is_active("g0", "h0"), "an unmanaged group is not started");
-    // They are read once.
+    // The file is imported only once.
     cluster.command("hosts/h1/activate").unwrap();
     cluster.crash_manager();
     assert!(cluster.status().host("h1").active);
@@ -65,17 +65,17 @@ fn restart_fence2() {
     cluster.kill_agent("h1");
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
     cluster.kill_manager();
-    // An administrator powers h1 on and takes the group there; its agent does not run.
+    // An administrator powers h1 on and moves the group there manually. The agent on h1 is not running.
     cluster.power_on("h1");
     cluster.stop_group_by_hand("g1");
     cluster.start_group_by_hand("g1", "h1");
     cluster.start_manager();
-    cluster.wait("h0 was asked", |status| status.seen("g1", "h0") == "stopped");
+    cluster.wait("g1 is reported as stopped on h0", |status| status.seen("g1", "h0") == "stopped");
     cluster.settle();
     let status = cluster.wait_phase(&["g1"], "unknown");
     assert!(status.host("h1").fenced);
     assert_eq!(cluster.fenced(), ["h1 off"]);
-    assert!(cluster.is_placed("g1", "h1"), "nothing was done");
+    assert!(cluster.is_placed("g1", "h1"), "the manager must leave g1 on h1");
     cluster.command_with("hosts/h1/fence", &json!({"force": true})).unwrap();
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
     assert_eq!(cluster.fenced(), ["h1 off", "h1 off"]);

@@ -1,8 +1,8 @@
-//! Groups that an operator has taken into his own hands.
+//! Unmanaged groups, which an operator controls manually.
 
 use harness::ha::{Cluster, Shape};
 
-/// All runs at home, group 0 is not managed any more.
+/// Starts a cluster with both groups on their home hosts and g0 unmanaged.
 fn with_unmanaged_group() -> Cluster {
     let cluster = Cluster::start(Shape::pair());
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
@@ -11,7 +11,7 @@ fn with_unmanaged_group() -> Cluster {
     cluster
 }
 
-/// The same, and somebody has stopped it.
+/// Like [`with_unmanaged_group`], but g0 has been stopped manually.
 fn with_stopped_group() -> Cluster {
     let cluster = with_unmanaged_group();
     cluster.stop_group_by_hand("g0");
@@ -24,7 +24,7 @@ fn started_by_hand_one_by_one(host: &str) {
     cluster.settle();
     let status = cluster.wait_phase(&["g0"], "stopped");
     assert!(status.runs_on("g1", "h1"));
-    assert_eq!(cluster.count("start", "g0", "h0"), 1, "it was not started again");
+    assert_eq!(cluster.count("start", "g0", "h0"), 1, "the unmanaged group must not be restarted");
     cluster.start_by_hand("g0", host);
     cluster.wait("the root runs", |status| {
         let group = status.group("g0");
@@ -34,7 +34,7 @@ fn started_by_hand_one_by_one(host: &str) {
             && status.seen("g0c", host) == "stopped"
     });
     cluster.settle();
-    assert!(!cluster.is_active("g0c", host), "the child was not started");
+    assert!(!cluster.is_active("g0c", host), "the manager must not start the child");
     cluster.start_by_hand("g0c", host);
     cluster.wait_placed(&[("g0", host), ("g1", "h1")]);
 }
@@ -90,5 +90,5 @@ fn unmanage6() {
     cluster.wait_placed(&[("g0", "h1"), ("g1", "h1")]);
     assert_eq!(cluster.fenced(), ["h0 off"]);
     let touched = cluster.count("start", "g1", "h1") + cluster.count("stop", "g1", "h1");
-    assert_eq!(touched, 0, "the moved group was not disturbed");
+    assert_eq!(touched, 0, "the manually moved group must not be restarted");
 }

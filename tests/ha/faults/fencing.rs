@@ -1,11 +1,11 @@
-//! Fence agents that fail, hang or lie.
+//! Fence agents that fail, hang or report a false state.
 
 use harness::ha::{Cluster, Fencing, Shape};
 use harness::json;
 
-use super::{NOBODY, at_home, running, waits};
+use super::{NO_HOSTS, at_home, running, wait_reasons};
 
-/// Levels of fencing for h1, each a fence agent and how long it may take.
+/// Gives h1 one fencing level for each pair of fence agent and timeout.
 fn levels(shape: Shape, directory: &str, agents: &[(&str, &str)]) -> Shape {
     let level = |(agent, timeout): &(&str, &str)| {
         format!(
@@ -16,7 +16,7 @@ fn levels(shape: Shape, directory: &str, agents: &[(&str, &str)]) -> Shape {
     shape.fencing("h1", Fencing::Yaml(yaml.trim_end().to_owned()))
 }
 
-/// A pair whose groups run at home; h1 has these levels.
+/// Starts a pair with both groups on their home hosts and these fencing levels for h1.
 fn with_levels(agents: &[(&str, &str)]) -> Cluster {
     let mut cluster = Cluster::new(Shape::pair());
     cluster.install_fence_agent("fence_gone");
@@ -29,20 +29,21 @@ fn with_levels(agents: &[(&str, &str)]) -> Cluster {
     cluster
 }
 
-/// What runs on h1 is only there, and what is wrong is said.
+/// Asserts that both groups stay on their home hosts and that g1 was never started on h0.
 fn assert_nothing_moved(cluster: &Cluster) {
     cluster.settle();
     assert!(cluster.is_placed("g0", "h0") && cluster.is_placed("g1", "h1"), "{:?}", cluster.active());
     assert_eq!(cluster.count("start", "g1", "h0"), 0);
 }
 
-/// Nothing is started while the other host may live. Once the device works again, it needs no more than a command.
+/// The group is not started elsewhere while its host may be alive. The failover proceeds once the fence
+/// device works again.
 #[test]
-fn fencing_fails_and_is_mended() {
+fn fencing_fails_until_the_device_is_repaired() {
     let mut cluster = at_home();
     cluster.behave("fence.off.h1", &["code 1", "say the plug is stuck"]);
     cluster.kill_agent("h1");
-    cluster.wait("it is tried again", |status| {
+    cluster.wait("the status reports a fencing retry", |status| {
         status
             .group("g1")
             .waits_for
@@ -56,14 +57,16 @@ fn fencing_fails_and_is_mended() {
     assert!(cluster.status().host("h1").fenced);
 }
 
-/// The operator need not wait for the next attempt, and the group is started after a fencing by hand as after any other.
+/// The operator need not wait for the next attempt. The group fails over after manual fencing as it does
+/// after automatic fencing.
 #[test]
-fn fencing_fails_and_the_operator_helps() {
+fn fencing_fails_and_the_operator_fences_manually() {
     let mut cluster = at_home();
     cluster.behave("fence.off.h1", &["code 1"]);
     cluster.kill_agent("h1");
-    cluster
-        .wait("it is tried again", |status| status.has_alert("g1", "fencing h1 failed and is tried again: "));
+    cluster.wait("an alert reports a fencing retry", |status| {
+        status.has_alert("g1", "fencing h1 failed and is tried again: ")
+    });
     assert_nothing_moved(&cluster);
     cluster.behave("fence.off.h1", &[]);
     cluster.command_with("hosts/h1/fence", &json!({"force": true})).unwrap();
@@ -75,15 +78,16 @@ fn fencing_fails_and_the_operator_helps() {
     assert_eq!(cluster.fenced(), ["h1 off", "h1 off"]);
 }
 
-/// It is killed when its time is over; the next level is tried. Everything else goes on meanwhile.
+/// A hanging fence agent is killed at its timeout, and the next level is tried. Other groups are still
+/// managed meanwhile.
 #[test]
 fn a_fence_agent_hangs() {
     let mut cluster = with_levels(&[("fence_test", "1s"), ("fence_test", "5s")]);
     cluster.behave("fence.off.h1", &["hang", "once"]);
     cluster.kill_agent("h1");
-    cluster.wait_until("it hangs", |cluster| !cluster.fenced().is_empty());
+    cluster.wait_until("the fence agent is called", |cluster| !cluster.fenced().is_empty());
     cluster.stop_by_hand("g0c");
-    cluster.wait_until("the other group is looked after", |cluster| cluster.count("start", "g0c", "h0") >= 2);
+    cluster.wait_until("g0c is restarted", |cluster| cluster.count("start", "g0c", "h0") >= 2);
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
     assert_eq!(cluster.fenced(), ["h1 off", "h1 off"]);
 }
@@ -97,7 +101,7 @@ fn a_fence_agent_prints_too_much() {
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
 }
 
-/// The next level does it.
+/// The next level fences the host.
 #[test]
 fn a_fence_agent_is_not_installed() {
     let mut cluster = with_levels(&[("fence_gone", "5s"), ("fence_test", "5s")]);
@@ -112,7 +116,7 @@ fn the_only_fence_agent_is_not_installed() {
     let mut cluster = with_levels(&[("fence_gone", "5s")]);
     cluster.remove_fence_agent("fence_gone");
     cluster.kill_agent("h1");
-    cluster.wait("it is said", |status| {
+    cluster.wait("the fencing failure is reported", |status| {
         status.group("g1").waits_for.iter().any(|what| what.contains("fencing h1 failed"))
     });
     let failure = cluster.wait_event("fence_failed", "h1");
@@ -120,51 +124,53 @@ fn the_only_fence_agent_is_not_installed() {
     assert_nothing_moved(&cluster);
 }
 
-/// It says that it has done it and has not; asked, it says so.
+/// The fence agent reports success for `off` without acting, and `status` still reports "on".
 #[test]
 fn a_fence_agent_does_nothing() {
     let mut cluster = at_home();
     cluster.behave("fence.off.h1", &["idle"]);
     cluster.kill_agent("h1");
-    cluster.wait("it is not believed", |status| {
+    cluster.wait("the fencing failure is reported", |status| {
         status.group("g1").waits_for.iter().any(|what| what.contains("fencing h1 failed"))
     });
     assert_nothing_moved(&cluster);
 }
 
-/// It says that the host is off, and goes on saying so, but the host goes on to talk.
+/// The fence agent keeps reporting that the host is off, but the host's agent still sends heartbeats.
 #[test]
-fn a_fence_agent_lies() {
+fn a_fence_agent_falsely_reports_off() {
     let cluster = at_home();
     cluster.behave("fence.off.h1", &["lie"]);
     let failure = cluster.command("hosts/h1/fence").unwrap_err();
     assert!(failure.contains("its agent was heard after that"), "{failure}");
     assert_nothing_moved(&cluster);
-    cluster.wait("its devices are not believed", |status| {
+    cluster.wait("an alert suggests a reset of h1", |status| {
         status.alerts.iter().any(|alert| {
             alert.object == "h1" && alert.command.as_deref() == Some("coordinatool-client ha reset h1")
         })
     });
 }
 
-/// A wrong name or plug, or a device that calls everything off: that is seen as long as the host lives, and then not believed
-/// when it dies.
+/// A wrong name or plug, or a broken device, reports a live host as off. The manager detects this while the
+/// host is alive, and does not trust the device when the host dies.
 #[test]
-fn a_device_calls_a_living_host_off() {
+fn a_device_reports_a_live_host_as_off() {
     let mut cluster = running(Shape::pair().set("fence_monitor_interval", "1s"));
     std::fs::write(cluster.directory().join("says/h1"), "off\n").unwrap();
-    cluster.wait("that is said", |status| status.has_alert("h1", "calls it off although it lives"));
+    cluster.wait("an alert reports the false power status", |status| {
+        status.has_alert("h1", "calls it off although it lives")
+    });
     cluster.kill_agent("h1");
-    cluster.wait("it is not believed", |status| {
+    cluster.wait("an alert reports the untrusted fence devices", |status| {
         status.has_alert("g1", "the fence devices of h1 are not believed")
     });
     assert_nothing_moved(&cluster);
-    assert_eq!(cluster.fenced(), NOBODY);
+    assert_eq!(cluster.fenced(), NO_HOSTS);
 }
 
-/// The other level is as good as before.
+/// The other level is still trusted.
 #[test]
-fn one_of_two_devices_calls_a_living_host_off() {
+fn one_of_two_devices_reports_a_live_host_as_off() {
     let mut cluster = Cluster::new(Shape::pair().set("fence_monitor_interval", "1s"));
     cluster.install_fence_agent("fence_liar");
     let liar = "#!/bin/sh\ncat >/dev/null\necho Status: OFF\nexit 2\n";
@@ -175,37 +181,40 @@ fn one_of_two_devices_calls_a_living_host_off() {
     cluster.start_agents();
     cluster.start_manager();
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
-    cluster
-        .wait("that is said", |status| status.has_alert("h1", "fence_liar calls it off although it lives"));
+    cluster.wait("an alert reports the false power status", |status| {
+        status.has_alert("h1", "fence_liar calls it off although it lives")
+    });
     cluster.kill_agent("h1");
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
     assert_eq!(cluster.fenced(), ["h1 off"]);
 }
 
-/// 2 is "off" only if the fence agent says so.
+/// Exit code 2 means "off" only if the fence agent's output confirms it.
 #[test]
-fn a_fence_agent_ends_as_if_it_were_off() {
+fn exit_code_2_with_an_error_does_not_mean_off() {
     let mut cluster = at_home();
     cluster.behave("fence.status.h1", &["code 2", "say cannot open the key file"]);
     cluster.behave("fence.off.h1", &["code 2", "say cannot open the key file"]);
     cluster.kill_agent("h1");
-    cluster.wait("it is not believed", |status| {
+    cluster.wait("the fence agent's error is reported", |status| {
         status.group("g1").waits_for.iter().any(|what| what.contains("cannot open the key file"))
     });
     assert_nothing_moved(&cluster);
 }
 
-/// The plugs are mixed up: the host that shall take over falls silent. Nothing is started before that is understood.
+/// The plugs are swapped, so fencing h1 silences h0, the host that should take over. The manager must not
+/// start any resource in this state.
 #[test]
 fn the_wrong_plug() {
-    let mut cluster = running(Shape::pair().group(super::alone("g2", "h0", &["h1"])));
-    // h0 must fall silent before the device is done.
+    let mut cluster = running(Shape::pair().group(super::root_only("g2", "h0", &["h1"])));
+    // h0 must become unresponsive before the fence agent finishes.
     cluster.behave("fence.off.h1", &["lie", "delay 0.7"]);
     cluster.behave("fence.off.h0", &["idle"]);
     cluster.pause_agent("h1");
-    cluster.wait_until("it is fenced", |cluster| !cluster.fenced().is_empty());
+    cluster.wait_until("the fence agent is called", |cluster| !cluster.fenced().is_empty());
     cluster.pause_agent("h0");
-    cluster.wait("it is understood", |status| status.has_alert("h1", "is it the right plug?"));
+    cluster
+        .wait("an alert suspects the wrong plug", |status| status.has_alert("h1", "is it the right plug?"));
     cluster.resume_agent("h0");
     cluster.resume_agent("h1");
     cluster.wait_connected();
@@ -213,13 +222,15 @@ fn the_wrong_plug() {
     assert_nothing_moved(&cluster);
 }
 
-/// Nobody can know that it is off but somebody who looks.
+/// Without a fence device, only an operator can confirm that the host is off.
 #[test]
 fn a_host_has_no_fence_device() {
     let mut cluster = running(Shape::pair().fencing("h1", Fencing::None));
-    cluster.wait("that is said before it matters", |status| status.has_alert("h1", "it has no fence device"));
+    cluster.wait("an alert reports the missing fence device", |status| {
+        status.has_alert("h1", "it has no fence device")
+    });
     cluster.power_off("h1");
-    cluster.wait("it says what helps", |status| {
+    cluster.wait("an alert suggests confirm-off", |status| {
         status.has_alert("g1", "once you have seen that it is off: coordinatool-client ha confirm-off h1")
     });
     cluster.settle();
@@ -227,25 +238,26 @@ fn a_host_has_no_fence_device() {
     assert_eq!(cluster.count("start", "g1", "h0"), 0);
     cluster.command("hosts/h1/confirm_off").unwrap();
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
-    assert_eq!(cluster.fenced(), NOBODY);
+    assert_eq!(cluster.fenced(), NO_HOSTS);
 }
 
-/// One is enough.
+/// The host is fenced only once.
 #[test]
-fn an_operator_fences_what_is_being_fenced() {
+fn an_operator_fences_a_host_that_is_being_fenced() {
     let mut cluster = at_home();
     cluster.behave("fence.off.h1", &["delay 2"]);
     cluster.kill_agent("h1");
-    cluster.wait_until("it is being fenced", |cluster| !cluster.fenced().is_empty());
+    cluster.wait_until("the fence agent is called", |cluster| !cluster.fenced().is_empty());
     let (code, why) = cluster.order("hosts/h1/fence", &json!({"force": true})).unwrap_err();
     assert_eq!(code, 409);
     assert!(why.contains("already in progress"), "{why}");
-    assert!(waits(&cluster, "g1").contains("h1 is being powered off"));
+    assert!(wait_reasons(&cluster, "g1").contains("h1 is being powered off"));
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
     assert_eq!(cluster.fenced(), ["h1 off"]);
 }
 
-/// Both of its power cords are out. Only somebody who looks can tell, and that is said from the first failure on.
+/// Both power cords are unplugged, so only an operator can confirm that the host is off. The alert suggests
+/// this from the first failure on.
 #[test]
 fn a_server_and_its_bmc_lose_power() {
     let mut cluster = at_home();
@@ -253,8 +265,8 @@ fn a_server_and_its_bmc_lose_power() {
         cluster.behave(&format!("fence.{action}.h1"), &["code 1", "say Connection timed out"]);
     }
     cluster.power_off("h1");
-    let helps = "once you have seen that it is off: coordinatool-client ha confirm-off h1";
-    cluster.wait("it says what helps", |status| status.has_alert("g1", helps));
+    let advice = "once you have seen that it is off: coordinatool-client ha confirm-off h1";
+    cluster.wait("an alert suggests confirm-off", |status| status.has_alert("g1", advice));
     cluster.settle();
     assert_eq!(cluster.count("start", "g1", "h0"), 0);
     cluster.command("hosts/h1/confirm_off").unwrap();

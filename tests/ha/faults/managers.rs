@@ -1,4 +1,4 @@
-//! Managers that die, or are two, or cannot store anything.
+//! Managers that die, run twice, or cannot store their state.
 
 use std::fs;
 use std::process::Command;
@@ -7,9 +7,10 @@ use harness::ha::{Cluster, Shape};
 use harness::{Signal, patience, poll, skip};
 use serde_json::json;
 
-use super::{NOBODY, acts, alone, at_home, running};
+use super::{NO_HOSTS, at_home, root_only, running, starts_and_stops};
 
-/// Kills the manager as soon as something is so while h1 fails, and starts it again: it goes on.
+/// Kills the agent of h1, crashes the manager as soon as `now` is true, and checks that the restarted manager
+/// completes the failover.
 fn killed_when(
     what: &str,
     shape: Shape,
@@ -22,19 +23,20 @@ fn killed_when(
     cluster.wait_until(what, now);
     cluster.crash_manager();
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
-    assert_eq!(cluster.count("start", "g0", "h0"), 1, "the other group was left alone");
+    assert_eq!(cluster.count("start", "g0", "h0"), 1, "g0 must not be restarted");
     cluster
 }
 
-/// The next one has never seen that host. Where the operator wants it, that is no reason to wait for a word.
+/// The restarted manager has never seen h1. With `startup_fencing`, it fences the host without waiting for an
+/// operator.
 #[test]
 fn a_manager_is_killed_when_a_host_is_found_lost() {
     let lost = |cluster: &Cluster| cluster.happened("lost", "h1") > 0;
     killed_when("h1 is lost", Shape::pair().set("startup_fencing", "true"), |_| (), lost);
 }
 
-/// The orphan of the fence agent may go on for as long as it is allowed to: nothing is done before, unless the operator knows
-/// more.
+/// The orphaned fence agent may run until its timeout. The restarted manager waits for that, unless an
+/// operator confirms that the host is off.
 #[test]
 fn a_manager_is_killed_while_it_fences() {
     let mut cluster = at_home();
@@ -42,19 +44,20 @@ fn a_manager_is_killed_while_it_fences() {
     cluster.kill_agent("h1");
     cluster.wait_until("h1 is being fenced", |cluster| !cluster.fenced().is_empty());
     cluster.crash_manager();
-    let helps = "is waited out; once you have seen that it is off: coordinatool-client ha confirm-off h1";
-    cluster.wait("it says what it waits for", |status| status.has_alert("g1", helps));
+    let advice = "is waited out; once you have seen that it is off: coordinatool-client ha confirm-off h1";
+    cluster.wait("an alert explains the wait", |status| status.has_alert("g1", advice));
     cluster.settle();
     assert!(cluster.is_placed("g0", "h0") && cluster.is_placed("g1", "h1"));
     cluster.power_off("h1");
     cluster.command("hosts/h1/confirm_off").unwrap();
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
-    assert_eq!(cluster.fenced(), ["h1 off"], "it was not fenced twice");
+    assert_eq!(cluster.fenced(), ["h1 off"], "the host must be fenced only once");
 }
 
-/// Without an operator, its successor waits as long as that one call may live, asks the device, and does it again.
+/// Without an operator, the restarted manager waits for the timeout of the orphaned call, queries the device,
+/// and fences again.
 #[test]
-fn a_fencing_in_which_a_manager_was_killed_is_taken_up_again() {
+fn fencing_is_repeated_after_a_manager_crash() {
     let mut cluster = at_home();
     cluster.behave("fence.off.h1", &["hang"]);
     cluster.kill_agent("h1");
@@ -67,14 +70,14 @@ fn a_fencing_in_which_a_manager_was_killed_is_taken_up_again() {
 
 #[test]
 fn a_manager_is_killed_after_fencing() {
-    // The proof that it is off is all that the next step needs.
+    // The stored proof that h1 is off is enough to continue.
     let slow = |cluster: &Cluster| cluster.behave("g1.probe.h0", &["delay 1"]);
     let off = |cluster: &Cluster| cluster.happened("fence", "h1") > 0;
     let cluster = killed_when("h1 is off", Shape::pair(), slow, off);
     assert_eq!(cluster.fenced(), ["h1 off"]);
 }
 
-/// The start goes on without it, and is not begun a second time.
+/// The start continues while the manager is down, and is not repeated.
 #[test]
 fn a_manager_is_killed_while_the_root_starts() {
     let slow = |cluster: &Cluster| cluster.behave("g1.start.h0", &["delay 1"]);
@@ -93,65 +96,65 @@ fn a_manager_is_killed_while_a_child_starts() {
     assert_eq!(cluster.fenced(), ["h1 off"]);
 }
 
-/// What an operator had decided stays in force.
+/// The restarted manager completes the operator's move.
 #[test]
 fn a_manager_is_killed_while_a_group_is_moved() {
     let mut cluster = at_home();
     cluster.behave("g0.stop", &["delay 1"]);
     cluster.order("groups/g0/move", &json!({"to": "h1"})).unwrap();
-    cluster.wait_until("it is being stopped", |cluster| cluster.count("stop", "g0", "h0") >= 1);
+    cluster.wait_until("g0 is being stopped", |cluster| cluster.count("stop", "g0", "h0") >= 1);
     cluster.crash_manager();
     cluster.wait_placed(&[("g0", "h1"), ("g1", "h1")]);
-    assert_eq!(cluster.fenced(), NOBODY);
+    assert_eq!(cluster.fenced(), NO_HOSTS);
 }
 
 #[test]
 fn a_manager_is_killed_again_and_again() {
     let mut cluster = at_home();
-    let before = acts(&cluster);
+    let before = starts_and_stops(&cluster);
     for _ in 0..5 {
         cluster.crash_manager();
     }
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
-    assert_eq!((acts(&cluster), cluster.fenced()), (before, vec![]));
+    assert_eq!((starts_and_stops(&cluster), cluster.fenced()), (before, vec![]));
 }
 
-/// All heartbeats are old when it goes on: that is its own fault, not that of the hosts.
+/// When a paused manager resumes, all heartbeats are old. It must not blame the hosts for that.
 #[test]
-fn a_manager_stands_still() {
+fn a_paused_manager_does_not_blame_the_hosts() {
     let mut cluster = at_home();
-    let before = acts(&cluster);
+    let before = starts_and_stops(&cluster);
     for _ in 0..2 {
         cluster.signal_manager(Signal::STOP);
-        // More than the time after which a silent host is lost.
+        // This is longer than the time after which an unresponsive host is lost.
         std::thread::sleep(std::time::Duration::from_millis(2500));
         cluster.signal_manager(Signal::CONT);
         cluster.wait_connected();
     }
     cluster.settle();
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
-    assert_eq!((acts(&cluster), cluster.fenced()), (before, vec![]));
+    assert_eq!((starts_and_stops(&cluster), cluster.fenced()), (before, vec![]));
 }
 
-/// A start that nobody waits for any more: its agent and the manager were both restarted.
+/// Both the agent and the manager restart during a slow start.
 #[test]
 fn a_slow_start_outlives_its_agent_and_its_manager() {
-    let mut cluster = running(Shape::hosts(2).group(alone("g0", "h0", &["h1"])).set("agent_grace", "30s"));
+    let mut cluster =
+        running(Shape::hosts(2).group(root_only("g0", "h0", &["h1"])).set("agent_grace", "30s"));
     cluster.behave("g0.start.h1", &["delay 4"]);
     cluster.order("groups/g0/move", &json!({"to": "h1"})).unwrap();
-    cluster.wait_until("it is being started", |cluster| cluster.count("start", "g0", "h1") >= 1);
+    cluster.wait_until("g0 is being started on h1", |cluster| cluster.count("start", "g0", "h1") >= 1);
     cluster.kill_agent("h1");
     cluster.kill_manager();
     cluster.start_agent("h1");
     cluster.start_manager();
     cluster.wait_host("h1", "connected");
     cluster.wait_placed(&[("g0", "h1")]);
-    assert_eq!(cluster.count("start", "g0", "h0"), 1, "it was not started where it came from");
+    assert_eq!(cluster.count("start", "g0", "h0"), 1, "g0 must not be started again on h0");
 }
 
-/// The same manager cannot run twice.
 #[test]
-fn a_second_manager_with_the_same_state_ends_at_once() {
+fn a_second_manager_with_the_same_state_exits() {
     let cluster = at_home();
     let mut command: Command = cluster.manager_command("manager");
     let output = command.output().unwrap();
@@ -162,11 +165,12 @@ fn a_second_manager_with_the_same_state_ends_at_once() {
     assert!(cluster.is_placed("g0", "h0") && cluster.is_placed("g1", "h1"));
 }
 
-/// Agents obey one manager until an operator says otherwise; then the other one only observes.
+/// Agents accept only one manager until an operator confirms a takeover. The previous manager then only
+/// observes.
 #[test]
 fn two_managers() {
     let mut cluster = at_home();
-    let before = acts(&cluster);
+    let before = starts_and_stops(&cluster);
     cluster.start_manager_as("other");
     let refused = |status: &harness::ha::Status| {
         status.alerts.iter().any(|alert| {
@@ -174,10 +178,10 @@ fn two_managers() {
                 && alert.command.as_deref() == Some("coordinatool-client ha takeover")
         })
     };
-    cluster.wait_as("other", "it is refused, and says what helps", refused);
+    cluster.wait_as("other", "the second manager is refused and suggests a takeover", refused);
     cluster.settle();
-    assert_eq!((acts(&cluster), cluster.fenced()), (before, vec![]));
-    // What the first one does is not undone by the second.
+    assert_eq!((starts_and_stops(&cluster), cluster.fenced()), (before, vec![]));
+    // The second manager does not undo the first one's move.
     cluster.command_with("groups/g0/move", &json!({"to": "h1"})).unwrap();
     cluster.wait_placed(&[("g0", "h1"), ("g1", "h1")]);
     cluster.settle();
@@ -185,35 +189,35 @@ fn two_managers() {
 
     let answer = cluster.ask_as("other", "POST", "/api/v1/ha/takeover", "{}").unwrap();
     assert_eq!(answer.code, 202, "{}", answer.body);
-    cluster.wait_as("other", "it has taken over", |status| {
+    cluster.wait_as("other", "the second manager has taken over", |status| {
         ["g0", "g1"].iter().all(|group| status.runs_on(group, "h1"))
     });
-    cluster.wait("the first one only observes", |status| status.superseded);
+    cluster.wait("the first manager is superseded", |status| status.superseded);
     let why = cluster.command_with("groups/g0/move", &json!({"to": "h0"})).unwrap_err();
     assert!(!why.is_empty());
     cluster.settle();
     assert!(cluster.is_placed("g0", "h1") && cluster.is_placed("g1", "h1"));
-    assert_eq!(cluster.fenced(), NOBODY);
+    assert_eq!(cluster.fenced(), NO_HOSTS);
 }
 
-/// A manager that stood still is not the manager any more, if another one has taken over meanwhile.
+/// A paused manager must not act if another manager has taken over in the meantime.
 #[test]
 fn a_manager_wakes_up_after_another_took_over() {
     let mut cluster = at_home();
-    let before = acts(&cluster);
+    let before = starts_and_stops(&cluster);
     cluster.signal_manager(Signal::STOP);
     cluster.start_manager_as("other");
     cluster.ask_as("other", "POST", "/api/v1/ha/takeover", "{}").unwrap();
-    cluster.wait_as("other", "it has taken over", |status| {
+    cluster.wait_as("other", "the second manager has taken over", |status| {
         status.runs_on("g0", "h0") && status.runs_on("g1", "h1")
     });
     cluster.signal_manager(Signal::CONT);
-    cluster.wait("it only observes", |status| status.superseded);
+    cluster.wait("the first manager is superseded", |status| status.superseded);
     cluster.settle();
-    assert_eq!((acts(&cluster), cluster.fenced()), (before, vec![]));
+    assert_eq!((starts_and_stops(&cluster), cluster.fenced()), (before, vec![]));
 }
 
-/// Without its state it knows nothing, and asks all agents before it does anything.
+/// A manager that has lost its state queries all agents before it acts.
 #[test]
 fn the_state_is_lost() {
     let mut cluster = at_home();
@@ -231,14 +235,15 @@ fn the_state_is_lost() {
     assert_eq!(cluster.fenced(), ["h1 off"]);
 }
 
-/// Nothing is done that could not be stored before: it is said, and goes on as soon as there is room.
+/// The manager does not act unless it can store the intent first. It raises an alert, and continues when
+/// there is free space.
 #[test]
 fn the_state_directory_is_full() {
     const NAME: &str = "the_state_directory_is_full";
     let mut cluster = Cluster::new(Shape::pair());
     let state = cluster.manager_state("manager");
     fs::create_dir_all(&state).unwrap();
-    let Some(_mount) = Small::mount(&state) else {
+    let Some(_mount) = SmallFileSystem::mount(&state) else {
         return skip(NAME, "needs root, to mount a small file system");
     };
     cluster.start_agents();
@@ -257,7 +262,7 @@ fn the_state_directory_is_full() {
     };
     let full = |cluster: &Cluster| cluster.status().has_alert("cluster", "the state cannot be stored");
     fill();
-    // There is some room left in the last block.
+    // Fill the free space in the state file's last block.
     let reason = "x".repeat(500);
     for _ in 0..20 {
         if full(&cluster) {
@@ -271,13 +276,13 @@ fn the_state_directory_is_full() {
         });
         let _ = client.kill();
         client.wait().unwrap();
-        assert!(answered.is_some(), "neither an answer nor an alert");
+        assert!(answered.is_some(), "the command did not finish and no alert was raised");
     }
     assert!(full(&cluster));
     cluster.kill_agent("h1");
     cluster.wait_host("h1", "lost");
     cluster.settle();
-    assert_eq!(cluster.fenced(), NOBODY, "without a stored intent nobody is fenced");
+    assert_eq!(cluster.fenced(), NO_HOSTS, "no host may be fenced without a stored intent");
     assert_eq!(cluster.count("start", "g1", "h0"), 0);
     for entry in fs::read_dir(&state).unwrap().flatten() {
         if entry.file_name().to_string_lossy().starts_with("fill.") {
@@ -287,14 +292,14 @@ fn the_state_directory_is_full() {
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
     cluster.crash_manager();
     let status = cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
-    assert!(status.host("h1").fenced, "nothing was forgotten");
+    assert!(status.host("h1").fenced, "the fencing must have been stored");
     cluster.stop_manager();
 }
 
-/// A file system of 1 MiB.
-struct Small(std::path::PathBuf);
+/// A mounted tmpfs of 1 MiB, unmounted on drop.
+struct SmallFileSystem(std::path::PathBuf);
 
-impl Small {
+impl SmallFileSystem {
     fn mount(at: &std::path::Path) -> Option<Self> {
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", "size=1m,mode=0700", "none"]).arg(at);
@@ -302,9 +307,9 @@ impl Small {
     }
 }
 
-impl Drop for Small {
+impl Drop for SmallFileSystem {
     fn drop(&mut self) {
-        // Lazily: the manager may have it open when the test fails.
+        // Unmount lazily, because the manager may still use the directory if the test fails.
         let _ = Command::new("umount").arg("-l").arg(&self.0).status();
     }
 }

@@ -1,14 +1,14 @@
-//! What goes wrong in a cluster, with real agents and a real manager. HALO (a0fa0b9) was put through each of these faults; it
-//! aborted, waited for ever, forgot groups, powered healthy servers off or started resources twice. Here each test says what
-//! should come of it instead: no double start (each cluster checks that at its end), no abort, no group forgotten, no healthy
-//! server powered off, no outage caused by a command.
+//! Fault injection with real agents and a real manager. Under these faults, HALO (commit a0fa0b9) aborted,
+//! hung, lost track of groups, powered off healthy servers or started resources twice. These tests require
+//! that none of that happens, and that no command causes an outage. Every cluster checks for double starts
+//! when it is dropped.
 //!
-//! - [`silence`]: agents and hosts that die, hang, or are absent
-//! - [`partitions`]: hosts that live, but cannot be reached (needs root)
+//! - [`silence`]: agents and hosts that die, hang or are absent
+//! - [`partitions`]: running hosts that are unreachable (needs root)
 //! - [`operations`]: resource agents that fail or hang
-//! - [`fencing`]: fence agents that fail, hang or lie
-//! - [`managers`]: managers that die, or are two
-//! - [`operators`]: commands at a bad moment, and what is done by hand
+//! - [`fencing`]: fence agents that fail, hang or report a false state
+//! - [`managers`]: managers that die or run twice
+//! - [`operators`]: badly timed commands and manual intervention
 
 mod fencing;
 mod managers;
@@ -19,15 +19,15 @@ mod silence;
 
 use harness::ha::{Cluster, GroupShape, Shape};
 
-/// Nobody was fenced.
-const NOBODY: [&str; 0] = [];
+/// The value of `Cluster::fenced` if no host was fenced.
+const NO_HOSTS: [&str; 0] = [];
 
-/// A pair whose groups run at home.
+/// Starts a pair of hosts and waits until both groups run on their home hosts.
 fn at_home() -> Cluster {
     running(Shape::pair())
 }
 
-/// The same of another shape.
+/// Starts a cluster and waits until all groups run on their home hosts.
 fn running(shape: Shape) -> Cluster {
     let cluster = Cluster::start(shape);
     cluster.wait_connected();
@@ -39,19 +39,19 @@ fn running(shape: Shape) -> Cluster {
     cluster
 }
 
-/// A group without children.
-fn alone(root: &str, home: &str, failover: &[&str]) -> GroupShape {
+/// Returns a group without children.
+fn root_only(root: &str, home: &str, failover: &[&str]) -> GroupShape {
     let mut group = GroupShape::new(root, home, failover);
     group.children.clear();
     group
 }
 
-/// How often anything was started or stopped.
-fn acts(cluster: &Cluster) -> usize {
+/// Returns the number of start and stop records in the resource agents' history.
+fn starts_and_stops(cluster: &Cluster) -> usize {
     cluster.history().iter().filter(|record| matches!(record.what.as_str(), "start" | "stop")).count()
 }
 
-/// What a group waits for, in words.
-fn waits(cluster: &Cluster, group: &str) -> String {
+/// Returns the status text that explains what a group is waiting for.
+fn wait_reasons(cluster: &Cluster, group: &str) -> String {
     cluster.status().group(group).waits_for.join("; ")
 }

@@ -1,13 +1,13 @@
-//! Commands at a bad moment, and what is done by hand.
+//! Badly timed commands and manual intervention.
 
 use std::process::Stdio;
 
 use harness::ha::{Cluster, GroupShape, Shape};
 use harness::{Signal, json};
 
-use super::{NOBODY, acts, alone, at_home, running};
+use super::{NO_HOSTS, at_home, root_only, running, starts_and_stops};
 
-/// A pair whose h1 is dead: both groups run on h0.
+/// Starts a pair, powers h1 off, and waits until both groups run on h0.
 fn without_h1() -> Cluster {
     let mut cluster = at_home();
     cluster.power_off("h1");
@@ -15,7 +15,7 @@ fn without_h1() -> Cluster {
     cluster
 }
 
-/// Both groups are still on h0 and were never stopped.
+/// Asserts that both groups are still on h0 and were never stopped there.
 fn assert_not_disturbed(cluster: &Cluster) {
     cluster.settle();
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
@@ -23,7 +23,7 @@ fn assert_not_disturbed(cluster: &Cluster) {
     assert!(!cluster.fenced().contains(&"h0 off".to_owned()));
 }
 
-/// Whoever asked has gone: what was decided goes on.
+/// An accepted command continues after its client exits.
 #[test]
 fn the_client_is_interrupted_while_it_fences() {
     for arguments in [&["fence", "h1"][..], &["fence", "h1", "--reason", "test"]] {
@@ -35,7 +35,7 @@ fn the_client_is_interrupted_while_it_fences() {
             cluster.client_command(arguments)
         };
         let mut client = command.stderr(Stdio::null()).spawn().unwrap();
-        cluster.wait_until("it is being fenced", |cluster| !cluster.fenced().is_empty());
+        cluster.wait_until("the fence agent is called", |cluster| !cluster.fenced().is_empty());
         harness::send(&client, Signal::INT);
         client.wait().unwrap();
         cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
@@ -44,7 +44,7 @@ fn the_client_is_interrupted_while_it_fences() {
     }
 }
 
-/// A host that comes back while an operator has it fenced is off in the end, as was ordered.
+/// Manual fencing powers the host off even if its agent reconnects in the meantime.
 #[test]
 fn an_agent_returns_while_its_host_is_fenced() {
     let mut cluster = running(Shape::pair().set("agent_grace", "30s"));
@@ -52,7 +52,7 @@ fn an_agent_returns_while_its_host_is_fenced() {
     cluster.kill_agent("h1");
     cluster.wait_host("h1", "agent_down");
     cluster.order("hosts/h1/fence", &json!({})).unwrap();
-    cluster.wait_until("it is being fenced", |cluster| !cluster.fenced().is_empty());
+    cluster.wait_until("the fence agent is called", |cluster| !cluster.fenced().is_empty());
     cluster.start_agent("h1");
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
     assert!(cluster.manager_ended().is_none());
@@ -68,13 +68,13 @@ fn failback_onto_a_dead_host_is_refused() {
         let why = cluster.command_with("groups/g1/move", &json!({"to": "h1"})).unwrap_err();
         assert!(why.contains("not connected"), "{why}");
         assert_not_disturbed(&cluster);
-        // The next manager knows it as well.
+        // The restarted manager must also refuse.
         cluster.crash_manager();
         cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
     }
 }
 
-/// No command takes the last host away, whichever way its partner was lost.
+/// No command may deactivate or fence the last connected host.
 #[test]
 fn the_last_host_is_not_taken_away() {
     let cluster = without_h1();
@@ -85,10 +85,11 @@ fn the_last_host_is_not_taken_away() {
     assert_not_disturbed(&cluster);
 }
 
-/// A host that runs nothing is watched as well.
+/// A host without resources is monitored too.
 #[test]
 fn an_idle_hosts_agent_is_dead() {
-    let mut cluster = running(Shape::hosts(2).group(alone("g0", "h0", &["h1"])).set("agent_grace", "30s"));
+    let mut cluster =
+        running(Shape::hosts(2).group(root_only("g0", "h0", &["h1"])).set("agent_grace", "30s"));
     cluster.kill_agent("h1");
     cluster.wait_host("h1", "agent_down");
     for command in ["hosts/h0/deactivate", "hosts/h0/fence"] {
@@ -99,12 +100,13 @@ fn an_idle_hosts_agent_is_dead() {
     assert_eq!((cluster.count("stop", "g0", "h0"), cluster.fenced()), (0, vec![]));
 }
 
-/// Somebody moves the groups of a host that cannot be seen. In both modes that is taken as it is.
+/// An operator manually moves the groups of an unreachable host. The manager accepts the new placement, both
+/// when it manages and when it observes.
 #[test]
 fn unmanaged_groups_are_moved_by_hand_while_their_host_is_away() {
     for shape in [Shape::pair(), Shape::pair().observing()] {
         let managed = shape.manage;
-        let mut cluster = Cluster::new(shape.group(alone("g2", "h1", &["h0"])));
+        let mut cluster = Cluster::new(shape.group(root_only("g2", "h1", &["h0"])));
         for (group, host) in [("g0", "h0"), ("g1", "h1"), ("g2", "h1")] {
             cluster.start_group_by_hand(group, host);
         }
@@ -126,27 +128,29 @@ fn unmanaged_groups_are_moved_by_hand_while_their_host_is_away() {
         cluster.start_agent("h1");
         cluster.wait_connected();
         cluster.wait_placed(&[("g0", "h0"), ("g1", "h0"), ("g2", "h0")]);
-        assert_eq!((acts(&cluster), cluster.fenced()), (0, vec![]));
+        assert_eq!((starts_and_stops(&cluster), cluster.fenced()), (0, vec![]));
     }
 }
 
-/// The host boots, its groups are started elsewhere by hand, and it comes back: its home is not a reason to start it.
+/// While a host reboots, its group is started manually elsewhere. When the host returns, the manager must not
+/// start the group there too.
 #[test]
 fn a_group_is_started_by_hand_while_its_host_boots() {
     let mut cluster = running(Shape::pair().set("agent_grace", "30s").set("fence_attempts", "once"));
     cluster.behave("fence.off.h1", &["code 1"]);
     cluster.power_off("h1");
     cluster.start_group_by_hand("g1", "h0");
-    // Hands that act within the age of a proof are nobody's to notice.
-    cluster.wait("it is seen on h0", |status| status.seen("g1", "h0") == "running");
+    // The manager cannot detect a manual start within `proof_age`, so wait until it has seen the resource.
+    cluster.wait("g1 is reported as running on h0", |status| status.seen("g1", "h0") == "running");
     cluster.start_agent("h1");
     cluster.wait_connected();
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
     cluster.settle();
-    assert_eq!(cluster.count("start", "g1", "h1"), 1, "only at the very beginning");
+    assert_eq!(cluster.count("start", "g1", "h1"), 1, "g1 must not be started on h1 again");
 }
 
-/// Active twice by somebody's hands: nothing is done, and it is said, until one is stopped.
+/// If a group was started manually on two hosts, the manager freezes it and raises an alert until one copy is
+/// stopped.
 #[test]
 fn a_group_is_active_on_both_hosts() {
     let mut cluster = Cluster::new(Shape::pair());
@@ -159,20 +163,20 @@ fn a_group_is_active_on_both_hosts() {
     assert!(status.has_alert("g0", "active on more than one host"), "{:?}", status.alerts);
     cluster.wait_placed(&[("g1", "h1")]);
     cluster.settle();
-    assert_eq!(acts(&cluster), 0);
+    assert_eq!(starts_and_stops(&cluster), 0);
     for member in ["g0c", "g0"] {
         cluster.stop_by_hand_on(member, "h0");
     }
     cluster.wait_placed(&[("g0", "h1"), ("g1", "h1")]);
-    // The same while it is being watched.
+    // The same applies to a double start while the manager is running.
     cluster.start_by_hand("g1", "h0");
     cluster.wait_phase(&["g1"], "frozen");
     cluster.stop_by_hand_on("g1", "h0");
     cluster.wait_placed(&[("g0", "h1"), ("g1", "h1")]);
-    assert_eq!((acts(&cluster), cluster.fenced()), (0, vec![]));
+    assert_eq!((starts_and_stops(&cluster), cluster.fenced()), (0, vec![]));
 }
 
-/// The root is nowhere, a child is where nobody expects it: that is where the group is, so it is completed there.
+/// If only a child is active, its host is the group's location, so the root is started there.
 #[test]
 fn a_child_is_active_on_the_partner() {
     let mut cluster = Cluster::new(Shape::pair());
@@ -183,7 +187,8 @@ fn a_child_is_active_on_the_partner() {
     assert_eq!(cluster.count("start", "g0c", "h0"), 0);
 }
 
-/// Only the root of an unmanaged group was moved by hand: it is not one group any more, and nothing is started.
+/// Only the root of an unmanaged group was moved manually. The group is now split across hosts, so the
+/// manager starts nothing.
 #[test]
 fn half_of_an_unmanaged_group_was_moved() {
     let cluster = at_home();
@@ -197,34 +202,34 @@ fn half_of_an_unmanaged_group_was_moved() {
     assert_eq!(cluster.count("start", "g0c", "h1"), 0);
     cluster.stop_by_hand("g0c");
     cluster.wait_placed(&[("g0", "h1"), ("g1", "h1")]);
-    assert_eq!(cluster.fenced(), NOBODY);
+    assert_eq!(cluster.fenced(), NO_HOSTS);
 }
 
 #[test]
 fn a_whole_unmanaged_group_was_moved() {
     let cluster = at_home();
-    let before = acts(&cluster);
+    let before = starts_and_stops(&cluster);
     cluster.command("groups/g0/unmanage").unwrap();
     cluster.stop_group_by_hand("g0");
     cluster.start_group_by_hand("g0", "h1");
     cluster.command("groups/g0/manage").unwrap();
     cluster.wait_placed(&[("g0", "h1"), ("g1", "h1")]);
-    assert_eq!((acts(&cluster), cluster.fenced()), (before, vec![]));
+    assert_eq!((starts_and_stops(&cluster), cluster.fenced()), (before, vec![]));
 }
 
-/// A plain group of three generations, taken down and up again by somebody in the middle of a move.
+/// An operator manually restarts a child on the old host during a move.
 #[test]
-fn somebody_interferes_with_a_move() {
+fn a_manual_start_interferes_with_a_move() {
     let cluster = running(Shape::hosts(2).group(GroupShape::new("g0", "h0", &["h1"])));
     cluster.behave("g0.stop", &["delay 1"]);
     cluster.order("groups/g0/move", &json!({"to": "h1"})).unwrap();
     cluster.wait_until("the root is being stopped", |cluster| cluster.count("stop", "g0", "h0") >= 1);
     cluster.start_by_hand("g0c", "h0");
     cluster.wait_placed(&[("g0", "h1")]);
-    assert_eq!(cluster.fenced(), NOBODY);
+    assert_eq!(cluster.fenced(), NO_HOSTS);
 }
 
-/// An administrator types `reboot`: what runs there is stopped in order and started elsewhere, and nobody is fenced.
+/// On `reboot`, the host's resources are stopped in order and started elsewhere, without fencing.
 #[test]
 fn a_server_is_rebooted() {
     let mut cluster = at_home();
@@ -233,24 +238,24 @@ fn a_server_is_rebooted() {
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
     assert_eq!(cluster.count("stop", "g1c", "h1"), 1);
     cluster.wait_host("h1", "off");
-    // The next start needs no other proof either.
+    // Later starts also need no further proof from h1.
     cluster.stop_by_hand("g1c");
-    cluster.wait_until("it is restarted", |cluster| cluster.count("start", "g1c", "h0") >= 2);
+    cluster.wait_until("g1c is restarted", |cluster| cluster.count("start", "g1c", "h0") >= 2);
     cluster.start_agent("h1");
     cluster.wait_connected();
     cluster.settle();
-    assert_eq!(cluster.fenced(), NOBODY);
+    assert_eq!(cluster.fenced(), NO_HOSTS);
     assert!(cluster.status().runs_on("g1", "h0"));
 }
 
-/// It is said at once what comes of it when the agent of a healthy server is stopped.
+/// When the agent of a healthy server is stopped, an alert immediately warns that the server will be fenced.
 #[test]
 fn an_agent_is_stopped() {
     let mut cluster = running(Shape::pair().set("agent_grace", "30s"));
     cluster.stop_agent("h1");
     let follows = "unless it is back after 30 s, the host is powered off, and g1 started elsewhere";
-    cluster.wait("it is said what follows", |status| status.has_alert("h1", follows));
+    cluster.wait("an alert warns about fencing", |status| status.has_alert("h1", follows));
     cluster.start_agent("h1");
     cluster.wait_connected();
-    assert_eq!(cluster.fenced(), NOBODY);
+    assert_eq!(cluster.fenced(), NO_HOSTS);
 }

@@ -1,11 +1,13 @@
-//! Hosts that live, but cannot be reached: each has a network of its own, whose link is cut. With certificates.
+//! Network partitions. Each host runs in its own network namespace, whose link can be cut. These tests use
+//! TLS.
 
 use harness::ha::{Cluster, Shape};
 use harness::skip;
 
-use super::{NOBODY, acts};
+use super::{NO_HOSTS, starts_and_stops};
 
-/// A pair whose groups run at home; `None`, and the test is skipped, where there can be no network namespaces.
+/// Starts a pair with both groups on their home hosts. Returns `None` and skips the test if network
+/// namespaces are not available.
 fn isolated(test: &str, shape: Shape) -> Option<Cluster> {
     let mut cluster = match Cluster::isolated(shape) {
         Ok(cluster) => cluster,
@@ -21,7 +23,7 @@ fn isolated(test: &str, shape: Shape) -> Option<Cluster> {
     Some(cluster)
 }
 
-/// Its resources are still active when it is found lost: it is fenced first.
+/// The lost host's resources are still active, so it must be fenced before the failover.
 #[test]
 fn a_host_is_cut_off() {
     let Some(mut cluster) = isolated("a_host_is_cut_off", Shape::pair()) else { return };
@@ -37,33 +39,34 @@ fn a_host_is_cut_off() {
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
 }
 
-/// It cannot be fenced, so nothing is started elsewhere; when the link is mended all is as before.
+/// Without fencing there is no failover. When the link is restored, the placement is unchanged.
 #[test]
 fn a_host_is_cut_off_and_cannot_be_fenced() {
     let name = "a_host_is_cut_off_and_cannot_be_fenced";
     let Some(mut cluster) = isolated(name, Shape::pair()) else { return };
-    let before = acts(&cluster);
+    let before = starts_and_stops(&cluster);
     cluster.behave("fence.off.h1", &["code 1"]);
     cluster.link("h1").cut();
-    cluster
-        .wait("it is tried again", |status| status.has_alert("g1", "fencing h1 failed and is tried again"));
+    cluster.wait("an alert reports a fencing retry", |status| {
+        status.has_alert("g1", "fencing h1 failed and is tried again")
+    });
     cluster.settle();
     cluster.link("h1").mend();
     cluster.wait_connected();
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
     cluster.settle();
-    assert_eq!(acts(&cluster), before, "nothing was started or stopped");
+    assert_eq!(starts_and_stops(&cluster), before, "no resource may be started or stopped");
     assert!(cluster.agent_runs("h1"));
 }
 
-/// The manager is the one that is cut off: nobody is fenced, and nothing changes when it is not any more.
+/// The manager is cut off from all hosts. It fences none, and changes nothing when the network returns.
 #[test]
 fn the_management_network_fails() {
     let Some(cluster) = isolated("the_management_network_fails", Shape::pair()) else { return };
-    let before = acts(&cluster);
+    let before = starts_and_stops(&cluster);
     cluster.link("h0").cut();
     cluster.link("h1").cut();
-    cluster.wait("both are lost", |status| status.hosts.iter().all(|host| host.state == "lost"));
+    cluster.wait("both hosts are lost", |status| status.hosts.iter().all(|host| host.state == "lost"));
     cluster.settle();
     for host in ["h0", "h1"] {
         cluster.link(host).mend();
@@ -71,40 +74,41 @@ fn the_management_network_fails() {
     cluster.wait_connected();
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
     cluster.settle();
-    assert_eq!((acts(&cluster), cluster.fenced()), (before, vec![]));
+    assert_eq!((starts_and_stops(&cluster), cluster.fenced()), (before, vec![]));
 }
 
-/// Its kernel answers: somebody may be at work there.
+/// The host's kernel still responds, so the host is alive and only its agent counts as down.
 #[test]
 fn a_firewall_rejects_the_manager() {
     let name = "a_firewall_rejects_the_manager";
     let Some(cluster) = isolated(name, Shape::pair().set("agent_grace", "30s")) else { return };
-    let before = acts(&cluster);
+    let before = starts_and_stops(&cluster);
     if let Err(reason) = cluster.link("h1").reject(true) {
-        return skip(name, &format!("no firewall rules can be made: {reason}"));
+        return skip(name, &format!("cannot create firewall rules: {reason}"));
     }
     cluster.wait_host("h1", "agent_down");
     cluster.settle();
     cluster.link("h1").reject(false).unwrap();
     cluster.wait_connected();
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
-    assert_eq!((acts(&cluster), cluster.fenced()), (before, vec![]));
+    assert_eq!((starts_and_stops(&cluster), cluster.fenced()), (before, vec![]));
 }
 
 #[test]
 fn a_link_fails_for_a_moment() {
     let name = "a_link_fails_for_a_moment";
     let Some(cluster) = isolated(name, Shape::pair().set("detection_time", "20s")) else { return };
-    let before = acts(&cluster);
+    let before = starts_and_stops(&cluster);
     cluster.link("h1").cut();
     cluster.wait_host("h1", "suspect");
     cluster.link("h1").mend();
     cluster.wait_connected();
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
-    assert_eq!((acts(&cluster), cluster.fenced()), (before, vec![]));
+    assert_eq!((starts_and_stops(&cluster), cluster.fenced()), (before, vec![]));
 }
 
-/// No command makes it worse: what is cut off is no target, and what is alone is not taken away.
+/// Commands cannot make a partition worse: an unreachable host is no failback target, and the last connected
+/// host cannot be deactivated or fenced.
 #[test]
 fn commands_during_a_partition() {
     let shape = Shape::pair().set("fence_attempts", "once");
@@ -119,5 +123,5 @@ fn commands_during_a_partition() {
     cluster.settle();
     assert!(cluster.is_placed("g0", "h0") && cluster.is_placed("g1", "h1"));
     assert!(!cluster.fenced().contains(&"h0 off".to_owned()), "{:?}", cluster.fenced());
-    assert_ne!(cluster.fenced(), NOBODY);
+    assert_ne!(cluster.fenced(), NO_HOSTS);
 }

@@ -2,9 +2,9 @@
 
 use harness::ha::{Cluster, GroupShape, Shape};
 
-use super::{NOBODY, acts, alone, at_home, running};
+use super::{NO_HOSTS, at_home, root_only, running, starts_and_stops};
 
-/// The kernel of the host takes connections, but its agent does not answer, and a resource dies behind it.
+/// The host's kernel accepts connections but its agent does not respond, and a resource dies meanwhile.
 #[test]
 fn a_frozen_agent_is_noticed() {
     let mut cluster = at_home();
@@ -12,56 +12,59 @@ fn a_frozen_agent_is_noticed() {
     cluster.stop_by_hand("g1c");
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
     assert_eq!(cluster.fenced(), ["h1 off"]);
-    assert_eq!(cluster.count("start", "g0", "h0"), 1, "the other group was left alone");
+    assert_eq!(cluster.count("start", "g0", "h0"), 1, "g0 must not be restarted");
 }
 
 #[test]
 fn an_agent_that_is_restarted_in_time_changes_nothing() {
     let mut cluster = running(Shape::pair().set("agent_grace", "30s"));
-    let before = acts(&cluster);
+    let before = starts_and_stops(&cluster);
     cluster.kill_agent("h1");
     cluster.wait_host("h1", "agent_down");
     cluster.start_agent("h1");
     cluster.wait_connected();
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
     cluster.settle();
-    assert_eq!((acts(&cluster), cluster.fenced()), (before, vec![]));
+    assert_eq!((starts_and_stops(&cluster), cluster.fenced()), (before, vec![]));
 }
 
-/// An unmanaged group may not be taken down by fencing its host: that is said, with what helps.
+/// Automatic fencing would take down the unmanaged group. An alert explains this and suggests manual fencing.
 #[test]
 fn a_host_with_an_unmanaged_group_is_left_to_the_operator() {
-    let mut cluster = running(Shape::pair().group(alone("g2", "h1", &["h0"])));
+    let mut cluster = running(Shape::pair().group(root_only("g2", "h1", &["h0"])));
     cluster.command("groups/g2/unmanage").unwrap();
     cluster.kill_agent("h1");
-    let helps = "is not fenced because g2 is unmanaged and was there; coordinatool-client ha fence h1";
-    cluster.wait("it says why", |status| status.has_alert("g1", helps));
+    let advice = "is not fenced because g2 is unmanaged and was there; coordinatool-client ha fence h1";
+    cluster.wait("an alert explains why h1 is not fenced", |status| status.has_alert("g1", advice));
     cluster.settle();
-    assert!(cluster.status().has_alert("g1", helps), "it goes on saying so");
-    assert_eq!(cluster.fenced(), NOBODY);
+    assert!(cluster.status().has_alert("g1", advice), "the alert must persist");
+    assert_eq!(cluster.fenced(), NO_HOSTS);
 
     cluster.command("hosts/h1/fence").unwrap();
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
     cluster.settle();
-    assert!(!cluster.active().iter().any(|(name, _)| name == "g2"), "it is still not managed");
+    assert!(
+        !cluster.active().iter().any(|(name, _)| name == "g2"),
+        "the unmanaged group must not be started"
+    );
 }
 
-/// Both could have been fenced; one can stay.
+/// While both hosts are lost, neither is fenced. When one returns, the other is fenced.
 #[test]
 fn when_both_agents_are_lost_the_first_to_return_runs_all() {
     let mut cluster = at_home();
     cluster.kill_agent("h0");
     cluster.kill_agent("h1");
-    cluster.wait("both are lost", |status| status.hosts.iter().all(|host| host.state == "lost"));
-    cluster.wait("it says why nothing is done", |status| {
+    cluster.wait("both hosts are lost", |status| status.hosts.iter().all(|host| host.state == "lost"));
+    cluster.wait("alerts explain why the groups cannot start", |status| {
         ["g0", "g1"].iter().all(|group| status.has_alert(group, "no host can run it"))
     });
     cluster.settle();
-    assert_eq!(cluster.fenced(), NOBODY);
+    assert_eq!(cluster.fenced(), NO_HOSTS);
     cluster.start_agent("h0");
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
     assert_eq!(cluster.fenced(), ["h1 off"]);
-    assert_eq!(cluster.count("start", "g0", "h0"), 1, "what ran there was left alone");
+    assert_eq!(cluster.count("start", "g0", "h0"), 1, "g0 must not be restarted");
 }
 
 #[test]
@@ -73,7 +76,7 @@ fn when_both_hosts_die_the_first_to_return_runs_all() {
     cluster.wait_host("h0", "lost");
     cluster.start_agent("h1");
     cluster.wait_placed(&[("g0", "h1"), ("g1", "h1")]);
-    assert_eq!(cluster.fenced(), NOBODY, "both were off already");
+    assert_eq!(cluster.fenced(), NO_HOSTS, "both hosts were already off");
 }
 
 #[test]
@@ -88,7 +91,7 @@ fn a_host_that_returned_takes_over_in_its_turn() {
     assert_eq!(cluster.fenced(), ["h1 off", "h0 off"]);
 }
 
-/// What `reset` is for, where that is not wanted.
+/// `fence_attempts` allows repeated automatic fencing without `ctool ha reset`, up to a limit.
 #[test]
 fn a_host_may_be_fenced_again_without_a_reset_where_that_is_configured() {
     let mut cluster = running(Shape::pair().set("fence_attempts", "{count: 2, window: 1h}"));
@@ -101,11 +104,14 @@ fn a_host_may_be_fenced_again_without_a_reset_where_that_is_configured() {
         cluster.wait_placed(&[("g1", "h1")]);
     }
     cluster.kill_agent("h1");
-    cluster.wait("it is enough", |status| status.has_alert("g1", "was fenced 2 times lately"));
+    cluster.wait("an alert reports the fencing limit", |status| {
+        status.has_alert("g1", "was fenced 2 times lately")
+    });
     assert_eq!(cluster.fenced(), ["h1 off", "h1 off"]);
 }
 
-/// The manager that comes next knows no off-proof any more, and the host was reset: its device is asked.
+/// After a reset and a manager restart, there is no proof that h1 is off, so the manager queries its fence
+/// device.
 #[test]
 fn a_restart_while_failed_over_forgets_nothing() {
     let mut cluster = at_home();
@@ -120,13 +126,13 @@ fn a_restart_while_failed_over_forgets_nothing() {
     cluster.wait_placed(&[("g0", "h1"), ("g1", "h1")]);
 }
 
-/// Nobody knows whether a host that was never seen is dead: the operator says so.
+/// The manager cannot know whether a host that it has never seen is dead, so an operator must fence it.
 #[test]
-fn a_cold_start_without_a_host_waits_for_a_word() {
+fn a_cold_start_with_a_missing_host_waits_for_the_operator() {
     let mut cluster = Cluster::new(Shape::pair());
     cluster.start_agent("h0");
     cluster.start_manager();
-    cluster.wait("it says what helps", |status| {
+    cluster.wait("alerts suggest fencing h1", |status| {
         ["g0", "g1"]
             .iter()
             .all(|group| status.has_alert(group, "if it is dead: coordinatool-client ha fence h1"))
@@ -137,28 +143,28 @@ fn a_cold_start_without_a_host_waits_for_a_word() {
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
 }
 
-/// HALO's mode without failover hosts.
+/// This is HALO's mode without failover hosts.
 #[test]
 fn a_group_with_one_host_waits_for_it() {
-    let shape = Shape::hosts(2).group(GroupShape::new("g0", "h0", &[])).group(alone("g1", "h1", &[]));
+    let shape = Shape::hosts(2).group(GroupShape::new("g0", "h0", &[])).group(root_only("g1", "h1", &[]));
     let mut cluster = running(shape);
     cluster.kill_agent("h1");
     cluster.wait_host("h1", "lost");
     cluster.settle();
-    assert_eq!(cluster.fenced(), NOBODY);
+    assert_eq!(cluster.fenced(), NO_HOSTS);
     cluster.power_off("h1");
     cluster.start_agent("h1");
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
     assert_eq!(cluster.count("start", "g0", "h0"), 1);
 }
 
-/// Each stands in for the one before it.
+/// Each host is the failover host of the previous one.
 #[test]
 fn a_ring_of_hosts() {
     let shape = Shape::hosts(3)
-        .group(alone("g0", "h0", &["h1"]))
-        .group(alone("g1", "h1", &["h2"]))
-        .group(alone("g2", "h2", &["h0"]));
+        .group(root_only("g0", "h0", &["h1"]))
+        .group(root_only("g1", "h1", &["h2"]))
+        .group(root_only("g2", "h2", &["h0"]));
     let mut cluster = running(shape);
     cluster.kill_agent("h1");
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h2"), ("g2", "h2")]);
@@ -169,7 +175,7 @@ fn a_ring_of_hosts() {
     assert_eq!(cluster.fenced(), ["h1 off"]);
 }
 
-/// Nobody has ever seen it alive: its fence device is asked, and says that it is off.
+/// The manager has never seen the host, so it queries the fence device, which reports "off".
 #[test]
 fn a_host_is_off_when_the_manager_starts_for_the_first_time() {
     let mut cluster = Cluster::new(Shape::pair());
@@ -177,7 +183,7 @@ fn a_host_is_off_when_the_manager_starts_for_the_first_time() {
     cluster.power_off("h1");
     cluster.start_manager();
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
-    assert_eq!(cluster.fenced(), NOBODY);
+    assert_eq!(cluster.fenced(), NO_HOSTS);
     cluster.start_agent("h1");
     cluster.wait_connected();
     assert!(cluster.status().runs_on("g1", "h0"));

@@ -1,4 +1,4 @@
-//! Fence agents of the distribution, with simulated devices.
+//! Tests the distribution's fence agents with simulated devices.
 
 use std::fs;
 use std::net::{TcpListener, UdpSocket};
@@ -13,8 +13,8 @@ use harness::{Process, Programs, TestDirectory, patience, poll};
 
 use super::support::*;
 
-/// Whether all of these are installed; if not, the test is skipped.
-fn have(test: &str, programs: &[&str]) -> bool {
+/// Returns whether all programs are installed. If not, it records the test as skipped.
+fn are_installed(test: &str, programs: &[&str]) -> bool {
     let path = agents(&TestDirectory::new("have"));
     match programs.iter().find_map(|program| path.find(program).err()) {
         Some(missing) => {
@@ -27,7 +27,7 @@ fn have(test: &str, programs: &[&str]) -> bool {
 
 #[test]
 fn fence_dummy() {
-    if !have("distribution::fence_dummy", &["fence_dummy"]) {
+    if !are_installed("distribution::fence_dummy", &["fence_dummy"]) {
         return;
     }
     let directory = TestDirectory::new("dummy");
@@ -35,15 +35,15 @@ fn fence_dummy() {
     let status = directory.join("status");
     let dummy = || device("fence_dummy", &[("status_file", status.to_str().unwrap())]);
     fs::write(&status, "on").unwrap();
-    assert_eq!(ask(&path, &dummy(), DeviceAction::Monitor), DeviceAnswer::Done);
+    assert_eq!(call_device(&path, &dummy(), DeviceAction::Monitor), DeviceAnswer::Done);
     assert_eq!(change(&path, &[&[dummy()]], Goal::Off), Verdict::Off { acted: true });
     assert_eq!(fs::read_to_string(&status).unwrap(), "off");
     assert_eq!(change(&path, &[&[dummy()]], Goal::Off), Verdict::Off { acted: false });
     assert_eq!(change(&path, &[&[dummy()]], Goal::On), Verdict::On);
-    // It calls a host off of which it knows nothing, which makes it useless for anything but tests.
+    // `fence_dummy` reports an unknown host as off, so it is only suitable for tests.
     fs::remove_file(&status).unwrap();
-    assert_eq!(ask(&path, &dummy(), DeviceAction::Status), DeviceAnswer::Off);
-    // A file that cannot be written: off fails, and is not believed.
+    assert_eq!(call_device(&path, &dummy(), DeviceAction::Status), DeviceAnswer::Off);
+    // With `type=fail`, the action `off` fails, and the host must not count as off.
     fs::write(&status, "on").unwrap();
     let failing = || device("fence_dummy", &[("type", "fail"), ("plug", "1"), ("power_timeout", "1")]);
     match change(&path, &[&[failing()]], Goal::Off) {
@@ -54,23 +54,23 @@ fn fence_dummy() {
     }
 }
 
-/// These have no `status`: they can go before a device that has one.
+/// These agents have no `status` action. They can precede a device that has one.
 #[test]
-fn who_cannot_tell_says_so() {
+fn agents_without_status_report_unsupported() {
     let blind = ["fence_kdump", "fence_heuristics_ping", "fence_rcd_serial"];
-    if !have("distribution::who_cannot_tell_says_so", &blind) {
+    if !are_installed("distribution::agents_without_status_report_unsupported", &blind) {
         return;
     }
     let path = agents(&TestDirectory::new("blind"));
     for agent in blind {
-        let answer = ask(&path, &device(agent, &[]), DeviceAction::Status);
+        let answer = call_device(&path, &device(agent, &[]), DeviceAction::Status);
         assert_eq!(answer, DeviceAnswer::Unsupported, "{agent}");
     }
 }
 
 #[test]
 fn meta_data_of_all_installed_agents() {
-    if !have(
+    if !are_installed(
         "distribution::meta_data_of_all_installed_agents",
         &["fence_scsi", "fence_brocade", "fence_ipmilan"],
     ) {
@@ -94,12 +94,15 @@ fn meta_data_of_all_installed_agents() {
     }
     let directory = TestDirectory::new("unfencing");
     let ipmi = device("fence_ipmilan", &[]);
-    assert_eq!(ask(&agents(&directory), &ipmi, DeviceAction::Unfence), DeviceAnswer::Unsupported);
+    assert_eq!(call_device(&agents(&directory), &ipmi, DeviceAction::Unfence), DeviceAnswer::Unsupported);
     let scsi = device("fence_scsi", &[]);
-    assert!(matches!(ask(&agents(&directory), &scsi, DeviceAction::Unfence), DeviceAnswer::Failed(_)));
+    assert!(matches!(
+        call_device(&agents(&directory), &scsi, DeviceAction::Unfence),
+        DeviceAnswer::Failed(_)
+    ));
 }
 
-/// OpenIPMI's simulated BMC. The machine behind it is on while the file `power` holds 1.
+/// OpenIPMI's simulated BMC. Its machine is on while the file `power` contains 1.
 struct Bmc {
     directory: TestDirectory,
     port: u16,
@@ -108,7 +111,7 @@ struct Bmc {
 }
 
 impl Bmc {
-    /// `obeys`: it does what it says.
+    /// Starts the simulator. If `obeys` is false, it acknowledges power commands without executing them.
     fn start(password: &'static str, obeys: bool) -> Self {
         let directory = TestDirectory::new("bmc");
         let path = directory.path().display();
@@ -126,7 +129,7 @@ impl Bmc {
              sel_enable 0x20 1000 0x0a\nmc_enable 0x20\n",
         )
         .unwrap();
-        // The port may be taken by somebody else in between; then the simulator says so and ends.
+        // Another process may take the port first. The simulator then exits, and the loop tries another port.
         for _ in 0..10 {
             let port = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
             let lan = format!(
@@ -150,7 +153,7 @@ impl Bmc {
                 return Self { directory, port, password, _process: process };
             }
         }
-        panic!("ipmi_sim does not start: {}", fs::read_to_string(directory.join("log")).unwrap_or_default());
+        panic!("cannot start ipmi_sim: {}", fs::read_to_string(directory.join("log")).unwrap_or_default());
     }
 
     fn device(&self) -> FenceDevice {
@@ -168,7 +171,7 @@ impl Bmc {
                 ("cipher", "3"),
                 ("username", "admin"),
                 ("password", password),
-                // Not what is tested here: our own verification.
+                // Keep the fence agent's own wait short; the test is about the manager's verification.
                 ("power_timeout", "1"),
                 ("power_wait", "0"),
             ],
@@ -184,21 +187,21 @@ const IPMI: [&str; 3] = ["fence_ipmilan", "ipmitool", "ipmi_sim"];
 
 #[test]
 fn fence_ipmilan() {
-    if !have("distribution::fence_ipmilan", &IPMI) {
+    if !are_installed("distribution::fence_ipmilan", &IPMI) {
         return;
     }
     let bmc = Bmc::start("5ecret", true);
-    // With and without our program in ipmitool's place.
+    // Test with and without coordinatool's `ipmitool` wrapper.
     for path in [bmc.agents(), agents(&bmc.directory)] {
         let good = bmc.device();
-        assert_eq!(ask(&path, &good, DeviceAction::Monitor), DeviceAnswer::Done);
-        assert_eq!(ask(&path, &good, DeviceAction::Status), DeviceAnswer::On);
+        assert_eq!(call_device(&path, &good, DeviceAction::Monitor), DeviceAnswer::Done);
+        assert_eq!(call_device(&path, &good, DeviceAction::Status), DeviceAnswer::On);
         assert_eq!(change(&path, &[std::slice::from_ref(&good)], Goal::Off), Verdict::Off { acted: true });
         assert_eq!(fs::read_to_string(bmc.directory.join("power")).unwrap(), "0\n");
         assert_eq!(change(&path, &[std::slice::from_ref(&good)], Goal::Off), Verdict::Off { acted: false });
         assert_eq!(change(&path, &[std::slice::from_ref(&good)], Goal::On), Verdict::On);
         assert_eq!(fs::read_to_string(bmc.directory.join("power")).unwrap(), "1\n");
-        match ask(&path, &good, DeviceAction::Identify) {
+        match call_device(&path, &good, DeviceAction::Identify) {
             DeviceAnswer::Uuid(uuid) => {
                 assert_eq!(same_machine(&uuid, "00112233-4455-6677-8899-AABBCCDDEEFF"), Some(true), "{uuid}");
                 assert_eq!(
@@ -209,19 +212,19 @@ fn fence_ipmilan() {
             }
             answer => panic!("{answer:?}"),
         }
-        match ask(&path, &bmc.device_with("wrong-5ecret"), DeviceAction::Status) {
+        match call_device(&path, &bmc.device_with("wrong-5ecret"), DeviceAction::Status) {
             DeviceAnswer::Failed(words) => assert!(!words.contains("5ecret"), "{words}"),
             answer => panic!("{answer:?}"),
         }
         let mut secretive = good.clone();
         secretive.parameters.insert("username".to_owned(), Parameter::Secret(Secret("admin".to_owned())));
-        assert_eq!(ask(&path, &secretive, DeviceAction::Identify), DeviceAnswer::Unsupported);
+        assert_eq!(call_device(&path, &secretive, DeviceAction::Identify), DeviceAnswer::Unsupported);
     }
 }
 
 #[test]
-fn a_bmc_that_only_says_yes_is_not_believed() {
-    if !have("distribution::a_bmc_that_only_says_yes_is_not_believed", &IPMI) {
+fn a_bmc_that_ignores_power_off_is_detected() {
+    if !are_installed("distribution::a_bmc_that_ignores_power_off_is_detected", &IPMI) {
         return;
     }
     let bmc = Bmc::start("5ecret-of-a-liar", false);
@@ -234,7 +237,7 @@ fn a_bmc_that_only_says_yes_is_not_believed() {
 
 #[test]
 fn a_bmc_password_is_in_no_process_list() {
-    if !have("distribution::a_bmc_password_is_in_no_process_list", &IPMI) {
+    if !are_installed("distribution::a_bmc_password_is_in_no_process_list", &IPMI) {
         return;
     }
     let bmc = Bmc::start("vErY-5ecret-bmc", true);
@@ -245,23 +248,24 @@ fn a_bmc_password_is_in_no_process_list() {
             for action in
                 [DeviceAction::Status, DeviceAction::Off, DeviceAction::Identify, DeviceAction::Status]
             {
-                let answer = ask(&path, &good, action);
+                let answer = call_device(&path, &good, action);
                 assert!(!matches!(answer, DeviceAnswer::Failed(_) | DeviceAnswer::TimedOut), "{answer:?}");
             }
         });
         let mut seen_ipmitool = false;
         while !asked.is_finished() {
-            assert_eq!(who_shows(bmc.password), Vec::<String>::new());
-            seen_ipmitool |=
-                who_shows(&format!("127.0.0.1 -p {}", bmc.port)).iter().any(|line| line.contains("-U admin"));
+            assert_eq!(processes_exposing(bmc.password), Vec::<String>::new());
+            seen_ipmitool |= processes_exposing(&format!("127.0.0.1 -p {}", bmc.port))
+                .iter()
+                .any(|line| line.contains("-U admin"));
         }
-        assert!(seen_ipmitool, "the search never met what it was to find");
+        assert!(seen_ipmitool, "the process scan never saw ipmitool, so it proves nothing");
     });
 }
 
 #[test]
 fn fence_powerman() {
-    if !have("distribution::fence_powerman", &["fence_powerman", "powermand", "powerman", "vpcd"]) {
+    if !are_installed("distribution::fence_powerman", &["fence_powerman", "powermand", "powerman", "vpcd"]) {
         return;
     }
     let directory = TestDirectory::new("powerman");
@@ -291,24 +295,28 @@ fn fence_powerman() {
             break;
         }
     }
-    let (port, _powermand) = started.expect("powermand starts");
+    let (port, _powermand) = started.expect("powermand should start");
     let path = agents(&directory);
     let plug = |plug: &str| {
         let parameters =
             [("ip", "127.0.0.1"), ("ipport", &port), ("plug", plug), ("delay", "0"), ("power_wait", "0")];
         device("fence_powerman", &parameters)
     };
-    assert_eq!(ask(&path, &plug("h1"), DeviceAction::Monitor), DeviceAnswer::Done);
+    assert_eq!(call_device(&path, &plug("h1"), DeviceAction::Monitor), DeviceAnswer::Done);
     assert_eq!(change(&path, &[&[plug("h1"), plug("h2")]], Goal::On), Verdict::On);
     assert_eq!(change(&path, &[&[plug("h1"), plug("h2")]], Goal::Off), Verdict::Off { acted: true });
     assert_eq!(change(&path, &[&[plug("h1"), plug("h2")]], Goal::Off), Verdict::Off { acted: false });
     assert_eq!(change(&path, &[&[plug("h2")]], Goal::On), Verdict::On);
-    assert_eq!(change(&path, &[&[plug("h1"), plug("h2")]], Goal::Status), Verdict::On, "one is on");
     assert_eq!(
-        ask(&path, &plug("h1"), DeviceAction::Status),
-        DeviceAnswer::Off,
-        "the other one is not touched"
+        change(&path, &[&[plug("h1"), plug("h2")]], Goal::Status),
+        Verdict::On,
+        "the host is on if one of its plugs is on"
     );
-    assert!(matches!(ask(&path, &plug("none"), DeviceAction::Status), DeviceAnswer::Failed(_)));
-    assert_eq!(ask(&path, &plug("h1"), DeviceAction::Identify), DeviceAnswer::Unsupported);
+    assert_eq!(
+        call_device(&path, &plug("h1"), DeviceAction::Status),
+        DeviceAnswer::Off,
+        "the other plug must stay off"
+    );
+    assert!(matches!(call_device(&path, &plug("none"), DeviceAction::Status), DeviceAnswer::Failed(_)));
+    assert_eq!(call_device(&path, &plug("h1"), DeviceAction::Identify), DeviceAnswer::Unsupported);
 }

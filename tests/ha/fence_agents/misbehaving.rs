@@ -1,4 +1,4 @@
-//! Fence agents that do what they should not.
+//! Tests fence agents that misbehave.
 
 use std::fs;
 use std::process::Command;
@@ -11,24 +11,24 @@ use harness::{Process, Signal, TestDirectory, patience, poll};
 
 use super::support::*;
 
-/// Waits for a file that an agent writes and gives its content.
+/// Waits until a fence agent has written a file, and returns its content.
 fn written(directory: &TestDirectory, name: &str) -> String {
     let read = || fs::read_to_string(directory.join(name)).ok().filter(|text| text.ends_with('\n'));
-    poll(patience(), read).unwrap_or_else(|| panic!("{name} is never written")).trim().to_owned()
+    poll(patience(), read).unwrap_or_else(|| panic!("{name} was not written")).trim().to_owned()
 }
 
-/// Waits until no process with this id is left.
+/// Waits until the process with this id has exited.
 fn wait_until_gone(id: &str) {
     let gone = || {
         let status = fs::read_to_string(format!("/proc/{id}/stat")).unwrap_or_default();
-        // A zombie that nobody has waited for yet does no harm.
+        // A zombie counts as exited.
         (status.is_empty() || status.contains(") Z ")).then_some(())
     };
-    assert!(poll(patience(), gone).is_some(), "process {id} is still there");
+    assert!(poll(patience(), gone).is_some(), "process {id} is still running");
 }
 
 #[test]
-fn exit_codes_mean_what_the_api_says() {
+fn exit_codes_follow_the_fence_agent_api() {
     let directory = TestDirectory::new("codes");
     write_agent(&directory, "fence_codes", "echo \"$action of $nodename says no\" >&2\nexit $code");
     let path = agents(&directory);
@@ -47,12 +47,12 @@ fn exit_codes_mean_what_the_api_says() {
         (Monitor, "255", failed("exit code 255: monitor of h1 says no")),
     ] {
         assert_eq!(
-            ask(&path, &device("fence_codes", &[("code", code)]), action),
+            call_device(&path, &device("fence_codes", &[("code", code)]), action),
             answer,
             "{action:?} {code}"
         );
     }
-    // 2 is also what wrong arguments or an unreadable script end with.
+    // Wrong arguments and an unreadable script also cause exit code 2.
     for (script, answer) in [
         ("echo 'Status: OFF'; exit 2", DeviceAnswer::Off),
         ("echo 'Chassis Power is off' >&2; exit 2", DeviceAnswer::Off),
@@ -64,18 +64,18 @@ fn exit_codes_mean_what_the_api_says() {
         ("echo 'Status: OFF'; exit 1", failed("exit code 1: Status: OFF")),
     ] {
         write_agent(&directory, "fence_word", script);
-        assert_eq!(ask(&path, &device("fence_word", &[]), Status), answer, "{script}");
+        assert_eq!(call_device(&path, &device("fence_word", &[]), Status), answer, "{script}");
     }
     write_agent(&directory, "fence_killed", "kill -9 $$");
-    assert_eq!(ask(&path, &device("fence_killed", &[]), Status), failed("killed by signal 9"));
-    match ask(&path, &device("fence_none", &[]), Status) {
+    assert_eq!(call_device(&path, &device("fence_killed", &[]), Status), failed("killed by signal 9"));
+    match call_device(&path, &device("fence_none", &[]), Status) {
         DeviceAnswer::Failed(text) => assert!(text.contains("fence_none is not installed"), "{text}"),
         answer => panic!("{answer:?}"),
     }
 }
 
 #[test]
-fn a_liar_is_not_believed() {
+fn a_successful_off_is_verified_with_status() {
     let directory = TestDirectory::new("liar");
     write_agent(
         &directory,
@@ -99,7 +99,7 @@ fn a_liar_is_not_believed() {
 }
 
 #[test]
-fn who_hangs_is_killed_with_its_children() {
+fn a_hanging_agent_is_killed_with_its_children() {
     let directory = TestDirectory::new("hang");
     write_agent(
         &directory,
@@ -108,7 +108,7 @@ fn who_hangs_is_killed_with_its_children() {
     );
     let path = agents(&directory);
     let hanging = FenceDevice { timeout: Duration::from_secs(2), ..device("fence_hang", &[]) };
-    assert_eq!(ask(&path, &hanging, DeviceAction::Off), DeviceAnswer::TimedOut);
+    assert_eq!(call_device(&path, &hanging, DeviceAction::Off), DeviceAnswer::TimedOut);
     wait_until_gone(&written(&directory, "parent"));
     wait_until_gone(&written(&directory, "child"));
 }
@@ -135,14 +135,14 @@ fn a_call_that_is_dropped_is_killed() {
     wait_until_gone(&written(&directory, "parent"));
 }
 
-/// The test starts itself as the process that is killed.
+/// The test runs itself as a child process, which is the caller that gets killed.
 #[test]
 fn a_call_does_not_outlive_a_killed_caller_for_long() {
     const HELPER: &str = "COORDINATOOL_TEST_FENCE_HELPER";
     if let Some(directory) = std::env::var_os(HELPER) {
         let path = coordinatool_system::fence_path::AgentPath::new(&directory, "/bin".as_ref());
         let hanging = FenceDevice { timeout: Duration::from_secs(1), ..device("fence_hang", &[]) };
-        ask(&path, &hanging, DeviceAction::Off);
+        call_device(&path, &hanging, DeviceAction::Off);
         return;
     }
     let directory = TestDirectory::new("killed");
@@ -151,7 +151,7 @@ fn a_call_does_not_outlive_a_killed_caller_for_long() {
     command.args(["--exact", &harness::current_test_name()]).env(HELPER, directory.path());
     let mut caller = Process::spawn("caller", command, &directory.join("log"));
     let child = written(&directory, "child");
-    // Stopped first, so that it cannot kill the agent by itself.
+    // Stop the caller first, so that it cannot kill the fence agent itself.
     caller.signal(Signal::STOP);
     caller.kill();
     wait_until_gone(&written(&directory, "parent"));
@@ -168,9 +168,9 @@ fn output_of_any_length_is_read() {
     );
     let path = agents(&directory);
     let loud = |bytes, code| device("fence_loud", &[("bytes", bytes), ("code", code)]);
-    assert_eq!(ask(&path, &loud("200000", "0"), DeviceAction::Off), DeviceAnswer::Done);
-    assert_eq!(ask(&path, &loud("500000000", "2"), DeviceAction::Status), DeviceAnswer::Off);
-    match ask(&path, &loud("200000", "1"), DeviceAction::Off) {
+    assert_eq!(call_device(&path, &loud("200000", "0"), DeviceAction::Off), DeviceAnswer::Done);
+    assert_eq!(call_device(&path, &loud("500000000", "2"), DeviceAction::Status), DeviceAnswer::Off);
+    match call_device(&path, &loud("200000", "1"), DeviceAction::Off) {
         DeviceAnswer::Failed(text) => assert!(text.len() < 1000, "{}", text.len()),
         answer => panic!("{answer:?}"),
     }
@@ -181,19 +181,19 @@ fn output_of_any_length_is_read() {
 }
 
 #[test]
-fn an_agent_need_not_read_what_it_is_told() {
+fn an_agent_need_not_read_its_input() {
     let directory = TestDirectory::new("deaf");
     write_agent(&directory, "fence_deaf", "");
     fs::write(directory.join("fence_deaf"), "#!/bin/sh\nexit 0\n").unwrap();
     let long = "x".repeat(1 << 20);
     assert_eq!(
-        ask(&agents(&directory), &device("fence_deaf", &[("ip", &long)]), DeviceAction::Off),
+        call_device(&agents(&directory), &device("fence_deaf", &[("ip", &long)]), DeviceAction::Off),
         DeviceAnswer::Done
     );
 }
 
 #[test]
-fn what_an_agent_leaves_behind_is_killed() {
+fn leftover_processes_of_an_agent_are_killed() {
     let directory = TestDirectory::new("fork");
     let path = agents(&directory);
     for (name, fork) in [
@@ -202,13 +202,13 @@ fn what_an_agent_leaves_behind_is_killed() {
         ("fence_quiet", "setsid sleep 1000 >/dev/null 2>&1 </dev/null &"),
     ] {
         write_agent(&directory, name, &format!("{fork}\necho $! >{name}.id\nexit 0"));
-        assert_eq!(ask(&path, &device(name, &[]), DeviceAction::Off), DeviceAnswer::Done, "{name}");
+        assert_eq!(call_device(&path, &device(name, &[]), DeviceAction::Off), DeviceAnswer::Done, "{name}");
         wait_until_gone(&written(&directory, &format!("{name}.id")));
     }
 }
 
 #[test]
-fn secrets_are_shown_to_nobody_but_the_agent() {
+fn secrets_are_visible_only_to_the_fence_agent() {
     const SECRETS: [&str; 2] = ["vErY-5ecret-one", "vErY-5ecret-two"];
     let directory = TestDirectory::new("secret");
     write_agent(
@@ -224,13 +224,13 @@ fn secrets_are_shown_to_nobody_but_the_agent() {
     fs::set_permissions(&file, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
     secretive.parameters.insert("snmp_priv_passwd".to_owned(), Parameter::File(file.display().to_string()));
     std::thread::scope(|scope| {
-        let asked = scope.spawn(|| ask(&path, &secretive, DeviceAction::Off));
+        let asked = scope.spawn(|| call_device(&path, &secretive, DeviceAction::Off));
         assert_eq!(written(&directory, "got"), SECRETS.join(" "));
         for secret in SECRETS {
-            assert_eq!(who_shows(secret), Vec::<String>::new());
+            assert_eq!(processes_exposing(secret), Vec::<String>::new());
         }
-        // The search would have found what is there.
-        assert!(!who_shows("fence_secret").is_empty());
+        // Check that the scan can find the fence agent at all.
+        assert!(!processes_exposing("fence_secret").is_empty());
         fs::write(directory.join("go"), "").unwrap();
         assert_eq!(
             asked.join().unwrap(),
@@ -239,14 +239,14 @@ fn secrets_are_shown_to_nobody_but_the_agent() {
     });
     assert!(!format!("{secretive:?}").contains("vErY"));
     fs::set_permissions(&file, std::os::unix::fs::PermissionsExt::from_mode(0o644)).unwrap();
-    match ask(&path, &secretive, DeviceAction::Status) {
+    match call_device(&path, &secretive, DeviceAction::Status) {
         DeviceAnswer::Failed(text) => assert!(text.contains("chmod 600"), "{text}"),
         answer => panic!("{answer:?}"),
     }
 }
 
 #[test]
-fn hosts_are_let_in_where_the_meta_data_asks_for_it() {
+fn hosts_are_unfenced_if_the_metadata_requires_it() {
     let directory = TestDirectory::new("unfence");
     write_agent(
         &directory,
@@ -262,12 +262,19 @@ fn hosts_are_let_in_where_the_meta_data_asks_for_it() {
     ] {
         let _ = fs::remove_file(directory.join("calls"));
         fs::write(directory.join("flags"), flags).unwrap();
-        assert_eq!(ask(&path, &device("fence_switch", &[]), DeviceAction::Unfence), answer, "{flags}");
+        assert_eq!(
+            call_device(&path, &device("fence_switch", &[]), DeviceAction::Unfence),
+            answer,
+            "{flags}"
+        );
         assert_eq!(fs::read_to_string(directory.join("calls")).unwrap(), calls, "{flags}");
     }
     fs::write(directory.join("flags"), "on_target=\"1\" automatic=\"1\"").unwrap();
-    let answer = ask(&path, &device("fence_switch", &[]), DeviceAction::Unfence);
+    let answer = call_device(&path, &device("fence_switch", &[]), DeviceAction::Unfence);
     assert!(matches!(answer, DeviceAnswer::Failed(_)), "{answer:?}");
     write_agent(&directory, "fence_plain", "exit 1");
-    assert_eq!(ask(&path, &device("fence_plain", &[]), DeviceAction::Unfence), DeviceAnswer::Unsupported);
+    assert_eq!(
+        call_device(&path, &device("fence_plain", &[]), DeviceAction::Unfence),
+        DeviceAnswer::Unsupported
+    );
 }

@@ -1,4 +1,4 @@
-//! Fence agents called for real: our own ones that misbehave, and those of the distribution.
+//! Tests that execute fence agents: misbehaving mocks, and the distribution's agents.
 
 mod distribution;
 mod misbehaving;

@@ -1,4 +1,4 @@
-//! Devices, calls, and fence agents written by tests.
+//! Helpers that define fence devices, write mock fence agents, and call them.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -13,7 +13,7 @@ use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, Goal, Step, Ver
 use coordinatool_system::fence_path::AgentPath;
 use harness::TestDirectory;
 
-/// A device whose calls may take as long as a test has patience.
+/// Returns a fence device whose timeout is the test timeout.
 pub fn device(agent: &str, parameters: &[(&str, &str)]) -> FenceDevice {
     let parameter = |(name, value): &(&str, &str)| {
         let value = (*value).to_owned();
@@ -33,12 +33,13 @@ pub fn device(agent: &str, parameters: &[(&str, &str)]) -> FenceDevice {
     }
 }
 
-/// Agents in a test's directory, and those of the distribution.
+/// Returns a search path with the test's own fence agents and the distribution's.
 pub fn agents(directory: &TestDirectory) -> AgentPath {
     AgentPath::new(directory.path().as_os_str(), OsStr::new("/usr/bin:/bin"))
 }
 
-/// Writes a fence agent: a shell script with its standard input in `$input` and each `key=value` of it as a variable.
+/// Writes a fence agent as a shell script. `$input` holds its standard input, and each `key=value` line
+/// becomes a variable.
 pub fn write_agent(directory: &TestDirectory, name: &str, script: &str) {
     let path = directory.join(name);
     let text = format!(
@@ -49,17 +50,17 @@ pub fn write_agent(directory: &TestDirectory, name: &str, script: &str) {
     harness::write_program(&path, &text);
 }
 
-/// A runtime like the manager's: one thread.
+/// Runs a future on a single-threaded runtime, as the manager does.
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(future)
 }
 
-/// Calls a device and waits for its answer.
-pub fn ask(path: &AgentPath, device: &FenceDevice, action: DeviceAction) -> DeviceAnswer {
+/// Calls a fence device and waits for the result.
+pub fn call_device(path: &AgentPath, device: &FenceDevice, action: DeviceAction) -> DeviceAnswer {
     block_on(call(path, device, &"h1".into(), action, device.timeout))
 }
 
-/// Carries out a change of power. Only the calls take time; the pauses between them are skipped.
+/// Runs a power change to completion, skipping the pauses between calls.
 pub fn change(path: &AgentPath, levels: &[&[FenceDevice]], goal: Goal) -> Verdict {
     let level =
         |devices: &&[FenceDevice]| FenceLevel { devices: devices.iter().cloned().map(Arc::new).collect() };
@@ -80,8 +81,8 @@ pub fn change(path: &AgentPath, levels: &[&[FenceDevice]], goal: Goal) -> Verdic
     })
 }
 
-/// The processes whose command line or environment, as `/proc` shows them, holds a text. Not this one.
-pub fn who_shows(text: &str) -> Vec<String> {
+/// Returns the other processes whose command line or environment in `/proc` contains `text`.
+pub fn processes_exposing(text: &str) -> Vec<String> {
     let mut found = Vec::new();
     for process in fs::read_dir("/proc").unwrap().flatten() {
         let name = process.file_name().to_string_lossy().into_owned();

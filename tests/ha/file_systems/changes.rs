@@ -1,18 +1,18 @@
-//! What is done to a file system that runs. `--no-hsm` keeps the client from the coordinators of this machine.
+//! Changes to a running file system. `--no-hsm` keeps the client from contacting HSM daemons on this machine.
 
 use harness::ha::CLIENT;
 use harness::json;
 
 use super::support::*;
 
-const FOUR: [(&str, &[&str]); 4] =
+const FOUR_TARGETS: [(&str, &[&str]); 4] =
     [("MGT", ON_H0), ("MDT0000", ON_H1), ("MDT0001", ON_H0), ("OST0000", ON_H1)];
-const STOPS: [&str; 4] = ["fs-MDT0001", "fs-MDT0000", "fs-OST0000", "MGS"];
-const STARTS: [&str; 4] = ["MGS", "fs-MDT0000", "fs-MDT0001", "fs-OST0000"];
+const STOP_ORDER: [&str; 4] = ["fs-MDT0001", "fs-MDT0000", "fs-OST0000", "MGS"];
+const START_ORDER: [&str; 4] = ["MGS", "fs-MDT0000", "fs-MDT0001", "fs-OST0000"];
 
 #[test]
 fn targets_stop_are_checked_and_start_in_order() {
-    let (mut cluster, [.., ost]) = created(patient(), FOUR);
+    let (mut cluster, [.., ost]) = created(slow_detection(), FOUR_TARGETS);
     cluster.mount_client("fs");
     let said = refused(&cluster, "fs stop fs --no-hsm --yes");
     assert!(said.contains("10.0.0.200@tcp") && said.contains("--force"), "{said}");
@@ -21,19 +21,19 @@ fn targets_stop_are_checked_and_start_in_order() {
 
     let stops =
         order_of(&mut cluster, "unmounted", |it| drop(it.run_client("fs stop fs --no-hsm --yes --force")));
-    assert_eq!(stops, STOPS);
+    assert_eq!(stops, STOP_ORDER);
     cluster.run_client("fs check fs-OST0000 --repair --yes");
     assert_eq!(cluster.site().count("checked", &ost.serial), 1);
     assert_eq!(
         order_of(&mut cluster, "mounted", |it| drop(it.run_client("fs start fs --no-hsm -y"))),
-        STARTS
+        START_ORDER
     );
     assert_eq!(cluster.seen_by_client("fs"), ["MDT0000", "MDT0001", "OST0000"]);
 }
 
-/// The servers get other NIDs, and a client finds all targets at them, also after a failover.
+/// Gives the servers new NIDs and checks that a client reaches all targets, also after a move.
 fn renumber<const N: usize>(targets: [(&str, &[&str]); N], writeconf: bool) {
-    let (mut cluster, disks) = created(patient(), targets);
+    let (mut cluster, disks) = created(slow_detection(), targets);
     let site = cluster.site().clone();
     let file = cluster.directory().join("ha.d/fs.yaml");
     std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("10.0.0.", "10.9.9.")).unwrap();
@@ -46,7 +46,7 @@ fn renumber<const N: usize>(targets: [(&str, &[&str]); N], writeconf: bool) {
         site.set_host(host, &[nid]);
     }
     finish(&mut cluster, command);
-    assert_made_once(&cluster, &disks);
+    assert_formatted_once(&cluster, &disks);
     let log = site.run("h0", "lctl --device MGS llog_print fs-client");
     assert!(!log.contains("10.0.0."), "{log}");
     cluster.mount_client("fs");
@@ -62,13 +62,13 @@ fn nids_are_replaced() {
 }
 
 #[test]
-fn nids_are_changed_by_writing_the_logs_anew() {
-    renumber(FOUR, true);
+fn nids_are_changed_with_writeconf() {
+    renumber(FOUR_TARGETS, true);
 }
 
 #[test]
 fn nids_are_not_changed_while_the_host_of_the_mgs_has_another_mount() {
-    let (cluster, _) = created(patient(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
+    let (cluster, _) = created(slow_detection(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
     cluster.site().make_directory("h0", "/mnt/fs");
     cluster.site().run("h0", "mount -t lustre 10.0.0.1@tcp:/fs /mnt/fs");
     let printed = refused(&cluster, "fs nids fs --no-hsm --yes --force");
@@ -82,7 +82,7 @@ fn nids_are_not_changed_while_the_host_of_the_mgs_has_another_mount() {
 
 #[test]
 fn show_prints_the_nids_in_effect_after_a_cancelled_change() {
-    let (mut cluster, _) = created(patient(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
+    let (mut cluster, _) = created(slow_detection(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
     let site = cluster.site().clone();
     let file = cluster.directory().join("ha.d/fs.yaml");
     std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("10.0.0.", "10.9.9.")).unwrap();
@@ -112,7 +112,7 @@ fn show_prints_the_nids_in_effect_after_a_cancelled_change() {
 
 #[test]
 fn mount_options_are_used_at_the_first_mount_and_after_a_move() {
-    let (cluster, _) = planned(patient(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
+    let (cluster, _) = planned(slow_detection(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
     let file = cluster.directory().join("ha.d/fs.yaml");
     let text = std::fs::read_to_string(&file).unwrap();
     std::fs::write(&file, text.replace("name: OST0000,", "name: OST0000, mount_options: [noscrub],"))
@@ -129,9 +129,9 @@ fn mount_options_are_used_at_the_first_mount_and_after_a_move() {
 }
 
 #[test]
-fn an_ost_is_emptied_and_taken_away() {
+fn an_ost_is_emptied_and_removed() {
     let (cluster, [mdt, old, other]) =
-        created(patient(), [("MDT0000", ON_H0), ("OST0000", ON_H1), ("OST0001", ON_H1)]);
+        created(slow_detection(), [("MDT0000", ON_H0), ("OST0000", ON_H1), ("OST0001", ON_H1)]);
     let site = cluster.site();
     cluster.mount_client("fs");
     site.run(CLIENT, "lfs setstripe -i 0 /mnt/fs/old");
@@ -142,7 +142,7 @@ fn an_ost_is_emptied_and_taken_away() {
     let said = cluster.run_client("fs retire-ost fs-OST0000");
     assert!(said.contains("lfs find MOUNT --ost fs-OST0000_UUID -type f -print0 | lfs migrate -0"), "{said}");
 
-    // It gets no new objects, wherever the MDT runs.
+    // The retired OST gets no new objects, even after the MDT moves.
     site.run(CLIENT, "lfs setstripe -i 0 /mnt/fs/new");
     cluster.run_client("move fs-MDT0000 --to h1");
     wait_mounted(&cluster, "fs-MDT0000", "h1");
@@ -175,18 +175,18 @@ fn an_ost_is_emptied_and_taken_away() {
 
 #[test]
 fn the_site_is_shut_down_and_started() {
-    let (mut cluster, _) = created(watchful(), FOUR);
+    let (mut cluster, _) = created(fast_detection(), FOUR_TARGETS);
     let run = |what| {
         move |cluster: &mut _| {
             let command = begin(cluster, what);
             finish(cluster, command);
         }
     };
-    assert_eq!(order_of(&mut cluster, "unmounted", run("site/shutdown")), STOPS);
+    assert_eq!(order_of(&mut cluster, "unmounted", run("site/shutdown")), STOP_ORDER);
     assert!(cluster.is_off("h0") && cluster.is_off("h1"));
-    // The power work takes the manager's host too.
+    // A site-wide power outage also restarts the manager.
     cluster.crash_manager();
-    assert_eq!(order_of(&mut cluster, "mounted", run("site/start")), STARTS);
+    assert_eq!(order_of(&mut cluster, "mounted", run("site/start")), START_ORDER);
     let mut fenced = cluster.fenced();
     fenced.sort();
     assert_eq!(fenced, ["h0 on", "h1 on"]);

@@ -1,4 +1,5 @@
-//! Something is killed at every point of `fs create`, and the file system is made all the same.
+//! Kills the manager, the agent or the server at every point of `ctool fs create`. The file system must still
+//! be created.
 
 use harness::ha::{Cluster, Disk};
 
@@ -13,12 +14,13 @@ const POINTS: [&str; 6] = [
     "after-registration",
 ];
 
-/// `crash` is given the host that does the work, and a way to let that work go on. It strikes twice while the first MDT is made,
-/// and then once with an OST at each point.
+/// Creates a file system and calls `crash` three times: twice while the first MDT is created, and once while
+/// an OST is paused at each of [`POINTS`]. `crash` receives the affected host and a function that resumes the
+/// paused programs.
 fn survives(crash: impl Fn(&mut Cluster, &str, &dyn Fn())) {
     let names = ["MDT0000", "OST0000", "OST0001", "OST0002", "OST0003", "OST0004", "OST0005"];
     let (mut cluster, disks) =
-        planned(patient(), names.map(|name| (name, if name < "O" { ON_H0 } else { ON_H1 })));
+        planned(slow_detection(), names.map(|name| (name, if name < "O" { ON_H0 } else { ON_H1 })));
     let site = cluster.site().clone();
     let rounds: [Vec<(&Disk, &str)>; 3] = [
         vec![(&disks[0], "after-label")],
@@ -28,7 +30,7 @@ fn survives(crash: impl Fn(&mut Cluster, &str, &dyn Fn())) {
     rounds.iter().flatten().for_each(|(disk, point)| site.hold(&disk.serial, point));
     let command = begin(&cluster, "file-systems/fs/create");
     for round in &rounds {
-        cluster.wait_until("all are held", |_| {
+        cluster.wait_until("all programs have reached their pause points", |_| {
             round.iter().all(|(disk, point)| site.reached(&disk.serial, point).is_some())
         });
         crash(&mut cluster, &round[0].0.hosts[0], &|| {
@@ -36,7 +38,7 @@ fn survives(crash: impl Fn(&mut Cluster, &str, &dyn Fn())) {
         });
     }
     finish(&mut cluster, command);
-    assert_made_once(&cluster, &disks);
+    assert_formatted_once(&cluster, &disks);
     cluster.mount_client("fs");
     assert_eq!(cluster.seen_by_client("fs"), names);
     for (name, disk) in names.iter().zip(&disks) {

@@ -1,20 +1,21 @@
-//! `ha discover --devices`, `fs import`, `fs list` and `fs show`.
+//! Tests `ctool fs discover --devices`, `fs import`, `fs list` and `fs show`.
 
 use std::fs;
 
 use harness::ha::{Cluster, Shape};
 use serde_json::Value;
 
-/// Runs the client with the cluster's configuration: its exit code, and all that it has printed.
-fn typed(cluster: &Cluster, line: &str) -> (i32, String) {
+/// Runs the client, adding the cluster's configuration file after `--config`. Returns its exit code and all
+/// output.
+fn run_line(cluster: &Cluster, line: &str) -> (i32, String) {
     let line = line.replace("--config", &format!("--config {}", cluster.configuration().display()));
     let output = cluster.client(&line.split(' ').collect::<Vec<_>>());
     (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }
 
 #[track_caller]
-fn says(cluster: &Cluster, line: &str, code: i32, parts: &[&str]) {
-    let (ended, printed) = typed(cluster, line);
+fn assert_output(cluster: &Cluster, line: &str, code: i32, parts: &[&str]) {
+    let (ended, printed) = run_line(cluster, line);
     let words = printed.split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(ended == code && parts.iter().all(|part| words.contains(part)), "{line}: {ended}\n{printed}");
 }
@@ -33,30 +34,35 @@ fn free_disks_are_drafted_created_and_extended() {
     start(&mut cluster);
     let file = cluster.directory().join("ha.d/fs.yaml");
     let main = fs::read(cluster.configuration()).unwrap();
-    says(&cluster, "discover --devices fs --print", 0, &["on h0, h1: it holds data (xfs)"]);
-    says(&cluster, "discover --devices fs h7", 1, &["there is no host h7"]);
+    assert_output(&cluster, "discover --devices fs --print", 0, &["on h0, h1: it holds data (xfs)"]);
+    assert_output(&cluster, "discover --devices fs h7", 1, &["there is no host h7"]);
     assert!(!file.exists());
-    says(&cluster, "discover --devices fs --config", 0, &["wrote"]);
-    says(&cluster, "discover --devices fs --config", 1, &["no device is free", "it is fs-MDT0000"]);
-    says(&cluster, "fs show fs", 0, &[&format!("fs-MDT0000 new - h0 h1 {}", mdt.path), "fs create fs"]);
+    assert_output(&cluster, "discover --devices fs --config", 0, &["wrote"]);
+    assert_output(&cluster, "discover --devices fs --config", 1, &["no device is free", "it is fs-MDT0000"]);
+    assert_output(
+        &cluster,
+        "fs show fs",
+        0,
+        &[&format!("fs-MDT0000 new - h0 h1 {}", mdt.path), "fs create fs"],
+    );
     cluster.run_client("fs create fs -y");
 
-    // Only the MGS knows of this one.
+    // This OST is registered with the MGS but is not in the configuration.
     let other = cluster.add_disk(8, &["h1"]);
     let mkfs = "mkfs.lustre --ost --fsname=fs --index=4 --mgsnode=10.0.0.1@tcp";
     cluster.site().run("h1", &format!("{mkfs} {}", other.path));
     cluster.site().make_directory("h1", "/mnt/other");
     cluster.site().run("h1", &format!("mount -t lustre {} /mnt/other", other.path));
-    says(&cluster, "fs show fs", 0, &["fs-OST0000 running h1 h1 h0", "fs-OST0004 running h1"]);
+    assert_output(&cluster, "fs show fs", 0, &["fs-OST0000 running h1 h1 h0", "fs-OST0004 running h1"]);
     cluster.site().run("h1", "umount /mnt/other");
     cluster.site().sign(&other.serial, "xfs", "reused");
 
     cluster.add_disk(8, &["h0", "h1"]);
     let before = fs::read_to_string(&file).unwrap();
-    says(&cluster, "discover --devices fs --config", 0, &["- name: OST0005", "nothing was written"]);
+    assert_output(&cluster, "discover --devices fs --config", 0, &["- name: OST0005", "nothing was written"]);
     assert_eq!(fs::read_to_string(&file).unwrap(), before);
-    says(&cluster, "discover --devices fs --config --append", 0, &["fs extend fs"]);
-    says(&cluster, "fs list", 0, &["fs yes 1 2 1 new, 2 running 10.0.0.1@tcp:10.0.0.2@tcp:/fs"]);
+    assert_output(&cluster, "discover --devices fs --config --append", 0, &["fs extend fs"]);
+    assert_output(&cluster, "fs list", 0, &["fs yes 1 2 1 new, 2 running 10.0.0.1@tcp:10.0.0.2@tcp:/fs"]);
     cluster.run_client("fs extend fs -y");
     assert_eq!(
         Vec::from_iter(cluster.site().mounted().into_keys()),
@@ -69,12 +75,12 @@ fn free_disks_are_drafted_created_and_extended() {
     for (line, code) in
         [(&*validate, 64), ("reload -y", 64), ("discover --devices x --print", 64), ("fs list", 0)]
     {
-        says(&cluster, line, code, &["ha.d/fs.yaml:", "targets[0].mgs: true or false is expected"]);
+        assert_output(&cluster, line, code, &["ha.d/fs.yaml:", "targets[0].mgs: true or false is expected"]);
     }
 }
 
 #[test]
-fn what_is_mounted_is_imported_untouched_and_fails_over() {
+fn mounted_targets_are_imported_untouched_and_fail_over() {
     let mut cluster = Cluster::with_site(Shape::hosts(3));
     let nodes = "--servicenode=10.0.0.1@tcp --servicenode=10.0.0.2@tcp";
     let of_home = "--fsname=home --index=0 --mgsnode=10.0.0.1@tcp";
@@ -92,16 +98,21 @@ fn what_is_mounted_is_imported_untouched_and_fails_over() {
     let file = cluster.directory().join("ha.d/home.yaml");
     let ledger = cluster.site().ledger();
     cluster.pause_agent("h2");
-    says(&cluster, "fs list", 0, &["home no 1 1 3 running 10.0.0.1@tcp:/home", "what h2 has is not known"]);
+    assert_output(
+        &cluster,
+        "fs list",
+        0,
+        &["home no 1 1 3 running 10.0.0.1@tcp:/home", "what h2 has is not known"],
+    );
     cluster.resume_agent("h2");
     cluster.wait_connected();
-    says(&cluster, "fs show hme", 1, &["did you mean `home`?"]);
-    says(&cluster, "discover --devices home --print", 1, &["`fs import home` comes first"]);
-    says(&cluster, "fs import home --config --dry-run", 0, &["- name: MGT hosts: [h0, h1]"]);
-    says(&cluster, "fs import home --config", 2, &["nobody can be asked"]);
+    assert_output(&cluster, "fs show hme", 1, &["did you mean `home`?"]);
+    assert_output(&cluster, "discover --devices home --print", 1, &["`fs import home` comes first"]);
+    assert_output(&cluster, "fs import home --config --dry-run", 0, &["- name: MGT hosts: [h0, h1]"]);
+    assert_output(&cluster, "fs import home --config", 2, &["nobody can be asked"]);
     assert!(!file.exists());
-    says(&cluster, "fs import home --config -y", 0, &["- name: OST0000 hosts: [h1, h0]"]);
-    says(&cluster, "fs import home --config -y", 1, &["has home already"]);
+    assert_output(&cluster, "fs import home --config -y", 0, &["- name: OST0000 hosts: [h1, h0]"]);
+    assert_output(&cluster, "fs import home --config -y", 1, &["has home already"]);
     cluster.wait_phase(&["home-MGT", "home-MDT0000", "home-OST0000"], "running");
     assert_eq!(cluster.site().ledger(), ledger);
 
@@ -133,10 +144,10 @@ fn a_target_fails_over_only_to_its_service_nodes() {
         site.run(host, &format!("mount -t lustre {} {point}", disk.path));
     }
     start(&mut cluster);
-    says(&cluster, "fs import home --config -y", 0, &["- name: OST0000 hosts: [h2, h1]"]);
+    assert_output(&cluster, "fs import home --config -y", 0, &["- name: OST0000 hosts: [h2, h1]"]);
     cluster.wait_phase(&["home-MDT0000", "home-OST0000"], "running");
 
-    // A later edit puts a host first on which clients do not look.
+    // Edit the file so that the first failover host is not a service node of the target.
     let file = cluster.directory().join("ha.d/home.yaml");
     let edited = std::fs::read_to_string(&file).unwrap().replace("[h2, h1]", "[h2, h0, h1]");
     std::fs::write(&file, edited).unwrap();
@@ -145,8 +156,13 @@ fn a_target_fails_over_only_to_its_service_nodes() {
         cluster.run_client("status").contains("h0: it is not a service node of home-OST0000").then_some(())
     };
     assert_eq!(harness::poll(harness::patience(), is_warned), Some(()), "{}", cluster.run_client("status"));
-    says(&cluster, &format!("validate {}", file.display()), 0, &["h0 is not a service node of home-OST0000"]);
-    says(&cluster, "move home-OST0000 --to h0", 1, &["clients do not look for home-OST0000 on h0"]);
+    assert_output(
+        &cluster,
+        &format!("validate {}", file.display()),
+        0,
+        &["h0 is not a service node of home-OST0000"],
+    );
+    assert_output(&cluster, "move home-OST0000 --to h0", 1, &["clients do not look for home-OST0000 on h0"]);
     cluster.run_client("fence h2");
     let moved = || cluster.site().mounted().get("home-OST0000").cloned().filter(|host| host != "h2");
     assert_eq!(harness::poll(harness::patience(), moved).as_deref(), Some("h1"));

@@ -1,4 +1,5 @@
-//! HSM work around a stop, with a coordinator and a mover of the embedded Lustre that has the same name.
+//! Tests how `ctool fs stop` and `fs start` handle HSM requests. The daemon and a mover run on an embedded
+//! Lustre with the same file system name.
 
 use harness::ha::Cluster;
 use harness::{Daemon, FSNAME, FileSet, Gate, MoverSettings, Request, Settings, Signal, Testbed};
@@ -6,8 +7,8 @@ use harness::{Daemon, FSNAME, FileSet, Gate, MoverSettings, Request, Settings, S
 use super::support::*;
 
 #[test]
-fn requests_that_run_end_before_the_stop_and_the_rest_goes_on_after_the_start() {
-    let mut cluster = Cluster::with_site(patient());
+fn running_requests_finish_before_a_stop_and_queued_ones_resume_after_the_start() {
+    let mut cluster = Cluster::with_site(slow_detection());
     let disks = [cluster.add_disk(1, ON_H0), cluster.add_disk(1, ON_H1)];
     cluster.write_file_system(FSNAME, &[("MDT0000", &disks[0]), ("OST0000", &disks[1])]);
     cluster.start_agents();
@@ -20,7 +21,7 @@ fn requests_that_run_end_before_the_stop_and_the_rest_goes_on_after_the_start() 
     let mover = MoverSettings::new(&bed, "m1", 1).own_archive(&bed).behind(&gate).start(&bed);
     let files = FileSet::create(&bed, 1..6);
     files.archive(&Request::default());
-    bed.wait("three run", || daemon.status()["running_archive"] == 3);
+    bed.wait("three archive requests are running", || daemon.status()["running_archive"] == 3);
 
     let line = |verb: &str| format!("fs {verb} {FSNAME} --hsm-socket {}", bed.api_socket().display());
     let said = cluster.run_client(&(line("stop") + " --dry-run"));
@@ -29,11 +30,11 @@ fn requests_that_run_end_before_the_stop_and_the_rest_goes_on_after_the_start() 
     let begin_stop = || {
         let stop = line("stop") + " --yes";
         let stop = cluster.client_command(&stop.split(' ').collect::<Vec<_>>()).spawn().unwrap();
-        bed.wait("it is locked", is_locked);
+        bed.wait("the daemon is locked", is_locked);
         stop
     };
 
-    // Who thinks better of it leaves no lock behind.
+    // Interrupting the stop unlocks the daemon again.
     let mut stop = begin_stop();
     rustix::process::kill_process(rustix::process::Pid::from_child(&stop), Signal::INT).unwrap();
     assert_eq!((stop.wait().unwrap().code(), is_locked()), (Some(130), false));

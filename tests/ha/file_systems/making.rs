@@ -1,4 +1,4 @@
-//! `fs create` and `fs extend`: what they make, and what they leave alone.
+//! Tests which devices `ctool fs create` and `fs extend` format, and which they refuse to touch.
 
 use harness::ha::{CLIENT, Cluster};
 
@@ -6,7 +6,7 @@ use super::support::*;
 
 #[test]
 fn from_empty_disks_to_a_client_and_a_failover() {
-    let mut cluster = Cluster::with_site(watchful());
+    let mut cluster = Cluster::with_site(fast_detection());
     let disks = [8, 1, 8].map(|size| cluster.add_disk(size, ON_H0));
     let taken = cluster.add_disk(8, ON_H0);
     cluster.site().sign(&taken.serial, "xfs", "backup");
@@ -21,11 +21,11 @@ fn from_empty_disks_to_a_client_and_a_failover() {
     cluster.run_client("fs create fs --dry-run");
     assert_eq!(cluster.site().ledger(), []);
     let said = cluster.run_client("fs create fs --yes");
-    assert_made_once(&cluster, &disks);
+    assert_formatted_once(&cluster, &disks);
     assert_eq!(cluster.site().run("h1", &format!("e2label {}", disks[1].path)), "fs-MDT0000\n");
     assert!(cluster.site().content(&taken.serial) == content);
 
-    // A client mounts what it is told to.
+    // Mount a client with the command that `fs create` printed.
     let (_, source) = said.split_once("mount -t lustre ").unwrap();
     let source = source.split(' ').next().unwrap();
     cluster.site().make_directory(CLIENT, "/mnt/fs");
@@ -34,7 +34,7 @@ fn from_empty_disks_to_a_client_and_a_failover() {
     assert_eq!(cluster.seen_by_client("fs"), all);
 
     let lost = cluster.site().mounted()["fs-MDT0000"].clone();
-    // It hangs with its targets mounted, so that only fencing frees them.
+    // The host hangs with its targets mounted, so only fencing frees them.
     cluster.pause_agent(&lost);
     for target in all {
         wait_mounted(&cluster, &format!("fs-{target}"), if lost == "h0" { "h1" } else { "h0" });
@@ -47,9 +47,9 @@ fn from_empty_disks_to_a_client_and_a_failover() {
 
 #[test]
 fn a_live_ost_under_another_name_is_refused() {
-    let (cluster, [mdt]) = created(patient(), [("MDT0000", ON_H0)]);
+    let (cluster, [mdt]) = created(slow_detection(), [("MDT0000", ON_H0)]);
     let site = cluster.site();
-    // It runs on h1, and the manager knows nothing of it.
+    // This OST runs on h1 without the manager's knowledge.
     let live = cluster.add_disk(1, ON_H0);
     site.run("h1", &format!("mkfs.lustre --ost --fsname=fs --index=7 --mgsnode=10.0.0.1@tcp {}", live.path));
     site.run("h1", &format!("mount -t lustre {} /mnt", live.path));
@@ -64,13 +64,13 @@ fn a_live_ost_under_another_name_is_refused() {
     let blank = "5000c50000000003";
     let other_name = site.run("h0", &format!("realpath {}", live.path));
     attempt(&live.serial, other_name.trim(), "holds fs-OST0007");
-    // A blank disk is meant, but the path leads to the live one.
+    // The serial is that of a blank disk, but the path leads to the live OST.
     attempt(blank, other_name.trim(), blank);
     assert!(site.content(&live.serial) == content);
     assert_eq!(site.mounted()["fs-OST0007"], "h1");
     assert_eq!((site.count("format-begun", &live.serial), site.count("format-begun", blank)), (1, 0));
 
-    // Nor is its index given to another disk.
+    // The live OST's index cannot be given to another disk either.
     wanted.path = format!("/dev/disk/by-id/wwn-0x{blank}");
     cluster.write_file_system("fs", &[("MDT0000", &mdt), ("OST0007", &wanted)]);
     let said = refused(&cluster, "fs extend fs --yes");
@@ -80,7 +80,7 @@ fn a_live_ost_under_another_name_is_refused() {
 
 #[test]
 fn a_server_that_dies_during_an_extension_fails_over() {
-    let (mut cluster, [mdt, old]) = created(watchful(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
+    let (mut cluster, [mdt, old]) = created(fast_detection(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
     cluster.mount_client("fs");
     let new = cluster.add_disk(1, ON_H1);
     cluster.write_file_system("fs", &[("MDT0000", &mdt), ("OST0000", &old), ("OST0001", &new)]);
@@ -96,14 +96,14 @@ fn a_server_that_dies_during_an_extension_fails_over() {
 
     cluster.run_client("power on h1 --no-wait");
     finish(&mut cluster, command);
-    assert_made_once(&cluster, [&mdt, &old, &new]);
+    assert_formatted_once(&cluster, [&mdt, &old, &new]);
     assert_eq!(cluster.seen_by_client("fs"), ["MDT0000", "OST0000", "OST0001"]);
 }
 
-/// A real MGS keeps a registration waiting for a dead server, and that keeps all other mounts of the host waiting.
+/// A real MGS blocks a registration while a server is dead, and that blocks all other mounts on the host.
 #[test]
 fn a_failover_goes_before_a_first_mount() {
-    let (mut cluster, [mdt, old]) = created(patient(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
+    let (mut cluster, [mdt, old]) = created(slow_detection(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
     let new = cluster.add_disk(1, ON_H0);
     cluster.write_file_system("fs", &[("MDT0000", &mdt), ("OST0000", &old), ("OST0001", &new)]);
     cluster.site().hold(&new.serial, "after-label");
@@ -120,10 +120,10 @@ fn a_failover_goes_before_a_first_mount() {
     assert_eq!(mounts, ["fs-OST0000", "fs-OST0001"]);
 }
 
-/// The agent has mounted it in a directory of its own, where the resource agent does not look.
+/// The agent has mounted the MGS in a private directory, which the resource agent does not check.
 #[test]
 fn an_mgs_that_a_killed_step_leaves_mounted_is_stopped() {
-    let (mut cluster, [mdt]) = created(patient(), [("MDT0000", ON_H0)]);
+    let (mut cluster, [mdt]) = created(slow_detection(), [("MDT0000", ON_H0)]);
     cluster.site().hold(&mdt.serial, "after-registration");
     let command = begin(&cluster, "file-systems/fs/nids");
     cluster.site().wait_held(&mdt.serial, "after-registration");

@@ -1,4 +1,4 @@
-//! File systems as wholes, with real managers and agents on a stand-in site (`docs/dev/embedded-lustre.md`).
+//! Tests whole file systems, with real managers and agents on a mock site (`docs/dev/embedded-lustre.md`).
 //!
 //! ```ignore
 //! let mut cluster = Cluster::with_site(Shape::hosts(2));          // h0 and h1, and a host `client`
@@ -6,18 +6,19 @@
 //! cluster.write_file_system("fs", &[("MDT0000", &mdt), ("OST0000", &ost)]);
 //! cluster.start_agents();
 //! cluster.start_manager();
-//! cluster.site().hold(&ost.serial, "after-label");                // mkfs.lustre waits there ...
+//! cluster.site().hold(&ost.serial, "after-label");                // mkfs.lustre pauses at this point ...
 //! let command = cluster.order("file-systems/fs/create", &json!({}));
 //! cluster.site().wait_held(&ost.serial, "after-label");
-//! cluster.site().release(&ost.serial, "after-label");             // ... and goes on
-//! cluster.site().run("h0", "lctl get_param -n timeout");          // a program of a host
-//! cluster.run_client("fs show fs");                               // coordinatool-client
+//! cluster.site().release(&ost.serial, "after-label");             // ... and continues
+//! cluster.site().run("h0", "lctl get_param -n timeout");          // runs a program on a host
+//! cluster.run_client("fs show fs");                               // runs the command-line client
 //! cluster.mount_client("fs");
 //! assert_eq!(cluster.seen_by_client("fs"), ["MDT0000", "OST0000"]);
 //! ```
 //!
-//! Judge by `Site::ledger` and `Site::mounted`, not by what the manager believes. Each test fails at its end if a disk was ever
-//! written or mounted while it was in use. `tests/run.sh ha::file_systems` builds the programs first.
+//! Check results with `Site::ledger` and `Site::mounted`, not with the manager's status. A test fails at its
+//! end if a disk was ever written or mounted while it was in use. `tests/run.sh ha::file_systems` builds the
+//! programs first.
 
 mod changes;
 mod crashes;

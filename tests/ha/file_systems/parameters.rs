@@ -1,4 +1,4 @@
-//! `param`, judged by what `lctl` says on the servers.
+//! Tests `ctool fs param`, and checks the results with `lctl` on the servers.
 
 use std::fs::File;
 use std::io::Write;
@@ -6,13 +6,13 @@ use std::io::Write;
 use harness::ha::{CLIENT, Cluster};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
-use super::support::{ON_H0, ON_H1, created, patient, refused, wait_mounted};
+use super::support::{ON_H0, ON_H1, created, refused, slow_detection, wait_mounted};
 
 const PATH: &str = "/api/v1/ha/file-systems/fs/parameters";
 
-/// The MGS and the MDT on h0, an OST on h1.
+/// Creates a file system with the MGS and the MDT on h0 and an OST on h1.
 fn running() -> Cluster {
-    created(patient(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]).0
+    created(slow_detection(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]).0
 }
 
 fn live(cluster: &Cluster, host: &str, name: &str) -> String {
@@ -24,11 +24,11 @@ fn log(cluster: &Cluster, name: &str) -> String {
 }
 
 #[track_caller]
-fn assert_says(printed: &str, words: &[&str]) {
-    assert!(words.iter().all(|words| printed.contains(words)), "{words:?} in\n{printed}");
+fn assert_contains(printed: &str, words: &[&str]) {
+    assert!(words.iter().all(|words| printed.contains(words)), "expected {words:?} in:\n{printed}");
 }
 
-/// Runs the client with a terminal for its input, at which these keys are typed.
+/// Runs the client with a terminal as standard input, and types `keys`.
 fn type_in(cluster: &Cluster, arguments: &[&str], keys: &str) {
     let keyboard = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
     grantpt(&keyboard).and_then(|()| unlockpt(&keyboard)).unwrap();
@@ -43,12 +43,15 @@ fn type_in(cluster: &Cluster, arguments: &[&str], keys: &str) {
 fn a_parameter_is_set_edited_and_unset() {
     let mut cluster = running();
     cluster.mount_client("fs");
-    assert_says(&cluster.run_client("param list"), &["nothing is set"]);
-    assert_says(&cluster.run_client("param list --all"), &["lod.fs-*.qos_threshold_rr", "17%", "in turn"]);
-    assert_says(&refused(&cluster, "param set max_dirty_mb=9999"), &["0 to 2047"]);
-    assert_says(&refused(&cluster, "param set max_drity_mb=1"), &["did you mean `max_dirty_mb`?"]);
-    assert_says(&refused(&cluster, "param get at_max --fs sf"), &["no file system sf"]);
-    assert_says(
+    assert_contains(&cluster.run_client("param list"), &["nothing is set"]);
+    assert_contains(
+        &cluster.run_client("param list --all"),
+        &["lod.fs-*.qos_threshold_rr", "17%", "in turn"],
+    );
+    assert_contains(&refused(&cluster, "param set max_dirty_mb=9999"), &["0 to 2047"]);
+    assert_contains(&refused(&cluster, "param set max_drity_mb=1"), &["did you mean `max_dirty_mb`?"]);
+    assert_contains(&refused(&cluster, "param get at_max --fs sf"), &["no file system sf"]);
+    assert_contains(
         &cluster.run_client("param set max_dirty_mb=64 --dry-run"),
         &["set_param -P osc.fs-*.max_dirty_mb=64"],
     );
@@ -56,7 +59,7 @@ fn a_parameter_is_set_edited_and_unset() {
 
     cluster.run_client("param set max_dirty_mb=1G");
     assert_eq!(live(&cluster, CLIENT, "osc.*.max_dirty_mb"), "1024");
-    assert_says(&cluster.run_client("param unset max_dirty_mb"), &["clients keep their value"]);
+    assert_contains(&cluster.run_client("param unset max_dirty_mb"), &["clients keep their value"]);
 
     cluster.run_client("param set brw_size=8 --reason streams");
     cluster.run_client("param set brw_size-=5");
@@ -67,7 +70,7 @@ fn a_parameter_is_set_edited_and_unset() {
     wait_mounted(&cluster, "fs-MDT0000", "h0");
     wait_mounted(&cluster, "fs-OST0000", "h1");
     let shown = cluster.run_client("param get brw_size");
-    assert_says(
+    assert_contains(
         &shown,
         &[
             "1 to 64 (MiB)",
@@ -75,17 +78,18 @@ fn a_parameter_is_set_edited_and_unset() {
             "set obdfilter.fs-*.brw_size=8: streams",
         ],
     );
-    assert_says(&cluster.run_client("param list"), &["obdfilter.fs-*.brw_size  32"]);
+    assert_contains(&cluster.run_client("param list"), &["obdfilter.fs-*.brw_size  32"]);
 
-    // It has no default in the catalog: this is the value before the first of three changes.
+    // The catalog has no default for this parameter, so it returns to its value before the first of the three
+    // changes.
     cluster.run_client("param unset brw_size");
     assert_eq!(
         (live(&cluster, "h1", "obdfilter.*.brw_size"), log(&cluster, "params")),
         ("4".to_owned(), String::new())
     );
-    assert_says(&refused(&cluster, "param unset brw_size"), &["is not set"]);
+    assert_contains(&refused(&cluster, "param unset brw_size"), &["is not set"]);
     cluster.run_client("param set osc.not_yet_known=1 --force");
-    assert_says(&log(&cluster, "params"), &["osc.fs-*.not_yet_known, value: 1"]);
+    assert_contains(&log(&cluster, "params"), &["osc.fs-*.not_yet_known, value: 1"]);
 }
 
 #[test]
@@ -118,7 +122,7 @@ fn diff_finds_changes_made_by_hand() {
         ("h1", "set_param at_min=9", "at_min is 9 on h1; it is not set, and others have 5", "set at_min=5"),
     ] {
         cluster.site().run(host, &format!("lctl {by_hand}"));
-        assert_says(&refused(&cluster, "param diff --fs fs"), &[found]);
+        assert_contains(&refused(&cluster, "param diff --fs fs"), &[found]);
         cluster.run_client(&format!("param {remedy} --fs fs"));
         assert_eq!(cluster.run_client("param diff --fs fs"), "nothing differs\n", "{by_hand}");
     }
@@ -127,7 +131,7 @@ fn diff_finds_changes_made_by_hand() {
         assert!(!log(&cluster, name).contains("parameter:"), "{}", log(&cluster, name));
     }
 
-    // Who may only read gets neither lists nor options through.
+    // A viewer cannot read lists or pass options to `lctl` through the parameter name.
     for (name, code) in [
         ("mdt.*.recovery_time_soft", 200),
         ("mdt.*.exports.*.uuid", 404),
@@ -138,17 +142,17 @@ fn diff_finds_changes_made_by_hand() {
     ] {
         assert_eq!(cluster.ask("GET", &format!("{PATH}?name={name}"), "").code, code, "{name}");
     }
-    assert_says(&cluster.ask("POST", PATH, r#"{"name": "at_min"}"#).errors(), &["missing field `value`"]);
+    assert_contains(&cluster.ask("POST", PATH, r#"{"name": "at_min"}"#).errors(), &["missing field `value`"]);
 
     cluster.kill_agent("h1");
     cluster.site().run("h0", "lctl set_param at_history=1");
-    assert_says(&refused(&cluster, "param diff --fs fs"), &["at_history is 1 on h0", "warning: h1"]);
+    assert_contains(&refused(&cluster, "param diff --fs fs"), &["at_history is 1 on h0", "warning: h1"]);
     cluster.kill_agent("h0");
-    assert_says(
+    assert_contains(
         &refused(&cluster, "param diff --fs fs"),
         &["nothing was compared", "the MGS cannot be asked"],
     );
-    assert_says(&refused(&cluster, "param set at_max=1 --fs fs"), &["the MGS cannot be asked"]);
+    assert_contains(&refused(&cluster, "param set at_max=1 --fs fs"), &["the MGS cannot be asked"]);
 }
 
 #[test]
@@ -157,11 +161,11 @@ fn unset_reaches_a_server_that_has_lost_its_targets() {
     cluster.run_client("param set at_max=400");
     cluster.run_client("move fs-OST0000 --to h0");
     wait_mounted(&cluster, "fs-OST0000", "h0");
-    assert_says(&cluster.run_client("param get at_max"), &["at_max=400 on h[0-1]"]);
+    assert_contains(&cluster.run_client("param get at_max"), &["at_max=400 on h[0-1]"]);
     cluster.run_client("param unset at_max");
     assert_eq!(live(&cluster, "h1", "at_max"), "600");
     cluster.site().run("h1", "lctl set_param at_max=7");
-    assert_says(&refused(&cluster, "param diff"), &["at_max is 7 on h1"]);
+    assert_contains(&refused(&cluster, "param diff"), &["at_max is 7 on h1"]);
 }
 
 #[test]
@@ -191,7 +195,7 @@ fn the_logs_of_older_versions_are_read_and_changed() {
     let many: Vec<String> = (1..=50).map(|seconds| format!("at_history={seconds}")).collect();
     site.run("h0", &format!("lctl set_param -P {}", many.join(" ")));
     assert_eq!(log(&cluster, "params"), "", "this version stops at the cancelled records");
-    assert_says(&refused(&cluster, "param diff"), &["at_history was set to 50 by hand"]);
+    assert_contains(&refused(&cluster, "param diff"), &["at_history was set to 50 by hand"]);
     cluster.run_client("param unset at_history");
     assert_eq!(cluster.run_client("param diff"), "nothing differs\n");
 

@@ -1,4 +1,5 @@
-//! The stand-ins themselves: they print what real programs printed, fail as their source says, and the ledger sees what it must.
+//! Tests the mock Lustre programs: their output matches recordings of the real programs, they fail as
+//! Lustre's source code does, and the ledger detects double use of a disk.
 
 use std::process::Stdio;
 
@@ -10,7 +11,7 @@ const EDGE_CASES: &str = include_str!("../../data/lustre/server-edge-cases.txt")
 const PARTNERS: &str = "--servicenode=192.168.77.1@tcp --servicenode=192.168.77.2@tcp";
 const OST: &str = "mkfs.lustre --ost --fsname=testfs0 --mgsnode=192.168.77.1@tcp";
 
-/// The site of [`SESSION`] before it began, and a blank disk `spare`.
+/// Returns the site as it was before [`SESSION`] began, plus a blank disk `spare`.
 fn real_site() -> (Site, TestDirectory) {
     let directory = TestDirectory::new("site");
     let site = Site::new(directory.join("site"));
@@ -40,25 +41,26 @@ fn real_site() -> (Site, TestDirectory) {
     (site, directory)
 }
 
-/// Standard error, standard output and exit code, as in [`SESSION`].
-fn typed(site: &Site, host: &str, line: &str) -> String {
+/// Runs a command and returns its standard error, standard output and exit code in the format of [`SESSION`].
+fn run_line(site: &Site, host: &str, line: &str) -> String {
     let output = site.try_run(host, line);
     let printed = String::from_utf8([output.stderr, output.stdout].concat()).unwrap();
     format!("{printed}[exit {}]\n", output.status.code().unwrap())
 }
 
-/// Each line: a host, what is typed there, and after `=>` what is among the answer. Without that it must succeed.
-fn play(site: &Site, script: &str) {
+/// Runs a script of lines `HOST: COMMAND => EXPECTED`. The output must contain `EXPECTED`. Without `=>`, the
+/// command must succeed.
+fn run_script(site: &Site, script: &str) {
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let (host, rest) = line.split_once(": ").unwrap();
         let (command, expected) = rest.split_once(" => ").unwrap_or((rest, "[exit 0]"));
-        let answer = typed(site, host, command);
+        let answer = run_line(site, host, command);
         assert!(answer.replace('\n', " ").contains(expected), "{line}\n{answer}");
     }
 }
 
 #[test]
-fn a_real_session_is_typed_again() {
+fn a_recorded_session_replays_identically() {
     let (site, _directory) = real_site();
     let mut count = 0;
     for step in format!("\n{SESSION}").split("\n$ ").skip(1) {
@@ -66,18 +68,18 @@ fn a_real_session_is_typed_again() {
         let comparable = |text: &str| {
             let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
             if line.ends_with("llog_catlist") {
-                // A directory has no order.
+                // The order of directory entries is undefined.
                 lines.sort();
             } else if line.starts_with("lfs df") {
-                // Other disks.
+                // The mock disks have different sizes, so ignore the numbers.
                 let figures = |(at, it): (usize, char)| if (20..60).contains(&at) { ' ' } else { it };
                 lines.iter_mut().skip(1).for_each(|line| *line = line.char_indices().map(figures).collect());
             }
             lines
         };
-        let ours = typed(&site, "a", line);
+        let ours = run_line(&site, "a", line);
         if line == "lctl get_param osc.*.max_dirty_mb" {
-            // The real one had more clients, and they had not heard of the new value yet.
+            // The real site had more clients, and they had not received the new value yet.
             assert!(
                 ours.starts_with("osc.testfs0-OST0000-osc-ffff8881") && ours.contains(".max_dirty_mb=128\n")
             );
@@ -89,7 +91,8 @@ fn a_real_session_is_typed_again() {
     assert_eq!((count, site.violations()), (SESSION.matches("\n[exit ").count(), vec![]));
 }
 
-/// Three hosts as in [`EDGE_CASES`]: the MGS, an MDT and an OST on s1, an MDT and a blank disk on s2, and the client c2.
+/// Returns three hosts as in [`EDGE_CASES`]: the MGS, an MDT and an OST on s1, an MDT and a blank disk on s2,
+/// and the client c2.
 fn site_of_edge_cases() -> (Site, TestDirectory) {
     let directory = TestDirectory::new("site");
     let site = Site::new(directory.join("site"));
@@ -131,7 +134,7 @@ fn failures_and_empty_results_match_a_real_lustre() {
     for step in steps {
         let (line, real) = step.split_once('\n').unwrap();
         let (host, command) = line.split_once(": ").unwrap();
-        let mock = typed(&site, host, command);
+        let mock = run_line(&site, host, command);
         if without_repeats(&mock) != without_repeats(real) {
             differences.push(format!("$ {line}\n-- real:\n{real}\n-- mock:\n{mock}"));
         }
@@ -140,7 +143,7 @@ fn failures_and_empty_results_match_a_real_lustre() {
 }
 
 #[test]
-fn a_power_cut_leaves_what_was_written_so_far() {
+fn a_power_cut_leaves_partially_written_disks() {
     let (site, _directory) = real_site();
     let mkfs = format!("{OST} --reformat --index=7 {PARTNERS} /dev/sdy");
     let mount = "mount -t lustre /dev/sdy /mnt/n";
@@ -167,10 +170,13 @@ fn a_power_cut_leaves_what_was_written_so_far() {
         site.power_off("b");
         assert_eq!(held.wait().unwrap().code(), None);
         site.release("spare", point);
-        play(&site, then);
+        run_script(&site, then);
     }
-    play(&site, "b: mount -t lustre -o writeconf /dev/sdy /mnt/n\nb: e2label /dev/sdy => testfs0-OST0007");
-    play(&site, "a: lfs df => testfs0-OST0001_UUID: Input/output error\na: lfs df => [OST:7]");
+    run_script(
+        &site,
+        "b: mount -t lustre -o writeconf /dev/sdy /mnt/n\nb: e2label /dev/sdy => testfs0-OST0007",
+    );
+    run_script(&site, "a: lfs df => testfs0-OST0001_UUID: Input/output error\na: lfs df => [OST:7]");
     assert_eq!((site.count("format-begun", "spare"), site.count("formatted", "spare")), (3, 1));
     assert_eq!(site.violations(), []);
 }
@@ -189,11 +195,11 @@ fn the_ledger_sees_disks_that_are_used_twice() {
     let mut held =
         site.command("b", &format!("{OST} --index=7 /dev/sdy")).stdout(Stdio::null()).spawn().unwrap();
     site.wait_held("spare", "after-label");
-    play(&site, "a: e2fsck -f -n /dev/sdx\na: mount -t lustre /dev/vde /mnt/n => [exit 16]");
+    run_script(&site, "a: e2fsck -f -n /dev/sdx\na: mount -t lustre /dev/vde /mnt/n => [exit 16]");
     site.release("spare", "after-label");
     assert!(held.wait().unwrap().success());
     let before = site.content("vde");
-    play(&site, &format!("a: {OST} --index=8 --reformat /dev/vde"));
+    run_script(&site, &format!("a: {OST} --index=8 --reformat /dev/vde"));
     assert!(site.content("vde") != before);
     let seen: Vec<_> = site.violations().into_iter().map(|entry| entry.detail).collect();
     let expected = [
@@ -205,7 +211,7 @@ fn the_ledger_sees_disks_that_are_used_twice() {
 }
 
 #[test]
-fn addresses_change_only_in_the_ways_that_lustre_has() {
+fn nids_change_only_through_replace_nids_or_writeconf() {
     let (site, _directory) = real_site();
     site.set_host("b", &["10.0.0.9@o2ib1"]);
     let script = format!(
@@ -230,13 +236,13 @@ fn addresses_change_only_in_the_ways_that_lustre_has() {
          a: mount -t lustre 192.168.77.1@tcp:/testfs0 /mnt/lustre
          a: lfs df /mnt/lustre => [OST:1]"
     );
-    play(&site, &script);
+    run_script(&site, &script);
 }
 
 #[test]
 fn parameters_are_per_host_and_permanent_ones_come_back() {
     let (site, _directory) = real_site();
-    play(
+    run_script(
         &site,
         "a: lctl set_param -P obdfilter.*.brw_size=16
          b: lctl set_param obdfilter.*.brw_size=8 obdfilter.*.sync_journal=1

@@ -1,4 +1,4 @@
-//! Two servers with a file system `fs`, and what is asked of them again and again.
+//! Helpers for tests with two servers and a file system named `fs`.
 
 use harness::ha::{Cluster, Disk, Shape};
 use harness::{Value, json, patience, poll};
@@ -6,22 +6,22 @@ use harness::{Value, json, patience, poll};
 pub const ON_H0: &[&str] = &["h0", "h1"];
 pub const ON_H1: &[&str] = &["h1", "h0"];
 
-/// Two hosts, neither of which is given up on while a test runs.
-pub fn patient() -> Shape {
-    watchful()
+/// Returns two hosts with timeouts so long that neither is declared lost during a test.
+pub fn slow_detection() -> Shape {
+    fast_detection()
         .set("detection_time", "50s")
         .set("agent_grace", "50s")
         .set("proof_age", "10s")
         .set("fresh_time", "5s")
 }
 
-/// Two hosts that are fenced soon.
-pub fn watchful() -> Shape {
-    // Each monitor is several processes.
+/// Returns two hosts that are fenced soon after a failure.
+pub fn fast_detection() -> Shape {
+    // Monitor less often, because each monitor spawns several processes.
     Shape::hosts(2).set("detection_time", "2500ms").set("monitor_interval", "5s")
 }
 
-/// A running cluster whose `fs` has these targets, on blank disks.
+/// Starts a cluster whose file system `fs` is configured with these targets on blank disks.
 pub fn planned<const N: usize>(shape: Shape, targets: [(&str, &[&str]); N]) -> (Cluster, [Disk; N]) {
     let mut cluster = Cluster::with_site(shape);
     let disks = targets.map(|(_, hosts)| cluster.add_disk(1, hosts));
@@ -33,7 +33,7 @@ pub fn planned<const N: usize>(shape: Shape, targets: [(&str, &[&str]); N]) -> (
     (cluster, disks)
 }
 
-/// The same after `fs create`.
+/// Like [`planned`], but also runs `fs create`.
 pub fn created<const N: usize>(shape: Shape, targets: [(&str, &[&str]); N]) -> (Cluster, [Disk; N]) {
     let (mut cluster, disks) = planned(shape, targets);
     let command = begin(&cluster, "file-systems/fs/create");
@@ -41,45 +41,47 @@ pub fn created<const N: usize>(shape: Shape, targets: [(&str, &[&str]); N]) -> (
     (cluster, disks)
 }
 
-/// Gives a command: its number.
+/// Submits a command and returns its id.
 pub fn begin(cluster: &Cluster, what: &str) -> u64 {
     cluster.order(what, &json!({})).unwrap()
 }
 
-/// A command with its jobs.
+/// Returns a command and its jobs from the API.
 pub fn jobs(cluster: &Cluster, command: u64) -> Value {
     cluster.ask("GET", &format!("/api/v1/ha/commands/{command}/jobs"), "").response()
 }
 
-/// Waits until a job is about to do, or waits for, something with these words.
+/// Waits until the detail text of the job for `object` contains `words`.
 pub fn wait_job(cluster: &Cluster, command: u64, object: &str, words: &str) {
-    let says = |job: &Value| job["object"] == object && job["detail"].as_str().unwrap().contains(words);
-    if poll(patience(), || jobs(cluster, command)["jobs"].as_array()?.iter().any(says).then_some(()))
+    let has_words = |job: &Value| job["object"] == object && job["detail"].as_str().unwrap().contains(words);
+    if poll(patience(), || jobs(cluster, command)["jobs"].as_array()?.iter().any(has_words).then_some(()))
         .is_none()
     {
-        cluster.fail(&format!("{object} never says `{words}`: {:#}", jobs(cluster, command)));
+        cluster.fail(&format!("the job for {object} never reported `{words}`: {:#}", jobs(cluster, command)));
     }
 }
 
-/// Waits for the end of a command, while hosts shut down and boot as they are told. The error is why it has failed.
+/// Waits for a command to finish, while simulating host shutdowns and boots. Returns the failure reason as
+/// the error.
 pub fn outcome(cluster: &mut Cluster, command: u64) -> Result<(), String> {
     let ended = poll(patience(), || {
         cluster.play_hosts();
         Some(jobs(cluster, command)["progress"].take()).filter(|progress| progress["state"] != "running")
     });
-    let ended =
-        ended.unwrap_or_else(|| cluster.fail(&format!("it does not end: {:#}", jobs(cluster, command))));
+    let ended = ended.unwrap_or_else(|| {
+        cluster.fail(&format!("the command did not finish: {:#}", jobs(cluster, command)))
+    });
     ended["reason"].as_str().map_or(Ok(()), |reason| Err(reason.to_owned()))
 }
 
-/// The same for one that must succeed.
+/// Like [`outcome`], for a command that must succeed.
 pub fn finish(cluster: &mut Cluster, command: u64) {
     if let Err(why) = outcome(cluster, command) {
         cluster.fail(&format!("{why}: {:#}", jobs(cluster, command)));
     }
 }
 
-/// Runs `coordinatool-client ha`, which must fail: all that it has printed.
+/// Runs a client command that must fail, and returns all its output.
 pub fn refused(cluster: &Cluster, line: &str) -> String {
     let output = cluster.client(&line.split(' ').collect::<Vec<_>>());
     let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
@@ -87,15 +89,16 @@ pub fn refused(cluster: &Cluster, line: &str) -> String {
     printed
 }
 
-/// Waits until a target is really mounted on a host, and the manager knows it.
+/// Waits until a target is mounted on a host and the manager reports it there.
 pub fn wait_mounted(cluster: &Cluster, target: &str, host: &str) {
     cluster.wait(&format!("{target} runs on {host}"), |status| {
         status.runs_on(target, host) && cluster.site().mounted().get(target).is_some_and(|at| at == host)
     });
 }
 
-/// Each disk was formatted to completion once, and only one has registered under each name.
-pub fn assert_made_once<'a>(cluster: &Cluster, disks: impl IntoIterator<Item = &'a Disk>) {
+/// Asserts that each disk was completely formatted once, and that only one disk registered under each target
+/// name.
+pub fn assert_formatted_once<'a>(cluster: &Cluster, disks: impl IntoIterator<Item = &'a Disk>) {
     let ledger = cluster.site().ledger();
     for disk in disks {
         assert_eq!(cluster.site().count("formatted", &disk.serial), 1, "{disk:?}: {ledger:#?}");
@@ -109,7 +112,7 @@ pub fn assert_made_once<'a>(cluster: &Cluster, disks: impl IntoIterator<Item = &
     }
 }
 
-/// The targets that were `mounted` or `unmounted` while this ran, in that order.
+/// Returns, in order, the targets that had the event `what` (`mounted` or `unmounted`) while `during` ran.
 pub fn order_of(cluster: &mut Cluster, what: &str, during: impl FnOnce(&mut Cluster)) -> Vec<String> {
     let before = cluster.site().ledger().len();
     during(cluster);

@@ -1,10 +1,10 @@
-//! The API: what it answers to whom.
+//! Tests the responses of the manager's API.
 
 use harness::ha::{Cluster, Shape};
 use harness::json;
 
 #[test]
-fn answers_have_honest_codes() {
+fn responses_have_the_right_status_codes() {
     let cluster = Cluster::start(Shape::pair());
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
     for (method, path, body, code) in [
@@ -48,7 +48,7 @@ fn answers_have_honest_codes() {
             assert_eq!(json["errors"].as_array().unwrap().is_empty(), code < 300, "{path}: {json}");
         }
     }
-    // Of all that, only the last did anything.
+    // Only the last request changed the cluster.
     let status = cluster.status();
     assert!(!status.group("g0").managed && status.group("g1").managed);
     assert!(status.runs_on("g0", "h0") && status.runs_on("g1", "h1"));
@@ -84,7 +84,7 @@ fn bodies_are_limited() {
 }
 
 #[test]
-fn every_path_of_the_openapi_document_is_there() {
+fn every_path_of_the_openapi_document_exists() {
     let cluster = Cluster::start(Shape::pair());
     let document = cluster.ask("GET", "/api/v1/openapi.json", "").json();
     let paths = document["paths"].as_object().unwrap();
@@ -98,7 +98,8 @@ fn every_path_of_the_openapi_document_is_there() {
                 .replace("{id}", if path.contains("/hosts/") { "h0" } else { "g0" })
                 .replace("{root}", "g0")
                 .replace("{name}", "absent");
-            // A dry run of everything that would act; HALO's paths know none, and get what they refuse.
+            // Send every modifying request as a dry run. HALO's paths have no dry run, so send them an
+            // invalid body.
             let body = match (method.as_str(), path.starts_with("/api")) {
                 ("get", _) => String::new(),
                 (_, true) => {
@@ -107,10 +108,11 @@ fn every_path_of_the_openapi_document_is_there() {
                 (_, false) => "{}".to_owned(),
             };
             let answer = cluster.ask(&method.to_uppercase(), &real, &body);
-            // This cluster has no file system: who says so has understood the path.
+            // This cluster has no file system, so an error about a missing file system shows that the path
+            // was routed.
             let known = !matches!(answer.code, 405 | 500)
                 && !answer.body.replace("there is no file system", "").contains("there is no");
-            // There is no command g0, and its number is no number.
+            // `g0` is not a valid command id.
             assert!(known || real.contains("/commands/"), "{method} {path}: {} {}", answer.code, answer.body);
         }
     }
@@ -129,7 +131,7 @@ fn a_client_that_hangs_up_changes_nothing() {
         let mut stream = UnixStream::connect(cluster.socket()).unwrap();
         stream.write_all(half.as_bytes()).unwrap();
     }
-    // One that asked and did not wait for the answer: it is done all the same.
+    // A complete request is executed even if the client does not read the response.
     let mut stream = UnixStream::connect(cluster.socket()).unwrap();
     let request = "POST /api/v1/ha/groups/g1/stop HTTP/1.1\r\nhost: x\r\ncontent-length: 2\r\n\r\n{}";
     stream.write_all(request.as_bytes()).unwrap();
@@ -191,7 +193,8 @@ fn halos_paths_answer_as_halo_does() {
         assert_eq!(answer.code, code, "{method} {path} {body}: {}", answer.body);
         assert!(answer.body.contains(text), "{method} {path} {body}: {}", answer.body);
     }
-    // HALO gives all events; its client shows those after the last of these. Groups still move, so more may follow.
+    // HALO's API returns all events, and its client shows those after the last `clear` event. Groups are
+    // still moving, so more events may follow it.
     let all = cluster.ask("GET", "/status", "").json()["events"].take();
     let all = all.as_array().unwrap();
     let cleared =
@@ -200,5 +203,8 @@ fn halos_paths_answer_as_halo_does() {
     let shown = cluster.ask("GET", "/api/v1/ha/events", "").json()["response"].take();
     let old = |event: &harness::Value| event["event"] == "unmanage" || event["event"] == "deactivate";
     assert!(all[..cleared].iter().any(old), "{all:?}");
-    assert!(!shown.as_array().unwrap().iter().any(old), "ours gives those after it: {shown}");
+    assert!(
+        !shown.as_array().unwrap().iter().any(old),
+        "/api/v1/ha/events must omit cleared events: {shown}"
+    );
 }

@@ -1,4 +1,4 @@
-//! Both roles in one daemon.
+//! Tests a daemon that runs both the HSM coordinator and the HA manager.
 
 use std::process::Command;
 
@@ -32,9 +32,9 @@ fn the_daemon_keeps_the_ha_manager_running() {
     let mut process = daemon(&cluster, &hsm);
     assert!(answers(&cluster), "{}", process.log());
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
-    // Its HA process is a child of it; killed, it comes back.
+    // The HA manager is a child process of the daemon, which restarts it if it is killed.
     let children = || {
-        // Listed with the thread that started them.
+        // /proc lists children under the thread that started them.
         let tasks = std::fs::read_dir(format!("/proc/{}/task", process.id())).unwrap().flatten();
         let lists =
             tasks.map(|task| std::fs::read_to_string(task.path().join("children")).unwrap_or_default());
@@ -50,7 +50,7 @@ fn the_daemon_keeps_the_ha_manager_running() {
     assert!(answers(&cluster), "{}", process.log());
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
     assert!(process.terminate(patience()).success(), "{}", process.log());
-    // Nothing that runs was stopped with it.
+    // Stopping the daemon does not stop any resource.
     assert!(cluster.is_active("g0", "h0") && cluster.is_active("g1", "h1"));
     assert_eq!(cluster.count("start", "g0", "h0"), 1);
 }

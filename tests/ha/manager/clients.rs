@@ -1,4 +1,4 @@
-//! Clients that are many, slow, or say nothing.
+//! Tests API clients that are numerous, slow or idle.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -6,14 +6,14 @@ use std::os::unix::net::UnixStream;
 use harness::ha::{Cluster, Shape};
 use harness::{patience, poll};
 
-fn connect(cluster: &Cluster, says: &str) -> UnixStream {
+fn connect(cluster: &Cluster, request: &str) -> UnixStream {
     let mut stream = UnixStream::connect(cluster.socket()).unwrap();
     stream.set_read_timeout(Some(patience())).unwrap();
-    stream.write_all(says.as_bytes()).unwrap();
+    stream.write_all(request.as_bytes()).unwrap();
     stream
 }
 
-fn was_heard(cluster: &Cluster) {
+fn assert_manager_responds(cluster: &Cluster) {
     cluster.command("groups/g0/unmanage").unwrap();
     let events = cluster.events();
     let lost: Vec<_> = events.iter().filter(|event| event.event == "lost").collect();
@@ -32,11 +32,11 @@ fn a_thousand_clients_are_answered() {
         client.read_to_string(&mut answer).unwrap();
         assert!(answer.starts_with("HTTP/1.1 200 ") && answer.ends_with('}'), "{answer}");
     }
-    was_heard(&cluster);
+    assert_manager_responds(&cluster);
 }
 
 #[test]
-fn who_says_nothing_has_to_go() {
+fn idle_clients_are_disconnected() {
     let cluster = Cluster::start(Shape::pair());
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
     let mut clients: Vec<UnixStream> = Vec::new();
@@ -48,27 +48,27 @@ fn who_says_nothing_has_to_go() {
             "POST /api/v1/ha/takeover HTTP/1.1\r\nhost: x\r\ncontent-length: 9\r\n\r\n{",
         ));
     }
-    // These have no room before others are gone.
-    was_heard(&cluster);
+    // This request is served only after the manager has closed some idle connections.
+    assert_manager_responds(&cluster);
     for mut client in clients {
         let mut rest = Vec::new();
-        // What was not read by the other side makes this an error.
+        // The read fails with a reset if the manager closed the connection with unread data.
         let _ = client.read_to_end(&mut rest);
         assert!(rest.is_empty() || rest.starts_with(b"HTTP/1.1 408 "), "{}", String::from_utf8_lossy(&rest));
     }
 }
 
 #[test]
-fn listeners_that_never_read_hold_up_nobody() {
+fn event_streams_that_are_never_read_block_nothing() {
     let cluster = Cluster::start(Shape::pair());
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
     let ask = "GET /api/v1/ha/events/stream HTTP/1.1\r\nhost: x\r\n\r\n";
     let _listeners: Vec<UnixStream> = (0..100).map(|_| connect(&cluster, ask)).collect();
-    was_heard(&cluster);
+    assert_manager_responds(&cluster);
 }
 
 #[test]
-fn what_operators_write_cannot_break_lines() {
+fn control_characters_in_reasons_are_removed() {
     let cluster = Cluster::start(Shape::pair());
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
     let long = "x".repeat(5000);
@@ -81,9 +81,10 @@ fn what_operators_write_cannot_break_lines() {
     }
     let found = poll(patience(), || {
         let events = cluster.events();
-        let told: Vec<String> = events.iter().filter_map(|event| event.comment.clone()).collect();
-        let told: Vec<String> = told.into_iter().filter(|comment| comment.contains("one two")).collect();
-        (told.len() == 2).then_some(told)
+        let comments: Vec<String> = events.iter().filter_map(|event| event.comment.clone()).collect();
+        let comments: Vec<String> =
+            comments.into_iter().filter(|comment| comment.contains("one two")).collect();
+        (comments.len() == 2).then_some(comments)
     });
     let found = found.unwrap_or_else(|| panic!("{:?}", cluster.events()));
     assert!(

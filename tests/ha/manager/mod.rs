@@ -1,4 +1,4 @@
-//! The manager as a process: its start and stop, its files, its API.
+//! Tests the manager as a process: startup, shutdown, files and API.
 
 mod api;
 mod beside_hsm;

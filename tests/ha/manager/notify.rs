@@ -1,4 +1,4 @@
-//! Somebody is told what happens, and metrics.
+//! Tests notifications and metrics.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -16,7 +16,7 @@ fn script(path: &Path, text: &str) {
     fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
 }
 
-/// A web server that hands on what is posted to it: head and body.
+/// Starts a web server. Returns its port and a channel with the head and body of each request.
 fn web_server() -> (u16, mpsc::Receiver<(String, String)>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -55,7 +55,7 @@ fn web_server() -> (u16, mpsc::Receiver<(String, String)>) {
 }
 
 #[test]
-fn people_are_told_of_a_failover_in_three_ways_and_one_that_hangs_holds_up_nothing() {
+fn a_failover_is_sent_by_mail_webhook_and_program_despite_a_hanging_notifier() {
     let (port, posted) = web_server();
     let mut shape = Shape::hosts(4);
     shape.groups = Shape::pair().groups;
@@ -77,32 +77,33 @@ fn people_are_told_of_a_failover_in_three_ways_and_one_that_hangs_holds_up_nothi
     cluster.start_manager();
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
     let read = |path: &Path| fs::read_to_string(path).unwrap_or_default();
-    // Who tells of this has seen where the groups are.
+    // Once this mail arrives, the notifier has also seen the initial placement of the groups.
     cluster.command("hosts/h3/fence").unwrap();
-    cluster.wait_until("a mail tells of a fencing", |_| read(&mails).contains("h3 powered off: "));
+    cluster.wait_until("a mail reports the fencing", |_| read(&mails).contains("h3 powered off: "));
     cluster.power_off("h0");
     cluster.wait_placed(&[("g0", "h1"), ("g1", "h1")]);
 
-    cluster
-        .wait_until("a mail tells of it", |_| read(&mails).contains("g0 runs on h1, and was on h0 before"));
+    cluster.wait_until("a mail reports the failover", |_| {
+        read(&mails).contains("g0 runs on h1, and was on h0 before")
+    });
     let mail = read(&mails);
     assert!(mail.starts_with("ARGS -t -i\nTo: admins@localhost\nSubject: [lustre] "), "{mail}");
-    cluster.wait_until("a program is told", |_| read(&pages).contains("was on h0 before"));
+    cluster.wait_until("the program is notified", |_| read(&pages).contains("was on h0 before"));
     assert!(read(&pages).starts_with("storage\n{"), "{}", read(&pages));
-    let mut told = String::new();
-    while !told.contains("was on h0 before") {
-        let (head, body) = posted.recv_timeout(patience()).expect("a post");
+    let mut last_body = String::new();
+    while !last_body.contains("was on h0 before") {
+        let (head, body) = posted.recv_timeout(patience()).expect("the webhook should be called");
         assert!(head.starts_with("POST /ha ") && head.contains("Authorization: Bearer geheim"), "{head}");
         let value: Value = serde_json::from_str(&body).expect("JSON");
         assert_eq!(value["version"], "4", "{body}");
-        told = body;
+        last_body = body;
     }
     let log = fs::read_to_string(cluster.manager_log()).unwrap();
     assert!(!log.contains("geheim"), "{log}");
 }
 
 #[test]
-fn metrics_say_where_groups_run() {
+fn metrics_show_where_groups_run() {
     let mut shape = Shape::pair();
     shape.manager_arguments.extend(["--metrics-listen".to_owned(), "127.0.0.1:0".to_owned()]);
     let cluster = Cluster::start(shape);

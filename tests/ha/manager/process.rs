@@ -1,4 +1,4 @@
-//! Starting, stopping, and what stands in the way.
+//! Tests the manager's startup, shutdown and startup errors.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -7,7 +7,7 @@ use std::process::Stdio;
 use harness::ha::{Cluster, Shape};
 use harness::{Signal, patience, poll};
 
-/// Runs a manager that cannot start; its exit code and what it said.
+/// Runs a manager that must fail to start, and returns its exit code and standard error.
 fn run(cluster: &Cluster, name: &str, arguments: &[&str]) -> (Option<i32>, String) {
     let mut command = cluster.manager_command(name);
     let output = command.args(arguments).stdin(Stdio::null()).output().unwrap();
@@ -35,12 +35,12 @@ fn two_managers_cannot_share_a_state() {
     let (code, said) = run(&cluster, "third", &["--socket", &socket]);
     assert_eq!(code, Some(1), "{said}");
     assert!(said.contains("another manager listens on it"), "{said}");
-    // The first one is not disturbed.
+    // The first manager is not affected.
     assert_eq!(cluster.ask("GET", "/api/v1/ha/status", "").code, 200);
 }
 
 #[test]
-fn all_problems_of_a_configuration_are_told_at_once() {
+fn all_configuration_errors_are_reported_together() {
     let cluster = Cluster::new(Shape::pair());
     let text = fs::read_to_string(cluster.configuration()).unwrap();
     let broken = text.replace("home_host: h0", "home_host: h7").replace("detection_time:", "detektion_time:");
@@ -50,11 +50,11 @@ fn all_problems_of_a_configuration_are_told_at_once() {
     for words in ["detektion_time", "detection_time", "h7", "ha.yaml:"] {
         assert!(said.contains(words), "no {words} in {said}");
     }
-    assert!(!cluster.manager_state("manager").exists(), "nothing was begun");
+    assert!(!cluster.manager_state("manager").exists(), "the state directory must not be created");
 }
 
 #[test]
-fn without_certificates_there_is_no_manager() {
+fn the_manager_does_not_start_without_certificates() {
     let cluster = Cluster::new(Shape::pair());
     let mut command = std::process::Command::new(harness::Programs::find().path("coordinatool"));
     command.arg("ha-manager").arg("--config").arg(cluster.configuration());
@@ -73,7 +73,7 @@ fn an_old_socket_is_replaced_and_a_file_is_not() {
     assert!(cluster.socket().exists());
     cluster.start_manager();
     cluster.stop_manager();
-    assert!(!cluster.socket().exists(), "it is removed at a clean stop");
+    assert!(!cluster.socket().exists(), "a clean stop must remove the socket");
     fs::write(cluster.socket(), "precious").unwrap();
     let (code, said) = run(&cluster, "again", &["--socket", &cluster.socket().display().to_string()]);
     assert_eq!((code, said.contains("is no socket")), (Some(64), true), "{said}");
@@ -92,19 +92,19 @@ fn stopping_and_starting_the_manager_disturbs_nothing() {
     cluster.kill_manager();
     cluster.start_manager();
     let status = cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
-    assert_eq!(status.epoch, epoch + 2, "a reign for each");
-    let acts = |history: &[harness::ha::Record]| {
+    assert_eq!(status.epoch, epoch + 2, "each start must increment the epoch");
+    let starts_and_stops = |history: &[harness::ha::Record]| {
         history.iter().filter(|one| one.what != "monitor" && one.what != "probe").count()
     };
-    assert_eq!(acts(&before), acts(&cluster.history()), "{:?}", cluster.history());
+    assert_eq!(starts_and_stops(&before), starts_and_stops(&cluster.history()), "{:?}", cluster.history());
 }
 
 #[test]
-fn a_manager_that_is_paused_does_nothing_with_what_it_knew() {
+fn a_paused_manager_does_not_act_on_stale_state() {
     let mut cluster = Cluster::start(Shape::pair());
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
     cluster.signal_manager(Signal::STOP);
-    // Somebody stops a group meanwhile, and another manager's operator would start it elsewhere: by hand here.
+    // While the manager is paused, an operator moves a group manually.
     cluster.stop_group_by_hand("g0");
     cluster.start_group_by_hand("g0", "h1");
     cluster.signal_manager(Signal::CONT);

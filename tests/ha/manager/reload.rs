@@ -1,4 +1,4 @@
-//! Loading the configuration again.
+//! Tests reloading the configuration.
 
 use std::fs;
 
@@ -6,14 +6,14 @@ use harness::ha::{Cluster, GroupShape, Shape};
 use harness::{Signal, json};
 
 #[test]
-fn a_reload_shows_what_changes_and_changes_nothing_else() {
+fn a_reload_shows_its_changes_and_touches_no_other_group() {
     let mut cluster = Cluster::start(Shape::pair());
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
     cluster.reshape(|shape| shape.groups.push(GroupShape::new("g2", "h0", &["h1"])));
     let answer = cluster.ask("POST", "/api/v1/ha/reload", r#"{"dry_run":true}"#).json();
     let difference = answer["response"]["difference"].to_string();
     assert!(difference.contains("g2"), "{answer}");
-    assert!(cluster.status().groups.len() == 2, "a dry run");
+    assert!(cluster.status().groups.len() == 2, "a dry run must not add the group");
     cluster.command("reload").unwrap();
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1"), ("g2", "h0")]);
     assert_eq!(cluster.count("start", "g0", "h0"), 1);
@@ -34,7 +34,7 @@ fn a_bad_configuration_is_refused_as_a_whole() {
 }
 
 #[test]
-fn sighup_loads_it_as_well() {
+fn sighup_reloads_the_configuration() {
     let mut cluster = Cluster::start(Shape::pair());
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
     cluster.reshape(|shape| shape.groups.push(GroupShape::new("g2", "h1", &["h0"])));

@@ -1,4 +1,4 @@
-//! What survives.
+//! Tests the manager's stored state.
 
 use std::fs;
 
@@ -6,7 +6,7 @@ use harness::ha::{Cluster, Shape};
 use harness::json;
 
 #[test]
-fn what_operators_decided_survives_a_kill() {
+fn operator_commands_survive_a_manager_crash() {
     let mut cluster = Cluster::start(Shape::pair());
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
     cluster.command_with("groups/g0/unmanage", &json!({"reason": "mending"})).unwrap();
@@ -16,7 +16,7 @@ fn what_operators_decided_survives_a_kill() {
     let status = cluster.status();
     assert!(!status.group("g0").managed && status.group("g1").managed);
     assert!(!status.host("h1").active && status.host("h0").active);
-    // And is gone on with.
+    // The restarted manager completes the deactivation.
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
     assert!(cluster.happened("unmanage", "g0") == 1);
 }
@@ -34,8 +34,9 @@ fn a_damaged_state_is_kept_aside_and_the_epoch_learnt_from_the_agents() {
     fs::write(&file, &bytes).unwrap();
     cluster.start_manager();
     assert_eq!(fs::read(directory.join("state.damaged.0")).unwrap(), bytes);
-    // Agents obey one manager until a takeover is confirmed, and this one has forgotten who it was.
-    cluster.wait("the agents say whom they obey", |status| {
+    // The manager may have lost its id with the damaged state. The agents then reject it until a takeover is
+    // confirmed.
+    cluster.wait("every agent has accepted or rejected the manager", |status| {
         status.hosts.iter().all(|host| host.state == "refused" || host.state == "connected")
     });
     if cluster.status().hosts.iter().any(|host| host.state == "refused") {
@@ -53,8 +54,9 @@ fn a_lost_state_needs_a_confirmed_takeover() {
     cluster.kill_manager();
     fs::remove_dir_all(cluster.manager_state("manager")).unwrap();
     cluster.start_manager();
-    let status =
-        cluster.wait("the agents refuse", |status| status.hosts.iter().all(|host| host.state == "refused"));
+    let status = cluster.wait("the agents reject the manager", |status| {
+        status.hosts.iter().all(|host| host.state == "refused")
+    });
     assert!(
         status
             .alerts
@@ -67,7 +69,7 @@ fn a_lost_state_needs_a_confirmed_takeover() {
     let status = cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
     assert!(status.epoch > epoch);
     let starts = cluster.count("start", "g0", "h0");
-    assert_eq!(starts, 1, "what ran was left alone");
+    assert_eq!(starts, 1, "the running group must not be restarted");
 }
 
 #[test]
@@ -79,11 +81,11 @@ fn halos_state_is_imported_once() {
     cluster.start_agents();
     cluster.start_manager();
     let status = cluster.wait("g0 runs", |status| status.runs_on("g0", "h0"));
-    assert!(!status.group("g1").managed, "it stays as HALO left it");
+    assert!(!status.group("g1").managed, "g1 must stay unmanaged, as in HALO's state file");
     assert_eq!(cluster.count("start", "g1", "h1"), 0);
     cluster.command("groups/g1/manage").unwrap();
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
-    // HALO's file says otherwise still, but is history now.
+    // HALO's file still marks g1 as unmanaged, but it is not read again.
     cluster.kill_manager();
     cluster.start_manager();
     assert!(cluster.status().group("g1").managed);

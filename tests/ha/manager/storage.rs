@@ -1,4 +1,4 @@
-//! Storage plugins that change something, from the command line to their program.
+//! Tests storage plugin actions, from the command line to the plugin.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -9,7 +9,7 @@ use harness::write_program;
 use serde_json::json;
 
 const SECRET: &str = "open-sesame-4711";
-/// Tells all that it is told, and all that can be seen of it and of the process that has started it.
+/// A plugin that prints its request, and saves the environment and command line of itself and its parent.
 const ARRAY: &str = r#"#!/bin/sh
 read -r request
 case $request in
@@ -35,7 +35,7 @@ fn cluster() -> (Cluster, PathBuf) {
     (cluster, folder)
 }
 
-/// The exit code of `storage h0 ...`, and all that it prints.
+/// Runs `storage h0 LINE` and returns its exit code and all output.
 fn storage(cluster: &Cluster, line: &str) -> (i32, String) {
     let ended = cluster.client(&format!("storage h0 {line}").split(' ').collect::<Vec<_>>());
     (ended.status.code().unwrap(), String::from_utf8([ended.stdout, ended.stderr].concat()).unwrap())
@@ -53,7 +53,7 @@ fn files_with(text: &str, path: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn a_plugin_gets_its_secret_and_nobody_else_does() {
+fn a_secret_reaches_only_its_plugin() {
     let (cluster, folder) = cluster();
     let file = cluster.directory().join("password");
     fs::write(&file, format!("{SECRET}\n")).unwrap();
@@ -88,7 +88,7 @@ fn a_plugin_gets_its_secret_and_nobody_else_does() {
 }
 
 #[test]
-fn what_no_plugin_has_a_plan_for_is_refused() {
+fn an_action_without_a_plan_is_refused() {
     let (cluster, folder) = cluster();
     write_program(&folder.join("lister"), "#!/bin/sh\necho '{\"components\": []}'\n");
     write_program(&folder.join("array.bak"), ARRAY);
@@ -110,5 +110,5 @@ fn what_no_plugin_has_a_plan_for_is_refused() {
     }
     let body = json!({"plugin": "array", "action": "erase", "component": "v1"});
     assert_eq!(cluster.order("hosts/h7/storage", &body).unwrap_err().0, 404);
-    assert!(!cluster.directory().join("state/h0/output").exists(), "nothing has begun");
+    assert!(!cluster.directory().join("state/h0/output").exists(), "no action may have started");
 }

@@ -1,4 +1,4 @@
-//! Several managers over a real etcd.
+//! Tests several managers with a real etcd.
 
 mod etcd_faults;
 mod paused;
@@ -6,7 +6,7 @@ mod takeovers;
 
 use harness::ha::{Cluster, Etcd, GroupShape, Shape};
 
-/// The first leads. The last is the one that [`Cluster`] asks.
+/// The first manager is the initial leader. [`Cluster`] sends its requests to the last one.
 const MANAGERS: [&str; 3] = ["m0", "m1", "manager"];
 const PAIR: [(&str, &str); 2] = [("g0", "h0"), ("g1", "h1")];
 
@@ -16,7 +16,7 @@ struct Site {
 }
 
 impl Site {
-    /// Nothing is started.
+    /// Configures the cluster for etcd without starting any process.
     fn new(mut cluster: Cluster, members: u16) -> Self {
         let etcd = Etcd::new(cluster.directory(), cluster.address(), members);
         cluster.use_etcd(&etcd.urls());
@@ -27,7 +27,8 @@ impl Site {
         Self::new(Cluster::new(Shape::pair().set("detection_time", "3s")), 1)
     }
 
-    /// Five hosts in networks of their own, each with a group; three members of etcd; certificates. `None`: skipped.
+    /// Returns five hosts in separate network namespaces, each with a group, three etcd members, and
+    /// certificates. Returns `None` if the test must be skipped.
     fn in_networks() -> Option<Self> {
         let group = |host: usize| {
             GroupShape::new(&format!("g{host}"), &format!("h{host}"), &[&format!("h{}", (host + 1) % 5)])
@@ -41,11 +42,11 @@ impl Site {
             .map_err(|why| harness::skip("several_managers_in_networks", &why))
             .ok()?;
         let tls = cluster.certificates().display().to_string();
-        said(
+        run_ok(
             &cluster,
             &["ca", "issue", "api", "--role", "server", "--also", cluster.address(), "--dir", &tls],
         );
-        said(&cluster, &["ca", "issue", "alice", "--role", "admin", "--dir", &tls]);
+        run_ok(&cluster, &["ca", "issue", "alice", "--role", "admin", "--dir", &tls]);
         Some(Self::new(cluster, 3))
     }
 
@@ -70,26 +71,27 @@ impl Site {
     }
 
     fn wait_running(&self) {
-        self.cluster.wait("all runs", |status| status.groups.iter().all(|group| group.phase == "running"));
+        self.cluster
+            .wait("all groups run", |status| status.groups.iter().all(|group| group.phase == "running"));
     }
 
-    /// Waits until a successor has reached all hosts.
+    /// Waits until a new leader is connected to all hosts.
     fn wait_epoch_after(&self, epoch: u64) {
-        self.cluster.wait("a standby leads", |status| {
+        self.cluster.wait("a standby has taken over", |status| {
             status.epoch > epoch && status.hosts.iter().all(|host| host.state == "connected")
         });
     }
 }
 
-/// What a command prints that must succeed.
-fn said(cluster: &Cluster, arguments: &[&str]) -> String {
+/// Runs a client command that must succeed, and returns its standard output.
+fn run_ok(cluster: &Cluster, arguments: &[&str]) -> String {
     let output = cluster.client(arguments);
     assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// How many starts and stops there were.
-fn acts(cluster: &Cluster) -> usize {
+/// Returns the number of starts and stops so far.
+fn starts_and_stops(cluster: &Cluster) -> usize {
     cluster.history().iter().filter(|record| record.code == "begin").count()
 }
 

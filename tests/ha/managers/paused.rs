@@ -1,4 +1,5 @@
-//! A leader stands still at the worst moment, and wakes when another leads whose clock is five minutes ahead.
+//! Pauses the leader at the worst moment, and resumes it after a standby has taken over. The new leader's
+//! clock is five minutes ahead.
 
 use std::fs;
 use std::io::{self, Read, Write};
@@ -11,10 +12,11 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::*;
 
-/// The process to stop when records with these words are on their way to etcd.
+/// A process to pause, and the text in a write to etcd that triggers the pause.
 type Trap = Arc<Mutex<Option<(Pid, &'static str)>>>;
 
-/// Passes connections on to etcd, so that the answer that confirms the lead waits in the socket of a stopped manager.
+/// Proxies connections to etcd and pauses the manager when the trap triggers. The response that confirms its
+/// leadership then waits in the paused manager's socket.
 fn relay(listener: TcpListener, etcd: String, trap: Trap) -> io::Result<()> {
     for manager in listener.incoming() {
         let mut manager = manager?;
@@ -41,7 +43,7 @@ fn relay(listener: TcpListener, etcd: String, trap: Trap) -> io::Result<()> {
     Ok(())
 }
 
-/// What starts a program with a wall clock that is five minutes ahead.
+/// Returns a command prefix that sets a program's wall clock five minutes ahead.
 fn five_minutes_ahead() -> Vec<String> {
     let library = std::process::Command::new("faketime")
         .args(["-m", "now", "printenv", "LD_PRELOAD"])
@@ -51,7 +53,7 @@ fn five_minutes_ahead() -> Vec<String> {
     ["env", &preload, "FAKETIME=+5m", "FAKETIME_DONT_FAKE_MONOTONIC=1"].map(String::from).into()
 }
 
-/// Gives h4 a file for a watchdog, in the place of a fence device, and starts all agents.
+/// Gives h4 a mock watchdog instead of a fence device, and starts all agents.
 fn start_with_watchdog(cluster: &mut Cluster) {
     let directory = cluster.directory().display().to_string();
     fs::create_dir_all(format!("{directory}/class/watchdog0")).unwrap();
@@ -65,7 +67,7 @@ fn start_with_watchdog(cluster: &mut Cluster) {
         shape.hosts[4].1 = Fencing::Yaml("  self_protection: 4s".into());
         shape.agent_arguments =
             vec![format!("--watchdog={directory}/watchdog0"), format!("--watchdog-class={directory}/class")];
-        // It plays a machine of metal.
+        // Hide /proc/cpuinfo, so that the agent treats the host as a physical machine.
         shape.agent_prefix =
             ["unshare", "-m", "sh", "-c", r#"mount --bind /dev/null /proc/cpuinfo && exec "$@""#, "sh"]
                 .map(String::from)
@@ -74,7 +76,8 @@ fn start_with_watchdog(cluster: &mut Cluster) {
     cluster.start_agent("h4");
 }
 
-/// Gives the command, and returns when the successor leads and the leader still stands.
+/// Submits a command and pauses the leader when it writes `words` to etcd. Returns once a standby has taken
+/// over.
 fn stopped_during(command: &[&str], words: &'static str) -> Option<Site> {
     let mut site = Site::in_networks()?;
     site.etcd.start();
@@ -99,15 +102,17 @@ fn stopped_during(command: &[&str], words: &'static str) -> Option<Site> {
 
 fn wake(cluster: &mut Cluster) {
     cluster.manager("m0").signal(Signal::CONT);
-    cluster.wait_until("it gives up", |cluster| read(cluster.manager_log_as("m0")).contains("leads no more"));
+    cluster.wait_until("the old leader steps down", |cluster| {
+        read(cluster.manager_log_as("m0")).contains("leads no more")
+    });
 }
 
 #[test]
-fn its_fencing_has_no_effect_and_is_waited_out() {
+fn a_paused_leaders_fencing_has_no_effect_and_is_waited_out() {
     let Some(mut site) = stopped_during(&["fence", "h1"], "fence_call") else { return };
     let cluster = &mut site.cluster;
     wake(cluster);
-    cluster.wait("it stands by", |status| status.managers.len() == 3);
+    cluster.wait("the old leader rejoins as a standby", |status| status.managers.len() == 3);
     assert!(cluster.fenced().is_empty() && cluster.is_placed("g1", "h1"));
 
     let events = cluster.ask("GET", "/api/v1/ha/events", "").json()["response"].take();
@@ -117,59 +122,63 @@ fn its_fencing_has_no_effect_and_is_waited_out() {
             .unwrap()
             / 1_000_000_000
     };
-    assert!(at("manager_started") - at("fencing") >= 300, "the clocks are apart");
-    assert!(at("fence_failed") - at("manager_started") >= 5, "the call had five seconds");
+    assert!(at("manager_started") - at("fencing") >= 300, "the clocks must differ by five minutes");
+    assert!(
+        at("fence_failed") - at("manager_started") >= 5,
+        "the new leader must wait out the fence call's five-second timeout"
+    );
 }
 
 #[test]
-fn its_order_and_its_food_for_a_watchdog_have_no_effect() {
+fn a_paused_leaders_operation_and_watchdog_lease_have_no_effect() {
     let Some(mut site) = stopped_during(&["stop", "g1"], "stop g1") else { return };
     let cluster = &mut site.cluster;
     cluster.wait_phase(&["g1"], "stopped");
-    said(cluster, &["start", "g1"]);
+    run_ok(cluster, &["start", "g1"]);
     let lapses = |cluster: &Cluster| read(cluster.agent_log("h4")).matches("is not fed any more").count();
-    let fed = |cluster: &Cluster| read(cluster.directory().join("watchdog0")).len();
-    let before = acts(cluster);
+    let keepalives = |cluster: &Cluster| read(cluster.directory().join("watchdog0")).len();
+    let before = starts_and_stops(cluster);
     let lapsed = lapses(cluster);
 
-    // Without etcd not even the successor feeds it.
+    // Without etcd, the new leader does not renew the watchdog lease either.
     site.etcd.members.iter_mut().for_each(harness::Process::freeze);
-    cluster.wait_until("the lease is over", |cluster| lapses(cluster) > lapsed);
-    let food = fed(cluster);
+    cluster.wait_until("the watchdog lease expires", |cluster| lapses(cluster) > lapsed);
+    let keepalives_before = keepalives(cluster);
     wake(cluster);
-    assert_eq!((acts(cluster), fed(cluster)), (before, food));
+    assert_eq!((starts_and_stops(cluster), keepalives(cluster)), (before, keepalives_before));
 }
 
 #[test]
-fn a_successor_counts_on_a_watchdog_that_it_has_never_fed() {
+fn a_new_leader_relies_on_a_watchdog_that_it_never_renewed() {
     let Some(mut site) = Site::in_networks() else { return };
     site.etcd.start();
     start_with_watchdog(&mut site.cluster);
     (0..3).for_each(|manager| site.join(manager));
     site.wait_running();
-    said(&site.cluster, &["clear"]);
+    run_ok(&site.cluster, &["clear"]);
     site.cluster.manager("m0").kill();
     site.cluster.link("h4").cut();
-    site.cluster
-        .wait_until("it starves", |cluster| read(cluster.agent_log("h4")).contains("is not fed any more"));
+    site.cluster.wait_until("the watchdog lease expires", |cluster| {
+        read(cluster.agent_log("h4")).contains("is not fed any more")
+    });
     site.cluster.power_off("h4");
     site.cluster.wait_placed(&[("g4", "h0")]);
     assert_eq!(site.cluster.wait_event("fence", "h4"), "its own watchdog has reset it");
 }
 
-/// Without etcd: the state directory moves to another machine.
+/// Without etcd, an operator moves the manager by moving its state directory to another machine.
 #[test]
 fn a_maintenance_outlasts_a_move_of_the_only_manager() {
     let mut cluster = Cluster::start(Shape::pair());
     cluster.wait_placed(&PAIR);
-    said(&cluster, &["maintenance", "g0", "--for", "4m"]);
+    run_ok(&cluster, &["maintenance", "g0", "--for", "4m"]);
     cluster.kill_manager();
     cluster.stop_group_by_hand("g0");
     cluster.stop_group_by_hand("g1");
     fs::rename(cluster.manager_state("manager"), cluster.manager_state("spare")).unwrap();
     cluster.reshape(|shape| shape.manager_prefix = five_minutes_ahead());
     cluster.start_manager_as("spare");
-    cluster.wait_as("spare", "g0 is left alone", |status| {
+    cluster.wait_as("spare", "g0 stays stopped and g1 runs", |status| {
         status.runs_on("g1", "h1") && status.group("g0").phase == "stopped"
     });
 }

@@ -1,4 +1,4 @@
-//! A standby takes over, and operators do not notice.
+//! Tests that a standby takes over without interrupting operators.
 
 use std::time::Instant;
 
@@ -7,12 +7,12 @@ use serde_json::json;
 use super::*;
 
 #[test]
-fn the_leader_that_of_etcd_and_a_server_die_together() {
+fn the_ha_leader_the_etcd_leader_and_a_server_die_together() {
     let Some(mut site) = Site::in_networks() else { return };
     let tls = site.cluster.directory().join("etcd-tls");
     let server = ["issue", "etcd", "--role", "server", "--also", site.cluster.address()];
     for arguments in [&["init", "--name", "etcd"][..], &server, &["issue", "manager", "--role", "manager"]] {
-        said(&site.cluster, &[&["ca"], arguments, &["--dir", tls.to_str().unwrap()]].concat());
+        run_ok(&site.cluster, &[&["ca"], arguments, &["--dir", tls.to_str().unwrap()]].concat());
     }
     site.cluster.reshape(|shape| {
         drop(shape.settings.insert("etcd_certificate".into(), format!("{}/manager.crt", tls.display())))
@@ -25,7 +25,7 @@ fn the_leader_that_of_etcd_and_a_server_die_together() {
     let Site { cluster, etcd } = &mut site;
     let alice = cluster.certificates().join("alice.crt");
     let remote = |cluster: &Cluster, server: &str, command| {
-        said(cluster, &["--server", server, "--certificate", alice.to_str().unwrap(), command])
+        run_ok(cluster, &["--server", server, "--certificate", alice.to_str().unwrap(), command])
     };
 
     remote(cluster, &standby, "clear");
@@ -39,18 +39,21 @@ fn the_leader_that_of_etcd_and_a_server_die_together() {
     assert!(cluster.ask("GET", "/metrics", "").body.contains("lustre_ha_leader 0"));
 
     let member = etcd.leader();
-    let before = acts(cluster);
+    let before = starts_and_stops(cluster);
     let died = Instant::now();
     member.freeze();
     cluster.manager("m0").kill();
     cluster.link("h2").cut();
     assert!(remote(cluster, &all, "status").contains("Cluster lustre: managed"));
     cluster.wait_placed(&[("g2", "h3")]);
-    // docs/ha/multiple-managers.md: two leases, 5 s, and what one manager takes. As much again for a busy machine.
+    // docs/ha/multiple-managers.md promises two leases, plus 5 s, plus the failover time of a single manager.
+    // Allow twice that for a busy machine.
     println!("g2 runs again after {:?}", died.elapsed());
     assert!(died.elapsed().as_secs() < 2 * (2 * 3 + 5 + 4));
-    assert_eq!((cluster.fenced(), acts(cluster)), (vec!["h2 off".to_owned()], before + 2));
-    cluster.wait("the member is missed", |status| status.has_alert("cluster", "does not answer"));
+    assert_eq!((cluster.fenced(), starts_and_stops(cluster)), (vec!["h2 off".to_owned()], before + 2));
+    cluster.wait("an alert reports the frozen etcd member", |status| {
+        status.has_alert("cluster", "does not answer")
+    });
 }
 
 #[test]
@@ -62,9 +65,9 @@ fn a_move_and_the_configuration_outlive_the_leader() {
     let command = cluster.order("groups/g0/move", &json!({"to": "h1"})).unwrap();
     cluster.manager("m0").kill();
     cluster.resume_agent("h0");
-    assert!(said(cluster, &["wait", &command.to_string()]).ends_with("done\n"));
+    assert!(run_ok(cluster, &["wait", &command.to_string()]).ends_with("done\n"));
     assert_eq!(cluster.wait_placed(&[("g0", "h1")]).groups.len(), 2);
-    said(cluster, &["reload", "-y"]);
+    run_ok(cluster, &["reload", "-y"]);
     cluster.wait_placed(&[("new", "h0")]);
 }
 
@@ -72,12 +75,12 @@ fn a_move_and_the_configuration_outlive_the_leader() {
 fn one_manager_becomes_three() {
     let mut cluster = Cluster::start(Shape::pair());
     cluster.wait_placed(&PAIR);
-    said(&cluster, &["unmanage", "g1"]);
+    run_ok(&cluster, &["unmanage", "g1"]);
     cluster.stop_manager();
-    let before = acts(&cluster);
+    let before = starts_and_stops(&cluster);
     let mut site = Site::new(cluster, 1);
     site.etcd.start();
-    // In the wrong order: one without the state leads first.
+    // Start in the wrong order, so that a manager without the state leads first.
     site.join(0);
     site.cluster.start_manager();
     let status = site.cluster.wait_placed(&PAIR);
@@ -85,7 +88,8 @@ fn one_manager_becomes_three() {
     site.cluster.stop_manager();
     site.join(2);
     site.wait_epoch_after(status.epoch);
-    let status = site.cluster.wait_placed(&PAIR);
-    assert!(!status.group("g1").managed && !status.has_alert("cluster", ""), "{status:?}");
-    assert_eq!(acts(&site.cluster), before);
+    site.cluster.wait_placed(&PAIR);
+    let status = site.cluster.wait("the cluster has no alert", |status| !status.has_alert("cluster", ""));
+    assert!(!status.group("g1").managed, "{status:?}");
+    assert_eq!(starts_and_stops(&site.cluster), before);
 }

@@ -1,7 +1,8 @@
-//! Requests captured from a real Lustre (2.17.57, two MDTs), and the situation in which it printed them, rebuilt in the
-//! embedded one: the same files by FID, the same cookies, the same data.
+//! Requests captured from a real Lustre (2.17.57, two MDTs), and code that recreates the same FIDs, cookies
+//! and request data in the embedded Lustre.
 //!
-//! What the real one printed can then be queued with `coordinatool-client -Q`, and the ends count at the MDTs.
+//! The captured text can then be queued with `coordinatool-client -Q`, and the embedded MDTs accept the
+//! completions.
 
 use std::path::{Path, PathBuf};
 
@@ -11,16 +12,18 @@ use crate::lustre::Ask;
 use crate::mover::MoverSettings;
 use crate::testbed::{Testbed, TestbedSettings};
 
-/// `lctl get_param mdt.*.hsm.actions` of the real Lustre: six requests that have ended, and on two MDTs eight that wait.
+/// Output of `lctl get_param mdt.*.hsm.actions` on the real Lustre: six completed requests, and eight waiting
+/// requests on two MDTs.
 pub const ACTIONS: &str = include_str!("../../data/hsm/actions_queued.txt");
 
-/// `lctl get_param mdt.*.hsm.active_requests` of the real Lustre, a little later: three archives that run.
+/// Output of `lctl get_param mdt.*.hsm.active_requests` on the real Lustre a little later: three running
+/// archive requests.
 pub const ACTIVE_REQUESTS: &str = include_str!("../../data/hsm/active_requests_running.txt");
 
 /// The cookie of the first request on each MDT.
 const FIRST_COOKIE: u64 = 0x6b00_d4bd;
 
-/// Directories of the files of the two MDTs.
+/// One directory for each MDT.
 const DIRECTORIES: [&str; 2] = ["captured0", "captured1"];
 
 /// A file of the real Lustre.
@@ -35,7 +38,7 @@ const fn file(name: &'static str, mdt: usize, fid: &'static str) -> CapturedFile
     CapturedFile { name, mdt, fid }
 }
 
-/// The files in which they appear.
+/// The files that the captured requests refer to.
 const FILES: [CapturedFile; 10] = [
     file("f", 0, "[0x200000402:0x1:0x0]"),
     file("r1", 0, "[0x200000402:0x5:0x0]"),
@@ -49,19 +52,19 @@ const FILES: [CapturedFile; 10] = [
     file("b1", 1, "[0x240000402:0x2:0x0]"),
 ];
 
-/// The rebuilt situation: the MDTs have handed out eight requests to a coordinator that has forgotten them.
+/// The recreated state: the MDTs have sent eight requests to a daemon that has since lost them.
 #[derive(Debug)]
 pub struct Captured {
     paths: Vec<PathBuf>,
 }
 
 impl Captured {
-    /// A test bed whose MDTs hand out the real one's cookies.
+    /// Returns settings for a test bed whose MDTs assign the same cookies as the real Lustre.
     pub fn testbed(name: &str) -> TestbedSettings {
         TestbedSettings::new(name).first_cookie(FIRST_COOKIE)
     }
 
-    /// Makes the files and the requests, by way of a daemon without a store and a mover, both of which are gone at the end.
+    /// Creates the files and requests, using a temporary mover and a temporary daemon without a store.
     pub fn rebuild(bed: &Testbed, mover: &MoverSettings) -> Self {
         let lustre = bed.lustre();
         for (mdt, directory) in DIRECTORIES.iter().enumerate() {
@@ -69,7 +72,8 @@ impl Captured {
         }
         let captured = Self { paths: FILES.iter().map(|file| path(bed, file)).collect() };
         for (path, file) in captured.paths.iter().zip(FILES) {
-            std::fs::write(path, format!("{} of a real Lustre\n", file.name)).expect("a file can be written");
+            std::fs::write(path, format!("{} of a real Lustre\n", file.name))
+                .expect("cannot write a test file");
             lustre.adopt(path, file.fid);
         }
         let of = |name: &str| -> Vec<PathBuf> {
@@ -79,7 +83,7 @@ impl Captured {
         let mut daemon = Daemon::start(bed, &Settings::new().line("store none"));
         let mut mover = mover.start(bed);
         let ended = |count: usize| {
-            bed.wait(&format!("{count} requests have ended"), || {
+            bed.wait(&format!("{count} requests have completed"), || {
                 lustre.ledger().iter().filter(|entry| entry.has_ended()).count() == count
             });
         };
@@ -110,12 +114,12 @@ impl Captured {
         captured
     }
 
-    /// All files.
+    /// Returns the paths of all files.
     pub fn paths(&self) -> &[PathBuf] {
         &self.paths
     }
 
-    /// What a file must contain in the end.
+    /// Returns the expected content of a file.
     pub fn content(path: &Path) -> String {
         let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
         format!("{name} of a real Lustre\n")

@@ -13,20 +13,20 @@ use crate::process::{Process, TEST_VARIABLE};
 use crate::testbed::Testbed;
 use crate::wait::patience;
 
-/// What an administrator wrote into the configuration file, beside address and directories, which the test bed adds.
-/// Daemon, movers and client share one file, as with the C version.
+/// Lines of the configuration file, in addition to the address and directories that the test bed sets. The
+/// daemon, movers and client share one file, as in the C version.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
     lines: Vec<String>,
 }
 
 impl Settings {
-    /// Nothing but what the test bed adds: no limits on movers.
+    /// Returns empty settings, which put no limits on movers.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// At most three requests of each kind at a time on a mover, and a short grace.
+    /// Returns settings with at most three requests of each kind per mover, and a short grace period.
     pub fn three_at_a_time() -> Self {
         Self::new()
             .line("max_archive 3")
@@ -35,20 +35,20 @@ impl Settings {
             .line("client_grace_ms 1000")
     }
 
-    /// One more line.
+    /// Adds a line.
     #[must_use]
     pub fn line(mut self, line: impl Into<String>) -> Self {
         self.lines.push(line.into());
         self
     }
 
-    /// All lines.
+    /// Returns the lines as file content.
     pub fn text(&self) -> String {
         self.lines.iter().map(|line| format!("{line}\n")).collect()
     }
 }
 
-/// A running daemon, killed when this goes out of scope.
+/// A running daemon, killed on drop.
 #[derive(Debug)]
 pub struct Daemon<'bed> {
     bed: &'bed Testbed,
@@ -57,12 +57,12 @@ pub struct Daemon<'bed> {
 }
 
 impl<'bed> Daemon<'bed> {
-    /// Starts the daemon on the first mount and waits until it listens and every MDT knows it.
+    /// Starts the daemon on the first mount, and waits until it listens and is registered with every MDT.
     pub fn start(bed: &'bed Testbed, settings: &Settings) -> Self {
         Self::start_with(bed, settings, &[])
     }
 
-    /// The same with more arguments.
+    /// Like [`Self::start`], with additional arguments.
     pub fn start_with(bed: &'bed Testbed, settings: &Settings, arguments: &[&str]) -> Self {
         bed.configure(settings);
         let daemon = Self::start_without_waiting(bed, arguments);
@@ -70,124 +70,124 @@ impl<'bed> Daemon<'bed> {
         daemon
     }
 
-    /// Starts it with the configuration there is, and waits for nothing.
+    /// Starts the daemon with the existing configuration file and returns immediately.
     pub fn start_without_waiting(bed: &'bed Testbed, arguments: &[&str]) -> Self {
         let arguments: Vec<String> = arguments.iter().map(|&argument| argument.to_owned()).collect();
         Self { bed, process: spawn(bed, &arguments), arguments }
     }
 
-    /// Where it listens.
+    /// Returns the daemon's listening address.
     pub fn address(&self) -> SocketAddr {
         self.bed.address()
     }
 
-    /// Its log so far, over all its lives.
+    /// Returns the daemon's log, including earlier runs.
     pub fn log(&self) -> String {
         self.process.log()
     }
 
-    /// Its process id.
+    /// Returns the process id.
     pub fn id(&self) -> u32 {
         self.process.id()
     }
 
-    /// Whether it is still there.
     pub fn is_running(&mut self) -> bool {
         self.process.is_running()
     }
 
-    /// Waits for its end.
+    /// Waits for the daemon to exit.
     pub fn wait_end(&mut self) -> ExitStatus {
         match self.process.wait(patience()) {
             Some(status) => status,
-            None => self.bed.fail("the daemon does not end"),
+            None => self.bed.fail("the daemon did not exit"),
         }
     }
 
-    /// A clean stop (SIGTERM); it must end with success.
+    /// Stops the daemon with SIGTERM and asserts that it exits successfully.
     pub fn stop(&mut self) {
         let status = self.process.terminate(patience());
-        assert!(status.success(), "the daemon stops cleanly, not with {status}");
+        assert!(status.success(), "the daemon exited with {status} after SIGTERM");
     }
 
-    /// SIGKILL.
+    /// Kills the daemon with SIGKILL.
     pub fn kill(&mut self) {
         self.process.kill();
     }
 
-    /// Sends a signal.
     pub fn signal(&mut self, signal: Signal) {
         self.process.signal(signal);
     }
 
-    /// Starts it again with the same configuration and waits until it is ready.
+    /// Starts the daemon again with the same configuration, and waits until it is ready.
     pub fn start_again(&mut self) {
         self.process = spawn(self.bed, &self.arguments);
         self.wait_ready();
     }
 
-    /// Starts it again without waiting for anything.
+    /// Starts the daemon again and returns immediately.
     pub fn start_unready(&mut self) {
         self.process = spawn(self.bed, &self.arguments);
     }
 
-    /// Stops it (SIGSTOP) and waits until no thread of it moves.
+    /// Sends SIGSTOP and waits until all threads have stopped.
     pub fn freeze(&mut self) {
         self.process.freeze();
     }
 
-    /// A clean stop and a new start.
+    /// Stops the daemon cleanly and starts it again.
     pub fn restart(&mut self) {
         self.stop();
         self.start_again();
     }
 
-    /// A crash and a new start.
+    /// Kills the daemon and starts it again.
     pub fn crash_and_restart(&mut self) {
         self.kill();
         self.start_again();
     }
 
-    /// A new connection.
+    /// Opens a mover protocol connection.
     pub fn connect(&self) -> Peer {
-        Peer::connect(self.address()).expect("the daemon listens")
+        Peer::connect(self.address()).expect("cannot connect to the daemon")
     }
 
-    /// Its status, with every request.
+    /// Returns the daemon's status, including all requests.
     pub fn status(&self) -> Value {
-        self.bed.status().expect("the daemon answers status")
+        self.bed.status().expect("the daemon did not answer a status request")
     }
 
-    /// The entry of a mover in the status.
+    /// Returns a mover's entry in the status.
     pub fn mover_status(&self, id: &str) -> Option<Value> {
         let status = self.status();
         status["clients"].as_array()?.iter().find(|client| client["client_id"] == id).cloned()
     }
 
-    /// Waits until a mover asks for work.
+    /// Waits until a mover is connected and waiting for requests.
     pub fn wait_mover(&self, id: &str) {
-        self.bed.wait(&format!("{id} waits for work"), || {
+        self.bed.wait(&format!("mover {id} is waiting for requests"), || {
             self.mover_status(id).is_some_and(|mover| mover["status"] == "waiting")
         });
     }
 
-    /// Waits until so many requests of all kinds are queued or running.
+    /// Waits until exactly `count` requests are queued or running, and are durable.
     pub fn wait_known(&self, count: u64) {
-        self.bed.wait(&format!("the daemon knows {count} requests"), || known(&self.status()) == count);
+        self.bed.wait(&format!("the daemon has {count} requests"), || known(&self.status()) == count);
         self.wait_stored();
     }
 
-    /// Waits until what the daemon knows now is stored: an answer to `queue` waits for the newest commit, status does not.
+    /// Waits until the daemon's current state is durable. The reply to `queue` waits for the latest commit,
+    /// while `status` does not.
     pub fn wait_stored(&self) {
         self.connect().ask(&json!({"command": "queue", "hsm_action_items": []}));
     }
 
-    /// Sends `lock` over a connection of its own.
+    /// Sends `lock` on a new connection and returns the reply.
     pub fn lock(&self, value: i64) -> Value {
         self.connect().ask(&json!({"command": "lock", "locked": value}))
     }
 
-    /// Waits until it listens, has read its store, and every MDT knows it.
+    /// Waits until the daemon listens and is registered with every MDT. With `--lustre`, waits until it has
+    /// read its store instead.
     pub fn wait_ready(&self) {
         let address = self.address();
         self.bed.wait("the daemon listens", || {
@@ -203,7 +203,7 @@ impl<'bed> Daemon<'bed> {
     }
 }
 
-/// How many requests are queued or running by a status.
+/// Returns the number of queued and running requests in a status reply.
 pub fn known(status: &Value) -> u64 {
     ["running", "pending"]
         .iter()

@@ -1,5 +1,5 @@
-//! The directory of one test: mounts, configuration, state, archives and logs. It goes when the test passes, and is
-//! kept and named when it fails.
+//! A test's directory for mounts, configuration, state, archives and logs. It is removed if the test passes.
+//! If the test fails, it is kept and its path is printed.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,10 +13,11 @@ use crate::ha::end_agents_of;
 use crate::process::processes_of;
 use crate::wait::poll;
 
-/// All that this process has made and not yet removed; `None` once it ends.
-static LIVING: Mutex<Option<Vec<PathBuf>>> = Mutex::new(Some(Vec::new()));
+/// The directories that this process has created and not yet removed. `None` once the process is shutting
+/// down.
+static EXISTING_DIRECTORIES: Mutex<Option<Vec<PathBuf>>> = Mutex::new(Some(Vec::new()));
 
-/// A directory of its own for one test.
+/// A temporary directory for one test.
 #[derive(Debug)]
 pub struct TestDirectory {
     path: PathBuf,
@@ -24,14 +25,14 @@ pub struct TestDirectory {
 }
 
 impl TestDirectory {
-    /// Makes a directory below the system's one for temporary files; its name begins with `name`.
+    /// Creates a directory in the system's temporary directory, with `name` in its name.
     ///
-    /// It is not below the build directory because paths of unix sockets are limited to 107 bytes.
+    /// The build directory is not used because Unix socket paths are limited to 107 bytes.
     pub fn new(name: &str) -> Self {
-        let mut living = LIVING.lock().unwrap_or_else(PoisonError::into_inner);
-        if living.is_none() {
-            drop(living);
-            // Nobody would remove another one.
+        let mut existing = EXISTING_DIRECTORIES.lock().unwrap_or_else(PoisonError::into_inner);
+        if existing.is_none() {
+            drop(existing);
+            // The process is shutting down, and a new directory would not be removed.
             loop {
                 std::thread::park();
             }
@@ -39,46 +40,46 @@ impl TestDirectory {
         let path = tempfile::Builder::new()
             .prefix(&format!("ct-{name}-"))
             .tempdir()
-            .expect("a directory for temporary files can be made")
+            .expect("cannot create a temporary directory")
             .keep();
-        let path = path.canonicalize().expect("a directory just made exists");
-        living.iter_mut().for_each(|living| living.push(path.clone()));
+        let path = path.canonicalize().expect("cannot resolve the temporary directory");
+        existing.iter_mut().for_each(|existing| existing.push(path.clone()));
         Self { path, keep: std::env::var_os("COORDINATOOL_KEEP_LOGS").is_some() }
     }
 
-    /// Where it is.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// A path below it.
+    /// Returns a path inside the directory.
     pub fn join(&self, name: impl AsRef<Path>) -> PathBuf {
         self.path.join(name)
     }
 
-    /// Makes a directory below it and gives its path.
+    /// Creates a subdirectory and returns its path.
     pub fn subdirectory(&self, name: impl AsRef<Path>) -> PathBuf {
         let path = self.path.join(name);
-        fs::create_dir_all(&path).unwrap_or_else(|error| panic!("cannot make {}: {error}", path.display()));
+        fs::create_dir_all(&path).unwrap_or_else(|error| panic!("cannot create {}: {error}", path.display()));
         path
     }
 
-    /// Leaves it in place at the end.
+    /// Keeps the directory when this value is dropped.
     pub fn keep(&mut self) {
         self.keep = true;
     }
 
-    /// Ends everything that was started for it, the polite way first, and removes it.
-    pub(crate) fn end(self, politeness: Duration) {
+    /// Sends SIGHUP to the test's processes, kills those that remain after `grace_period`, and removes the
+    /// directory.
+    pub(crate) fn end(self, grace_period: Duration) {
         for pid in processes_of(&self.path) {
-            // It may have ended; then there is nobody to signal.
+            // The process may already have exited.
             let _ = kill_process(pid, Signal::HUP);
         }
-        poll(politeness, || processes_of(&self.path).is_empty().then_some(()));
+        poll(grace_period, || processes_of(&self.path).is_empty().then_some(()));
         end_agents_of(&self.path);
     }
 
-    /// Detaches file systems still mounted below it, deepest first.
+    /// Unmounts the file systems inside the directory, deepest first.
     fn unmount(&self) {
         let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
         let below: Vec<&str> = mounts
@@ -92,22 +93,23 @@ impl TestDirectory {
     }
 }
 
-/// The directories that there are, for who ends the whole process: no other is made from now on.
-pub(crate) fn living_directories() -> Vec<TestDirectory> {
-    let paths = LIVING.lock().unwrap_or_else(PoisonError::into_inner).take();
+/// Takes all existing test directories for cleanup at process exit. No new directory can be created
+/// afterwards.
+pub(crate) fn take_existing_directories() -> Vec<TestDirectory> {
+    let paths = EXISTING_DIRECTORIES.lock().unwrap_or_else(PoisonError::into_inner).take();
     paths.into_iter().flatten().map(|path| TestDirectory { path, keep: false }).collect()
 }
 
 impl Drop for TestDirectory {
     fn drop(&mut self) {
-        if let Some(living) = &mut *LIVING.lock().unwrap_or_else(PoisonError::into_inner) {
-            living.retain(|path| *path != self.path);
+        if let Some(existing) = &mut *EXISTING_DIRECTORIES.lock().unwrap_or_else(PoisonError::into_inner) {
+            existing.retain(|path| *path != self.path);
         }
         self.unmount();
         if self.keep || std::thread::panicking() {
             eprintln!("logs and files are kept in {}", self.path.display());
         } else {
-            // A process that has just been killed may still have made a file.
+            // Retry, because a process that was just killed may still have created a file.
             poll(Duration::from_secs(1), || {
                 let _ = fs::remove_dir_all(&self.path);
                 (!self.path.exists()).then_some(())
@@ -121,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_goes_with_what_is_in_it() {
+    fn drop_removes_the_directory_and_its_content() {
         let directory = TestDirectory::new("self");
         let path = directory.path().to_owned();
         fs::write(directory.subdirectory("a/b").join("c"), "x").unwrap();

@@ -1,4 +1,4 @@
-//! Files of a test and what is asked for them, like a user with `lfs`.
+//! Test files, and HSM requests for them as a user would make with `lfs`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,12 +11,12 @@ use crate::testbed::Testbed;
 
 /// State flag of `lfs hsm_state`: the file has a copy in the archive, perhaps an old one.
 pub const EXISTS: u32 = 0x1;
-/// Its data is not in Lustre.
+/// State flag: the file's data is only in the archive.
 pub const RELEASED: u32 = 0x4;
-/// The copy in the archive is complete.
+/// State flag: the copy in the archive is complete.
 pub const ARCHIVED: u32 = 0x8;
 
-/// What goes with a request.
+/// Options of an HSM request.
 #[derive(Debug, Clone, Default)]
 pub struct Request {
     /// `--archive`; `None` leaves the choice to the MDT.
@@ -26,12 +26,12 @@ pub struct Request {
 }
 
 impl Request {
-    /// With this data.
+    /// Returns options with this `--data` value.
     pub fn data(data: impl AsRef<[u8]>) -> Self {
         Self { archive_id: None, data: data.as_ref().to_vec() }
     }
 
-    /// With this archive id.
+    /// Returns options with this archive id.
     pub fn archive(id: u32) -> Self {
         Self { archive_id: Some(id), data: Vec::new() }
     }
@@ -52,12 +52,12 @@ impl<'bed> FileSet<'bed> {
         }
         let set = Self { bed, numbers: numbers.collect() };
         for &number in &set.numbers {
-            fs::write(set.path(number), content(number)).expect("a file can be written");
+            fs::write(set.path(number), content(number)).expect("cannot write a test file");
         }
         set
     }
 
-    /// Those of them with these numbers.
+    /// Returns the subset of files with these numbers.
     pub fn part(&self, numbers: Range<u32>) -> Self {
         Self {
             bed: self.bed,
@@ -65,78 +65,75 @@ impl<'bed> FileSet<'bed> {
         }
     }
 
-    /// How many they are.
     pub fn len(&self) -> usize {
         self.numbers.len()
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.numbers.is_empty()
     }
 
-    /// The path of one of them.
+    /// Returns the path of the file with this number.
     pub fn path(&self, number: u32) -> PathBuf {
         let mdt = number as usize % self.bed.mdts();
         self.bed.mount(0).join(directory(mdt)).join(format!("file.{number}"))
     }
 
-    /// All paths.
     pub fn paths(&self) -> Vec<PathBuf> {
         self.numbers.iter().map(|&number| self.path(number)).collect()
     }
 
-    /// The FIDs as Lustre prints them, in order.
+    /// Returns the FIDs without brackets, in file order.
     pub fn fids(&self) -> Vec<String> {
         self.bed.lustre().fids(&self.paths())
     }
 
-    /// Asks for archives.
+    /// Submits archive requests.
     pub fn archive(&self, request: &Request) {
         self.bed.lustre().request(Ask::Archive, &self.paths(), request);
     }
 
-    /// Asks for restores.
+    /// Submits restore requests.
     pub fn restore(&self, request: &Request) {
         self.bed.lustre().request(Ask::Restore, &self.paths(), request);
     }
 
-    /// Asks for the removal of the copies.
+    /// Submits requests to remove the archived copies.
     pub fn remove(&self, request: &Request) {
         self.bed.lustre().request(Ask::Remove, &self.paths(), request);
     }
 
-    /// Cancels what was asked for.
+    /// Cancels the files' requests.
     pub fn cancel(&self) {
         self.bed.lustre().request(Ask::Cancel, &self.paths(), &Request::default());
     }
 
-    /// Gives the data back, which must be archived.
+    /// Releases the files, which must be archived.
     pub fn release(&self) {
         self.bed.lustre().request(Ask::Release, &self.paths(), &Request::default());
     }
 
-    /// The archive ids that `lfs hsm_state` shows, in order.
+    /// Returns the archive ids that `lfs hsm_state` shows, in file order.
     pub fn archive_ids(&self) -> Vec<u32> {
         self.bed.lustre().hsm_states(&self.paths()).into_iter().map(|state| state.archive_id).collect()
     }
 
-    /// The state flags, in order.
+    /// Returns the HSM state flags, in file order.
     pub fn states(&self) -> Vec<u32> {
         self.bed.lustre().hsm_states(&self.paths()).into_iter().map(|state| state.flags).collect()
     }
 
-    /// How many of them are archived.
+    /// Returns the number of archived files.
     pub fn archived(&self) -> usize {
         self.states().iter().filter(|&&state| state & ARCHIVED != 0).count()
     }
 
-    /// Waits until all are archived.
+    /// Waits until all files are archived.
     pub fn wait_archived(&self) {
         self.bed.wait(&format!("{} files are archived", self.len()), || self.archived() == self.len());
     }
 
-    /// Waits until none is released, and compares the contents.
+    /// Waits until no file is released, and verifies the content.
     pub fn wait_restored(&self) {
         self.bed.wait(&format!("{} files are restored", self.len()), || {
             self.states().iter().all(|state| state & RELEASED == 0)
@@ -144,29 +141,29 @@ impl<'bed> FileSet<'bed> {
         self.check_contents();
     }
 
-    /// Waits until none is archived.
+    /// Waits until no file is archived.
     pub fn wait_removed(&self) {
         self.bed.wait(&format!("{} copies are removed", self.len()), || self.archived() == 0);
     }
 
-    /// Waits until no request for these files is left at the MDTs, and gives those that there were.
+    /// Waits until the MDTs have completed all requests for these files, and returns their ledger entries.
     pub fn wait_ended(&self) -> Vec<Entry> {
-        self.bed.wait_for(&format!("all requests for {} files have ended", self.len()), || {
+        self.bed.wait_for(&format!("all requests for {} files have completed", self.len()), || {
             let entries = self.entries();
             entries.iter().all(Entry::has_ended).then_some(entries)
         })
     }
 
-    /// The ledger's entries for these files.
+    /// Returns the ledger entries for these files.
     pub fn entries(&self) -> Vec<Entry> {
         let fids: BTreeSet<String> = self.fids().into_iter().collect();
         self.bed.lustre().ledger().into_iter().filter(|entry| fids.contains(&entry.fid)).collect()
     }
 
-    /// Compares the contents with what was written.
+    /// Asserts that each file has its original content.
     pub fn check_contents(&self) {
         for &number in &self.numbers {
-            let found = fs::read(self.path(number)).expect("a file can be read");
+            let found = fs::read(self.path(number)).expect("cannot read a test file");
             assert_eq!(
                 String::from_utf8_lossy(&found),
                 content(number),
@@ -176,7 +173,8 @@ impl<'bed> FileSet<'bed> {
         }
     }
 
-    /// Checks that each of these files has had exactly one request of a kind, ended once and with success.
+    /// Asserts that each file had exactly one request with this action, and that it completed once and
+    /// successfully.
     pub fn check_each_done_once(&self, action: &str) {
         let entries = self.entries();
         for fid in self.fids() {
@@ -189,7 +187,7 @@ impl<'bed> FileSet<'bed> {
     }
 }
 
-/// The directory of the files of one MDT.
+/// Returns the name of the directory for an MDT's files.
 fn directory(mdt: usize) -> String {
     format!("tests{mdt}")
 }
@@ -198,8 +196,10 @@ fn content(number: u32) -> String {
     format!("foo.{number}\n")
 }
 
-/// Writes a program that can be run at once, even while other threads of this process start programs: a child of theirs
-/// that has not become its program yet would hold the file open for writing ("text file busy").
+/// Writes an executable file that can be run immediately.
+///
+/// A child process does the writing. If this process opened the file, a child forked by another thread could
+/// inherit the descriptor, and running the file would fail with "text file busy".
 pub fn write_program(path: &std::path::Path, text: &str) {
     use std::io::Write;
     use std::process::{Command, Stdio};
@@ -209,7 +209,12 @@ pub fn write_program(path: &std::path::Path, text: &str) {
         .arg(path)
         .stdin(Stdio::piped())
         .spawn()
-        .expect("there is a shell");
-    writer.stdin.take().expect("a pipe").write_all(text.as_bytes()).expect("the shell reads");
-    assert!(writer.wait().expect("a child").success(), "cannot write {}", path.display());
+        .expect("cannot start sh");
+    writer
+        .stdin
+        .take()
+        .expect("standard input is piped")
+        .write_all(text.as_bytes())
+        .expect("cannot write to sh");
+    assert!(writer.wait().expect("cannot wait for sh").success(), "cannot write {}", path.display());
 }

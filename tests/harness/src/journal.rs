@@ -1,4 +1,4 @@
-//! What a copytool wrote about each thing it did (`lustre-sim-copytool --steps`).
+//! Reads the copytool's log of steps (`lustre-sim-copytool --steps`).
 
 use std::path::Path;
 
@@ -7,37 +7,37 @@ use serde::Deserialize;
 /// One step of one action.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Step {
-    /// What happened: `received`, `begun`, `dropped`, `ended`.
+    /// The kind of step: `received`, `begun`, `dropped` or `ended`.
     pub step: String,
     /// `ARCHIVE`, `RESTORE`, `REMOVE`, `CANCEL`.
     pub action: String,
-    /// `0x200000402:0x1:0x0`.
+    /// The FID, such as `0x200000402:0x1:0x0`.
     pub fid: String,
-    /// As the copytool saw it.
+    /// The cookie that the copytool received.
     pub cookie: u64,
-    /// Of the list it came in.
+    /// The archive id of the action list that contained the request.
     #[serde(default)]
     pub archive_id: u32,
-    /// As the copytool saw it: 72 and the data.
+    /// The item length that the copytool received: 72 bytes plus the data.
     #[serde(default)]
     pub hai_len: u32,
-    /// The data in hexadecimal digits, as long as `hai_len` says.
+    /// The request data in hexadecimal, with the length given by `hai_len`.
     #[serde(default)]
     pub data: String,
-    /// What the call returned, or the errno it reported: 0 or positive.
+    /// The call's result or the reported errno: zero or positive.
     #[serde(default)]
     pub errno: i32,
 }
 
 impl Step {
-    /// The data without the zeros it was padded with.
+    /// Returns the request data without its zero padding.
     pub fn text(&self) -> String {
         let bytes: Vec<u8> = self.bytes();
         let end = bytes.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
         String::from_utf8_lossy(&bytes[..end]).into_owned()
     }
 
-    /// The data as the copytool saw it.
+    /// Returns the request data as the copytool received it.
     pub fn bytes(&self) -> Vec<u8> {
         self.data
             .as_bytes()
@@ -47,7 +47,7 @@ impl Step {
     }
 }
 
-/// All whole lines of a journal; none if there is no such file yet.
+/// Parses all complete lines of a journal. Returns no steps if the file does not exist yet.
 pub fn read_journal(path: &Path) -> Vec<Step> {
     let text = std::fs::read_to_string(path).unwrap_or_default();
     let whole = text.rfind('\n').map_or("", |end| &text[..end]);

@@ -1,90 +1,86 @@
-//! What really happened to every request, by the MDTs' own account.
+//! The embedded MDTs' own record of every request, which tests treat as the truth.
 
 use serde::Deserialize;
 
-/// Where a request stands in the MDT's log.
+/// The state of a request in the MDT's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 pub enum Status {
-    /// Not handed to a copytool.
+    /// Not yet sent to a copytool.
     #[serde(alias = "WAITING")]
     Waiting,
-    /// Handed to a copytool.
+    /// Sent to a copytool.
     #[serde(alias = "STARTED")]
     Started,
-    /// Ended with an error.
     #[serde(alias = "FAILED")]
     Failed,
     /// Cancelled, or timed out.
     #[serde(alias = "CANCELED", alias = "Canceled")]
     Cancelled,
-    /// Ended with success.
     #[serde(alias = "SUCCEED", alias = "Succeed")]
     Succeeded,
 }
 
-/// One request that an MDT ever had.
+/// A request that an MDT has received.
 #[derive(Debug, Clone, Deserialize)]
 pub struct Entry {
     /// Index of the MDT.
     pub mdt: u32,
-    /// Its cookie; a cancel has its victim's.
+    /// The request's cookie. A cancel has the cookie of the request that it cancels.
     pub cookie: u64,
     /// The file, without brackets: `0x200000402:0x1:0x0`.
     #[serde(deserialize_with = "fid_without_brackets")]
     pub fid: String,
     /// `ARCHIVE`, `RESTORE`, `REMOVE`, `CANCEL`.
     pub action: String,
-    /// The archive, 0 if unknown.
+    /// The archive id, or 0 if unknown.
     pub archive_id: u32,
     /// Flags of the request.
     pub flags: u64,
-    /// What the user passed along.
+    /// The user's `--data` value.
     pub data: Vec<u8>,
-    /// Accepted progress reports that did not end it.
+    /// The number of accepted progress reports, not counting the completion.
     pub progress: u64,
-    /// Ends that the MDT accepted.
+    /// The number of completions that the MDT accepted.
     pub accepted_ends: u32,
-    /// Where it stands.
     pub status: Status,
-    /// How it ended.
+    /// The result, once the request has completed.
     pub end: Option<End>,
-    /// How many lists carried it to an agent.
+    /// How often the request was sent to a copytool.
     #[serde(deserialize_with = "length", rename = "sent")]
     pub deliveries: usize,
 }
 
 impl Entry {
-    /// Whether nothing can happen to it any more.
+    /// Returns whether the request is in a final state.
     pub fn has_ended(&self) -> bool {
         !matches!(self.status, Status::Waiting | Status::Started)
     }
 
-    /// The error it ended with; 0 for success or if it has not ended.
+    /// Returns the request's errno, or 0 if it succeeded or has not completed.
     pub fn errno(&self) -> u16 {
         self.end.as_ref().and_then(|end| end.errno).unwrap_or(0)
     }
 }
 
-/// How a request ended.
+/// The result of a request.
 #[derive(Debug, Clone, Deserialize)]
 pub struct End {
-    /// The error that the copytool or the MDT gave, none for success.
+    /// The errno from the copytool or the MDT, or `None` on success.
     pub errno: Option<u16>,
     /// Bytes reported as copied.
     pub bytes: u64,
 }
 
-/// An end that an MDT refused.
+/// A completion that an MDT rejected.
 #[derive(Debug, Clone, Deserialize)]
 pub struct Stray {
-    /// For which cookie.
     pub cookie: u64,
-    /// With which FID, without brackets.
+    /// The FID, without brackets.
     #[serde(deserialize_with = "fid_without_brackets")]
     pub fid: String,
-    /// The end's own error, 0 for success.
+    /// The errno in the completion, or 0 for success.
     pub errval: u16,
-    /// Why it was refused.
+    /// The errno with which the MDT rejected it.
     pub refused: u16,
 }
 

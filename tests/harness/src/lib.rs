@@ -1,10 +1,11 @@
-//! Whole systems for tests and the demo: an embedded Lustre, the daemon, movers and the client as real processes.
+//! Runs whole systems for tests and demos: an embedded Lustre, the daemon, movers and the client as real
+//! processes.
 //!
-//! Everything lives in one directory per test ([`Testbed`]), nothing uses a fixed port or a global path, so tests run in
-//! parallel. Tests wait for states ([`Testbed::wait`]) and judge by the embedded MDT's ledger ([`ledger`]) and by the
-//! content of files, never by the daemon's counters.
+//! Each test has its own directory ([`Testbed`]) and shares no address or global path, so tests can run in
+//! parallel. Tests wait for conditions ([`Testbed::wait`]). They check results against the embedded MDT's
+//! ledger ([`ledger`]) and the content of files, never against the daemon's counters.
 //!
-//! This is test code: what should not happen panics, with an explanation.
+//! This is test code, so unexpected errors panic with an explanation.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 pub mod captured;

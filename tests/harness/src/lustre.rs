@@ -1,4 +1,4 @@
-//! The embedded Lustre, and what its users and administrators do with it.
+//! Starts the embedded Lustre, and performs the actions of its users and administrators.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
@@ -20,7 +20,7 @@ use crate::wait::{patience, poll};
 /// The name of the file system.
 pub const FSNAME: &str = "testfs0";
 
-/// Most files in one request: a real Lustre refuses a list of 100 with E2BIG and takes 50.
+/// Maximum number of files per request. A real Lustre accepts 50 and rejects 100 with E2BIG.
 const FILES_PER_REQUEST: usize = 50;
 
 /// A running embedded Lustre.
@@ -33,7 +33,6 @@ pub struct Lustre {
     client: Client,
 }
 
-/// The whole ledger.
 #[derive(Debug, Clone, Default, Deserialize)]
 struct Ledger {
     entries: Vec<Entry>,
@@ -41,7 +40,7 @@ struct Ledger {
 }
 
 impl Lustre {
-    /// Starts one with so many MDTs and mounts, below the test's directory.
+    /// Starts an embedded Lustre with this number of MDTs and mounts, inside the test's directory.
     pub fn start(
         programs: &Programs,
         directory: &TestDirectory,
@@ -67,16 +66,15 @@ impl Lustre {
         let log = directory.join("logs/lustre-sim.log");
         let mut server = Process::spawn("lustre-sim", command, &log);
         let client = poll(patience(), || {
-            assert!(server.is_running(), "the embedded Lustre ended: {}", server.log());
+            assert!(server.is_running(), "the embedded Lustre exited: {}", server.log());
             let client = Client::of(&root).ok()?;
             client.status().ok().map(|_| client)
         });
-        let client =
-            client.unwrap_or_else(|| panic!("the embedded Lustre does not come up: {}", server.log()));
+        let client = client.unwrap_or_else(|| panic!("the embedded Lustre did not start: {}", server.log()));
         Self { program, directory: directory.path().to_owned(), mounts: paths, server, client }
     }
 
-    /// The path of a mount.
+    /// Returns the path of a mount.
     pub fn mount(&self, number: usize) -> &Path {
         &self.mounts[number]
     }
@@ -89,24 +87,24 @@ impl Lustre {
             .env(TEST_VARIABLE, &self.directory)
             .stdin(Stdio::null())
             .output()
-            .expect("lustre-sim starts")
+            .expect("cannot run lustre-sim")
     }
 
-    /// A top-level directory whose files are on a certain MDT; nothing if it is there.
+    /// Creates a top-level directory on the given MDT, unless it exists.
     pub fn make_directory(&self, name: &str, mdt: usize) {
         let path = self.mounts[0].join(name);
         if !path.exists() {
-            let index = u32::try_from(mdt).expect("MDTs are few");
+            let index = u32::try_from(mdt).expect("the MDT index fits in u32");
             checked("mkdir", self.client.mkdir(&path, index));
         }
     }
 
-    /// Gives a file that has no FID yet this one.
+    /// Assigns a FID to a file that has none yet.
     pub fn adopt(&self, path: &Path, fid: &str) {
-        checked("adopt", self.client.adopt(path, fid.parse().expect("a FID")));
+        checked("adopt", self.client.adopt(path, fid.parse().expect("invalid FID")));
     }
 
-    /// `lfs hsm_archive` and the like, in as many calls as needed.
+    /// Submits HSM requests like `lfs hsm_archive`, split into as many calls as needed.
     pub fn request(&self, action: Ask, paths: &[PathBuf], request: &Request) {
         for part in paths.chunks(FILES_PER_REQUEST) {
             let part: Vec<&Path> = part.iter().map(PathBuf::as_path).collect();
@@ -116,41 +114,41 @@ impl Lustre {
         }
     }
 
-    /// `lfs hsm_remove --mntpath ... FID`, which is for files that are not there any more.
+    /// Submits a remove request for a deleted file, like `lfs hsm_remove --mntpath ... FID`.
     pub fn remove_by_fid(&self, fid: &str) {
-        let fid = fid.parse().expect("a FID");
+        let fid = fid.parse().expect("invalid FID");
         checked("remove by FID", self.client.request_fids(Ask::Remove as u32, 0, 0, &[fid], &[]));
     }
 
-    /// A reader of a released file, which blocks until it is restored.
+    /// Starts reading a file in the background. Reading a released file blocks until it is restored.
     pub fn read(&self, path: &Path) -> Reader {
         let (sender, receiver) = channel();
         let client = self.client.clone();
         let path = path.to_owned();
-        // It ends with the embedded Lustre at the latest.
+        // The thread ends at the latest when the embedded Lustre exits.
         std::thread::spawn(move || {
             let _ = sender.send(client.read(&path).map_err(|error| error.to_string()));
         });
         Reader { receiver }
     }
 
-    /// `lfs hsm_state`, in order.
+    /// Returns the `lfs hsm_state` of each path.
     pub fn hsm_states(&self, paths: &[PathBuf]) -> Vec<FileState> {
         paths.iter().map(|path| checked("state", self.client.state(path))).collect()
     }
 
-    /// The FIDs, without brackets, in order.
+    /// Returns the FID of each path, without brackets.
     pub fn fids(&self, paths: &[PathBuf]) -> Vec<String> {
         let fid = |path: &PathBuf| checked("fid", self.client.fid(path)).to_string();
         paths.iter().map(|path| fid(path).trim_matches(['[', ']']).to_owned()).collect()
     }
 
-    /// Every request that the MDTs ever had.
+    /// Returns every request that the MDTs have received.
     pub fn ledger(&self) -> Vec<Entry> {
         self.whole_ledger().entries
     }
 
-    /// Ends that the MDTs refused.
+    /// Returns the completions that the MDTs rejected.
     pub fn strays(&self) -> Vec<Stray> {
         self.whole_ledger().strays
     }
@@ -159,7 +157,7 @@ impl Lustre {
         checked("ledger", self.client.command_as(&crate::Control::Ledger, &[]))
     }
 
-    /// The ledger for people, as far as it can be had.
+    /// Formats the ledger for a failure report. Does not panic if the embedded Lustre is down.
     pub fn ledger_text(&self) -> String {
         let Ok(value) = self.client.ledger() else { return "no answer".to_owned() };
         let lines = |name: &str| -> Vec<String> {
@@ -168,56 +166,57 @@ impl Lustre {
         [lines("entries"), lines("strays")].concat().join("\n")
     }
 
-    /// `lctl get_param mdt.*.NAME`, as far as it can be had.
+    /// Returns the output of `lctl get_param mdt.*.NAME`, or the error text.
     pub fn parameter_text(&self, name: &str) -> String {
         self.client.get_param(&format!("mdt.*.{name}")).unwrap_or_else(|error| error.to_string())
     }
 
-    /// The value of a parameter of one MDT.
+    /// Returns the value of a parameter on one MDT.
     pub fn parameter(&self, mdt: usize, name: &str) -> String {
         let text = checked("get_param", self.client.get_param(&format!("mdt.{}.{name}", mdt_name(mdt))));
         text.split_once('=').map_or("", |(_, value)| value).trim_end().to_owned()
     }
 
-    /// `lctl get_param mdt.MDT.hsm.active_requests`, as an administrator pipes it to `coordinatool-client -Q`.
+    /// Returns the output of `lctl get_param mdt.MDT.hsm.active_requests`, which is valid input for
+    /// `coordinatool-client -Q`.
     pub fn active_requests(&self, mdt: usize) -> String {
         checked("get_param", self.client.get_param(&format!("mdt.{}.hsm.active_requests", mdt_name(mdt))))
     }
 
-    /// Whether no MDT lists an active request.
+    /// Returns whether no MDT lists an active request.
     pub fn no_active_requests(&self) -> bool {
         !self.parameter_text("hsm.active_requests").contains("fid=")
     }
 
-    /// `lctl set_param mdt.*.NAME=VALUE`.
+    /// Runs `lctl set_param mdt.*.NAME=VALUE`.
     pub fn set_parameter(&self, name: &str, value: &str) {
         checked("set_param", self.client.set_param(&format!("mdt.*.{name}"), value));
     }
 
-    /// How many agents are registered, counted on each MDT.
+    /// Returns the number of registered copytools, summed over all MDTs.
     pub fn agents(&self) -> usize {
         self.parameter_text("hsm.agents").matches("uuid=").count()
     }
 
-    /// Stops and starts an MDT: its memory is lost.
+    /// Restarts an MDT, which loses its in-memory state.
     pub fn restart_mdt(&self, number: usize) {
-        let index = u32::try_from(number).expect("MDTs are few");
+        let index = u32::try_from(number).expect("the MDT index fits in u32");
         checked("stop an MDT", self.client.command(&Control::StopMdt { index }, &[]));
         checked("start an MDT", self.client.command(&Control::StartMdt { index }, &[]));
     }
 
-    /// Writes the last list of each agent into its pipe once more.
+    /// Sends each registered copytool its last action list again.
     pub fn redeliver(&self) {
         checked("redeliver", self.client.command(&Control::Redeliver, &[]));
     }
 
-    /// The server's client, for everything else.
+    /// Returns the embedded Lustre's client, for operations that have no method here.
     pub fn client(&self) -> &Client {
         &self.client
     }
 }
 
-/// `HUA_*`.
+/// An HSM user action (`HUA_*`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u32)]
 pub enum Ask {
@@ -248,24 +247,24 @@ impl Drop for Lustre {
     }
 }
 
-/// Somebody who reads a file.
+/// A background read of a file.
 #[derive(Debug)]
 pub struct Reader {
     receiver: Receiver<Result<Vec<u8>, String>>,
 }
 
 impl Reader {
-    /// What was read, or the error.
+    /// Waits for the read and returns the data or the error.
     pub fn finish(self) -> Result<Vec<u8>, String> {
         self.receiver.recv_timeout(patience()).unwrap_or_else(|_| Err("still blocked".to_owned()))
     }
 
-    /// What was read as text, or the error.
+    /// Like [`Self::finish`], but returns text.
     pub fn finish_text(self) -> Result<String, String> {
         self.finish().map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
     }
 
-    /// Whether it still waits for the data.
+    /// Returns whether the read is still waiting for data.
     pub fn is_blocked(&self) -> bool {
         matches!(self.receiver.try_recv(), Err(TryRecvError::Empty))
     }

@@ -1,4 +1,4 @@
-//! Movers: a copytool that knows nothing of us, under the `LD_PRELOAD` library.
+//! Runs movers: an unmodified copytool with the `LD_PRELOAD` library.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use crate::process::{Process, TEST_VARIABLE, freeze, processes_of, processes_wit
 use crate::testbed::Testbed;
 use crate::wait::{patience, poll};
 
-/// How a mover is started.
+/// Options for starting a mover.
 #[derive(Debug, Clone)]
 pub struct MoverSettings {
     id: String,
@@ -26,7 +26,8 @@ pub struct MoverSettings {
 }
 
 impl MoverSettings {
-    /// A mover with this id on mount number `mount`, with an archive directory that all movers share.
+    /// Returns settings for a mover on mount number `mount`, using the archive directory that all movers
+    /// share.
     pub fn new(bed: &Testbed, id: &str, mount: usize) -> Self {
         Self {
             id: id.to_owned(),
@@ -41,7 +42,7 @@ impl MoverSettings {
         }
     }
 
-    /// Another copytool, which takes `--hsm-root DIR`, `--steps FILE` and a mount as well.
+    /// Uses another copytool, which must accept `--hsm-root DIR`, `--steps FILE` and a mount point.
     #[must_use]
     pub fn program(mut self, program: &Path) -> Self {
         program.clone_into(&mut self.program);
@@ -57,49 +58,50 @@ impl MoverSettings {
         self
     }
 
-    /// One more argument of the copytool.
+    /// Adds a copytool argument.
     #[must_use]
     pub fn argument(mut self, argument: impl Into<OsString>) -> Self {
         self.arguments.push(argument.into());
         self
     }
 
-    /// One more variable.
+    /// Adds an environment variable.
     #[must_use]
     pub fn variable(mut self, name: &str, value: impl Into<OsString>) -> Self {
         self.variables.push((name.to_owned(), value.into()));
         self
     }
 
-    /// An archive directory of its own, so that the copies show who made them.
+    /// Gives the mover its own archive directory, so that a test can see which mover made a copy.
     #[must_use]
     pub fn own_archive(mut self, bed: &Testbed) -> Self {
         self.archive = bed.directory().join(format!("archive-{}", self.id));
         self
     }
 
-    /// Each action waits, once it has begun, as long as the gate is closed for it.
+    /// Makes each action pause after it begins, for as long as the gate is closed for it.
     #[must_use]
     pub fn behind(self, gate: &Gate) -> Self {
         let path = gate.path().to_owned();
         self.argument("--hold").argument(path)
     }
 
-    /// Registers with Lustre itself, as a copytool does where there is no coordinator.
+    /// Omits the preload library, so that the copytool registers directly with Lustre.
     #[must_use]
     pub fn without_library(mut self) -> Self {
         self.without_library = true;
         self
     }
 
-    /// Started by another command, such as `nsenter`.
+    /// Starts the copytool through another command, such as `nsenter`.
     #[must_use]
     pub fn prefix(mut self, command: Vec<String>) -> Self {
         self.prefix = command;
         self
     }
 
-    /// Writes what it does to this file, which it may share with other movers: the order of lines is the order of things.
+    /// Logs the copytool's steps to this file. Movers can share a file, whose lines are then in chronological
+    /// order.
     #[must_use]
     pub fn journal(mut self, path: &Path) -> Self {
         self.journal = Some(path.to_owned());
@@ -110,9 +112,8 @@ impl MoverSettings {
         self.journal.clone().unwrap_or_else(|| bed.directory().join(format!("{}.journal", self.id)))
     }
 
-    /// Starts it.
     pub fn start<'bed>(&self, bed: &'bed Testbed) -> Mover<'bed> {
-        std::fs::create_dir_all(&self.archive).expect("an archive directory can be made");
+        std::fs::create_dir_all(&self.archive).expect("cannot create the archive directory");
         Mover { bed, settings: self.clone(), process: self.spawn(bed) }
     }
 
@@ -148,7 +149,7 @@ impl MoverSettings {
     }
 }
 
-/// A running mover, killed when this goes out of scope.
+/// A running mover, killed on drop.
 #[derive(Debug)]
 pub struct Mover<'bed> {
     bed: &'bed Testbed,
@@ -157,57 +158,56 @@ pub struct Mover<'bed> {
 }
 
 impl Mover<'_> {
-    /// Its id.
+    /// Returns the mover id.
     pub fn id(&self) -> &str {
         &self.settings.id
     }
 
-    /// Its process id.
     pub fn process_id(&self) -> u32 {
         self.process.id()
     }
 
-    /// Whether it is still there.
     pub fn is_running(&mut self) -> bool {
         self.process.is_running()
     }
 
-    /// Waits for its end.
+    /// Waits for the mover to exit.
     pub fn wait_end(&mut self) -> ExitStatus {
         match self.process.wait(patience()) {
             Some(status) => status,
-            None => self.bed.fail(&format!("the mover {} does not end", self.settings.id)),
+            None => self.bed.fail(&format!("mover {} did not exit", self.settings.id)),
         }
     }
 
-    /// SIGTERM, as `systemctl stop` does.
+    /// Stops the mover with SIGTERM, like `systemctl stop`.
     pub fn stop(&mut self) -> ExitStatus {
         self.process.terminate(patience())
     }
 
-    /// SIGKILL.
+    /// Kills the mover's main process with SIGKILL.
     pub fn kill(&mut self) {
         self.process.kill();
     }
 
-    /// Sends a signal.
     pub fn signal(&mut self, signal: Signal) {
         self.process.signal(signal);
     }
 
-    /// Stops all of its processes (SIGSTOP), children that carry out actions too, and waits until none of them moves.
+    /// Sends SIGSTOP to all of the mover's processes, including children that execute actions, and waits
+    /// until they have stopped.
     pub fn freeze(&mut self) {
         freeze(|| self.processes());
     }
 
-    /// SIGKILL for all of its processes, as the service manager does.
+    /// Sends SIGKILL to all of the mover's processes, as systemd does.
     pub fn kill_all(&mut self) {
         for pid in self.processes() {
             let _ = kill_process(pid, Signal::KILL);
         }
         self.process.kill();
-        // Children are reaped by whoever adopted them.
-        poll(patience(), || self.processes().is_empty().then_some(())).expect("killed processes end");
+        // Orphaned children cannot be waited for here, so poll until they are gone.
+        poll(patience(), || self.processes().is_empty().then_some(()))
+            .expect("killed processes did not exit");
     }
 
     fn processes(&self) -> Vec<Pid> {
@@ -216,39 +216,38 @@ impl Mover<'_> {
         processes_with(&mark).into_iter().filter(|pid| same_test.contains(pid)).collect()
     }
 
-    /// Starts it again with the same id and options.
+    /// Starts the mover again with the same id and options.
     pub fn start_again(&mut self) {
         self.process = self.settings.spawn(self.bed);
     }
 
-    /// SIGTERM and a new start.
+    /// Stops the mover with SIGTERM and starts it again.
     pub fn restart(&mut self) {
         self.stop();
         self.start_again();
     }
 
-    /// What the copytool did so far, over all its lives.
+    /// Returns the copytool's steps, including earlier runs.
     pub fn journal(&self) -> Vec<Step> {
         read_journal(&self.settings.journal_path(self.bed))
     }
 
-    /// Its log.
     pub fn log(&self) -> String {
         self.process.log()
     }
 
-    /// Its archive directory.
+    /// Returns the mover's archive directory.
     pub fn archive(&self) -> &Path {
         &self.settings.archive
     }
 
-    /// How many copies are in its archive directory.
+    /// Returns the number of copies in the mover's archive directory.
     pub fn copies(&self) -> usize {
         copies(&self.settings.archive)
     }
 }
 
-/// How many regular files are below a directory, leftovers of unfinished copies not counted.
+/// Counts the regular files under a directory, excluding unfinished copies.
 pub fn copies(directory: &Path) -> usize {
     let mut count = 0;
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
@@ -262,49 +261,49 @@ pub fn copies(directory: &Path) -> usize {
     count
 }
 
-/// Holds back what copytools have begun: all of it, or the requests with certain data.
+/// Pauses actions that copytools have begun: either all actions, or those with certain request data.
 #[derive(Debug)]
 pub struct Gate {
     path: PathBuf,
 }
 
 impl Gate {
-    /// A gate that is open for everything.
+    /// Creates a gate that pauses no action.
     pub fn open_for_all(bed: &Testbed, name: &str) -> Self {
         let path = bed.directory().join(format!("gate-{name}"));
-        std::fs::create_dir_all(&path).expect("a gate can be made");
+        std::fs::create_dir_all(&path).expect("cannot create the gate's directory");
         Self { path }
     }
 
-    /// A gate that is closed for everything.
+    /// Creates a gate that pauses all actions.
     pub fn closed_for_all(bed: &Testbed, name: &str) -> Self {
         let gate = Self::open_for_all(bed, name);
         gate.close();
         gate
     }
 
-    /// Its directory, which the copytool watches.
+    /// Returns the directory that the copytool watches.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Holds back everything.
+    /// Pauses all actions.
     pub fn close(&self) {
         self.close_for("all");
     }
 
-    /// Lets everything pass that is not held back by its data.
+    /// Resumes all actions, except those paused by [`Self::close_for`].
     pub fn open(&self) {
         self.open_for("all");
     }
 
-    /// Holds back requests with this data.
+    /// Pauses actions with this request data.
     pub fn close_for(&self, data: &str) {
-        std::fs::write(self.path.join(data), "").expect("a gate can be closed");
+        std::fs::write(self.path.join(data), "").expect("cannot close the gate");
     }
 
-    /// Lets requests with this data pass.
+    /// Resumes actions with this request data.
     pub fn open_for(&self, data: &str) {
-        std::fs::remove_file(self.path.join(data)).expect("a closed gate can be opened");
+        std::fs::remove_file(self.path.join(data)).expect("cannot open the gate; was it closed?");
     }
 }

@@ -1,5 +1,5 @@
-//! A network that can be cut so that neither side is told: a network namespace behind a pair of virtual interfaces. Needs
-//! root.
+//! A network link that can be cut without notifying either side: a network namespace behind a veth pair.
+//! Needs root.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -9,7 +9,7 @@ use crate::process::{Process, TEST_VARIABLE};
 use crate::testbed::Testbed;
 use crate::wait::{patience, poll};
 
-/// A namespace that is connected to the machine by one link.
+/// A network namespace that is connected to this machine by one link.
 #[derive(Debug)]
 pub struct FarNetwork {
     holder: Process,
@@ -19,12 +19,12 @@ pub struct FarNetwork {
 }
 
 impl FarNetwork {
-    /// Makes one, or says why that is not possible here.
+    /// Creates the namespace, or returns the reason why that is not possible here.
     pub fn start(bed: &Testbed) -> Result<Self, String> {
         Self::start_in(bed.directory(), &bed.log_path("namespace"))
     }
 
-    /// The same for the test with this directory.
+    /// Like [`Self::start`], for the test with this directory.
     pub fn start_in(directory: &Path, log: &Path) -> Result<Self, String> {
         if !rustix::process::geteuid().is_root() {
             return Err("needs root, to make a network namespace".to_owned());
@@ -42,9 +42,9 @@ impl FarNetwork {
             (entered || !holder.is_running()).then_some(())
         });
         if !holder.is_running() {
-            return Err(format!("no network namespace can be made: {}", holder.log()));
+            return Err(format!("cannot create a network namespace: {}", holder.log()));
         }
-        // Addresses of 198.18.0.0/15, meant for tests.
+        // 198.18.0.0/15 is reserved for testing.
         let number = add_link(holder.id())?;
         let first = u32::from(Ipv4Addr::new(198, 18, 0, 0)) + number * 4;
         let near = Ipv4Addr::from(first + 1);
@@ -58,37 +58,37 @@ impl FarNetwork {
         Ok(network)
     }
 
-    /// The machine's address on it.
+    /// Returns this machine's address on the link.
     pub fn near(&self) -> Ipv4Addr {
         self.near
     }
 
-    /// The address of the far end.
+    /// Returns the namespace's address on the link.
     pub fn far(&self) -> Ipv4Addr {
         self.far
     }
 
-    /// What goes before a command that is to run at the far end.
+    /// Returns the command prefix that runs a program in the namespace.
     pub fn prefix(&self) -> Vec<String> {
         vec!["nsenter".to_owned(), format!("--net=/proc/{}/ns/net", self.holder.id())]
     }
 
-    /// Cuts it: what is sent is lost from now on, in both directions.
+    /// Cuts the link, so that packets are lost in both directions.
     pub fn cut(&self) {
         self.run_far(&["ip", "link", "set", &format!("{}p", self.interface), "down"])
-            .expect("the link can be cut");
+            .expect("cannot cut the link");
     }
 
-    /// Mends what was cut.
+    /// Restores the link.
     pub fn mend(&self) {
         self.run_far(&["ip", "link", "set", &format!("{}p", self.interface), "up"])
-            .expect("the link can be mended");
+            .expect("cannot restore the link");
     }
 
-    /// A firewall at the far end answers all TCP with a reset from now on, or lets it pass again.
+    /// Adds or removes a firewall rule in the namespace that rejects all TCP packets with a reset.
     ///
     /// # Errors
-    /// When there can be none here.
+    /// If nftables is not available.
     pub fn reject(&self, reject: bool) -> Result<(), String> {
         let rules = if reject {
             "add table ip test; add chain ip test in { type filter hook input priority 0; }; \
@@ -109,7 +109,7 @@ impl FarNetwork {
 
 impl Drop for FarNetwork {
     fn drop(&mut self) {
-        // The interfaces go with the namespace; the near one may linger until then.
+        // The interfaces disappear with the namespace, but this machine's end may linger until then.
         let _ = Command::new("ip").args(["link", "delete", &self.interface]).stderr(Stdio::null()).status();
     }
 }
@@ -146,7 +146,7 @@ fn run(program: &str, arguments: &[&str]) -> Result<(), String> {
     }
 }
 
-/// Notes that a test cannot run here; it must be listed in `tests/skipped.txt`.
+/// Records that a test cannot run here. The test must be listed in `tests/skipped.txt`.
 pub fn skip(test: &str, reason: &str) {
     use std::io::Write;
 

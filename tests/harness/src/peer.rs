@@ -1,4 +1,4 @@
-//! A peer of the daemon that speaks the mover protocol byte by byte: well behaved, hostile, or like a C mover.
+//! A raw mover protocol client. Tests use it as a correct mover, a misbehaving peer, or a C mover.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -12,45 +12,45 @@ use crate::wait::patience;
 /// One TCP connection to the daemon.
 #[derive(Debug)]
 pub struct Peer {
-    /// For tests that do odd things with it.
+    /// The socket, for tests that need low-level access.
     pub stream: TcpStream,
     received: Vec<u8>,
 }
 
 impl Peer {
-    /// Connects; the daemon must be listening.
+    /// Connects to a listening daemon.
     pub fn connect(address: SocketAddr) -> std::io::Result<Self> {
         TcpStream::connect_timeout(&address, patience()).map(Self::on)
     }
 
-    /// On a connection that stands.
+    /// Wraps an established connection.
     pub fn on(stream: TcpStream) -> Self {
-        stream.set_read_timeout(Some(patience())).expect("a positive timeout can be set");
-        stream.set_nodelay(true).expect("it is TCP");
+        stream.set_read_timeout(Some(patience())).expect("cannot set the read timeout");
+        stream.set_nodelay(true).expect("cannot set TCP_NODELAY");
         Self { stream, received: Vec::new() }
     }
 
-    /// Sends bytes as they are.
+    /// Sends raw bytes.
     pub fn send_bytes(&mut self, bytes: &[u8]) -> std::io::Result<()> {
         self.stream.write_all(bytes)
     }
 
-    /// Sends one object, or a text.
+    /// Sends a JSON object or any text.
     pub fn send(&mut self, object: &(impl ToString + ?Sized)) {
-        self.send_bytes(object.to_string().as_bytes()).expect("the daemon reads what its peers send");
+        self.send_bytes(object.to_string().as_bytes()).expect("cannot send to the daemon");
     }
 
-    /// The next object, or `None` when there is none within `patience` or the connection was closed.
+    /// Returns the next JSON object, or `None` after the timeout or if the connection is closed.
     pub fn receive_within(&mut self, patience: Duration) -> Option<Value> {
         serde_json::from_str(&self.next_text(patience).ok()?).ok()
     }
 
-    /// The next object as its bytes stand; `None` at the end of the connection.
+    /// Returns the exact text of the next JSON object, or `None` if the connection is closed.
     pub fn recv(&mut self) -> Option<String> {
         match self.next_text(patience()) {
             Ok(text) => Some(text),
             Err(ErrorKind::UnexpectedEof) => {
-                assert!(self.received.is_empty(), "the connection ends within a reply");
+                assert!(self.received.is_empty(), "the connection was closed in the middle of a reply");
                 None
             }
             Err(ErrorKind::ConnectionReset) => None,
@@ -66,7 +66,7 @@ impl Peer {
                 return Ok(value);
             }
             let left = deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
-            self.stream.set_read_timeout(Some(left)).expect("a positive timeout can be set");
+            self.stream.set_read_timeout(Some(left)).expect("cannot set the read timeout");
             let mut buffer = [0; 64 << 10];
             match self.stream.read(&mut buffer) {
                 Ok(0) => return self.take_received().ok_or(ErrorKind::UnexpectedEof),
@@ -77,12 +77,13 @@ impl Peer {
             if Instant::now() >= deadline {
                 return self.take_received().ok_or(ErrorKind::TimedOut);
             }
-            // Long answers come in many parts: not all of it is read anew with each of them.
+            // A long reply arrives in many parts. Parse only when the buffer could end with a complete
+            // object.
             complete = self.received.ends_with(b"}");
         }
     }
 
-    /// The first object of what was received, if it is complete.
+    /// Removes and returns the first buffered object, if it is complete.
     fn take_received(&mut self) -> Option<String> {
         let mut values = serde_json::Deserializer::from_slice(&self.received).into_iter::<&RawValue>();
         let value = values.next()?.ok()?.get().to_owned();
@@ -91,52 +92,52 @@ impl Peer {
         Some(value)
     }
 
-    /// The next object.
+    /// Returns the next JSON object.
     ///
     /// # Panics
-    /// When there is none in time.
+    /// If none arrives before the test timeout.
     pub fn receive(&mut self) -> Value {
         match self.receive_within(patience()) {
             Some(value) => value,
             None => {
-                panic!("no answer from the daemon; what came: {:?}", String::from_utf8_lossy(&self.received))
+                panic!("no reply from the daemon; received: {:?}", String::from_utf8_lossy(&self.received))
             }
         }
     }
 
-    /// Sends an object and gives the answer.
+    /// Sends a JSON object and returns the reply.
     pub fn ask(&mut self, object: &Value) -> Value {
         self.send(object);
         self.receive()
     }
 
-    /// `ehlo` of a mover with an id, of all archive ids, that holds nothing.
+    /// Sends `ehlo` as a mover that serves all archive ids and has no running requests.
     pub fn ehlo(&mut self, id: &str) {
         let answer = self.ask(&json!({"command": "ehlo", "fsname": "testfs0", "id": id, "archive_ids": []}));
-        assert_eq!(answer, json!({"command": "ehlo"}), "the daemon takes the mover {id}");
+        assert_eq!(answer, json!({"command": "ehlo"}), "the daemon must accept mover {id}");
     }
 
-    /// `recv` with room for `max` requests of each kind at the same time; the answer comes later.
+    /// Sends `recv` with a limit of `max` concurrent requests of each kind, without waiting for the reply.
     pub fn ask_for_work(&mut self, max: i64) {
         self.send(&json!({
             "command": "recv", "max_archive": max, "max_restore": max, "max_remove": max, "max_bytes": 1 << 20,
         }));
     }
 
-    /// Sends `done` for an item as it was received.
+    /// Sends `done` for a received item.
     pub fn done(&mut self, item: &Value, status: i32) {
         self.send(&json!({
             "command": "done", "hai_cookie": item["hai_cookie"], "hai_dfid": item["hai_dfid"], "status": status,
         }));
     }
 
-    /// Sends a text and gives the answer as its bytes stand.
+    /// Sends text and returns the exact text of the reply.
     pub fn ask_text(&mut self, text: &str) -> String {
         self.send(text);
-        self.recv().unwrap_or_else(|| panic!("closed after {text}"))
+        self.recv().unwrap_or_else(|| panic!("the connection was closed after sending {text}"))
     }
 
-    /// Asks for work and waits for it.
+    /// Sends `recv` and waits for requests. `limits` is inserted into the JSON object.
     pub fn work(&mut self, limits: &str) -> Value {
         let text = self.ask_text(&format!(r#"{{"command": "recv"{limits}, "max_bytes": 1048576}}"#));
         serde_json::from_str(&text).unwrap()
@@ -150,7 +151,7 @@ impl Peer {
         assert_eq!(self.ask_text(&text), r#"{"command": "done"}"#);
     }
 
-    /// Hands in requests, and gives the answer.
+    /// Sends `queue` with these items and returns the reply.
     pub fn queue(&mut self, items: &[String]) -> String {
         let items = items.join(", ");
         self.ask_text(&format!(
@@ -158,19 +159,19 @@ impl Peer {
         ))
     }
 
-    /// Sends no more.
+    /// Shuts down the sending side of the connection.
     pub fn half_close(&self) {
         self.stream.shutdown(Shutdown::Write).unwrap();
     }
 
-    /// Whether the daemon closed the connection, waiting for it.
+    /// Waits for the daemon to close the connection. Returns `false` on timeout.
     pub fn is_closed(&mut self) -> bool {
         let deadline = Instant::now() + patience();
         let mut buffer = [0; 4096];
         while Instant::now() < deadline {
             self.stream
                 .set_read_timeout(Some(Duration::from_millis(100)))
-                .expect("a positive timeout can be set");
+                .expect("cannot set the read timeout");
             match self.stream.read(&mut buffer) {
                 Ok(0) => return true,
                 Ok(count) => self.received.extend_from_slice(&buffer[..count]),

@@ -1,4 +1,4 @@
-//! Processes that never outlive their test.
+//! Child processes that never outlive their test.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Write};
@@ -11,11 +11,11 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::wait::{patience, poll};
 
-/// Every process of a test has this variable in its environment, with the test's directory as value, so that those that
-/// left their parent are found as well.
+/// An environment variable that holds the test's directory. Every process of a test has it, so that even
+/// reparented processes can be found.
 pub const TEST_VARIABLE: &str = "COORDINATOOL_TEST_DIRECTORY";
 
-/// A child process, killed when this goes out of scope.
+/// A child process, killed on drop.
 #[derive(Debug)]
 pub struct Process {
     name: String,
@@ -31,7 +31,7 @@ impl Process {
     }
 
     fn spawn_into(name: &str, mut command: Command, output: OwnedFd, log: &Path) -> Self {
-        let errors = output.try_clone().expect("a descriptor can be duplicated");
+        let errors = output.try_clone().expect("cannot duplicate the log descriptor");
         let child = command
             .stdin(Stdio::null())
             .stdout(output)
@@ -41,10 +41,11 @@ impl Process {
         Self { name: name.to_owned(), child, log: log.to_owned(), ended: None }
     }
 
-    /// The same with a new log that is written from here, so that limits on the files of the process do not cut it.
+    /// Like [`Self::spawn`], but starts a new log and writes it from this process, so that the child's file
+    /// size limit does not truncate it.
     pub fn spawn_piped(name: &str, command: Command, log: &Path) -> Self {
         let _ = fs::remove_file(log);
-        let (mut pipe, output) = std::io::pipe().expect("a pipe can be made");
+        let (mut pipe, output) = std::io::pipe().expect("cannot create a pipe");
         let mut file = append(log);
         std::thread::spawn(move || {
             let mut part = [0; 8192];
@@ -59,61 +60,60 @@ impl Process {
         Pid::from_child(&self.child)
     }
 
-    /// What the test calls it.
+    /// Returns the name that the test gave the process.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Its process id.
+    /// Returns the process id.
     pub fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// Whether it is still there.
     pub fn is_running(&mut self) -> bool {
         self.status().is_none()
     }
 
-    /// How it ended; `None` while it runs.
+    /// Returns the exit status, or `None` while the process runs.
     pub fn status(&mut self) -> Option<ExitStatus> {
         if self.ended.is_none() {
-            self.ended = self.child.try_wait().expect("a child can be waited for");
+            self.ended = self.child.try_wait().expect("cannot wait for the child process");
         }
         self.ended
     }
 
-    /// Sends a signal if it still runs.
+    /// Sends a signal if the process is still running.
     pub fn signal(&mut self, signal: Signal) {
         if self.is_running() {
-            // It may end in between; then there is nobody to signal.
+            // The process may exit in the meantime.
             let _ = kill_process(Pid::from_child(&self.child), signal);
         }
     }
 
-    /// Stops it (SIGSTOP) and waits until no thread of it moves.
+    /// Sends SIGSTOP and waits until all threads have stopped.
     pub fn freeze(&mut self) {
         let pid = Pid::from_child(&self.child);
         freeze(|| vec![pid]);
     }
 
-    /// Waits for its end.
+    /// Waits for the process to exit. Returns `None` on timeout.
     pub fn wait(&mut self, patience: Duration) -> Option<ExitStatus> {
         poll(patience, || self.status())
     }
 
-    /// SIGTERM, and waits for the end.
+    /// Sends SIGTERM and waits for the process to exit.
     ///
     /// # Panics
-    /// When it does not end in time.
+    /// If it does not exit in time.
     pub fn terminate(&mut self, patience: Duration) -> ExitStatus {
         self.signal(Signal::TERM);
         match self.wait(patience) {
             Some(status) => status,
-            None => panic!("{} does not end after SIGTERM; its log: {}", self.name, self.log.display()),
+            None => panic!("{} did not exit after SIGTERM; see {}", self.name, self.log.display()),
         }
     }
 
-    /// SIGKILL, and waits for the end.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(&mut self) {
         if self.is_running() {
             let _ = self.child.kill();
@@ -121,7 +121,7 @@ impl Process {
         }
     }
 
-    /// What it wrote so far.
+    /// Returns the output of the process so far.
     pub fn log(&self) -> String {
         read_log(&self.log)
     }
@@ -133,7 +133,7 @@ impl Drop for Process {
     }
 }
 
-/// The text of a log, empty if there is none.
+/// Returns the content of a log file, or an empty string if it does not exist.
 pub fn read_log(path: &Path) -> String {
     String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }
@@ -146,12 +146,12 @@ fn append(path: &Path) -> File {
         .unwrap_or_else(|error| panic!("cannot write {}: {error}", path.display()))
 }
 
-/// The ids of all living processes that were started for the test with this directory, wherever they were reparented.
+/// Returns all live processes of the test with this directory, including reparented ones.
 pub fn processes_of(directory: &Path) -> Vec<Pid> {
     processes_with(&format!("{TEST_VARIABLE}={}", directory.display()))
 }
 
-/// The ids of all living processes that have a variable with a value (`NAME=VALUE`) in their environment, but not of this one.
+/// Returns all other live processes whose environment contains `mark` (`NAME=VALUE`).
 pub fn processes_with(mark: &str) -> Vec<Pid> {
     let own = std::process::id();
     let mut found = Vec::new();
@@ -171,15 +171,15 @@ pub fn processes_with(mark: &str) -> Vec<Pid> {
 
 /// Sends a signal to a child that was not started as a [`Process`].
 pub fn send(child: &Child, signal: Signal) {
-    // It may have ended; then there is nobody to signal.
+    // The process may already have exited.
     let _ = kill_process(Pid::from_child(child), signal);
 }
 
-/// Stops processes and waits until none of them moves. `list` is asked again until it names none that is new: what was not
-/// stopped yet may have started others.
+/// Sends SIGSTOP to processes and waits until they have stopped. Calls `list` until it returns no new
+/// process, because a process may fork before it stops.
 ///
 /// # Panics
-/// When one does not stop.
+/// If a process does not stop.
 pub fn freeze(list: impl Fn() -> Vec<Pid>) {
     let mut stopped = Vec::new();
     loop {
@@ -188,18 +188,18 @@ pub fn freeze(list: impl Fn() -> Vec<Pid>) {
             return;
         }
         for &pid in &new {
-            // It may end in between; then nothing of it moves.
+            // The process may exit in the meantime, which is as good as stopping.
             let _ = kill_process(pid, Signal::STOP);
         }
         for &pid in &new {
-            poll(patience(), || stands_still(pid).then_some(())).expect("a stopped process stands still");
+            poll(patience(), || is_stopped(pid).then_some(())).expect("a process did not stop after SIGSTOP");
         }
         stopped.extend(new);
     }
 }
 
-/// Whether all threads of a process are stopped or gone.
-fn stands_still(pid: Pid) -> bool {
+/// Returns whether all threads of a process have stopped or exited.
+fn is_stopped(pid: Pid) -> bool {
     let tasks = fs::read_dir(format!("/proc/{}/task", pid.as_raw_nonzero())).into_iter().flatten().flatten();
     tasks.into_iter().all(|task| {
         let stat = fs::read_to_string(task.path().join("stat")).unwrap_or_default();
@@ -208,7 +208,7 @@ fn stands_still(pid: Pid) -> bool {
     })
 }
 
-/// Kills what is left of a test.
+/// Kills all remaining processes of a test.
 pub fn kill_processes_of(directory: &Path) {
     for pid in processes_of(directory) {
         let _ = kill_process(pid, Signal::KILL);

@@ -1,4 +1,4 @@
-//! Where the programs under test are.
+//! Locates the programs under test.
 
 use std::path::{Path, PathBuf};
 
@@ -9,10 +9,10 @@ pub struct Programs {
 }
 
 impl Programs {
-    /// Those of the same build as the running test or program.
+    /// Finds the HSM programs from the same build as the running test or demo.
     ///
     /// # Panics
-    /// When they were not built; says how to build them.
+    /// If they were not built.
     pub fn find() -> Self {
         Self::with(&[
             "coordinatool",
@@ -24,24 +24,24 @@ impl Programs {
         ])
     }
 
-    /// The same for those of high availability.
+    /// Finds the HA programs.
     ///
     /// # Panics
-    /// When they were not built; says how to build them.
+    /// If they were not built.
     pub fn find_ha() -> Self {
         Self::with(&["coordinatool", "coordinatool-agent", "coordinatool-client", "halo"])
     }
 
-    /// The same for the embedded Lustre alone.
+    /// Finds only the embedded Lustre.
     ///
     /// # Panics
-    /// When they were not built; says how to build them.
+    /// If it was not built.
     pub fn find_lustre() -> Self {
         Self::with(&["lustre-sim", "liblustreapi.so"])
     }
 
     pub(crate) fn with(names: &[&str]) -> Self {
-        let own = std::env::current_exe().expect("the path of this program is known");
+        let own = std::env::current_exe().expect("cannot find the path of this program");
         let mut directory = own.parent().expect("a program is in a directory");
         if directory.file_name().is_some_and(|name| name == "deps" || name == "examples") {
             directory = directory.parent().expect("deps is in the build directory");
@@ -58,25 +58,25 @@ impl Programs {
         programs
     }
 
-    /// The path of a program or library.
+    /// Returns the path of a program or library.
     pub fn path(&self, name: &str) -> PathBuf {
         self.directory.join(name)
     }
 
-    /// Makes a directory in which programs find `liblustreapi.so.1` (for `LD_LIBRARY_PATH`), and gives the library's path.
+    /// Links `liblustreapi.so.1` into a directory for use in `LD_LIBRARY_PATH`, and returns the link's path.
     pub fn provide_liblustreapi(&self, directory: &Path) -> PathBuf {
         let link = directory.join("liblustreapi.so.1");
         if !link.exists() {
             std::os::unix::fs::symlink(self.path("liblustreapi.so"), &link)
-                .unwrap_or_else(|error| panic!("cannot make {}: {error}", link.display()));
+                .unwrap_or_else(|error| panic!("cannot create {}: {error}", link.display()));
         }
         link
     }
 }
 
-/// The full name of the running test, for a test that executes itself again with `--exact NAME`.
+/// Returns the full name of the running test, for a test that executes itself again with `--exact NAME`.
 ///
-/// A name that is written out would go stale when the test moves, and `--exact` succeeds if it matches no test.
+/// A hard-coded name would become stale when the test moves, and `--exact` succeeds if it matches no test.
 ///
 /// # Panics
 /// If it is not called on the thread of a test.

@@ -1,16 +1,15 @@
-//! Choices of tests that can be repeated.
+//! Reproducible random numbers for tests.
 
-/// Numbers from a seed (splitmix64).
+/// A seeded random number generator (splitmix64).
 #[derive(Debug, Clone)]
 pub struct Random(u64);
 
 impl Random {
-    /// The numbers of this seed.
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// The next number below `limit`, which is not zero.
+    /// Returns a number below `limit`, which must not be zero.
     pub fn below(&mut self, limit: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -19,20 +18,20 @@ impl Random {
         (z ^ (z >> 31)) % limit
     }
 
-    /// Whether something of this chance, in percent, happens.
+    /// Returns `true` with this probability in percent.
     pub fn chance(&mut self, percent: u64) -> bool {
         self.below(100) < percent
     }
 }
 
-/// The seed in an environment variable, or else in `COORDINATOOL_TEST_SEED`, or else the process id. It is printed, so that
-/// a run can be repeated.
+/// Returns the seed from `variable`, or from `COORDINATOOL_TEST_SEED`, or else the process id. Prints the
+/// seed, so that a run can be repeated.
 ///
 /// # Panics
-/// When the variable is no number.
+/// If the variable is not a number.
 pub fn seed(variable: &str) -> u64 {
     let given = std::env::var(variable).or_else(|_| std::env::var("COORDINATOOL_TEST_SEED"));
-    let given = given.ok().map(|text| text.parse().expect("a seed is a number"));
+    let given = given.ok().map(|text| text.parse().expect("the seed must be a number"));
     let seed = given.unwrap_or_else(|| u64::from(std::process::id()));
     println!("{variable}={seed}");
     seed

@@ -13,12 +13,12 @@ use crate::resp::{self, Answer, FromAnswer};
 use crate::testbed::Testbed;
 use crate::wait::{patience, poll};
 
-/// C's requests.
+/// The hash in which the C version stores requests.
 pub const REQUESTS: &str = "coordinatool_requests";
-/// C's assignments.
+/// The hash in which the C version stores the assignment of requests to movers.
 pub const ASSIGNED: &str = "coordinatool_assigned";
 
-/// A running server, killed when this goes out of scope. It stores on its disk what it confirmed.
+/// A running redis server, killed on drop.
 #[derive(Debug)]
 pub struct Redis<'bed> {
     bed: &'bed Testbed,
@@ -29,15 +29,15 @@ pub struct Redis<'bed> {
 }
 
 impl<'bed> Redis<'bed> {
-    /// Starts a server at the test's own address.
+    /// Starts a server on the test's own address that syncs every write before it replies.
     pub fn start(bed: &'bed Testbed) -> Self {
         Self::start_with(bed, 6379, &["--appendonly", "yes", "--appendfsync", "always"])
     }
 
-    /// Starts one at a port with these options.
+    /// Starts a server with this port and these options.
     pub fn start_with(bed: &'bed Testbed, port: u16, options: &[&str]) -> Self {
         let directory = bed.directory().join(format!("redis-{port}"));
-        std::fs::create_dir_all(&directory).expect("a directory can be made");
+        std::fs::create_dir_all(&directory).expect("cannot create the redis directory");
         let options: Vec<String> = options.iter().map(|&option| option.to_owned()).collect();
         let process = spawn(bed, &directory, port, &options);
         let redis = Self { bed, directory, port, options, process };
@@ -45,58 +45,57 @@ impl<'bed> Redis<'bed> {
         redis
     }
 
-    /// Its host.
+    /// Returns the server's IP address.
     pub fn host(&self) -> String {
         self.bed.address().ip().to_string()
     }
 
-    /// Its unix socket.
+    /// Returns the path of the server's Unix socket.
     pub fn socket(&self) -> PathBuf {
         self.directory.join("socket")
     }
 
-    /// What the daemon has to be told.
+    /// Returns the daemon arguments that select this server.
     pub fn arguments(&self) -> [String; 4] {
         ["--redis-host".to_owned(), self.host(), "--redis-port".to_owned(), self.port.to_string()]
     }
 
-    /// SIGKILL.
+    /// Kills the server with SIGKILL.
     pub fn kill(&mut self) {
         self.process.kill();
     }
 
-    /// Stops it (SIGSTOP) and waits until no thread of it moves.
+    /// Sends SIGSTOP and waits until all threads have stopped.
     pub fn freeze(&mut self) {
         self.process.freeze();
     }
 
-    /// Sends a signal.
     pub fn signal(&mut self, signal: Signal) {
         self.process.signal(signal);
     }
 
-    /// Starts it again with what it stored.
+    /// Starts the server again with its stored data.
     pub fn start_again(&mut self) {
         self.process = spawn(self.bed, &self.directory, self.port, &self.options);
         self.wait_ready();
     }
 
-    /// Forgets what it stored, while it does not run.
+    /// Deletes the stored data. The server must not be running.
     pub fn forget(&self) {
         self.restore(&Backup(Vec::new()));
     }
 
-    /// What it has stored, while it does not run.
+    /// Copies the stored data. The server must not be running.
     pub fn backup(&self) -> Backup {
         let mut files = Vec::new();
         let mut directories = vec![self.directory.clone()];
         while let Some(directory) = directories.pop() {
-            for entry in std::fs::read_dir(directory).expect("the directory is there").flatten() {
+            for entry in std::fs::read_dir(directory).expect("cannot list the redis directory").flatten() {
                 let path = entry.path();
                 if path.is_dir() {
                     directories.push(path);
                 } else if path.is_file() {
-                    let bytes = std::fs::read(&path).expect("the file can be read");
+                    let bytes = std::fs::read(&path).expect("cannot read a redis file");
                     files.push((path, bytes));
                 }
             }
@@ -104,13 +103,13 @@ impl<'bed> Redis<'bed> {
         Backup(files)
     }
 
-    /// Makes it what it was when the backup was made, while it does not run.
+    /// Replaces the stored data with a backup. The server must not be running.
     pub fn restore(&self, backup: &Backup) {
-        std::fs::remove_dir_all(&self.directory).expect("the directory can be removed");
-        std::fs::create_dir_all(&self.directory).expect("a directory can be made");
+        std::fs::remove_dir_all(&self.directory).expect("cannot remove the redis directory");
+        std::fs::create_dir_all(&self.directory).expect("cannot create the redis directory");
         for (path, bytes) in &backup.0 {
             std::fs::create_dir_all(path.parent().expect("a file is in a directory")).expect("directory");
-            std::fs::write(path, bytes).expect("the file can be written");
+            std::fs::write(path, bytes).expect("cannot write a redis file");
         }
     }
 
@@ -122,10 +121,10 @@ impl<'bed> Redis<'bed> {
         self.bed.wait("redis answers", || self.try_ask(&[b"PING"]).is_ok());
     }
 
-    /// Runs a command.
+    /// Runs a redis command.
     ///
     /// # Panics
-    /// When it fails.
+    /// If the command fails.
     pub fn ask<T: FromAnswer>(&self, words: &[&str]) -> T {
         let bytes: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
         let answer = self.try_ask(&bytes).unwrap_or_else(|error| panic!("{words:?}: {error}"));
@@ -133,49 +132,48 @@ impl<'bed> Redis<'bed> {
         T::from_answer(answer).unwrap_or_else(|| panic!("{words:?}: {shown}"))
     }
 
-    /// Sets a field of a hash to any bytes.
+    /// Sets a hash field to arbitrary bytes.
     pub fn set(&self, hash: &str, field: &str, value: &[u8]) {
-        self.try_ask(&[b"HSET", hash.as_bytes(), field.as_bytes(), value]).expect("HSET works");
+        self.try_ask(&[b"HSET", hash.as_bytes(), field.as_bytes(), value]).expect("HSET failed");
     }
 
-    /// All fields of a hash.
+    /// Returns all fields of a hash.
     pub fn hash(&self, key: &str) -> BTreeMap<String, String> {
         self.ask(&["HGETALL", key])
     }
 
-    /// The requests that a C version would find.
+    /// Returns the requests that the C version would read.
     pub fn requests(&self) -> BTreeMap<String, String> {
         self.hash(REQUESTS)
     }
 
-    /// The assignments that a C version would find; the one that belongs to no request is left out.
+    /// Returns the assignments that the C version would read, without the entry that belongs to no request.
     pub fn assigned(&self) -> BTreeMap<String, String> {
         let mut assigned = self.hash(ASSIGNED);
         assigned.remove(&"f".repeat(48));
         assigned
     }
 
-    /// All keys, sorted.
+    /// Returns all keys, sorted.
     pub fn keys(&self) -> Vec<String> {
         let mut keys: Vec<String> = self.ask(&["KEYS", "*"]);
         keys.sort();
         keys
     }
 
-    /// What it logged.
     pub fn log(&self) -> String {
         self.process.log()
     }
 
-    /// Waits for its end after a signal.
+    /// Waits for the server to exit after a signal.
     pub fn wait_end(&mut self) {
-        assert!(self.process.wait(patience()).is_some(), "redis ends");
+        assert!(self.process.wait(patience()).is_some(), "redis did not exit");
         poll(patience(), || self.try_ask(&[b"PING"]).is_err().then_some(()))
-            .expect("nobody listens any more");
+            .expect("redis still accepts connections");
     }
 }
 
-/// What a server had stored.
+/// A copy of a server's files.
 #[derive(Debug, Clone)]
 pub struct Backup(Vec<(PathBuf, Vec<u8>)>);
 

@@ -1,25 +1,23 @@
-//! As much of redis' protocol (RESP 2) as tests need, written apart from the daemon's.
+//! A minimal client for the redis protocol (RESP 2), independent of the daemon's implementation.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
 
-/// What redis answers.
+/// A redis reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// There is nothing.
+    /// A null reply.
     Nothing,
-    /// A number.
     Number(i64),
-    /// A text, or a word such as `OK`.
+    /// A bulk string, or a simple string such as `OK`.
     Text(String),
-    /// Several.
     List(Vec<Answer>),
 }
 
-/// Sends a command and reads its answer.
+/// Sends a command and reads the reply.
 ///
 /// # Errors
-/// Of the connection, or what redis has against the command.
+/// If the connection fails or redis returns an error.
 pub fn ask(mut stream: impl Read + Write, words: &[&[u8]]) -> io::Result<Answer> {
     let mut command = format!("*{}\r\n", words.len()).into_bytes();
     for word in words {
@@ -34,7 +32,7 @@ pub fn ask(mut stream: impl Read + Write, words: &[&[u8]]) -> io::Result<Answer>
 fn read(stream: &mut impl BufRead) -> io::Result<Answer> {
     let mut line = String::new();
     stream.read_line(&mut line)?;
-    let odd = || io::Error::other(format!("redis answers {line:?}"));
+    let odd = || io::Error::other(format!("unexpected reply from redis: {line:?}"));
     let (kind, rest) = line.trim_end().split_at_checked(1).ok_or(io::ErrorKind::UnexpectedEof)?;
     let number = || rest.parse::<i64>().map_err(|_| odd());
     match kind {
@@ -52,9 +50,9 @@ fn read(stream: &mut impl BufRead) -> io::Result<Answer> {
     }
 }
 
-/// What an answer can be read as.
+/// A type that a reply can be converted to.
 pub trait FromAnswer: Sized {
-    /// Reads it. `None` when it is something else.
+    /// Converts a reply. Returns `None` if it has another type.
     fn from_answer(answer: Answer) -> Option<Self>;
 }
 
@@ -93,7 +91,7 @@ impl<T: FromAnswer> FromAnswer for Vec<T> {
     }
 }
 
-/// Fields and values, one after the other.
+/// Converts a list of alternating fields and values.
 impl FromAnswer for BTreeMap<String, String> {
     fn from_answer(answer: Answer) -> Option<Self> {
         let words = Vec::<String>::from_answer(answer)?;

@@ -1,4 +1,4 @@
-//! A daemon without a Lustre, on a port of its own choice, and texts of the mover protocol for its [`Peer`]s.
+//! A daemon without Lustre on an ephemeral port, and mover protocol messages for its [`Peer`]s.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -10,10 +10,10 @@ use serde_json::Value;
 
 use crate::{Peer, Process, Programs, TestDirectory, patience, poll};
 
-/// Long enough for a busy machine: nothing passes by waiting less.
+/// A timeout that is long enough for a busy machine. It only delays failing tests.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A running daemon with a directory of its own.
+/// A running daemon with its own directory.
 pub struct Daemon {
     process: Process,
     port: u16,
@@ -21,40 +21,40 @@ pub struct Daemon {
     setup: Setup,
 }
 
-/// How to start one.
+/// Options for starting a daemon.
 #[derive(Clone, Default)]
 pub struct Setup {
     /// Content of the configuration file.
     pub conf: String,
-    /// More options.
+    /// Additional command-line arguments.
     pub args: Vec<String>,
-    /// Commands of a shell that come before, such as `ulimit -n 40`.
+    /// Shell commands to run before the daemon, such as `ulimit -n 40`.
     pub shell: Option<String>,
-    /// Variables of the environment.
+    /// Environment variables.
     pub env: Vec<(String, String)>,
-    /// Whether to keep requests; in memory only otherwise.
+    /// Whether to use the embedded store. Otherwise requests are kept only in memory.
     pub stored: bool,
 }
 
 impl Setup {
-    /// With this configuration.
+    /// Returns a setup with this configuration file content.
     pub fn conf(text: &str) -> Self {
         Self { conf: text.to_owned(), ..Self::default() }
     }
 
-    /// With the embedded store.
+    /// Returns a setup with the embedded store.
     pub fn stored() -> Self {
         Self { stored: true, ..Self::default() }
     }
 
-    /// Starts the daemon and waits until it serves.
+    /// Starts the daemon and waits until it is ready.
     pub fn start(self) -> Daemon {
         Daemon::start(self)
     }
 }
 
 impl Daemon {
-    /// Starts the daemon and waits until it serves.
+    /// Starts the daemon and waits until it is ready.
     pub fn start(setup: Setup) -> Self {
         Self::start_in(setup, TestDirectory::new("daemon"))
     }
@@ -77,7 +77,7 @@ impl Daemon {
             }
         }
         command.env_remove("STATE_DIRECTORY").env_remove("NOTIFY_SOCKET").env_remove("WATCHDOG_USEC");
-        // Tests run beside each other, and beside a daemon of this host.
+        // The default local socket would conflict with parallel tests and with a real daemon on this host.
         command.env("COORDINATOOL_LOCAL_SOCKET", "off");
         command.envs(setup.env.iter().map(|(name, value)| (name, value)));
         command.args(["--lustre", "none", "--fsname", "testfs0", "-H", "127.0.0.1", "-p", "0", "-v"]);
@@ -95,7 +95,7 @@ impl Daemon {
             &dir.join("coordinatool.log"),
         );
         let mut daemon = Self { process, port: 0, dir, setup };
-        // The plain port is said first, if there is one.
+        // The daemon logs its plain TCP port first, if it has one.
         let line = daemon.wait_for_log("Listening ");
         let port = line.rsplit(':').next().unwrap();
         daemon.port = port.trim().parse().unwrap();
@@ -103,7 +103,7 @@ impl Daemon {
         daemon
     }
 
-    /// Runs one that is expected to end by itself; returns its exit code and what it said.
+    /// Runs a daemon that is expected to exit by itself. Returns its exit code and standard error.
     pub fn run_to_end(setup: &Setup) -> (Option<i32>, String) {
         let dir = tempfile::tempdir().unwrap();
         let output = Self::command(setup, dir.path()).stdin(Stdio::null()).output().unwrap();
@@ -114,38 +114,37 @@ impl Daemon {
     pub fn wait_for_log(&self, text: &str) -> String {
         let line =
             poll(patience(), || self.log().lines().find(|line| line.contains(text)).map(str::to_owned));
-        line.unwrap_or_else(|| panic!("no `{text}` in:\n{}", self.log()))
+        line.unwrap_or_else(|| panic!("`{text}` did not appear in the log:\n{}", self.log()))
     }
 
-    /// Everything logged so far.
+    /// Returns the complete lines of the log.
     pub fn log(&self) -> String {
         let mut log = self.process.log();
-        // The last line may not be whole yet.
+        // The last line may still be incomplete.
         log.truncate(log.rfind('\n').unwrap_or(0));
         log
     }
 
-    /// Its process id.
     pub fn pid(&self) -> Pid {
         self.process.pid()
     }
 
-    /// Where it listens.
+    /// Returns the listening port.
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// Where its configuration, state and socket are.
+    /// Returns the directory with the daemon's configuration, state and socket.
     pub fn dir(&self) -> PathBuf {
         self.dir.path().to_owned()
     }
 
-    /// A new connection.
+    /// Opens a mover protocol connection.
     pub fn peer(&self) -> Peer {
-        Peer::connect((Ipv4Addr::LOCALHOST, self.port).into()).expect("the daemon listens")
+        Peer::connect((Ipv4Addr::LOCALHOST, self.port).into()).expect("cannot connect to the daemon")
     }
 
-    /// A mover that has introduced itself.
+    /// Connects a mover and sends its `ehlo`.
     pub fn mover(&self, id: &str) -> Peer {
         let mut peer = self.peer();
         assert_eq!(
@@ -155,17 +154,16 @@ impl Daemon {
         peer
     }
 
-    /// Sends a signal.
     pub fn signal(&self, signal: Signal) {
         kill_process(self.pid(), signal).unwrap();
     }
 
-    /// Waits for its end.
+    /// Waits for the daemon to exit.
     pub fn wait(&mut self) -> ExitStatus {
-        self.process.wait(patience()).unwrap_or_else(|| panic!("the daemon does not end:\n{}", self.log()))
+        self.process.wait(patience()).unwrap_or_else(|| panic!("the daemon did not exit:\n{}", self.log()))
     }
 
-    /// Stops it and starts another with the same directory.
+    /// Stops the daemon with a signal, and starts a new one in the same directory.
     pub fn restart(mut self, signal: Signal) -> Self {
         self.signal(signal);
         let status = self.wait();
@@ -175,28 +173,28 @@ impl Daemon {
         Self::start_in(self.setup, self.dir)
     }
 
-    /// Asks for the verbose status.
+    /// Returns the verbose status.
     pub fn status(&self) -> Value {
         let text = self.peer().ask_text(r#"{"command": "status", "verbose": 6}"#);
         serde_json::from_str(&text).unwrap()
     }
 
-    /// Asks for the status until `good` says so.
+    /// Polls the status until `good` accepts it.
     pub fn wait_for_status(&self, what: &str, good: impl Fn(&Value) -> bool) -> Value {
         let status = poll(patience(), || Some(self.status()).filter(&good));
-        status.unwrap_or_else(|| panic!("never {what}: {}\n{}", self.status(), self.log()))
+        status.unwrap_or_else(|| panic!("timed out waiting for: {what}\n{}\n{}", self.status(), self.log()))
     }
 }
 
-/// Success of `ehlo`.
+/// The reply to a successful `ehlo`.
 pub const EHLO: &str = r#"{"command": "ehlo"}"#;
 
-/// A request as C's own client writes it: whole file, no group lock.
+/// Formats a request for archive 1 as the C client does: the whole file, without a group lock.
 pub fn item(action: u32, oid: u32, cookie: u64, data: &str) -> String {
     item_of(action, oid, cookie, 1, data)
 }
 
-/// The same for any archive.
+/// Like [`item`], for any archive id.
 pub fn item_of(action: u32, oid: u32, cookie: u64, archive_id: u32, data: &str) -> String {
     let oid = oid as i32;
     let fid = format!(r#"{{"f_seq": 8589935617, "f_oid": {oid}, "f_ver": 0}}"#);
@@ -206,13 +204,15 @@ pub fn item_of(action: u32, oid: u32, cookie: u64, archive_id: u32, data: &str) 
     )
 }
 
-/// The object ids of a list of work, in order.
+/// Returns the object ids of the requests in a `recv` reply, in order.
 pub fn oids(work: &Value) -> Vec<i64> {
-    let list = work["hsm_action_list"]["list"].as_array().unwrap_or_else(|| panic!("no work: {work}"));
+    let list = work["hsm_action_list"]["list"]
+        .as_array()
+        .unwrap_or_else(|| panic!("the reply has no action list: {work}"));
     list.iter().map(|item| item["hai_fid"]["f_oid"].as_i64().unwrap()).collect()
 }
 
-/// `text` with every number behind `key` replaced by 0: ports and times vary.
+/// Replaces every number that follows `key` with 0, to mask ports and times.
 pub fn without(text: &str, key: &str) -> String {
     let mut out = String::new();
     let mut rest = text;
@@ -225,7 +225,7 @@ pub fn without(text: &str, key: &str) -> String {
     out + rest
 }
 
-/// The client entry of this id in a status.
+/// Returns the entry of the client with this id in a status reply.
 pub fn client<'a>(status: &'a Value, id: &str) -> Option<&'a Value> {
     status["clients"].as_array()?.iter().find(|client| client["client_id"] == id)
 }

@@ -1,4 +1,5 @@
-//! One test's world: an embedded Lustre with its mounts, an address for the daemon, a configuration, and logs.
+//! A test's environment: an embedded Lustre with its mounts, an address for the daemon, a configuration, and
+//! logs.
 
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
@@ -17,10 +18,10 @@ use crate::process::{TEST_VARIABLE, kill_processes_of, read_log};
 use crate::programs::Programs;
 use crate::wait::{patience, poll};
 
-/// A user without any rights, where tests run as root.
+/// An unprivileged uid, used when tests run as root.
 const USER: u32 = 4242;
 
-/// How a test bed is set up.
+/// Options for starting a test bed.
 #[derive(Debug, Clone)]
 pub struct TestbedSettings {
     name: String,
@@ -31,7 +32,8 @@ pub struct TestbedSettings {
 }
 
 impl TestbedSettings {
-    /// Five mounts and two MDTs like the original's suite; the MDTs hand out up to 1000 requests at a time.
+    /// Returns settings with five mounts and two MDTs, like the C version's test suite. Each MDT runs up to
+    /// 1000 requests at a time.
     pub fn new(name: &str) -> Self {
         Self {
             name: name.to_owned(),
@@ -42,33 +44,34 @@ impl TestbedSettings {
         }
     }
 
-    /// A parameter of all MDTs, like `active_request_timeout=5`.
+    /// Sets a parameter on all MDTs, such as `active_request_timeout=5`.
     #[must_use]
     pub fn parameter(mut self, assignment: &str) -> Self {
         self.parameters.push(assignment.to_owned());
         self
     }
 
-    /// One more argument of `lustre-sim serve`.
+    /// Adds an argument for `lustre-sim serve`.
     #[must_use]
     pub fn argument(mut self, argument: &str) -> Self {
         self.arguments.push(argument.to_owned());
         self
     }
 
-    /// The first cookie that the MDTs hand out: they count from the seconds of the wall clock.
+    /// Sets the first cookie that the MDTs assign. Cookies count up from the wall clock time in seconds.
     #[must_use]
     pub fn first_cookie(self, cookie: u64) -> Self {
         self.argument("--wall").argument(&(cookie - 1).to_string())
     }
 
-    /// A Lustre that has been released: copytools that die stay registered until their pipe is found broken.
+    /// Behaves like released Lustre versions: a dead copytool stays registered until a write to its pipe
+    /// fails.
     #[must_use]
     pub fn released(self) -> Self {
         self.argument("--released")
     }
 
-    /// So many mounts.
+    /// Sets the number of mounts.
     #[must_use]
     pub fn mounts(mut self, count: usize) -> Self {
         self.mounts = count;
@@ -98,7 +101,7 @@ impl TestbedSettings {
     }
 }
 
-/// One test's world. Everything in it is gone when this goes out of scope.
+/// A test's environment. Dropping it kills all its processes and removes its files.
 #[derive(Debug)]
 pub struct Testbed {
     programs: Programs,
@@ -112,27 +115,26 @@ pub struct Testbed {
 }
 
 impl Testbed {
-    /// A test bed with the usual settings.
+    /// Starts a test bed with the default settings.
     pub fn start(name: &str) -> Self {
         TestbedSettings::new(name).start()
     }
 
-    /// The programs under test.
     pub fn programs(&self) -> &Programs {
         &self.programs
     }
 
-    /// The embedded Lustre's `liblustreapi.so.1`.
+    /// Returns the path of the embedded Lustre's `liblustreapi.so.1`.
     pub fn liblustreapi(&self) -> &Path {
         &self.library
     }
 
-    /// Has the daemon and movers load one more library, which is told a file by a variable.
+    /// Preloads another library into the daemon and movers, and sets `variable` to `file` for it.
     pub fn preload(&mut self, library: &Path, variable: &str, file: &Path) {
         self.preloaded.push((library.to_owned(), variable.to_owned(), file.to_owned()));
     }
 
-    /// Sets `LD_PRELOAD` to the library given, if any, and those of the test.
+    /// Sets `LD_PRELOAD` to `library`, if given, and the libraries added with [`Self::preload`].
     pub(crate) fn set_preload(&self, command: &mut Command, library: Option<&Path>) {
         let libraries =
             library.into_iter().chain(self.preloaded.iter().map(|(library, ..)| library.as_path()));
@@ -143,47 +145,45 @@ impl Testbed {
         command.envs(self.preloaded.iter().map(|(_, variable, file)| (variable, file)));
     }
 
-    /// The test's directory.
     pub fn directory(&self) -> &Path {
         self.directory.path()
     }
 
-    /// The embedded Lustre.
     pub fn lustre(&self) -> &Lustre {
         self.lustre.as_ref().expect("the embedded Lustre lives as long as the test bed")
     }
 
-    /// How many MDTs there are.
+    /// Returns the number of MDTs.
     pub fn mdts(&self) -> usize {
         self.mdts
     }
 
-    /// The path of a mount.
+    /// Returns the path of a mount.
     pub fn mount(&self, number: usize) -> &Path {
         self.lustre().mount(number)
     }
 
-    /// Where the daemon listens: a loopback address that no other test uses.
+    /// Returns the daemon's address, a loopback address that no other test uses.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Has the daemon listen on another address.
+    /// Makes the daemon listen on another IP address.
     pub fn listen_on(&mut self, address: IpAddr) {
         self.address.set_ip(address);
     }
 
-    /// The configuration file of daemon, movers and client.
+    /// Returns the path of the configuration file that the daemon, movers and client share.
     pub fn configuration(&self) -> PathBuf {
         self.directory.join("coordinatool.conf")
     }
 
-    /// The daemon's socket for administrators of its host, which speaks the mover protocol.
+    /// Returns the path of the daemon's mover protocol socket for local administrators.
     pub fn local_socket(&self) -> PathBuf {
         self.directory.join("mover.sock")
     }
 
-    /// Where the daemon's API is.
+    /// Returns the path of the daemon's API socket.
     pub fn api_socket(&self) -> PathBuf {
         self.directory.join("hsm.sock")
     }
@@ -199,10 +199,10 @@ impl Testbed {
             self.local_socket().display(),
             settings.text()
         );
-        std::fs::write(self.configuration(), text).expect("the configuration can be written");
+        std::fs::write(self.configuration(), text).expect("cannot write the configuration file");
     }
 
-    /// Where the log of a program goes.
+    /// Returns the path of a program's log.
     pub fn log_path(&self, name: &str) -> PathBuf {
         self.directory.join("logs").join(format!("{name}.log"))
     }
@@ -214,7 +214,7 @@ impl Testbed {
         self.run(command, input)
     }
 
-    /// The same on a node with the file system mounted.
+    /// Like [`Self::client`], as on a node that has the file system mounted.
     pub fn client_with_lustre(&self, arguments: &[&str], input: &str) -> Output {
         let mut command = Command::new(self.programs.path("coordinatool-client"));
         command.args(arguments).env("COORDINATOOL_CONF", self.configuration());
@@ -222,8 +222,8 @@ impl Testbed {
         self.run(command, input)
     }
 
-    /// Runs a program with Lustre's calls, and this standard input, as the owner of the files of [`Self::give_to_user`] who has
-    /// nothing but the mounts: in the directory of the first one, without a configuration.
+    /// Runs a program on the embedded Lustre as the unprivileged user of [`Self::give_to_user`]. It runs in
+    /// the first mount and without a configuration file.
     pub fn run_as_user(&self, program: &str, arguments: &[&str], input: &str) -> Output {
         use std::os::unix::process::CommandExt as _;
 
@@ -236,16 +236,17 @@ impl Testbed {
         self.run(command, input)
     }
 
-    /// Gives files to the user of [`Self::run_as_user`], and lets users reach the mounts. Without root everything is this
-    /// process's already.
+    /// Makes the user of [`Self::run_as_user`] the owner of these files, and makes the mounts accessible.
+    /// Does nothing without root, because the current user already owns them.
     pub fn give_to_user(&self, paths: &[PathBuf]) {
         use std::os::unix::fs::{PermissionsExt as _, chown};
 
         if rustix::process::geteuid().is_root() {
             let mode = std::fs::Permissions::from_mode(0o755);
-            std::fs::set_permissions(self.directory(), mode).expect("the directory is ours");
+            std::fs::set_permissions(self.directory(), mode)
+                .expect("cannot change the mode of the test directory");
             for path in paths {
-                chown(path, Some(USER), Some(USER)).expect("root gives files away");
+                chown(path, Some(USER), Some(USER)).expect("cannot change the owner of a test file");
             }
         }
     }
@@ -259,24 +260,24 @@ impl Testbed {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
-            .expect("coordinatool-client starts");
+            .expect("cannot start the client");
         let mut pipe = child.stdin.take().expect("standard input is a pipe");
         let bytes = input.as_bytes().to_vec();
         let writer = std::thread::spawn(move || {
-            // The client may end without reading all.
+            // The client may exit without reading all input.
             let _ = pipe.write_all(&bytes);
         });
-        let output = child.wait_with_output().expect("coordinatool-client ends");
-        writer.join().expect("the writer does not panic");
+        let output = child.wait_with_output().expect("cannot wait for the client");
+        writer.join().expect("the writer thread panicked");
         output
     }
 
-    /// The daemon's status with every request, or `None` when it does not answer.
+    /// Returns the daemon's status with all requests, or `None` if the daemon does not respond.
     pub fn status(&self) -> Option<Value> {
         self.ask_status(6)
     }
 
-    /// Whether the daemon serves and has read its store. Quick also where it has much.
+    /// Returns whether the daemon responds and has read its store. This is fast even with many requests.
     pub fn is_serving(&self) -> bool {
         self.ask_status(4).is_some_and(|status| status["recovering"].is_null())
     }
@@ -287,26 +288,26 @@ impl Testbed {
         peer.receive_within(Duration::from_secs(10))
     }
 
-    /// Waits until `condition` holds.
+    /// Waits until `condition` holds. `what` describes the condition.
     ///
     /// # Panics
-    /// When it does not in time; prints what everybody thinks first.
+    /// On timeout, with the report of [`Self::fail`].
     pub fn wait(&self, what: &str, mut condition: impl FnMut() -> bool) {
         self.wait_for(what, || condition().then_some(()));
     }
 
-    /// Waits until `probe` gives something.
+    /// Waits until `probe` returns a value. `what` describes the condition.
     ///
     /// # Panics
-    /// When it does not in time; prints what everybody thinks first.
+    /// On timeout, with the report of [`Self::fail`].
     pub fn wait_for<T>(&self, what: &str, probe: impl FnMut() -> Option<T>) -> T {
         match poll(patience(), probe) {
             Some(found) => found,
-            None => self.fail(&format!("waited in vain: {what}")),
+            None => self.fail(&format!("timed out waiting for: {what}")),
         }
     }
 
-    /// Ends the test, and prints what everybody thinks.
+    /// Fails the test, and prints the daemon's status, the MDTs' ledger and the logs.
     pub fn fail(&self, why: &str) -> ! {
         let status = match self.status() {
             Some(status) => serde_json::to_string_pretty(&status).unwrap_or_default(),
@@ -315,7 +316,7 @@ impl Testbed {
         panic!("{why}\n== status\n{status}\n{}", self.report());
     }
 
-    /// The MDTs' view and the ends of all logs.
+    /// Returns the MDTs' ledger and action list, and the last lines of each log.
     fn report(&self) -> String {
         let mut report = String::new();
         if let Some(lustre) = &self.lustre {
@@ -349,8 +350,8 @@ impl Drop for Testbed {
     }
 }
 
-/// A loopback address of its own in 127.0.0.0/8 for each test, so that ports are never contended for. It is ours as long as
-/// the socket lives, which nobody talks to: the daemon binds the TCP port of the same number.
+/// Reserves an address in 127.0.0.0/8 for one test, so that tests never compete for ports. The unused UDP
+/// socket holds the reservation; the daemon binds the TCP port with the same number.
 pub(crate) fn reserve_address() -> (SocketAddr, UdpSocket) {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     const PORT: u16 = 5123;

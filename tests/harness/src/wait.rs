@@ -1,15 +1,15 @@
-//! Waiting for a state, never for a time.
+//! Helpers that wait for a condition instead of sleeping for a fixed time.
 
 use std::time::{Duration, Instant};
 
-/// How long a state may take to come about before a test fails. Generous: it only decides how soon a failure shows.
+/// Returns the timeout for waits in tests. It is generous, because it only delays failing tests.
 /// `COORDINATOOL_TEST_PATIENCE` overrides it, in seconds.
 pub fn patience() -> Duration {
     let seconds = std::env::var("COORDINATOOL_TEST_PATIENCE").ok().and_then(|text| text.parse().ok());
     Duration::from_secs(seconds.unwrap_or(60))
 }
 
-/// Asks `probe` again and again until it gives something, or until `patience` is over.
+/// Calls `probe` repeatedly until it returns a value. Returns `None` on timeout.
 pub fn poll<T>(patience: Duration, mut probe: impl FnMut() -> Option<T>) -> Option<T> {
     let deadline = Instant::now() + patience;
     let mut pause = Duration::from_millis(2);
@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn poll_asks_until_there_is_an_answer() {
+    fn poll_retries_until_the_probe_succeeds() {
         let mut asked = 0;
         let found = poll(patience(), || {
             asked += 1;

@@ -1,5 +1,5 @@
-//! The demos' shells as a person uses them, on a terminal: what they suggest and what the administrators' guide says is typed,
-//! and they leave nothing behind, however they end.
+//! Tests the demo shells on a terminal. The tests type the suggested commands and some from the manual, and
+//! check that no process or file is left, however the demo ends.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use std::io::{BufReader, Read, Write};
@@ -10,16 +10,16 @@ use harness::{Signal, TestDirectory, patience, poll, processes_with, send};
 const HSM: &str = env!("CARGO_BIN_EXE_hsm-demo");
 const HA: &str = env!("CARGO_BIN_EXE_ha-demo");
 
-/// A demo on a terminal of its own.
-struct Typed {
+/// A demo that runs on its own pseudo-terminal.
+struct Demo {
     terminal: Child,
     keyboard: ChildStdin,
     screen: BufReader<ChildStdout>,
-    /// Where it has all its files.
+    /// The demo's `TMPDIR`.
     directory: TestDirectory,
 }
 
-impl Typed {
+impl Demo {
     fn start(demo: &str) -> Self {
         Self::start_with(demo, "--shell")
     }
@@ -39,7 +39,7 @@ impl Typed {
         let mut printed = String::new();
         while !is_enough(&printed) {
             let mut byte = [0];
-            assert!(self.screen.read(&mut byte).unwrap() > 0, "it ends after {printed}");
+            assert!(self.screen.read(&mut byte).unwrap() > 0, "the demo exited after printing: {printed}");
             if byte != *b"\r" {
                 printed.push(byte[0].into());
             }
@@ -47,12 +47,12 @@ impl Typed {
         printed
     }
 
-    /// What is printed until it ends with this.
+    /// Reads output until it ends with `end`.
     fn read_to(&mut self, end: &str) -> String {
         self.read_until(|printed| printed.ends_with(end))
     }
 
-    /// What is printed until the shell asks for a line: `coordinatool-demo:mnt0# `.
+    /// Reads output up to the next prompt, such as `coordinatool-demo:mnt0# `.
     fn read_to_prompt(&mut self) -> String {
         self.read_until(|printed| {
             let last = printed.rsplit('\n').next().unwrap_or_default();
@@ -64,13 +64,13 @@ impl Typed {
         self.keyboard.write_all(keys.as_bytes()).unwrap();
     }
 
-    /// Types a line, and gives what is printed until the shell asks for the next.
+    /// Types a line and returns the output up to the next prompt.
     fn type_in(&mut self, line: &str) -> String {
         self.press(&format!("{line}\n"));
         self.read_to_prompt()
     }
 
-    /// Types a line that must succeed and print this.
+    /// Types a command and asserts that it succeeds and that its output contains `printed`.
     fn expect(&mut self, line: &str, printed: &str) {
         let text = self.type_in(line);
         assert!(text.contains(printed), "{line}: no `{printed}` in {text}");
@@ -78,7 +78,7 @@ impl Typed {
         assert!(code.contains("\n0\n"), "{line}: {text}{code}");
     }
 
-    /// It ends by itself, and leaves no process and no file.
+    /// Waits for the demo to exit, and asserts that it leaves no process or file.
     fn ends(mut self) -> ExitStatus {
         let mut rest = String::new();
         let _ = self.screen.read_to_string(&mut rest);
@@ -89,19 +89,19 @@ impl Typed {
             (processes_with(&started), files.map(|file| file.path()).collect::<Vec<_>>())
         };
         let nothing = poll(patience(), || Some(left()).filter(|(p, f)| p.is_empty() && f.is_empty()));
-        assert!(nothing.is_some(), "{:?} is left: {rest}", left());
+        assert!(nothing.is_some(), "leftover processes and files: {:?}; output: {rest}", left());
         ended
     }
 }
 
-/// What a greeting tells to type.
+/// Returns the commands that a greeting suggests.
 fn suggested(greeting: &str) -> Vec<&str> {
     greeting.lines().filter_map(|line| line.strip_prefix("  ")?.split("  ").next()).collect()
 }
 
 #[test]
-fn an_administrators_work_on_the_embedded_lustre() {
-    let mut demo = Typed::start(HSM);
+fn the_hsm_shell_runs_its_suggested_commands() {
+    let mut demo = Demo::start(HSM);
     let greeting = demo.read_to_prompt();
     let answers = [
         ("coordinatool-client status", "1 RESTORE request for archive 2: no connected mover serves it"),
@@ -116,12 +116,12 @@ fn an_administrators_work_on_the_embedded_lustre() {
     demo.expect("lfs hsm_action climate/run7", "RESTORE");
     demo.expect("lctl get_param mdt.*.hsm.max_requests", "mdt.testfs0-MDT0001.hsm.max_requests=1000");
 
-    // Drained movers finish what they have, and others go on.
+    // A drained mover finishes its running requests, while other movers continue.
     demo.expect("coordinatool-client drain mover1 --wait", "mover1 gets nothing new and runs nothing");
     demo.expect("coordinatool-client movers | grep mover1", " drained ");
     demo.expect("coordinatool-client undrain mover1", "mover1 gets work again");
 
-    // Nobody serves archive 3, so this waits until it is cancelled.
+    // No mover serves archive 3, so this request stays queued until it is cancelled.
     demo.expect("date > mine && lfs hsm_archive --archive 3 --data tag=mine mine", "");
     demo.expect(
         "until coordinatool-client explain mine | grep waits:; do sleep 0.1; done",
@@ -130,7 +130,7 @@ fn an_administrators_work_on_the_embedded_lustre() {
     demo.expect("coordinatool-client cancel --hint tag=mine -y", "cancelled 1 request: 1 waiting, 0 running");
     demo.expect("until lfs hsm_action mine | grep NOOP; do sleep 0.1; done", "\nmine: NOOP");
 
-    // Ctrl-C ends what runs in the shell, not the shell.
+    // Ctrl-C stops the foreground command, not the shell.
     demo.press("coordinatool-client top\n");
     let shown = demo.read_to("\nMOVER ");
     assert!(shown.contains("\nRESTORE 2 ") && shown.contains("\nARCHIVE 1 "), "{shown}");
@@ -147,8 +147,8 @@ fn an_administrators_work_on_the_embedded_lustre() {
 }
 
 #[test]
-fn an_administrators_work_on_a_cluster() {
-    let mut demo = Typed::start(HA);
+fn the_ha_shell_runs_its_suggested_commands() {
+    let mut demo = Demo::start(HA);
     let greeting = demo.read_to_prompt();
     let suggested = suggested(&greeting);
     let [status, crash, events, power, failback] = suggested[..] else { panic!("{greeting}") };
@@ -168,8 +168,8 @@ fn an_administrators_work_on_a_cluster() {
 }
 
 #[test]
-fn a_file_system_is_made_on_blank_disks() {
-    let mut demo = Typed::start_with(HA, "--disks");
+fn a_file_system_is_created_on_blank_disks() {
+    let mut demo = Demo::start_with(HA, "--disks");
     let greeting = demo.read_to_prompt();
     let [discover, create, mount, df, crash, show] = suggested(&greeting)[..] else { panic!("{greeting}") };
     demo.expect(discover, "OST0003");
@@ -185,20 +185,20 @@ fn a_file_system_is_made_on_blank_disks() {
 }
 
 #[test]
-fn nothing_is_left_however_it_ends() {
+fn every_way_of_exiting_cleans_up() {
     for demo in [HSM, HA] {
         // Ctrl-D.
-        let mut typed = Typed::start(demo);
+        let mut typed = Demo::start(demo);
         typed.read_to_prompt();
         typed.press("\x04");
         assert!(typed.ends().success());
-        // Ctrl-C while it starts.
-        let mut typed = Typed::start(demo);
+        // Ctrl-C during startup.
+        let mut typed = Demo::start(demo);
         typed.read_to("Starting ...");
         typed.press("\x03");
         assert!(!typed.ends().success());
-        // The window is closed, with something in the background.
-        let mut typed = Typed::start(demo);
+        // The terminal is closed while a background job runs.
+        let mut typed = Demo::start(demo);
         typed.read_to_prompt();
         typed.expect("sleep 1000 &", "");
         send(&typed.terminal, Signal::KILL);

@@ -1,5 +1,4 @@
-//! What the demos have in common: their options, steps that tell what happens, commands with what they print, and a shell to
-//! try things in.
+//! Code shared by the demos: option parsing, progress output, example commands and the interactive shell.
 
 mod progress;
 mod shell;
@@ -11,12 +10,13 @@ pub use progress::Step;
 pub use shell::{Shell, end_with_everything, is_ending};
 pub use users::{PROJECTS, Users};
 
-/// Runs the demo behind a script in `tests` as its command line says: `tell` is told whether to show `details` at the end,
-/// `open` opens a shell.
-pub fn run(script: &str, details: &str, tell: fn(bool) -> ExitCode, open: fn() -> ExitCode) -> ExitCode {
+/// Parses the command line of the demo behind `tests/SCRIPT`. Calls `open` for `--shell`, and otherwise
+/// `scripted`, whose argument is whether to list `details` at the end.
+pub fn run(script: &str, details: &str, scripted: fn(bool) -> ExitCode, open: fn() -> ExitCode) -> ExitCode {
     let usage = format!(
-        "Usage: tests/{script} [-v | --shell]\n  -v       list {details} at the end\n  --shell  open a shell to try \
-         commands in\nSet COORDINATOOL_KEEP_LOGS=1 to keep its files and logs."
+        "Usage: tests/{script} [-v | --shell]\n  -v       list {details} at the end\n  --shell  \
+             open a shell to try commands yourself\nSet COORDINATOOL_KEEP_LOGS=1 to keep the demo's \
+             files and logs."
     );
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
@@ -33,13 +33,13 @@ pub fn run(script: &str, details: &str, tell: fn(bool) -> ExitCode, open: fn() -
             return ExitCode::from(2);
         }
     };
-    shell::end_with_everything().expect("signals can be caught");
-    verbose.map_or_else(open, tell)
+    shell::end_with_everything().expect("cannot install the signal handlers");
+    verbose.map_or_else(open, scripted)
 }
 
-/// Shows a command of an administrator, and what it prints.
+/// Prints `typed` after a shell prompt, then runs the command.
 pub fn show(typed: &str, command: &mut Command) {
     println!("\n$ {typed}");
-    command.status().expect("the client was built");
+    command.status().expect("cannot run the client");
     println!();
 }

@@ -1,13 +1,13 @@
-//! What the user sees while the demo runs: one line for each step. On a terminal it says before what is being done,
-//! with a bar where that has parts.
+//! Prints one line for each step of a demo. On a terminal, it also shows the current activity, with a
+//! progress bar if the step has several parts.
 
 use std::io::{IsTerminal, Write};
 use std::time::Instant;
 
-/// Width of the bar.
+/// Width of the progress bar, in characters.
 const WIDTH: usize = 24;
 
-/// One step: begun, moved, and told when it is done.
+/// A demo step in progress.
 #[derive(Debug)]
 pub struct Step {
     doing: &'static str,
@@ -18,7 +18,7 @@ pub struct Step {
 }
 
 impl Step {
-    /// Begins a step with so many parts. `doing` must fit beside the bar into a narrow terminal.
+    /// Begins a step with `total` parts. `doing` must fit next to the bar on a narrow terminal.
     pub fn begin(doing: &'static str, total: usize) -> Self {
         let terminal = std::io::stdout().is_terminal();
         let mut step = Self { doing, total, shown: None, terminal, begun: Instant::now() };
@@ -26,12 +26,12 @@ impl Step {
         step
     }
 
-    /// How many parts it has.
+    /// Returns the number of parts.
     pub fn total(&self) -> usize {
         self.total
     }
 
-    /// So many parts are done.
+    /// Updates the progress bar to `done` parts.
     pub fn show(&mut self, done: usize) {
         if self.terminal && self.shown != Some(done) {
             self.shown = Some(done);
@@ -42,9 +42,9 @@ impl Step {
         }
     }
 
-    /// It is done: what happened, and what it is good for.
-    pub fn end(self, told: &str) {
+    /// Finishes the step, and prints its duration and `summary`.
+    pub fn end(self, summary: &str) {
         let clear = if self.terminal { "\r\x1b[K" } else { "" };
-        println!("{clear}{:>5.1} s  {told}", self.begun.elapsed().as_secs_f64());
+        println!("{clear}{:>5.1} s  {summary}", self.begun.elapsed().as_secs_f64());
     }
 }

@@ -1,4 +1,4 @@
-//! A shell for the person in front of a demo, and an end at any time that leaves nothing behind.
+//! The demos' interactive shell, and the cleanup that runs when a demo is interrupted.
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
@@ -7,10 +7,10 @@ use std::process::{Command, ExitCode, ExitStatus};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::directory::living_directories;
+use crate::directory::take_existing_directories;
 use crate::process::TEST_VARIABLE;
 
-/// A shell in which commands find what was started for it.
+/// A shell with the demo's programs and variables in its environment.
 #[derive(Debug)]
 pub struct Shell {
     name: String,
@@ -20,33 +20,34 @@ pub struct Shell {
 }
 
 impl Shell {
-    /// A shell whose prompt begins with `name`, of the test with this directory.
+    /// Creates a shell whose prompt starts with `name`, for the demo in `directory`.
     pub fn new(name: &str, directory: &Path) -> Self {
         let variables = vec![(TEST_VARIABLE.to_owned(), directory.into())];
         Self { name: name.to_owned(), directory: directory.to_owned(), programs: Vec::new(), variables }
     }
 
-    /// Finds programs in this directory, before those that were named earlier.
+    /// Prepends a directory to `PATH`.
     #[must_use]
     pub fn programs(mut self, directory: impl Into<PathBuf>) -> Self {
         self.programs.insert(0, directory.into());
         self
     }
 
-    /// Has this variable.
+    /// Sets an environment variable.
     #[must_use]
     pub fn variable(mut self, name: &str, value: impl Into<OsString>) -> Self {
         self.variables.push((name.to_owned(), value.into()));
         self
     }
 
-    /// Runs the person's own shell in `place` until it ends; without a terminal, bash with what comes on standard input.
+    /// Runs the user's shell in the directory `place` until it exits. Without a terminal, runs bash on
+    /// standard input.
     pub fn run(&self, place: &Path) -> ExitCode {
         match self.status(place) {
             Ok(status) if status.success() => ExitCode::SUCCESS,
             Ok(status) => ExitCode::from(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1)),
             Err(error) => {
-                eprintln!("no shell: {error}");
+                eprintln!("cannot start a shell: {error}");
                 ExitCode::FAILURE
             }
         }
@@ -61,7 +62,8 @@ impl Shell {
         command.env("PATH", path).current_dir(place).status()
     }
 
-    /// The person's own settings come first, then what makes this shell the demo's. Its history is not theirs.
+    /// Builds the shell command. The shell loads the user's startup file and then the demo's settings, and
+    /// saves no history.
     fn command(&self, path: &str) -> io::Result<Command> {
         if !io::stdin().is_terminal() {
             return Ok(Command::new("bash"));
@@ -76,8 +78,7 @@ impl Shell {
         match Path::new(&shell).file_name().and_then(|shell| shell.to_str()) {
             Some("bash") => {
                 let file = self.directory.join("bashrc");
-                let more =
-                    "unset PROMPT_COMMAND\neval \"$(coordinatool-client completion bash 2>/dev/null)\"";
+                let more = "unset PROMPT_COMMAND\neval \"$(ctool completion bash 2>/dev/null)\"";
                 std::fs::write(&file, settings(".bashrc", &format!("{name}:\\W\\$ "), more))?;
                 command.arg("--rcfile").arg(file).arg("-i");
             }
@@ -102,26 +103,28 @@ impl Shell {
     }
 }
 
-/// From here on Ctrl-C, a closed terminal and SIGTERM end this program with all that it has started and made.
+/// Installs handlers so that Ctrl-C, a closed terminal or SIGTERM kills the demo's processes, removes its
+/// files and exits.
 pub fn end_with_everything() -> io::Result<()> {
-    /// Time for a shell to leave the terminal as it was, and for us to hear of the signal that our children got as well.
-    const MOMENT: Duration = Duration::from_millis(300);
+    /// Time for a shell to restore the terminal, and for this process to receive a signal that its children
+    /// have already received.
+    const GRACE_PERIOD: Duration = Duration::from_millis(300);
     let signals = lustre_sim::server::catch_stop_signals()?;
-    let tell = std::panic::take_hook();
+    let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |what| {
-        std::thread::sleep(MOMENT);
+        std::thread::sleep(GRACE_PERIOD);
         while is_ending() {
             std::thread::park();
         }
-        tell(what);
+        default_hook(what);
     }));
     std::thread::spawn(move || {
         signals.wait();
         ENDING.store(true, Ordering::Release);
-        // What others say while everything ends under them is no news.
+        // Hold both locks to suppress the errors that other threads print during the cleanup.
         let _quiet = (io::stdout().lock(), io::stderr().lock());
-        for directory in living_directories() {
-            directory.end(MOMENT);
+        for directory in take_existing_directories() {
+            directory.end(GRACE_PERIOD);
         }
         std::process::exit(130);
     });
@@ -130,7 +133,8 @@ pub fn end_with_everything() -> io::Result<()> {
 
 static ENDING: AtomicBool = AtomicBool::new(false);
 
-/// Whether a signal has come. Who writes files stops then, or their directories could not be removed.
+/// Returns whether the cleanup has begun. Threads must then stop writing files, or the directories cannot be
+/// removed.
 pub fn is_ending() -> bool {
     ENDING.load(Ordering::Acquire)
 }

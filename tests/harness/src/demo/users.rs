@@ -1,4 +1,4 @@
-//! Users at work on the embedded Lustre.
+//! Simulated users of the embedded Lustre.
 
 use std::fs;
 use std::path::Path;
@@ -11,18 +11,18 @@ use crate::{Ask, Client, Testbed};
 /// Directories of the users' projects, one on each MDT.
 pub const PROJECTS: [&str; 2] = ["climate", "genome"];
 
-/// Owners of files, where we may give them away: accounts that every Linux has.
+/// The uids of the file owners, if the demo runs as root. These accounts exist on every Linux system.
 const USERS: [u32; 3] = [0, 1, 2];
 
-/// Users who archive files, release some and need them again, until this is dropped. They want more than the movers can do
-/// at once, so that something always waits.
+/// Simulated users who archive, release and restore files until this value is dropped. They submit more
+/// requests than the movers can run, so the queue is never empty.
 pub struct Users(Arc<AtomicBool>);
 
 impl Users {
-    /// Sets them to work in the directories [`PROJECTS`], which must be there.
+    /// Starts the users in the directories [`PROJECTS`], which must exist.
     pub fn start(bed: &Testbed) -> Self {
-        /// So many requests of theirs are under way.
-        const WANTED: usize = 14;
+        /// The number of unfinished requests that the users maintain.
+        const TARGET_REQUESTS: usize = 14;
         let stop = Arc::new(AtomicBool::new(false));
         let client = bed.lustre().client().clone();
         let root = bed.mount(0).to_owned();
@@ -31,7 +31,7 @@ impl Users {
             let has_enough = || {
                 let requests = client.get_param("mdt.*.hsm.actions").unwrap_or_default();
                 let count = |status| requests.matches(status).count();
-                count("status=WAITING") + count("status=STARTED") >= WANTED
+                count("status=WAITING") + count("status=STARTED") >= TARGET_REQUESTS
             };
             for step in 0.. {
                 while has_enough() && !stopped.load(Ordering::Relaxed) {
@@ -53,27 +53,27 @@ impl Drop for Users {
     }
 }
 
-/// One archive, and every third time a file of earlier is released and needed again. What is refused, because the person at
-/// the shell has other plans with the file, is left alone.
+/// Writes and archives one file. Every third step also releases and restores an earlier file. Errors are
+/// ignored, because the person at the shell may have changed the file.
 fn work(client: &Client, root: &Path, step: usize) {
-    /// Files of all users together.
+    /// The total number of files.
     const FILES: usize = 60;
-    /// So many steps later a file is needed again.
-    const LATER: usize = 20;
+    /// The number of steps between archiving a file and restoring it.
+    const RESTORE_DELAY_STEPS: usize = 20;
     let path = |step: usize| {
         let number = step % FILES;
         root.join(PROJECTS[number % PROJECTS.len()]).join(format!("file{number:02}"))
     };
     let new = path(step);
     let written = fs::write(&new, format!("{step}\n").repeat(1000));
-    // Only root may give files away.
+    // This fails without root, which is harmless.
     let _ = std::os::unix::fs::chown(&new, Some(USERS[step % USERS.len()]), None);
     let tag = format!("tag={}", PROJECTS[step % PROJECTS.len()]);
     if written.is_ok() {
         let _ = client.request(Ask::Archive as u32, 1, 0, &[&new], tag.as_bytes());
     }
-    if step >= LATER && step.is_multiple_of(3) {
-        let old = path(step - LATER);
+    if step >= RESTORE_DELAY_STEPS && step.is_multiple_of(3) {
+        let old = path(step - RESTORE_DELAY_STEPS);
         if client.request(Ask::Release as u32, 0, 0, &[&old], &[]).is_ok() {
             let _ = client.request(Ask::Restore as u32, 0, 0, &[&old], tag.as_bytes());
         }

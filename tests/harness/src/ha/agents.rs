@@ -1,4 +1,4 @@
-//! Agents of a cluster, each of which plays a machine of its own.
+//! Starts and stops a cluster's agents, each of which simulates one host.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,18 +8,19 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::cluster::Cluster;
-use super::dark::sign;
+use super::dark::blocked_marker;
 use crate::process::{Process, TEST_VARIABLE, processes_of, processes_with, read_log};
 use crate::wait::{patience, poll};
 
-/// Where agents listen, from this port on. The address is the cluster's own.
+/// The port of the first host's agent. Further hosts use the following ports, on the cluster's own address.
 pub(super) const PORT: u16 = 8000;
-/// What the environment of an agent has in it; its resource agents have not, but `dir` and the host's name instead.
+/// An environment variable that identifies an agent's host. Resource agents do not inherit it; they are
+/// identified by the parameter `dir` and the host name.
 pub(super) const MACHINE: &str = "COORDINATOOL_TEST_MACHINE";
 
 impl Cluster {
-    /// Boots a host: starts its agent, and waits until that listens. A host that is off is powered on before that, and
-    /// counts as booted anew.
+    /// Starts a host's agent and waits until it listens. A host that is off is first powered on and gets a
+    /// new boot id.
     pub fn start_agent(&mut self, host: &str) {
         let directory = self.directory().to_owned();
         if self.is_off(host) {
@@ -27,13 +28,16 @@ impl Cluster {
         } else if !directory.join("boot").join(host).exists() {
             self.new_boot(host);
         }
-        let dark = sign(&directory, host);
-        assert!(poll(patience(), || (!dark.exists()).then_some(())).is_some(), "{host} stays dark");
+        let dark = blocked_marker(&directory, host);
+        assert!(
+            poll(patience(), || (!dark.exists()).then_some(())).is_some(),
+            "the port of {host} is still blocked after power-on"
+        );
         let announced = directory.join(format!("{host}.address"));
         let _ = fs::remove_file(&announced);
         let number = self.shape().hosts.iter().position(|(name, _)| name == host);
         let number = number.unwrap_or_else(|| panic!("there is no host {host}"));
-        let port = PORT + u16::try_from(number).expect("there are few hosts");
+        let port = PORT + u16::try_from(number).expect("the host index fits in u16");
         let mut command = self.program_by("coordinatool-agent", &self.agent_prefix(host));
         let address = self.address_of(host);
         command.args(["-v", "-v", "--host", host, "--port", &port.to_string(), "--listen", &address]);
@@ -47,16 +51,16 @@ impl Cluster {
         }
         command.args(&self.shape().agent_arguments);
         command.env(TEST_VARIABLE, &directory).env(MACHINE, directory.join(host)).env("RUST_BACKTRACE", "1");
-        // The service manager of a host is a script: see `shut_down`.
+        // Put the mock `systemctl` on the path; see `shut_down`.
         let path = std::env::var("PATH").unwrap_or_default();
         command.env("PATH", format!("{}:{path}", self.fence_path().join("bin").display()));
         let log = self.agent_log(host);
         let mut process = Process::spawn(host, command, &log);
         let listens = poll(patience(), || {
-            assert!(process.is_running(), "the agent of {host} ended: {}", read_log(&log));
+            assert!(process.is_running(), "the agent of {host} exited: {}", read_log(&log));
             announced.exists().then_some(())
         });
-        assert!(listens.is_some(), "the agent of {host} does not listen: {}", read_log(&log));
+        assert!(listens.is_some(), "the agent of {host} is not listening: {}", read_log(&log));
         self.agents.insert(host.to_owned(), process);
     }
 
@@ -67,19 +71,19 @@ impl Cluster {
         }
     }
 
-    /// SIGKILL to an agent. What it started goes on.
+    /// Kills an agent with SIGKILL. Its resources keep running.
     pub fn kill_agent(&mut self, host: &str) {
         self.agent(host).kill();
     }
 
-    /// SIGTERM to an agent, which must end with success. What it started goes on.
+    /// Stops an agent with SIGTERM and asserts that it exits successfully. Its resources keep running.
     pub fn stop_agent(&mut self, host: &str) {
         let status = self.agent(host).terminate(patience());
-        assert!(status.success(), "the agent of {host} ended with {status}");
+        assert!(status.success(), "the agent of {host} exited with {status}");
     }
 
-    /// An administrator shuts a host down: its service manager says so, and tells the agent to stop. When that has ended the
-    /// host is off.
+    /// Simulates a clean shutdown: `systemctl` reports "stopping", the agent receives SIGTERM, and the host
+    /// powers off when the agent has exited.
     pub fn shut_down(&mut self, host: &str) {
         let state = self.directory().join(format!("{host}.system"));
         write(&state, "stopping");
@@ -88,28 +92,29 @@ impl Cluster {
         let _ = fs::remove_file(state);
     }
 
-    /// Sends an agent a signal, if it runs.
+    /// Sends a signal to an agent, if it is running.
     pub fn signal_agent(&mut self, host: &str, signal: Signal) {
         self.agent(host).signal(signal);
     }
 
-    /// Freezes an agent: its kernel takes connections, but nobody answers.
+    /// Pauses an agent. The kernel still accepts connections, but the agent does not respond.
     pub fn pause_agent(&mut self, host: &str) {
         self.agent(host).signal(Signal::STOP);
     }
 
-    /// Lets a frozen agent go on.
+    /// Resumes a paused agent.
     pub fn resume_agent(&mut self, host: &str) {
         self.agent(host).signal(Signal::CONT);
     }
 
-    /// Power failure: all processes of a host and what is active on it are gone at once, and nobody said so.
+    /// Simulates a power failure: all processes and resources of a host disappear without notice.
     pub fn power_off(&mut self, host: &str) {
         self.agent(host).kill();
         kill_all(|| processes_of_host(self.directory(), host));
         if let Some(site) = &self.site {
             site.power_off(host);
-            // As after the fence agent: `play_hosts` boots it once it has power.
+            // Like the fence agent, remove the boot id, so that `play_hosts` boots the host when it has power
+            // again.
             let _ = fs::remove_file(self.directory().join("boot").join(host));
         }
         write(&self.directory().join("power").join(host), "off");
@@ -120,40 +125,42 @@ impl Cluster {
                 }
             }
         }
-        let dark = sign(self.directory(), host);
-        assert!(poll(patience(), || dark.exists().then_some(())).is_some(), "{host} does not get dark");
+        let dark = blocked_marker(self.directory(), host);
+        assert!(
+            poll(patience(), || dark.exists().then_some(())).is_some(),
+            "the port of {host} was not blocked after power-off"
+        );
     }
 
-    /// Powers a host on: it boots, but its agent does not start.
+    /// Powers a host on without starting its agent.
     pub fn power_on(&self, host: &str) {
         write(&self.directory().join("power").join(host), "on");
         let _ = fs::remove_file(self.directory().join("says").join(host));
         self.new_boot(host);
     }
 
-    /// Whether a host was powered off.
+    /// Returns whether a host is powered off.
     pub fn is_off(&self, host: &str) -> bool {
         fs::read_to_string(self.directory().join("power").join(host)).is_ok_and(|text| text.trim() == "off")
     }
 
-    /// How many processes of resource agents there are on a host, those that they left behind included.
+    /// Returns the number of resource agent processes on a host, including those that they left behind.
     pub fn operations_on(&self, host: &str) -> usize {
         processes_of_host(self.directory(), host).len()
     }
 
-    /// Whether the agent of a host runs.
     pub fn agent_runs(&mut self, host: &str) -> bool {
         self.agents.get_mut(host).is_some_and(Process::is_running)
     }
 
-    /// A path as the agent of a host sees it, which may have mounts of its own.
+    /// Returns a path that leads to `path` in the mount namespace of a host's agent.
     pub fn inside(&self, host: &str, path: &Path) -> PathBuf {
         let agent = self.agents.get(host).unwrap_or_else(|| panic!("the agent of {host} was never started"));
         let root = PathBuf::from(format!("/proc/{}/root", agent.id()));
-        root.join(path.strip_prefix("/").expect("an absolute path is asked for"))
+        root.join(path.strip_prefix("/").expect("the path must be absolute"))
     }
 
-    /// Where the log of an agent is.
+    /// Returns the path of an agent's log.
     pub fn agent_log(&self, host: &str) -> PathBuf {
         self.directory().join(format!("{host}.log"))
     }
@@ -162,7 +169,7 @@ impl Cluster {
         self.agents.get_mut(host).unwrap_or_else(|| panic!("the agent of {host} was never started"))
     }
 
-    /// Another boot of a host.
+    /// Gives a host a new boot id.
     fn new_boot(&self, host: &str) {
         static BOOTS: AtomicU64 = AtomicU64::new(0);
         let number = BOOTS.fetch_add(1, Ordering::Relaxed);
@@ -173,7 +180,7 @@ impl Cluster {
     }
 }
 
-/// Ends all that is left of the agents of the test with this directory, and what they started.
+/// Kills all remaining processes of the test with this directory, and removes its agents' cgroups.
 pub(crate) fn end_agents_of(directory: &Path) {
     let cgroups = cgroups(directory);
     let parameter = format!("OCF_RESKEY_dir={}", directory.display());
@@ -188,7 +195,7 @@ pub(crate) fn end_agents_of(directory: &Path) {
     }
 }
 
-/// Cgroups that agents made: known from their logs.
+/// Returns the cgroups that the agents created, as found in their logs.
 fn cgroups(directory: &Path) -> Vec<PathBuf> {
     let files = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     let logs = files.filter(|path| path.extension().is_some_and(|extension| extension == "log"));
@@ -212,7 +219,7 @@ fn processes_of_host(directory: &Path, host: &str) -> Vec<Pid> {
     of_test.into_iter().filter(|process| of_host.contains(process)).collect()
 }
 
-/// Kills until nothing is left: some may have been about to fork.
+/// Kills processes until `left` returns none. One pass is not enough, because a process may fork.
 fn kill_all(mut left: impl FnMut() -> Vec<Pid>) {
     let gone = poll(Duration::from_secs(10), || {
         let left = left();
@@ -222,7 +229,7 @@ fn kill_all(mut left: impl FnMut() -> Vec<Pid>) {
         left.is_empty().then_some(())
     });
     if gone.is_none() {
-        eprintln!("processes are left that cannot be killed: {:?}", left());
+        eprintln!("cannot kill these processes: {:?}", left());
     }
 }
 
@@ -242,7 +249,7 @@ fn remove_cgroup(cgroup: &Path) {
     for below in directories(cgroup) {
         remove_cgroup(&below);
     }
-    // What has just been killed leaves it a moment later.
+    // A killed process takes a moment to leave its cgroup.
     poll(Duration::from_secs(2), || (fs::remove_dir(cgroup).is_ok() || !cgroup.exists()).then_some(()));
 }
 
@@ -251,7 +258,7 @@ fn directories(path: &Path) -> Vec<PathBuf> {
     entries.map(|entry| entry.path()).filter(|path| path.is_dir()).collect()
 }
 
-/// Writes a file at once, so that nobody reads half of it.
+/// Writes a file atomically.
 pub(super) fn write(path: &Path, text: &str) {
     let new = path.with_extension("new");
     let written = fs::write(&new, format!("{text}\n")).and_then(|()| fs::rename(&new, path));

@@ -1,4 +1,4 @@
-//! One cluster for one test.
+//! The cluster of one test, with its checks and waits.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::agents::{PORT, end_agents_of, write};
-use super::dark::Darkness;
+use super::dark::PortBlocker;
 use super::manager::MANAGER;
 use super::shape::Shape;
 use super::site::{Entry, Site};
@@ -20,7 +20,7 @@ use crate::process::Process;
 use crate::programs::Programs;
 use crate::wait::{patience, poll};
 
-/// A cluster of agents and a manager. Everything ends with it.
+/// A cluster of agents and managers. Dropping it kills all its processes.
 #[derive(Debug)]
 pub struct Cluster {
     shape: Shape,
@@ -31,16 +31,16 @@ pub struct Cluster {
     pub(super) agents: BTreeMap<String, Process>,
     pub(super) managers: BTreeMap<String, Process>,
     expect_double: bool,
-    /// Where each host has a network of its own.
+    /// Each host's network namespace, in an isolated cluster.
     pub(super) networks: BTreeMap<String, FarNetwork>,
     pub(super) site: Option<Site>,
-    darkness: Option<Darkness>,
-    // Last: it goes after all processes.
+    port_blocker: Option<PortBlocker>,
+    // This field is last, so that the directory is removed after all processes are killed.
     directory: TestDirectory,
 }
 
 impl Cluster {
-    /// Writes the configuration; nothing is started.
+    /// Writes the configuration without starting any process.
     pub fn new(shape: Shape) -> Self {
         let name =
             std::thread::current().name().unwrap_or("ha").rsplit("::").next().unwrap_or("ha").to_owned();
@@ -59,19 +59,19 @@ impl Cluster {
             expect_double: false,
             networks: BTreeMap::new(),
             site: None,
-            darkness: None,
+            port_blocker: None,
             directory,
         };
         cluster.write_configuration();
         let hosts = cluster.host_names().into_iter().zip(PORT..).map(|(host, port)| {
-            let address = cluster.address.parse().expect("an address of our own");
+            let address = cluster.address.parse().expect("the cluster's address is valid");
             (host, SocketAddr::new(address, port))
         });
-        cluster.darkness = Some(Darkness::over(cluster.directory(), hosts.collect()));
+        cluster.port_blocker = Some(PortBlocker::start(cluster.directory(), hosts.collect()));
         cluster
     }
 
-    /// All of it running.
+    /// Creates the cluster and starts all agents and the manager.
     pub fn start(shape: Shape) -> Self {
         let mut cluster = Self::new(shape);
         cluster.start_agents();
@@ -85,60 +85,58 @@ impl Cluster {
         write(&self.configuration(), &yaml);
     }
 
-    /// Changes the shape and writes the configuration again; the manager is not told (`order("reload", ...)` does).
+    /// Changes the shape and rewrites the configuration. The manager reads it only after `order("reload",
+    /// ...)`.
     pub fn reshape(&mut self, change: impl FnOnce(&mut Shape)) {
         change(&mut self.shape);
         self.write_configuration();
     }
 
-    /// Its shape.
     pub fn shape(&self) -> &Shape {
         &self.shape
     }
 
-    /// Its directory.
     pub fn directory(&self) -> &Path {
         self.directory.path()
     }
 
-    /// The manager's configuration.
+    /// Returns the path of the manager's configuration file.
     pub fn configuration(&self) -> PathBuf {
         self.directory.join("ha.yaml")
     }
 
-    /// The loopback address of its agents, which no other test uses.
+    /// Returns the agents' loopback address, which no other test uses.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// Where the agent of a host listens.
+    /// Returns the address on which a host's agent listens.
     pub fn address_of(&self, host: &str) -> String {
         self.networks.get(host).map_or_else(|| self.address.clone(), |network| network.far().to_string())
     }
 
-    /// Names of all hosts.
     pub fn host_names(&self) -> Vec<String> {
         self.shape.hosts.iter().map(|(name, _)| name.clone()).collect()
     }
 
-    /// Where one of ours is.
+    /// Returns the path of a program under test.
     pub fn program(&self, name: &str) -> PathBuf {
         self.programs.path(name)
     }
 
-    /// Directory of the tests' own agents.
+    /// Returns the directory of the mock fence agent and resource agents.
     pub(super) fn fence_path(&self) -> PathBuf {
         Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("../ha_agents")
             .canonicalize()
-            .expect("agents of tests are there")
+            .expect("cannot find tests/ha_agents")
     }
 
     pub(super) fn ocf_root(&self) -> PathBuf {
         self.shape.ocf_root.clone().unwrap_or_else(|| self.fence_path().join("ocf"))
     }
 
-    /// A program, started by another one if that is wanted.
+    /// Returns a command that runs a program through `prefix`, which may be empty.
     pub(super) fn program_by(&self, name: &str, prefix: &[String]) -> Command {
         match prefix.split_first() {
             Some((first, others)) => {
@@ -150,75 +148,77 @@ impl Cluster {
         }
     }
 
-    /// Makes an action of a resource agent or of the fence agent misbehave: see `tests/ha_agents`. `what` is
-    /// `RESOURCE.ACTION`, `RESOURCE.ACTION.HOST`, `fence.ACTION` or `fence.ACTION.HOST`; no words: as it should be.
+    /// Makes an action of the mock resource agent or fence agent misbehave; see `tests/ha_agents` for the
+    /// `words`. `what` is `RESOURCE.ACTION`, `RESOURCE.ACTION.HOST`, `fence.ACTION` or `fence.ACTION.HOST`.
+    /// Empty `words` restore the normal behavior.
     pub fn behave(&self, what: &str, words: &[&str]) {
         let path = self.directory.join("control").join(what);
         if words.is_empty() {
             let _ = fs::remove_file(path);
         } else {
-            // `with_extension` would take away a part of the name.
+            // `write` is not suitable, because its `with_extension` would replace part of the name.
             let new = self.directory.join("control.new");
-            fs::write(&new, words.join("\n") + "\n").expect("the directory of a test can be written to");
-            fs::rename(&new, path).expect("the directory of a test can be written to");
+            fs::write(&new, words.join("\n") + "\n").expect("cannot write to the test directory");
+            fs::rename(&new, path).expect("cannot write to the test directory");
         }
     }
 
-    /// Starts a resource, as somebody with root's password could.
+    /// Starts a resource without the manager, as an administrator could.
     pub fn start_by_hand(&self, resource: &str, host: &str) {
         let path = self.directory.join("active").join(format!("{resource}.{host}"));
-        fs::write(path, "").expect("the directory of a test can be written to");
+        fs::write(path, "").expect("cannot write to the test directory");
     }
 
-    /// Stops a resource by hand wherever it is.
+    /// Stops a resource on all hosts without the manager.
     pub fn stop_by_hand(&self, resource: &str) {
         for (_, host) in self.active().into_iter().filter(|(name, _)| name == resource) {
             self.stop_by_hand_on(resource, &host);
         }
     }
 
-    /// Stops a resource by hand on one host.
+    /// Stops a resource on one host without the manager.
     pub fn stop_by_hand_on(&self, resource: &str, host: &str) {
         let _ = fs::remove_file(self.directory.join("active").join(format!("{resource}.{host}")));
     }
 
-    /// Starts all of a group by hand.
+    /// Starts all resources of a group without the manager.
     pub fn start_group_by_hand(&self, group: &str, host: &str) {
         for member in self.members(group) {
             self.start_by_hand(&member, host);
         }
     }
 
-    /// Stops all of a group by hand.
+    /// Stops all resources of a group without the manager.
     pub fn stop_group_by_hand(&self, group: &str) {
         for member in self.members(group).iter().rev() {
             self.stop_by_hand(member);
         }
     }
 
-    /// Root and children of a group.
+    /// Returns the root and children of a group.
     pub fn members(&self, group: &str) -> Vec<String> {
         let found = self.shape.groups.iter().find(|one| one.root == group);
         let found = found.unwrap_or_else(|| panic!("there is no group {group}"));
         found.members().map(str::to_owned).collect()
     }
 
-    /// What is really active: `(resource, host)`, sorted.
+    /// Returns the sorted `(resource, host)` pairs that are really active.
     pub fn active(&self) -> Vec<(String, String)> {
         truth::active(self.directory.path())
     }
 
-    /// Whether a resource is really active on a host.
+    /// Returns whether a resource is really active on a host.
     pub fn is_active(&self, resource: &str, host: &str) -> bool {
         self.active().iter().any(|(name, at)| name == resource && at == host)
     }
 
-    /// All that resource agents did, oldest first.
+    /// Returns the resource agents' records, oldest first.
     pub fn history(&self) -> Vec<Record> {
         truth::history(self.directory.path())
     }
 
-    /// How often a resource agent was begun (`start`, `stop`) or ended (`monitor`, `probe`) for a resource on a host.
+    /// Counts the calls of an action for a resource on a host. `start` and `stop` count when they begin;
+    /// `monitor` and `probe` count when they finish.
     pub fn count(&self, what: &str, resource: &str, host: &str) -> usize {
         let counts = |record: &&Record| {
             record.what == what
@@ -229,48 +229,50 @@ impl Cluster {
         self.history().iter().filter(counts).count()
     }
 
-    /// Calls of the fence agent that changed something, oldest first: `h1 off`.
+    /// Returns the fence agent's calls other than `status`, oldest first, such as `h1 off`.
     pub fn fenced(&self) -> Vec<String> {
         let text = fs::read_to_string(self.directory.join("fencing")).unwrap_or_default();
         text.lines().filter(|line| !line.ends_with(" status")).map(str::to_owned).collect()
     }
 
-    /// Starts of what was active elsewhere, and acts of hosts that were off.
+    /// Returns the safety violations: double starts, and starts or stops on a host that was off.
     pub fn doubles(&self) -> Vec<Record> {
         truth::violations(self.directory.path())
     }
 
-    /// This test starts something twice on purpose.
+    /// Disables the check for double starts at the end of the test.
     pub fn expect_double(&mut self) {
         self.expect_double = true;
     }
 
-    /// Waits until the manager's status is as it should be.
+    /// Waits until `is` accepts the manager's status, and returns that status. `what` describes the
+    /// condition.
     pub fn wait(&self, what: &str, is: impl FnMut(&Status) -> bool) -> Status {
         self.wait_as(MANAGER, what, is)
     }
 
-    /// The same with another manager.
+    /// Like [`Self::wait`], for the manager with this name.
     pub fn wait_as(&self, name: &str, what: &str, mut is: impl FnMut(&Status) -> bool) -> Status {
         let found = poll(patience(), || self.try_status(name).filter(|status| is(status)));
-        found.unwrap_or_else(|| self.fail(&format!("it never came to this: {what}")))
+        found.unwrap_or_else(|| self.fail(&format!("timed out waiting for: {what}")))
     }
 
-    /// Waits until something is so that the manager does not tell.
+    /// Waits for a condition that is not part of the manager's status.
     pub fn wait_until(&self, what: &str, mut is: impl FnMut(&Self) -> bool) {
         if poll(patience(), || is(self).then_some(())).is_none() {
-            self.fail(&format!("it never came to this: {what}"));
+            self.fail(&format!("timed out waiting for: {what}"));
         }
     }
 
-    /// Waits until each of these groups runs on this host, by the status and by the files.
+    /// Waits until each group runs on the given host, according to both the status and the resource agent's
+    /// files.
     pub fn wait_placed(&self, placed: &[(&str, &str)]) -> Status {
         self.wait(&format!("groups run as in {placed:?}"), |status| {
             placed.iter().all(|(group, host)| status.runs_on(group, host) && self.is_placed(group, host))
         })
     }
 
-    /// Whether all of a group is really active on a host and nothing of it elsewhere.
+    /// Returns whether all resources of a group are really active on this host and on no other.
     pub fn is_placed(&self, group: &str, host: &str) -> bool {
         let active = self.active();
         let at = |member: &String| {
@@ -300,12 +302,12 @@ impl Cluster {
         })
     }
 
-    /// Gives time for what shall not happen: several cycles of everything.
+    /// Sleeps for several heartbeat and monitor cycles, so that an unwanted action would have time to occur.
     pub fn settle(&self) {
         std::thread::sleep(Duration::from_millis(1000));
     }
 
-    /// Fails the test, and shows how things are.
+    /// Fails the test, and prints the real state and the manager's status.
     pub fn fail(&self, why: &str) -> ! {
         let mut text = format!("{why}\nreally active: {:?}\nfenced: {:?}\n", self.active(), self.fenced());
         let violations = self.doubles();

@@ -1,4 +1,4 @@
-//! A real etcd, on a loopback address of the test's own.
+//! A real etcd cluster on the test's own loopback address.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,13 +8,13 @@ use serde_json::Value;
 use crate::process::{Process, TEST_VARIABLE};
 use crate::wait::{patience, poll};
 
-/// Its members end with it.
+/// An etcd cluster, whose members are killed on drop.
 #[derive(Debug)]
 pub struct Etcd {
     directory: PathBuf,
     address: String,
     size: u16,
-    /// More arguments of each member.
+    /// Additional arguments for each member.
     pub arguments: Vec<String>,
     /// A directory with `ca.crt` and the certificates `etcd` and `manager`.
     pub tls: Option<PathBuf>,
@@ -23,12 +23,12 @@ pub struct Etcd {
 }
 
 impl Etcd {
-    /// Whether its programs are there.
+    /// Returns whether `etcd` and `etcdctl` are installed.
     pub fn is_installed() -> bool {
         ["etcd", "etcdctl"].iter().all(|program| Command::new(program).arg("--help").output().is_ok())
     }
 
-    /// So many members; none is started.
+    /// Defines a cluster with `size` members without starting them.
     pub fn new(directory: &Path, address: &str, size: u16) -> Self {
         Self {
             directory: directory.to_owned(),
@@ -44,7 +44,7 @@ impl Etcd {
         format!("http{}://{}:{}", if self.tls.is_some() { "s" } else { "" }, self.address, 12379 + member)
     }
 
-    /// Those of all members, with commas.
+    /// Returns the comma-separated client URLs of all members.
     pub fn urls(&self) -> String {
         (0..self.size).map(|member| self.url(member)).collect::<Vec<_>>().join(",")
     }
@@ -57,7 +57,7 @@ impl Etcd {
         self.directory.join(format!("etcd{member}"))
     }
 
-    /// What a member and the restore of its data are both told.
+    /// Returns the arguments that both a member and `etcdctl snapshot restore` need.
     fn identity(&self, member: u16) -> [String; 4] {
         let all: Vec<String> = (0..self.size).map(|other| format!("e{other}={}", self.peer(other))).collect();
         [
@@ -101,10 +101,10 @@ impl Etcd {
         );
     }
 
-    /// Runs `etcdctl` with the first member.
+    /// Runs `etcdctl` against the first member.
     ///
     /// # Errors
-    /// What it says when it fails.
+    /// Returns its standard error if it fails.
     pub fn ctl(&self, arguments: &[&str]) -> Result<String, String> {
         let mut command = Command::new("etcdctl");
         command.args(["--endpoints", &self.url(0)]).args(arguments).env("NO_PROXY", "*");
@@ -116,7 +116,7 @@ impl Etcd {
         if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
     }
 
-    /// The member that leads the others.
+    /// Returns the process of the current etcd leader.
     pub fn leader(&mut self) -> &mut Process {
         let found = poll(patience(), || {
             let all: Vec<Value> =
@@ -126,26 +126,26 @@ impl Etcd {
                 all.iter().find(|one| one["Status"]["leader"] == one["Status"]["header"]["member_id"])?;
             (0..self.size).position(|member| leader["Endpoint"] == self.url(member))
         });
-        &mut self.members[found.expect("etcd has a leader")]
+        &mut self.members[found.expect("etcd did not elect a leader")]
     }
 
     fn snapshot(&self) -> String {
         self.directory.join("snapshot.db").display().to_string()
     }
 
-    /// Makes a backup.
+    /// Saves a snapshot.
     pub fn save(&self) {
-        self.ctl(&["snapshot", "save", &self.snapshot()]).expect("a snapshot is saved");
+        self.ctl(&["snapshot", "save", &self.snapshot()]).expect("cannot save an etcd snapshot");
     }
 
-    /// Kills all members, and starts them with the backup.
+    /// Kills all members and restarts them from the saved snapshot.
     pub fn restore(&mut self) {
         self.members.clear();
         for member in 0..self.size {
-            std::fs::remove_dir_all(self.data(member)).expect("a member has data");
+            std::fs::remove_dir_all(self.data(member)).expect("cannot remove an etcd member's data");
             let [name, data, all, own] = self.identity(member);
             self.ctl(&["snapshot", "restore", &self.snapshot(), &name, &data, &all, &own])
-                .expect("a snapshot is restored");
+                .expect("cannot restore the etcd snapshot");
         }
         self.start();
     }

@@ -1,4 +1,4 @@
-//! A little HTTP/1.1 over a unix socket.
+//! A minimal HTTP/1.1 client for Unix sockets.
 
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
@@ -8,28 +8,27 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// What came back.
+/// An HTTP response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
-    /// The code.
+    /// The status code.
     pub code: u16,
-    /// The body.
     pub body: String,
 }
 
 impl Answer {
-    /// The body as JSON.
+    /// Parses the body as JSON.
     pub fn json(&self) -> Value {
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {}", self.body))
     }
 
-    /// What is in the envelope of our API.
+    /// Parses the `response` field of the API's envelope.
     pub fn response<T: DeserializeOwned>(&self) -> T {
         let response = self.json()["response"].take();
         serde_json::from_value(response).unwrap_or_else(|error| panic!("{error}: {}", self.body))
     }
 
-    /// All errors in the envelope of our API, one a line.
+    /// Returns the errors in the API's envelope, one per line.
     pub fn errors(&self) -> String {
         let json = self.json();
         let errors = json["errors"].as_array().into_iter().flatten();
@@ -37,20 +36,20 @@ impl Answer {
     }
 }
 
-/// Asks, and reads the whole answer.
+/// Sends a request and reads the whole response.
 ///
 /// # Errors
-/// When there is nobody to ask, or the answer is cut off.
+/// If the connection fails or the response is truncated.
 pub fn ask(socket: &Path, method: &str, path: &str, body: &str) -> io::Result<Answer> {
     let stream = UnixStream::connect(socket)?;
     stream.set_read_timeout(Some(Duration::from_secs(90)))?;
     ask_on(stream, method, path, body)
 }
 
-/// The same over a connection of any kind.
+/// Like [`ask`], over any stream.
 ///
 /// # Errors
-/// When the answer is cut off.
+/// If the response is truncated.
 pub fn ask_on(mut stream: impl Read + Write, method: &str, path: &str, body: &str) -> io::Result<Answer> {
     let kind = if body.is_empty() { "" } else { "content-type: application/json\r\n" };
     let length = body.len();
@@ -61,14 +60,14 @@ pub fn ask_on(mut stream: impl Read + Write, method: &str, path: &str, body: &st
     let mut bytes = Vec::new();
     stream.read_to_end(&mut bytes)?;
     let text = String::from_utf8_lossy(&bytes);
-    let wrong = || io::Error::new(io::ErrorKind::InvalidData, format!("no answer: {text:?}"));
+    let wrong = || io::Error::new(io::ErrorKind::InvalidData, format!("invalid HTTP response: {text:?}"));
     let (head, body) = text.split_once("\r\n\r\n").ok_or_else(wrong)?;
     let code = head.split(' ').nth(1).and_then(|code| code.parse().ok()).ok_or_else(wrong)?;
-    let said = head.lines().find_map(|line| {
+    let content_length = head.lines().find_map(|line| {
         let (name, value) = line.split_once(':')?;
         if name.eq_ignore_ascii_case("content-length") { value.trim().parse::<usize>().ok() } else { None }
     });
-    if said.is_some_and(|said| said != body.len()) {
+    if content_length.is_some_and(|content_length| content_length != body.len()) {
         return Err(wrong());
     }
     let head = head.to_ascii_lowercase();
@@ -80,7 +79,7 @@ pub fn ask_on(mut stream: impl Read + Write, method: &str, path: &str, body: &st
     Ok(Answer { code, body })
 }
 
-/// A body that came in chunks; `None` for one that is cut off.
+/// Decodes a chunked body. Returns `None` if it is truncated.
 fn unchunk(mut rest: &str) -> Option<String> {
     let mut body = String::new();
     loop {

@@ -1,4 +1,4 @@
-//! Clusters whose hosts are reached over links that can be cut, with certificates as in production. Need root.
+//! Clusters whose hosts are behind links that can be cut, and that use TLS as in production. They need root.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -9,11 +9,11 @@ use super::shape::Shape;
 use crate::network::FarNetwork;
 
 impl Cluster {
-    /// Like [`Cluster::new`], but each host has a network namespace of its own, and agents and manager have certificates made
-    /// by `coordinatool-client ha ca`.
+    /// Like [`Cluster::new`], but each host has its own network namespace, and the agents and the manager
+    /// have certificates.
     ///
     /// # Errors
-    /// When there can be no network namespaces here: why.
+    /// Returns the reason if network namespaces are not available.
     pub fn isolated(shape: Shape) -> Result<Self, String> {
         let mut cluster = Self::new(shape);
         for host in cluster.host_names() {
@@ -26,12 +26,12 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// The link of a host that has one of its own.
+    /// Returns the link to a host of an isolated cluster.
     pub fn link(&self, host: &str) -> &FarNetwork {
-        self.networks.get(host).unwrap_or_else(|| panic!("{host} has no network of its own"))
+        self.networks.get(host).unwrap_or_else(|| panic!("{host} has no network namespace"))
     }
 
-    /// Directory of certificates.
+    /// Returns the certificate directory.
     pub fn certificates(&self) -> PathBuf {
         self.directory().join("tls")
     }
@@ -51,7 +51,7 @@ impl Cluster {
         }
     }
 
-    /// How agents and the manager know each other.
+    /// Returns the arguments that select how the agents and the manager authenticate each other.
     pub(super) fn trust(&self) -> Vec<OsString> {
         if self.networks.is_empty() {
             return vec!["--insecure-loopback".into()];
@@ -59,7 +59,7 @@ impl Cluster {
         vec!["--tls-dir".into(), self.certificates().into()]
     }
 
-    /// What starts the agent of a host.
+    /// Returns the command prefix for starting a host's agent.
     pub(super) fn agent_prefix(&self, host: &str) -> Vec<String> {
         let mut prefix = self.networks.get(host).map(FarNetwork::prefix).unwrap_or_default();
         prefix.extend_from_slice(&self.shape().agent_prefix);

@@ -1,4 +1,4 @@
-//! The manager of a cluster, and what can be asked of it. A second one is only for tests of that.
+//! Starts, stops and queries a cluster's managers.
 
 use std::path::PathBuf;
 use std::process::{Command, ExitStatus, Output, Stdio};
@@ -12,7 +12,7 @@ use super::status::{self, Event, Status};
 use crate::process::{Process, TEST_VARIABLE, read_log};
 use crate::wait::{patience, poll};
 
-/// The manager of a cluster that has only one.
+/// The name of the default manager.
 pub(super) const MANAGER: &str = "manager";
 
 impl Cluster {
@@ -21,35 +21,35 @@ impl Cluster {
         self.start_manager_as(MANAGER);
     }
 
-    /// Starts another manager, with a socket and state of its own.
+    /// Starts the manager with this name, which has its own socket and state.
     pub fn start_manager_as(&mut self, name: &str) {
         let command = self.manager_command(name);
         let process = Process::spawn(name, command, &self.manager_log_as(name));
         self.managers.insert(name.to_owned(), process);
         let ready = poll(patience(), || {
             let ended = self.managers.get_mut(name).and_then(Process::status);
-            assert!(ended.is_none(), "{name} ended: {}", read_log(&self.manager_log_as(name)));
+            assert!(ended.is_none(), "{name} exited: {}", read_log(&self.manager_log_as(name)));
             self.ask_as(name, "GET", "/api/v1/ha/status", "").ok()
         });
         assert!(ready.is_some(), "{name} does not answer: {}", read_log(&self.manager_log_as(name)));
     }
 
-    /// Has the configuration name these members of etcd, with a short lease.
+    /// Configures the cluster to use these etcd members, with a short lease.
     pub fn use_etcd(&mut self, urls: &str) {
         self.reshape(|shape| {
             *shape = shape.clone().set("etcd", &format!("[{urls}]")).set("etcd_lease", "3s")
         });
     }
 
-    /// Starts a manager that shares etcd, with more arguments, and waits until the leader knows it.
+    /// Starts a manager that uses etcd, with additional arguments, and waits until the leader lists it.
     pub fn join_manager(&mut self, name: &str, arguments: &[&str]) {
         self.reshape(|shape| shape.manager_arguments = arguments.iter().map(ToString::to_string).collect());
         self.start_manager_as(name);
         let running = self.managers.values_mut().map(Process::is_running).filter(|runs| *runs).count();
-        self.wait_as(name, "the leader knows all managers", |status| status.managers.len() == running);
+        self.wait_as(name, "the leader lists all managers", |status| status.managers.len() == running);
     }
 
-    /// How a manager is started.
+    /// Returns the command that starts a manager.
     pub fn manager_command(&self, name: &str) -> Command {
         let mut command = self.program_by("coordinatool", &self.shape().manager_prefix);
         command.args(["ha-manager", "-v", "-v", "--config"]).arg(self.configuration());
@@ -60,14 +60,14 @@ impl Cluster {
             command.arg("--manage-resources");
         }
         command.args(self.trust()).args(&self.shape().manager_arguments);
-        // A test may have fence agents of its own.
+        // Search the test's own fence agents first.
         let own = self.directory().join("agents");
         command.env("COORDINATOOL_FENCE_PATH", format!("{}:{}", own.display(), self.fence_path().display()));
         command.env(TEST_VARIABLE, self.directory()).env("RUST_BACKTRACE", "1");
         command
     }
 
-    /// Installs the tests' fence agent under another name, for this cluster only.
+    /// Installs the mock fence agent under another name, for this cluster only.
     pub fn install_fence_agent(&self, name: &str) {
         let own = self.directory().join("agents");
         let installed = std::fs::create_dir_all(&own)
@@ -75,120 +75,118 @@ impl Cluster {
         installed.unwrap_or_else(|error| panic!("cannot install {name}: {error}"));
     }
 
-    /// Takes it away again.
+    /// Removes a fence agent that [`Self::install_fence_agent`] installed.
     pub fn remove_fence_agent(&self, name: &str) {
         let path = self.directory().join("agents").join(name);
         std::fs::remove_file(&path).unwrap_or_else(|error| panic!("cannot remove {name}: {error}"));
     }
 
-    /// SIGKILL.
+    /// Kills the manager with SIGKILL.
     pub fn kill_manager(&mut self) {
         self.manager(MANAGER).kill();
     }
 
-    /// SIGTERM; it must end with success.
+    /// Stops the manager with SIGTERM and asserts that it exits successfully.
     pub fn stop_manager(&mut self) {
         let status = self.manager(MANAGER).terminate(patience());
-        assert!(status.success(), "the manager ended with {status}");
+        assert!(status.success(), "the manager exited with {status}");
     }
 
-    /// Sends it a signal.
     pub fn signal_manager(&mut self, signal: Signal) {
         self.manager(MANAGER).signal(signal);
     }
 
-    /// How it ended, if it did.
+    /// Returns the manager's exit status, or `None` while it runs.
     pub fn manager_ended(&mut self) -> Option<ExitStatus> {
         self.manager(MANAGER).status()
     }
 
-    /// SIGKILL, and a new start.
+    /// Kills the manager and starts it again.
     pub fn crash_manager(&mut self) {
         self.kill_manager();
         self.start_manager();
     }
 
-    /// The process of a manager.
+    /// Returns the process of the named manager.
     pub fn manager(&mut self, name: &str) -> &mut Process {
         self.managers.get_mut(name).unwrap_or_else(|| panic!("{name} was never started"))
     }
 
-    /// Where its log is.
+    /// Returns the path of the manager's log.
     pub fn manager_log(&self) -> PathBuf {
         self.manager_log_as(MANAGER)
     }
 
-    /// Where the log of another one is.
+    /// Returns the path of the named manager's log.
     pub fn manager_log_as(&self, name: &str) -> PathBuf {
         self.directory().join(format!("{name}.log"))
     }
 
-    /// Where its API is.
+    /// Returns the path of the manager's API socket.
     pub fn socket(&self) -> PathBuf {
         self.socket_as(MANAGER)
     }
 
-    /// Where the API of another one is.
+    /// Returns the path of the named manager's API socket.
     pub fn socket_as(&self, name: &str) -> PathBuf {
         self.directory().join(format!("{name}.sock"))
     }
 
-    /// Directory of a manager's state.
+    /// Returns the named manager's state directory.
     pub fn manager_state(&self, name: &str) -> PathBuf {
         self.directory().join("state").join(name)
     }
 
-    /// Asks a manager over HTTP.
+    /// Sends an HTTP request to the named manager.
     ///
     /// # Errors
-    /// When it does not answer.
+    /// If the manager does not respond.
     pub fn ask_as(&self, name: &str, method: &str, path: &str, body: &str) -> std::io::Result<Answer> {
         http::ask(&self.socket_as(name), method, path, body)
     }
 
-    /// Asks the manager over HTTP.
+    /// Sends an HTTP request to the manager.
     pub fn ask(&self, method: &str, path: &str, body: &str) -> Answer {
         self.ask_as(MANAGER, method, path, body)
             .unwrap_or_else(|error| self.fail(&format!("{method} {path}: {error}")))
     }
 
-    /// The status, if the manager answers.
+    /// Returns the named manager's status, or `None` if it is not available.
     pub fn try_status(&self, name: &str) -> Option<Status> {
         let answer = self.ask_as(name, "GET", "/api/v1/ha/status", "").ok()?;
         (answer.code == 200).then(|| answer.response())
     }
 
-    /// The status.
+    /// Returns the manager's status.
     pub fn status(&self) -> Status {
         self.ask("GET", "/api/v1/ha/status", "").response()
     }
 
-    /// All events, oldest first.
+    /// Returns all events, oldest first.
     pub fn events(&self) -> Vec<Event> {
         self.ask("GET", "/api/v1/ha/events", "").response()
     }
 
-    /// Waits until something has happened to an object: what is said about it.
+    /// Waits for an event about an object, and returns the event's comment.
     pub fn wait_event(&self, event: &str, object: &str) -> String {
         let found = poll(patience(), || {
             self.events().into_iter().find(|one| one.event == event && one.object == object)
         });
         match found {
             Some(event) => event.comment.unwrap_or_default(),
-            None => self.fail(&format!("{event} of {object} never happened")),
+            None => self.fail(&format!("timed out waiting for the event {event} of {object}")),
         }
     }
 
-    /// How often something happened to an object.
+    /// Counts the events of this kind about an object.
     pub fn happened(&self, event: &str, object: &str) -> usize {
         self.events().iter().filter(|one| one.event == event && one.object == object).count()
     }
 
-    /// Gives a command, for instance `order("hosts/h0/fence", json!({"force": true}))`: its number, or the code and the
-    /// errors.
+    /// Submits a command, such as `order("hosts/h0/fence", &json!({"force": true}))`, and returns its id.
     ///
     /// # Errors
-    /// When it is refused.
+    /// Returns the status code and error text if the command is rejected.
     pub fn order(&self, what: &str, body: &Value) -> Result<u64, (u16, String)> {
         let answer = self.ask("POST", &format!("/api/v1/ha/{what}"), &body.to_string());
         match answer.code {
@@ -197,18 +195,18 @@ impl Cluster {
         }
     }
 
-    /// Gives a command and waits for its end: what came of it, or why it was refused or failed.
+    /// Submits a command, waits for it to finish, and returns its result.
     ///
     /// # Errors
-    /// When it is refused or fails.
+    /// Returns the reason if the command is rejected or fails.
     pub fn command(&self, what: &str) -> Result<String, String> {
         self.command_with(what, &json!({}))
     }
 
-    /// The same with a body.
+    /// Like [`Self::command`], with a request body.
     ///
     /// # Errors
-    /// When it is refused or fails.
+    /// Returns the reason if the command is rejected or fails.
     pub fn command_with(&self, what: &str, body: &Value) -> Result<String, String> {
         let id = self.order(what, body).map_err(|(_, errors)| errors)?;
         let ended = poll(patience(), || {
@@ -219,7 +217,7 @@ impl Cluster {
         match ended {
             Some(mut end) if end["state"] == "done" => Ok(end.remove("result").unwrap_or_default()),
             Some(mut end) => Err(end.remove("reason").unwrap_or_default()),
-            None => self.fail(&format!("{what} does not end")),
+            None => self.fail(&format!("the command {what} did not finish")),
         }
     }
 
@@ -228,7 +226,7 @@ impl Cluster {
         self.run(self.client_command(arguments))
     }
 
-    /// `coordinatool-client ha` with these arguments, to be run.
+    /// Returns a command that runs `coordinatool-client ha` with these arguments.
     pub fn client_command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(self.program("coordinatool-client"));
         command.arg("ha").args(arguments).env("COORDINATOOL_HA_SOCKET", self.socket());
@@ -236,7 +234,7 @@ impl Cluster {
         command
     }
 
-    /// `halo` with these arguments, to be run.
+    /// Returns a command that runs `halo` with these arguments.
     pub fn halo_command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(self.program("halo"));
         command.arg("--socket").arg(self.socket()).args(arguments);

@@ -1,26 +1,28 @@
-//! Clusters for tests of high availability: agents and a manager as real processes on loopback addresses, a resource agent
-//! whose resources are files (`tests/ha_agents`), and a fence agent that "powers off" by killing.
+//! Clusters for HA tests. Agents and a manager run as real processes on loopback addresses. The mock resource
+//! agent represents resources as files, and the mock fence agent kills a host's processes (see
+//! `tests/ha_agents`).
 //!
 //! ```no_run
 //! use harness::ha::{Cluster, Shape};
 //!
 //! let mut cluster = Cluster::start(Shape::pair());    // h0 and h1; groups g0 and g1, each with a child (g0c, g1c)
-//! cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]); // both the status and the files say so
+//! cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]); // checks both the status and the files
 //! cluster.kill_agent("h1");
 //! cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
 //! assert_eq!(cluster.fenced(), ["h1 off"]);
 //! ```
 //!
-//! - [`Shape`] says which hosts, groups and settings there are, [`Cluster::new`] only writes the configuration; agents and
-//!   manager are started one by one, or all by [`Cluster::start`].
-//! - [`Cluster::wait`] waits for a status; [`Cluster::active`] and [`Cluster::history`] tell what really happened, whatever
-//!   the manager believes. [`Cluster::behave`] makes a resource agent or fence agent misbehave.
-//! - What shall *not* happen is given time by [`Cluster::settle`].
-//! - Each test fails at its end if a resource was ever started while it was active, or about to be, on another host
-//!   ([`Cluster::expect_double`] is for what may be active twice). A test may ask for it earlier: [`Cluster::doubles`].
-//! - [`Cluster::with_site`] gives the hosts disks and Lustre's programs: see `tests/ha/file_systems/mod.rs`.
-//! - All processes, cgroups and files go with the cluster; logs are kept if the test fails (`COORDINATOOL_KEEP_LOGS` keeps
-//!   them always).
+//! - [`Shape`] defines the hosts, groups and settings. [`Cluster::new`] only writes the configuration, while
+//!   [`Cluster::start`] also starts all agents and the manager.
+//! - [`Cluster::wait`] waits for a status. [`Cluster::active`] and [`Cluster::history`] return the real
+//!   state, independent of the manager. [`Cluster::behave`] makes a resource agent or fence agent misbehave.
+//! - Call [`Cluster::settle`] before asserting that an event did *not* happen.
+//! - A test fails at its end if a resource was ever started while it was active or starting on another host.
+//!   [`Cluster::expect_double`] disables this check, and [`Cluster::doubles`] runs it earlier.
+//! - [`Cluster::with_site`] gives the hosts disks and mock Lustre programs; see
+//!   `tests/ha/file_systems/mod.rs`.
+//! - Dropping the cluster removes all its processes, cgroups and files. Logs are kept if the test fails or
+//!   `COORDINATOOL_KEEP_LOGS` is set.
 
 mod agents;
 mod cluster;

@@ -7,22 +7,23 @@ use super::cluster::Cluster;
 use super::shape::Shape;
 use super::site::{Site, succeeded};
 
-/// A host of the site that is none of the cluster.
+/// The site's Lustre client host, which is not a member of the cluster.
 pub const CLIENT: &str = "client";
 
 /// A disk of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Disk {
-    /// Its WWN.
+    /// The disk's WWN.
     pub serial: String,
-    /// Its path on all hosts that see it.
+    /// The disk's path, which is the same on all attached hosts.
     pub path: String,
-    /// Those, home first.
+    /// The attached hosts, starting with the home host.
     pub hosts: Vec<String>,
 }
 
 impl Cluster {
-    /// As [`Cluster::new`], with a site: the hosts have the NIDs `10.0.0.1@tcp`, `10.0.0.2@tcp` ... and no disks yet.
+    /// Like [`Cluster::new`], with a mock site. The hosts have the NIDs `10.0.0.1@tcp`, `10.0.0.2@tcp` and so
+    /// on, and no disks yet.
     pub fn with_site(shape: Shape) -> Self {
         let mut cluster = Self::new(shape);
         let site = Site::new(cluster.directory().join("site"));
@@ -34,18 +35,19 @@ impl Cluster {
         cluster
     }
 
-    /// Its site.
     pub fn site(&self) -> &Site {
-        self.site.as_ref().expect("the cluster was made with a site")
+        self.site.as_ref().expect("the cluster was created without a site")
     }
 
-    /// One more blank disk, of so many GiB. Each of these hosts calls it something else.
+    /// Adds a blank disk of `size` GiB. It has a different `sdX` name on each host.
     pub fn add_disk(&self, size: u32, hosts: &[&str]) -> Disk {
-        let number = fs::read_dir(self.site().directory().join("disks")).expect("a site has disks").count();
+        let number = fs::read_dir(self.site().directory().join("disks"))
+            .expect("cannot list the site's disks")
+            .count();
         let serial = format!("5000c500{:08x}", number + 1);
         let name = |host: &&str| {
-            let place = self.host_names().iter().position(|name| name == host).expect("there is such a host");
-            let letter = ('a'..='z').cycle().nth(1 + number + place).expect("letters do not end");
+            let place = self.host_names().iter().position(|name| name == host).expect("unknown host");
+            let letter = ('a'..='z').cycle().nth(1 + number + place).expect("a cycle is infinite");
             format!("{host}:sd{letter}")
         };
         let seen: Vec<String> = hosts.iter().map(name).collect();
@@ -54,8 +56,8 @@ impl Cluster {
         Disk { serial, path, hosts: hosts.iter().map(ToString::to_string).collect() }
     }
 
-    /// Writes `ha.d/NAME.yaml`, with the NIDs that the hosts have now and these targets to be formatted: `MGT`, `MDT0000`,
-    /// `OST0000` ... Without an MGT, MDT0000 is the MGS.
+    /// Writes `ha.d/NAME.yaml` with the hosts' current NIDs and these targets to format, such as `MGT`,
+    /// `MDT0000` and `OST0000`. Without an MGT, MDT0000 is also the MGS.
     pub fn write_file_system(&self, name: &str, targets: &[(&str, &Disk)]) {
         let mut text = format!("name: {name}\nnids:\n");
         for host in self.host_names() {
@@ -72,16 +74,17 @@ impl Cluster {
             );
         }
         let directory = self.directory().join("ha.d");
-        fs::create_dir_all(&directory).expect("the directory of a test can be written to");
+        fs::create_dir_all(&directory).expect("cannot write to the test directory");
         write(&directory.join(format!("{name}.yaml")), &text);
     }
 
-    /// Runs `coordinatool-client ha` with this line, split at blanks, and it must succeed: what it has printed.
+    /// Runs `coordinatool-client ha` with the words of `line`, asserts success, and returns the standard
+    /// output.
     pub fn run_client(&self, line: &str) -> String {
         succeeded(line, &self.client(&line.split_whitespace().collect::<Vec<_>>()))
     }
 
-    /// Mounts a file system on [`CLIENT`], on `/mnt/NAME`; the MGS is looked for on all hosts.
+    /// Mounts a file system at `/mnt/NAME` on [`CLIENT`], listing all hosts as possible MGS nodes.
     pub fn mount_client(&self, name: &str) {
         let nids = |host: &String| self.site().run(host, "lctl list_nids").trim().replace('\n', ",");
         let nodes: Vec<String> = self.host_names().iter().map(nids).collect();
@@ -89,14 +92,15 @@ impl Cluster {
         self.site().run(CLIENT, &format!("mount -t lustre {}:/{name} /mnt/{name}", nodes.join(":")));
     }
 
-    /// The targets that answer that client: `MDT0000`, `OST0000` ...
+    /// Returns the targets that respond to the client, such as `MDT0000` and `OST0000`.
     pub fn seen_by_client(&self, name: &str) -> Vec<String> {
         let output = self.site().try_run(CLIENT, &format!("lfs df /mnt/{name}"));
         let target = |line: &str| Some(line.split_once("_UUID")?.0.rsplit('-').next()?.to_owned());
         String::from_utf8_lossy(&output.stdout).lines().filter_map(target).collect()
     }
 
-    /// Hosts do what machines do by themselves: who was told `systemctl poweroff` shuts down, who was powered on boots.
+    /// Simulates the hardware: shuts down hosts on which `systemctl poweroff` ran, and boots hosts that were
+    /// powered on.
     pub fn play_hosts(&mut self) {
         for host in self.host_names() {
             let booted = self.directory().join("boot").join(&host);

@@ -1,4 +1,4 @@
-//! What a cluster of a test looks like.
+//! Describes a test cluster and generates its configuration.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -7,37 +7,37 @@ use std::path::{Path, PathBuf};
 /// How a host is fenced.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fencing {
-    /// By `fence_test`.
+    /// With the mock fence agent `fence_test`.
     Test,
-    /// Not at all.
+    /// The host has no fence device.
     None,
-    /// As this says, below the key `fencing` of the host (with six blanks before each line).
+    /// With this YAML under the host's `fencing` key. The lines must already be indented.
     Yaml(String),
 }
 
-/// A group of the test's resource agent.
+/// A resource group, which uses the mock resource agent by default.
 #[derive(Debug, Clone)]
 pub struct GroupShape {
-    /// Its root.
+    /// The name of the root resource.
     pub root: String,
     /// Children of the root.
     pub children: Vec<String>,
-    /// Where it belongs, or `any`.
+    /// The home host, or `any`.
     pub home: String,
-    /// Where else it may run.
+    /// The failover hosts.
     pub failover: Vec<String>,
-    /// More keys of the group, each a line.
+    /// Additional YAML lines for the group.
     pub keys: Vec<String>,
-    /// More keys of each of its resources, each a line, with what is below it.
+    /// Additional YAML lines for each resource.
     pub resource_keys: Vec<String>,
-    /// More parameters of each of its resources.
+    /// Additional parameters for each resource.
     pub parameters: BTreeMap<String, String>,
-    /// The kind of its resources.
+    /// The `kind` of each resource.
     pub kind: String,
 }
 
 impl GroupShape {
-    /// A root with one child, whose name is the root's with a `c` behind it.
+    /// Returns a group with one child, named like the root with the suffix `c`.
     pub fn new(root: &str, home: &str, failover: &[&str]) -> Self {
         Self {
             root: root.to_owned(),
@@ -51,14 +51,14 @@ impl GroupShape {
         }
     }
 
-    /// One more key for each of its resources.
+    /// Adds a YAML line to each resource.
     #[must_use]
     pub fn resource_key(mut self, line: &str) -> Self {
         self.resource_keys.push(line.to_owned());
         self
     }
 
-    /// Root and children.
+    /// Returns the names of the root and its children.
     pub fn members(&self) -> impl Iterator<Item = &str> {
         std::iter::once(self.root.as_str()).chain(self.children.iter().map(String::as_str))
     }
@@ -69,30 +69,29 @@ impl GroupShape {
 pub struct Shape {
     /// Names of hosts and how they are fenced.
     pub hosts: Vec<(String, Fencing)>,
-    /// Groups.
     pub groups: Vec<GroupShape>,
     /// Clones, on all hosts.
     pub clones: Vec<GroupShape>,
-    /// Keys below `cluster`; short times unless set otherwise.
+    /// Settings under the `cluster` key. The default timeouts are short.
     pub settings: BTreeMap<String, String>,
-    /// Whether the manager may act.
+    /// Whether the manager manages resources or only observes them.
     pub manage: bool,
-    /// More arguments of the manager.
+    /// Additional arguments for the manager.
     pub manager_arguments: Vec<String>,
-    /// More arguments of each agent.
+    /// Additional arguments for each agent.
     pub agent_arguments: Vec<String>,
-    /// A program and its arguments that each agent is started by, such as `unshare`; it must become the agent.
+    /// A command prefix for each agent, such as `unshare`. It must `exec` the agent.
     pub agent_prefix: Vec<String>,
-    /// The same for managers.
+    /// A command prefix for each manager.
     pub manager_prefix: Vec<String>,
-    /// Where resource agents are, if not those of the tests.
+    /// The OCF root, if the mock resource agents are not used.
     pub ocf_root: Option<PathBuf>,
-    /// More of the configuration, as YAML; `%d` is the directory of the test.
+    /// YAML to append to the configuration. `%d` stands for the test's directory.
     pub more: String,
 }
 
 impl Shape {
-    /// Hosts h0, h1, ... with fence devices, no groups, and a manager that acts.
+    /// Returns hosts h0, h1 and so on, with fence devices, no groups, and a manager that manages resources.
     pub fn hosts(count: usize) -> Self {
         let settings = [
             ("heartbeat_interval", "100ms"),
@@ -101,7 +100,7 @@ impl Shape {
             ("proof_age", "1500ms"),
             ("agent_grace", "300ms"),
             ("monitor_interval", "200ms"),
-            // What a test lets fail once shall count.
+            // React to a single injected monitor failure.
             ("monitor", "{failures: 1}"),
             ("fence_monitor_interval", "0"),
             ("unfinished_limit", "2s"),
@@ -121,40 +120,40 @@ impl Shape {
         }
     }
 
-    /// Two hosts that stand in for each other, each the home of a group with a child (HALO's tests have this).
+    /// Returns a failover pair as in HALO's tests. Each host is the home host of a group with one child.
     pub fn pair() -> Self {
         Self::hosts(2).group(GroupShape::new("g0", "h0", &["h1"])).group(GroupShape::new("g1", "h1", &["h0"]))
     }
 
-    /// One more group.
+    /// Adds a group.
     #[must_use]
     pub fn group(mut self, group: GroupShape) -> Self {
         self.groups.push(group);
         self
     }
 
-    /// Another value for a setting of the cluster.
+    /// Overrides a cluster setting.
     #[must_use]
     pub fn set(mut self, key: &str, value: &str) -> Self {
         self.settings.insert(key.to_owned(), value.to_owned());
         self
     }
 
-    /// Only observe.
+    /// Makes the manager only observe.
     #[must_use]
     pub fn observing(mut self) -> Self {
         self.manage = false;
         self
     }
 
-    /// Resource agents of this machine instead of the tests' own.
+    /// Uses the resource agents under `root` instead of the mocks.
     #[must_use]
     pub fn ocf_root(mut self, root: &str) -> Self {
         self.ocf_root = Some(root.into());
         self
     }
 
-    /// Another way to fence a host.
+    /// Sets how a host is fenced.
     #[must_use]
     pub fn fencing(mut self, host: &str, fencing: Fencing) -> Self {
         for (name, present) in &mut self.hosts {
@@ -165,10 +164,13 @@ impl Shape {
         self
     }
 
-    /// The configuration; agents listen on these addresses, from port `port` on.
+    /// Generates the configuration. The agents listen on `addresses`, with consecutive ports starting at
+    /// `port`.
     pub(super) fn yaml(&self, directory: &Path, addresses: &[String], port: u16) -> String {
         let mut text = String::from("cluster:\n");
-        let mut add = |line: std::fmt::Arguments<'_>| writeln!(text, "{line}").expect("text can be written");
+        let mut add = |line: std::fmt::Arguments<'_>| {
+            writeln!(text, "{line}").expect("writing to a string cannot fail")
+        };
         for (key, value) in &self.settings {
             add(format_args!("  {key}: {value}"));
         }

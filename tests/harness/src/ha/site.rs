@@ -1,4 +1,5 @@
-//! A stand-in site (`docs/dev/embedded-lustre.md`): hosts with shared disks and Lustre's server programs.
+//! A mock site (`docs/dev/embedded-lustre.md`): hosts with shared disks and mocks of Lustre's server
+//! programs.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -19,109 +20,110 @@ pub struct Site {
     program: PathBuf,
 }
 
-/// A line of its ledger.
+/// An entry in the site's ledger.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// Where it happened.
     pub host: String,
     /// `format-begun`, `labelled`, `formatted`, `registered`, `mounted`, `unmounted`, `tuned`, `checked`, `power-off`, `VIOLATION`.
     pub what: String,
-    /// To which disk, or `-`.
+    /// The disk's serial, or `-`.
     pub serial: String,
-    /// The label or target; of a violation, what it was.
+    /// The label or target name, or the description of a violation.
     pub detail: String,
 }
 
 impl Site {
-    /// One without hosts and disks.
+    /// Returns a site without hosts or disks.
     pub fn new(directory: PathBuf) -> Self {
         Self { directory, program: Programs::with(&[PROGRAM]).path(PROGRAM) }
     }
 
-    /// Adds a host, or gives it other NIDs.
+    /// Adds a host or changes its NIDs.
     pub fn set_host(&self, host: &str, nids: &[&str]) {
         self.control(&[&["host", host], nids].concat());
     }
 
-    /// Gives a host another version of Lustre, such as `2.12.9`.
+    /// Sets a host's Lustre version, such as `2.12.9`.
     pub fn set_version(&self, host: &str, version: &str) {
         self.control(&["version", host, version]);
     }
 
-    /// Adds a blank disk of so many MiB, or shows one to more hosts: `["h0:sdb", "h1:sdc"]`.
+    /// Adds a blank disk of `size` MiB, or attaches an existing disk to more hosts. `seen` is like
+    /// `["h0:sdb", "h1:sdc"]`.
     pub fn add_disk(&self, serial: &str, size: u32, seen: &[&str]) {
         self.control(&[&["disk", serial, "--size", &size.to_string()], seen].concat());
     }
 
-    /// Puts somebody else's data on a disk, such as `xfs`.
+    /// Writes a foreign signature, such as `xfs`, to a disk.
     pub fn sign(&self, serial: &str, kind: &str, label: &str) {
         self.control(&["sign", serial, kind, label]);
     }
 
-    /// Its programs and mounts are gone. In a cluster: [`super::Cluster::power_off`].
+    /// Kills a host's programs and removes its mounts. In a cluster, use [`super::Cluster::power_off`].
     pub fn power_off(&self, host: &str) {
         self.control(&["power-off", host]);
     }
 
-    /// What `/` is for a host.
+    /// Returns the directory that serves as a host's `/`.
     pub fn root(&self, host: &str) -> PathBuf {
         self.directory.join("hosts").join(host)
     }
 
-    /// Makes a directory on a host.
+    /// Creates a directory on a host.
     pub fn make_directory(&self, host: &str, path: &str) {
         fs::create_dir_all(self.root(host).join(path.trim_start_matches('/')))
-            .expect("a directory can be made");
+            .expect("cannot create a directory");
     }
 
-    /// One of the programs of a host, to be run there. The line is split at blanks.
+    /// Returns a command that runs a mock program on a host. `line` is split at white space.
     pub fn command(&self, host: &str, line: &str) -> Command {
         let bin = self.root(host).join("bin");
         let mut words = line.split_whitespace();
-        let mut command = Command::new(bin.join(words.next().expect("a program is named")));
+        let mut command = Command::new(bin.join(words.next().expect("the command line is empty")));
         command.args(words).env("PATH", format!("{}:/usr/bin:/bin", bin.display())).stdin(Stdio::null());
         command
     }
 
-    /// Runs it.
+    /// Runs a command on a host.
     pub fn try_run(&self, host: &str, line: &str) -> Output {
         self.command(host, line).output().unwrap_or_else(|error| panic!("cannot run {line}: {error}"))
     }
 
-    /// Runs it, and it must succeed: what it has printed.
+    /// Runs a command on a host, asserts success, and returns the standard output.
     pub fn run(&self, host: &str, line: &str) -> String {
         succeeded(line, &self.try_run(host, line))
     }
 
-    /// Programs wait at this point of their work on a disk: `before-format`, `after-wipe`, `after-label`, `after-mountdata`,
-    /// `before-registration`, `after-registration` (mounted, with the old label), `before-tunefs`, `before-check`.
+    /// Makes programs pause at a point of their work on a disk: `before-format`, `after-wipe`, `after-label`,
+    /// `after-mountdata`, `before-registration`, `after-registration` (mounted, with the old label),
+    /// `before-tunefs` or `before-check`.
     pub fn hold(&self, serial: &str, point: &str) {
         let _ = fs::remove_file(self.hold_file(serial, &format!("{point}.reached")));
-        fs::write(self.hold_file(serial, point), "").expect("the directory of a test can be written to");
+        fs::write(self.hold_file(serial, point), "").expect("cannot write to the test directory");
     }
 
-    /// They fail there instead, with 5.
+    /// Makes programs fail with exit code 5 at a point; see [`Self::hold`].
     pub fn fail_at(&self, serial: &str, point: &str) {
-        fs::write(self.hold_file(serial, point), "fail").expect("the directory of a test can be written to");
+        fs::write(self.hold_file(serial, point), "fail").expect("cannot write to the test directory");
     }
 
-    /// The host on which a program has come there, if one has.
+    /// Returns the host on which a program has reached the point, if any.
     pub fn reached(&self, serial: &str, point: &str) -> Option<String> {
         Some(read_log(&self.hold_file(serial, &format!("{point}.reached")))).filter(|host| !host.is_empty())
     }
 
-    /// Waits for that.
+    /// Waits until a program has reached the point, and returns its host.
     pub fn wait_held(&self, serial: &str, point: &str) -> String {
         let host = poll(patience(), || self.reached(serial, point));
-        host.unwrap_or_else(|| panic!("nothing came to {point} of {serial}: {:#?}", self.ledger()))
+        host.unwrap_or_else(|| panic!("no program reached {point} on disk {serial}: {:#?}", self.ledger()))
     }
 
-    /// They go on.
+    /// Removes a pause or failure point, so that paused programs continue.
     pub fn release(&self, serial: &str, point: &str) {
-        fs::remove_file(self.hold_file(serial, point)).expect("there is such a hold");
+        fs::remove_file(self.hold_file(serial, point)).expect("cannot remove the pause point; was it set?");
     }
 
-    /// All that happened, oldest first.
+    /// Returns all ledger entries, oldest first.
     pub fn ledger(&self) -> Vec<Entry> {
         let entry = |line: &str| {
             let mut words = line.splitn(4, ' ').map(str::to_owned);
@@ -135,17 +137,17 @@ impl Site {
         read_log(&self.directory.join("ledger")).lines().filter_map(entry).collect()
     }
 
-    /// How often something happened to a disk.
+    /// Counts the ledger entries of this kind for a disk.
     pub fn count(&self, what: &str, serial: &str) -> usize {
         self.ledger().iter().filter(|entry| entry.what == what && entry.serial == serial).count()
     }
 
-    /// Disks that were written or mounted while they were in use, on any host.
+    /// Returns the entries for disks that were written or mounted while in use on any host.
     pub fn violations(&self) -> Vec<Entry> {
         self.ledger().into_iter().filter(|entry| entry.what == "VIOLATION").collect()
     }
 
-    /// The hosts of all mounted targets, by their names: `fs-OST0000`, `MGS`.
+    /// Maps the name of each mounted target, such as `fs-OST0000` or `MGS`, to its host.
     pub fn mounted(&self) -> BTreeMap<String, String> {
         let mut mounted = BTreeMap::new();
         for host in self.hosts() {
@@ -156,7 +158,7 @@ impl Site {
         mounted
     }
 
-    /// The first MiB of a disk: nothing is ever written behind it.
+    /// Returns the first MiB of a disk. The mock programs never write beyond it.
     pub fn content(&self, serial: &str) -> Vec<u8> {
         let mut content = vec![0; 1 << 20];
         let read = File::open(self.directory.join("disks").join(serial))
@@ -165,19 +167,18 @@ impl Site {
         content
     }
 
-    /// Whether a host was told `systemctl poweroff`.
+    /// Returns whether `systemctl poweroff` was run on a host.
     pub fn wants_to_shut_down(&self, host: &str) -> bool {
         self.root(host).join("run/shutdown").exists()
     }
 
-    /// Ends all that still runs on its hosts.
+    /// Kills the remaining programs on all hosts.
     pub fn end(&self) {
         for host in self.hosts() {
             let _ = self.controller(&["power-off", &host]).output();
         }
     }
 
-    /// Where it is.
     pub fn directory(&self) -> &Path {
         &self.directory
     }
@@ -200,12 +201,12 @@ impl Site {
     fn control(&self, arguments: &[&str]) {
         succeeded(
             &arguments.join(" "),
-            &self.controller(arguments).output().expect("the site's program runs"),
+            &self.controller(arguments).output().expect("cannot run lustre-sim-site"),
         );
     }
 }
 
-/// What a program has printed, which must have succeeded.
+/// Asserts that a program succeeded, and returns its standard output.
 pub(super) fn succeeded(what: &str, output: &Output) -> String {
     let printed = String::from_utf8_lossy(&output.stdout);
     let errors = String::from_utf8_lossy(&output.stderr);

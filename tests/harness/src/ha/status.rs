@@ -1,10 +1,11 @@
-//! The manager's status, as its API gives it. These types are the tests' own, so that a change of the API is seen.
+//! The manager's status as returned by its API. The tests define their own types, so that they detect API
+//! changes.
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-/// Everything at one moment.
+/// A snapshot of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Status {
     pub managed: bool,
@@ -26,7 +27,6 @@ pub struct Manager {
     pub leads: bool,
 }
 
-/// A host.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Host {
     pub id: String,
@@ -37,7 +37,6 @@ pub struct Host {
     pub fenced: bool,
 }
 
-/// A group.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Group {
     pub id: String,
@@ -51,7 +50,6 @@ pub struct Group {
     pub resources: Vec<Resource>,
 }
 
-/// A resource.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Resource {
     pub id: String,
@@ -59,7 +57,7 @@ pub struct Resource {
     pub failures: Vec<Failure>,
 }
 
-/// What is known of a resource on a host.
+/// The reported state of a resource on one host.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Seen {
     /// `running`, `degraded`, `starting`, `stopping`, `stopped`, `error` or `unknown`.
@@ -75,7 +73,7 @@ pub struct Failure {
     pub what: String,
 }
 
-/// Something that needs an operator.
+/// A problem that needs an operator's attention.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Alert {
     pub severity: String,
@@ -84,7 +82,7 @@ pub struct Alert {
     pub command: Option<String>,
 }
 
-/// A command of an operator.
+/// An operator's command.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Command {
     pub id: u64,
@@ -93,7 +91,7 @@ pub struct Command {
     pub progress: BTreeMap<String, String>,
 }
 
-/// Something that happened.
+/// An entry in the manager's event log.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Event {
     pub event: String,
@@ -104,39 +102,38 @@ pub struct Event {
 }
 
 impl Status {
-    /// A host that is configured.
+    /// Returns a host. Panics if it is not configured.
     pub fn host(&self, id: &str) -> &Host {
         self.hosts.iter().find(|host| host.id == id).unwrap_or_else(|| panic!("there is no host {id}"))
     }
 
-    /// A group that is configured.
+    /// Returns a group. Panics if it is not configured.
     pub fn group(&self, id: &str) -> &Group {
         self.groups.iter().find(|group| group.id == id).unwrap_or_else(|| panic!("there is no group {id}"))
     }
 
-    /// A resource that is configured.
+    /// Returns a resource. Panics if it is not configured.
     pub fn resource(&self, id: &str) -> &Resource {
         let mut all = self.groups.iter().flat_map(|group| &group.resources);
         all.find(|resource| resource.id == id).unwrap_or_else(|| panic!("there is no resource {id}"))
     }
 
-    /// Whether all of a group runs on a host, and nowhere else.
+    /// Returns whether the manager reports the whole group as running on this host.
     pub fn runs_on(&self, group: &str, host: &str) -> bool {
         let group = self.group(group);
         group.phase == "running" && group.location.as_deref() == Some(host)
     }
 
-    /// Whether a host is connected.
     pub fn is_connected(&self, host: &str) -> bool {
         self.host(host).state == "connected"
     }
 
-    /// What is known of a resource on a host; `none` where it is no candidate.
+    /// Returns the reported state of a resource on a host, or `none` if it cannot run there.
     pub fn seen(&self, resource: &str, host: &str) -> &str {
         self.resource(resource).on.get(host).map_or("none", |seen| &seen.state)
     }
 
-    /// Whether an alert about an object has these words in it.
+    /// Returns whether an alert about `object` contains `words`.
     pub fn has_alert(&self, object: &str, words: &str) -> bool {
         self.alerts.iter().any(|alert| alert.object == object && alert.text.contains(words))
     }

@@ -1,23 +1,21 @@
-//! What really happened, as the resource agents of the tests wrote it down.
+//! Reads the mock resource agent's files, which record the real state independently of the manager.
 
 use std::fs;
 use std::path::Path;
 
-/// Something that a resource agent did.
+/// An entry in the resource agent's history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// Where.
     pub host: String,
-    /// `start`, `stop`, `monitor` or `probe`; `DOUBLE` when it was active elsewhere at a start, `GHOST` when a host did
-    /// something after it was powered off.
+    /// `start`, `stop`, `monitor` or `probe`. `DOUBLE` is a start while the resource was active elsewhere,
+    /// and `GHOST` is an action on a host that was powered off.
     pub what: String,
-    /// Which resource.
     pub resource: String,
-    /// `begin` or the exit code; of `DOUBLE`, the other host.
+    /// `begin` or the exit code. For `DOUBLE`, the other host.
     pub code: String,
 }
 
-/// All that happened.
+/// Returns all records, oldest first.
 pub(super) fn history(directory: &Path) -> Vec<Record> {
     let text = fs::read_to_string(directory.join("history")).unwrap_or_default();
     let record = |line: &str| {
@@ -26,16 +24,16 @@ pub(super) fn history(directory: &Path) -> Vec<Record> {
             (Some(host), Some(what), Some(resource), Some(code), None) => {
                 Record { host, what, resource, code }
             }
-            _ => panic!("a strange line in the history: {line}"),
+            _ => panic!("invalid line in the history: {line}"),
         }
     };
     text.lines().map(record).collect()
 }
 
-/// Where resources are active: `(resource, host)`, sorted.
+/// Returns the sorted `(resource, host)` pairs that are active.
 pub(super) fn active(directory: &Path) -> Vec<(String, String)> {
     let mut found: Vec<(String, String)> = fs::read_dir(directory.join("active"))
-        .expect("the directory of a test is there")
+        .expect("cannot list the active resources")
         .flatten()
         .filter_map(|entry| {
             let name = entry.file_name().into_string().ok()?;
@@ -47,7 +45,7 @@ pub(super) fn active(directory: &Path) -> Vec<(String, String)> {
     found
 }
 
-/// What must never happen.
+/// Returns the `DOUBLE` and `GHOST` records, which must never occur.
 pub(super) fn violations(directory: &Path) -> Vec<Record> {
     let mut found = history(directory);
     found.retain(|record| matches!(record.what.as_str(), "DOUBLE" | "GHOST"));

@@ -1,5 +1,5 @@
-//! High availability on one machine, without Lustre: four agents that each play a server, a manager, and targets that are
-//! files. Tells what happens and proves it, or leaves a person in a shell with all of it.
+//! Demonstrates high availability on one machine without Lustre. Four agents simulate servers, and files
+//! represent the targets. The demo either runs and verifies a series of failures, or opens a shell.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod site;
@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use harness::ha::{Cluster, Etcd, Fencing, GroupShape, Shape};
 
-/// Groups with their homes: each is a pool and a target in it.
+/// Each group's root, home host and failover host. A group consists of a pool and one target.
 const GROUPS: [(&str, &str, &str); 4] = [
     ("pool-mdt0", "mds1", "mds2"),
     ("pool-mdt1", "mds2", "mds1"),
@@ -21,10 +21,11 @@ fn main() -> ExitCode {
     if std::env::args().skip(1).eq(["--disks"]) {
         return site::open_with_disks();
     }
-    harness::demo::run("demo_ha.sh", "all starts and stops on the servers", story::tell, site::open)
+    harness::demo::run("demo_ha.sh", "every start and stop of a resource", story::run, site::open)
 }
 
-/// The cluster, with every group at home; with three managers if `with_etcd`, of which mgmt1 leads.
+/// Starts the cluster and waits until every group runs on its home host. With `with_etcd`, it starts three
+/// managers, of which mgmt1 is the leader.
 fn start(with_etcd: bool) -> (Cluster, Option<Etcd>) {
     let mut shape = Shape::hosts(0).set("detection_time", "1500ms").set("agent_grace", "1s");
     shape.hosts = ["mds1", "mds2", "oss1", "oss2"].map(|host| (host.to_owned(), Fencing::Test)).to_vec();

@@ -1,4 +1,4 @@
-//! A cluster to try things on: servers may crash, and boot when they are powered on.
+//! Interactive demo clusters, whose servers can crash and which boot when they are powered on.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use harness::demo::{Shell, end_with_everything};
 use harness::ha::{Cluster, Fencing, Shape};
 use harness::{Programs, write_program};
 
-/// What is said in the beginning: what runs, and what to type first.
+/// The introduction for `--shell`. `tests/harness/tests/demo.rs` runs the suggested commands.
 const GREETING: &str = "\
 Four servers in two pairs, and a manager. Try first:
   coordinatool-client ha status                what runs where
@@ -17,8 +17,8 @@ Four servers in two pairs, and a manager. Try first:
   coordinatool-client ha failback --onto oss2  and has its target back
 `exit` ends it all. More to try: docs/ha/install.md";
 
-/// The same for `--disks`.
-const WITH_DISKS: &str = "\
+/// The introduction for `--disks`.
+const DISKS_GREETING: &str = "\
 Two servers with five blank disks, a client, and a manager. Try first:
   coordinatool-client ha discover --devices demo        drafts ha.d/demo.yaml
   coordinatool-client fs create demo                    formats and mounts its targets
@@ -28,15 +28,15 @@ Two servers with five blank disks, a client, and a manager. Try first:
   coordinatool-client fs show demo
 `exit` ends it all. More to try: docs/ha/file-systems.md";
 
-/// Opens it, and ends with the shell.
+/// Starts the cluster and runs a shell until the user exits.
 pub fn open() -> ExitCode {
     println!("Starting ...");
     shell(super::start(false).0, GREETING)
 }
 
-/// The same with two servers that have nothing but blank disks.
+/// Like [`open`], with two servers that have only blank disks.
 pub fn open_with_disks() -> ExitCode {
-    end_with_everything().expect("signals can be caught");
+    end_with_everything().expect("cannot install the signal handlers");
     println!("Starting ...");
     let mut shape = Shape::hosts(0).set("detection_time", "3s").set("agent_grace", "1s");
     let hosts = ["server1", "server2"];
@@ -46,7 +46,7 @@ pub fn open_with_disks() -> ExitCode {
         cluster.add_disk(size, &hosts);
     }
     let programs = cluster.directory().join("bin");
-    std::fs::create_dir_all(&programs).expect("a directory can be made");
+    std::fs::create_dir_all(&programs).expect("cannot create a directory");
     let on = format!(
         "#!/bin/sh\nhosts='{}/hosts'\n[ $# -gt 1 ] && [ -d \"$hosts/$1\" ] && PATH=$hosts/$1/bin:$PATH && shift && exec \"$@\"\n\
          echo \"Usage: on HOST COMMAND, with one of\" $(ls \"$hosts\") >&2\nexit 2\n",
@@ -56,7 +56,7 @@ pub fn open_with_disks() -> ExitCode {
     cluster.start_agents();
     cluster.start_manager();
     cluster.wait_connected();
-    shell(cluster, WITH_DISKS)
+    shell(cluster, DISKS_GREETING)
 }
 
 fn shell(mut cluster: Cluster, greeting: &str) -> ExitCode {
@@ -64,7 +64,7 @@ fn shell(mut cluster: Cluster, greeting: &str) -> ExitCode {
     let programs = directory.join("bin");
     let crashes = directory.join("crash");
     for directory in [&programs, &crashes] {
-        std::fs::create_dir_all(directory).expect("a directory can be made");
+        std::fs::create_dir_all(directory).expect("cannot create a directory");
     }
     let crash = format!(
         "#!/bin/sh\nup='{}'\n[ -f \"$up/$1\" ] && : >'{}'/\"$1\" && exit\n\
@@ -82,15 +82,15 @@ fn shell(mut cluster: Cluster, greeting: &str) -> ExitCode {
     std::thread::scope(|scope| {
         let shell = scope.spawn(|| shell.run(&directory));
         while !shell.is_finished() {
-            play(&mut cluster);
+            simulate_servers(&mut cluster);
             std::thread::sleep(Duration::from_millis(50));
         }
         shell.join().unwrap_or(ExitCode::FAILURE)
     })
 }
 
-/// Servers do what machines do: they die when they should crash, and boot when they were powered on.
-fn play(cluster: &mut Cluster) {
+/// Simulates the hardware: powers off the servers named by `crash`, and boots those that were powered on.
+fn simulate_servers(cluster: &mut Cluster) {
     for host in cluster.host_names() {
         if std::fs::remove_file(cluster.directory().join("crash").join(&host)).is_ok() {
             cluster.power_off(&host);

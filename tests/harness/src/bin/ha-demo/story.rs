@@ -1,18 +1,18 @@
-//! The main job, told and proved: a server dies, another hangs, one comes back, the manager is killed. What was done is read
-//! in the end from what the resource agents wrote down themselves.
+//! The scripted HA demo: a server crashes, another hangs, one returns, and the manager is killed. The result
+//! is verified against the resource agents' own records.
 
 use std::process::{ExitCode, Stdio};
 
 use harness::demo::{self, Step};
 use harness::ha::{Cluster, Etcd, Record};
 
-/// Does all of it, and lists starts and stops at the end if `verbose`.
-pub fn tell(verbose: bool) -> ExitCode {
-    let step = Step::begin("four servers boot", 1);
+/// Runs the demo. With `verbose`, lists all starts and stops at the end.
+pub fn run(verbose: bool) -> ExitCode {
+    let step = Step::begin("starting four servers", 1);
     let (mut cluster, etcd) = super::start(Etcd::is_installed());
-    step.end("Four servers in two pairs: each runs its own target, and could run its partner's");
+    step.end("Four simulated servers run in two failover pairs, each with one Lustre target");
     show(&cluster, &["status"]);
-    run(&mut cluster);
+    fail_servers(&mut cluster);
     if etcd.is_some() {
         kill_the_leader(&mut cluster);
     } else {
@@ -21,44 +21,44 @@ pub fn tell(verbose: bool) -> ExitCode {
     summary(&cluster, verbose)
 }
 
-/// Shows what an administrator sees.
+/// Runs a `ctool ha` command and prints it with its output.
 fn show(cluster: &Cluster, arguments: &[&str]) {
     let mut command = cluster.client_command(arguments);
     command.stdout(Stdio::inherit());
-    demo::show(&format!("coordinatool-client ha {}", arguments.join(" ")), &mut command);
+    demo::show(&format!("ctool ha {}", arguments.join(" ")), &mut command);
 }
 
-fn run(cluster: &mut Cluster) {
-    let step = Step::begin("oss2 dies", 1);
+fn fail_servers(cluster: &mut Cluster) {
+    let step = Step::begin("crashing oss2", 1);
     cluster.kill_agent("oss2");
     cluster.wait_placed(&[("pool-ost0", "oss1"), ("pool-ost1", "oss1")]);
-    step.end("oss2 died, and oss1 runs both targets: users waited so long, and nobody was called");
+    step.end("oss2 crashed. The manager fenced it and started its target on oss1");
     show(cluster, &["events", "-n", "8"]);
 
-    let step = Step::begin("mds1 hangs", 1);
+    let step = Step::begin("freezing mds1", 1);
     cluster.pause_agent("mds1");
     cluster.wait_placed(&[("pool-mdt0", "mds2"), ("pool-mdt1", "mds2")]);
-    step.end("mds1 hung, and might still have written: it was powered off before mds2 took over");
+    step.end("mds1 hung. The manager powered it off before mds2 took over: no double mount");
     show(cluster, &["status"]);
 
-    let step = Step::begin("oss2 boots", 1);
+    let step = Step::begin("booting oss2", 1);
     cluster.start_agent("oss2");
     cluster.wait_host("oss2", "connected");
-    step.end("oss2 boots, and waits: its target moves back when you say so");
+    step.end("oss2 is back. Its target stays on oss1 until you request the failback");
     show(cluster, &["failback", "--onto", "oss2"]);
 }
 
 fn kill_the_leader(cluster: &mut Cluster) {
-    let step = Step::begin("the leading manager and oss1 die together", 1);
+    let step = Step::begin("killing the leading manager and oss1", 1);
     cluster.manager("mgmt1").kill();
     cluster.power_off("oss1");
     cluster.wait_placed(&[("pool-ost0", "oss2"), ("pool-ost1", "oss2")]);
-    step.end("The leading manager was killed along with oss1: a standby took over, and failed it over");
+    step.end("The leading manager and oss1 died together. A standby moved the targets to oss2");
     show(cluster, &["status"]);
 }
 
 fn restart_the_manager(cluster: &mut Cluster) {
-    let step = Step::begin("the manager is killed", 1);
+    let step = Step::begin("killing the manager", 1);
     let before = count(cluster, "start");
     cluster.crash_manager();
     cluster.wait_placed(&[
@@ -67,12 +67,12 @@ fn restart_the_manager(cluster: &mut Cluster) {
         ("pool-ost0", "oss1"),
         ("pool-ost1", "oss2"),
     ]);
-    assert_eq!(count(cluster, "start"), before, "a restart of the manager starts nothing");
-    step.end("The manager was killed and started again, and nothing moved: upgrade it at any time");
-    println!("With etcd and etcdctl installed, this shows three managers, and kills the one that leads.");
+    assert_eq!(count(cluster, "start"), before, "a manager restart must not start any resource");
+    step.end("The manager was killed and restarted. No target moved, so upgrades are safe");
+    println!("Install etcd and etcdctl to see a standby manager take over instead.");
 }
 
-/// How often something was done to a resource.
+/// Returns the number of finished resource agent calls with this action.
 fn count(cluster: &Cluster, what: &str) -> usize {
     cluster.history().iter().filter(|record| record.what == what && record.code != "begin").count()
 }
@@ -88,13 +88,18 @@ fn summary(cluster: &Cluster, verbose: bool) -> ExitCode {
     let doubles = cluster.doubles();
     if doubles.is_empty() {
         println!(
-            "\nAll right: in {} starts and {} stops no target was ever on two servers, by the\nresource agents' own record.\n\nTry it yourself: tests/demo_ha.sh --shell",
+            "\nSuccess: {} starts and {} stops, and no target was ever active on two \
+                 servers\n(verified against the resource agents' own records).\n\nTry it yourself: \
+                 tests/demo_ha.sh --shell",
             count(cluster, "start"),
             count(cluster, "stop"),
         );
         ExitCode::SUCCESS
     } else {
-        println!("\nStarted twice: {doubles:?}; see {}", cluster.directory().display());
+        println!(
+            "\nFAILED: a resource was started twice: {doubles:?}; see {}",
+            cluster.directory().display()
+        );
         ExitCode::FAILURE
     }
 }

@@ -1,5 +1,6 @@
-//! Hierarchical storage management on one machine, without Lustre: an embedded Lustre, the daemon, and two movers that run an
-//! unmodified copytool. Tells what happens and proves it, or leaves a person in a shell with all of it.
+//! Demonstrates hierarchical storage management on one machine without Lustre: an embedded Lustre, the
+//! daemon, and two movers with an unmodified copytool. The demo either runs and verifies a workload, or opens
+//! a shell.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod site;
@@ -9,5 +10,5 @@ mod summary;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    harness::demo::run("demo.sh", "each file's content and requests", story::tell, site::open)
+    harness::demo::run("demo.sh", "each file's checksum and requests", story::run, site::open)
 }

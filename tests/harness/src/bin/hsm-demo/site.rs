@@ -1,4 +1,4 @@
-//! A site to try things on: two movers, users at work, and some things that need an administrator.
+//! The interactive HSM demo: two movers, simulated users, and two problems for the administrator to fix.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,9 +8,9 @@ use harness::demo::{PROJECTS, Shell, Users};
 use harness::{Ask, Daemon, Mover, MoverSettings, Request, Settings, Testbed, TestbedSettings, known};
 
 /// ENOSPC.
-const NO_SPACE: &str = "28";
+const ENOSPC: &str = "28";
 
-/// What is said in the beginning: what runs, and what to type first.
+/// The introduction for `--shell`. `tests/harness/tests/demo.rs` runs the suggested commands.
 const GREETING: &str = "\
 An embedded Lustre, a daemon, two movers, and users at work. Try first:
   coordinatool-client status                what needs somebody, and what helps
@@ -19,7 +19,7 @@ An embedded Lustre, a daemon, two movers, and users at work. Try first:
   coordinatool-client top                   who keeps the movers busy
 `exit` ends it all. More to try: \"Situations\" in docs/hsm/operations.md";
 
-/// Opens it, and ends with the shell.
+/// Starts the site and runs a shell until the user exits.
 pub fn open() -> ExitCode {
     println!("Starting ...");
     let bed = TestbedSettings::new("demo").mounts(3).start();
@@ -31,15 +31,17 @@ pub fn open() -> ExitCode {
     for (mdt, project) in PROJECTS.iter().enumerate() {
         bed.lustre().make_directory(project, mdt);
     }
-    let _reader = strand_a_reader(&bed, &daemon);
+    let _reader = block_a_reader(&bed, &daemon);
     fill_an_archive(&bed, &daemon);
-    // Slow enough to be seen at work.
+    // Slow the movers down, so that running requests are visible.
     let slow = |id, mount| MoverSettings::new(&bed, id, mount).archives(&[1]).argument("--delay-ms=2000");
     let _movers: [Mover<'_>; 2] = [slow("mover1", 1).start(&bed), slow("mover2", 2).start(&bed)];
     let _users = Users::start(&bed);
     daemon.wait_mover("mover1");
     daemon.wait_mover("mover2");
-    bed.wait("users want more than movers can do at once", || known(&daemon.status()) > 8);
+    bed.wait("the users have submitted more requests than the movers can run", || {
+        known(&daemon.status()) > 8
+    });
 
     let shell = Shell::new("coordinatool-demo", bed.directory())
         .programs(bed.mount(0).join(".lustre/bin"))
@@ -50,44 +52,44 @@ pub fn open() -> ExitCode {
     shell.run(bed.mount(0))
 }
 
-/// Somebody reads a file whose copy is in archive 2, which nobody serves any more.
-fn strand_a_reader(bed: &Testbed, daemon: &Daemon<'_>) -> harness::Reader {
+/// Starts a read of a released file in archive 2, which no mover serves any more.
+fn block_a_reader(bed: &Testbed, daemon: &Daemon<'_>) -> harness::Reader {
     let mut mover = MoverSettings::new(bed, "mover3", 1).archives(&[2]).start(bed);
     let path = bed.mount(0).join("climate/run7");
-    fs::write(&path, "The results of run 7\n").expect("a file can be written");
+    fs::write(&path, "The results of run 7\n").expect("cannot write a demo file");
     let files = std::slice::from_ref(&path);
     bed.lustre().request(Ask::Archive, files, &Request { archive_id: Some(2), data: b"tag=run7".to_vec() });
     wait_ended(bed, 1);
     bed.lustre().request(Ask::Release, files, &Request::default());
     mover.stop();
-    bed.wait("the mover is forgotten", || daemon.mover_status("mover3").is_none());
+    bed.wait("the daemon has removed mover3", || daemon.mover_status("mover3").is_none());
     bed.lustre().read(&path)
 }
 
-/// Some archives fail, because the archive is full.
+/// Makes two archive requests fail with ENOSPC.
 fn fill_an_archive(bed: &Testbed, daemon: &Daemon<'_>) {
-    let mover = MoverSettings::new(bed, "mover2", 2).archives(&[1]).argument("--fail").argument(NO_SPACE);
+    let mover = MoverSettings::new(bed, "mover2", 2).archives(&[1]).argument("--fail").argument(ENOSPC);
     let mut mover = mover.start(bed);
     let paths = ["sample1", "sample2"].map(|name| bed.mount(0).join(PROJECTS[1]).join(name));
     for path in &paths {
-        fs::write(path, "ACGT\n").expect("a file can be written");
+        fs::write(path, "ACGT\n").expect("cannot write a demo file");
     }
     bed.lustre().request(Ask::Archive, &paths, &Request::data("tag=genome"));
     wait_ended(bed, 3);
     mover.stop();
-    bed.wait("the mover is forgotten", || daemon.mover_status("mover2").is_none());
+    bed.wait("the daemon has removed mover2", || daemon.mover_status("mover2").is_none());
 }
 
 fn wait_ended(bed: &Testbed, count: usize) {
-    bed.wait("requests have ended", || {
+    bed.wait("the requests have completed", || {
         bed.lustre().ledger().iter().filter(|entry| entry.has_ended()).count() == count
     });
 }
 
-/// A directory with the programs that a person types, each told where the embedded Lustre is.
+/// Creates a directory with the commands for the demo shell, wrapped to use the embedded Lustre.
 fn programs(bed: &Testbed) -> PathBuf {
     let directory = bed.directory().join("bin");
-    fs::create_dir_all(&directory).expect("a directory can be made");
+    fs::create_dir_all(&directory).expect("cannot create a directory");
     let program = |name: &str| bed.programs().path(name).display().to_string();
     let lustre = bed.liblustreapi().display();
     let client =
@@ -107,6 +109,6 @@ fn programs(bed: &Testbed) -> PathBuf {
     harness::write_program(&directory.join("coordinatool-client"), &client);
     harness::write_program(&directory.join("mover"), &mover);
     std::os::unix::fs::symlink(program("lustre-sim"), directory.join("lustre-sim"))
-        .expect("a link can be made");
+        .expect("cannot create a symbolic link");
     directory
 }

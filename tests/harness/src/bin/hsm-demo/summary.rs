@@ -1,49 +1,47 @@
-//! The summary: for each file its content before and after, and for each of its requests how it ended at the MDT.
+//! Verifies the demo's result: each file's content, and the result of each request at the MDT.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use harness::ledger::{Entry, Status};
 
-/// What a file's requests must have come to.
+/// The expected result of a file's requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expected {
-    /// All succeeded.
+    /// All requests succeeded.
     Success,
-    /// The archive was cancelled, the cancel acknowledged.
+    /// The archive request was cancelled, and the cancel request completed.
     Cancelled,
 }
 
 /// One file of the demo.
 pub struct Row {
-    /// Where it is.
     pub path: PathBuf,
-    /// `0x200000402:0x1:0x0`.
+    /// The FID, such as `0x200000402:0x1:0x0`.
     pub fid: String,
-    /// Digest of the content when it was written.
+    /// The SHA-256 digest of the original content.
     pub before: String,
-    /// What its requests must have come to.
     pub expected: Expected,
-    /// How many requests there must be.
+    /// The expected number of requests.
     pub requests: usize,
 }
 
-/// SHA-256 of files, by `sha256sum`.
+/// Returns the SHA-256 digest of each file, using `sha256sum`.
 pub fn digests(paths: &[PathBuf]) -> Vec<String> {
-    let output = Command::new("sha256sum").arg("--").args(paths).output().expect("sha256sum can be run");
+    let output = Command::new("sha256sum").arg("--").args(paths).output().expect("cannot run sha256sum");
     assert!(output.status.success(), "sha256sum: {}", String::from_utf8_lossy(&output.stderr));
     let text = String::from_utf8_lossy(&output.stdout);
     text.lines().map(|line| line.trim_start_matches('\\')[..64].to_owned()).collect()
 }
 
-/// Gives what is wrong; prints the table if `verbose`.
+/// Returns a description of each failed check. With `verbose`, also prints a table of all files.
 pub fn check(root: &Path, rows: &[Row], ledger: &[Entry], verbose: bool) -> Vec<String> {
-    let mut wrong = Vec::new();
+    let mut problems = Vec::new();
     let paths: Vec<PathBuf> = rows.iter().map(|row| row.path.clone()).collect();
     let after = digests(&paths);
     if verbose {
         println!(
-            "\n{:<20} {:<22} {:<12}   {:<12} {:<7} requests and their ends at the MDT",
+            "\n{:<20} {:<22} {:<12}   {:<12} {:<7} requests and their results at the MDT",
             "file", "FID", "before", "after", "content"
         );
     }
@@ -51,16 +49,16 @@ pub fn check(root: &Path, rows: &[Row], ledger: &[Entry], verbose: bool) -> Vec<
         let name = row.path.strip_prefix(root).unwrap_or(&row.path).display().to_string();
         let same = *after == row.before;
         if !same {
-            wrong.push(format!("{name}: the content is not what was written"));
+            problems.push(format!("{name}: the content differs from the original"));
         }
         let entries: Vec<&Entry> = ledger.iter().filter(|entry| entry.fid == row.fid).collect();
         if entries.len() != row.requests {
-            wrong.push(format!("{name}: {} requests instead of {}", entries.len(), row.requests));
+            problems.push(format!("{name}: {} requests instead of {}", entries.len(), row.requests));
         }
         let ends: Vec<String> = entries.iter().map(|entry| end(entry)).collect();
         for entry in entries {
-            if !is_right(entry, row.expected) {
-                wrong.push(format!("{name}: {}", end(entry)));
+            if !is_expected(entry, row.expected) {
+                problems.push(format!("{name}: {}", end(entry)));
             }
         }
         if verbose {
@@ -75,7 +73,7 @@ pub fn check(root: &Path, rows: &[Row], ledger: &[Entry], verbose: bool) -> Vec<
             );
         }
     }
-    wrong
+    problems
 }
 
 fn end(entry: &Entry) -> String {
@@ -92,7 +90,7 @@ fn end(entry: &Entry) -> String {
     }
 }
 
-fn is_right(entry: &Entry, expected: Expected) -> bool {
+fn is_expected(entry: &Entry, expected: Expected) -> bool {
     match (expected, entry.action.as_str()) {
         (Expected::Cancelled, "ARCHIVE") => entry.status == Status::Cancelled,
         (Expected::Cancelled, "CANCEL") => entry.has_ended(),
