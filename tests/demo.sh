@@ -9,5 +9,5 @@ cd "$(dirname "$0")/.."
 . tests/demo_build.sh
 build coordinatool/hsm-daemon,coordinatool/hsm-client \
 	coordinatool-preload lustre-sim lustre-sim-liblustreapi lustre-sim-copytool -- \
-	coordinatool coordinatool-client lustre-sim lustre-sim-copytool hsm-demo
+	coordinatool coordinatool-client ctool lustre-sim lustre-sim-copytool hsm-demo
 exec "$programs/hsm-demo" "$@"

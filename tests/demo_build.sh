@@ -4,7 +4,7 @@
 # shellcheck shell=bash
 
 # For --help, print the header comment of the calling script without building anything.
-case " $* " in *" --help "* | *" -h "*) sed -n '2,/^set/{/^set/d;s/^# //;p}' "tests/${0##*/}"; exit ;; esac
+case " $* " in *" --help "* | *" -h "*) sed -n '2,/^set/{/^set/d;s/^# \?//;p}' "tests/${0##*/}"; exit ;; esac
 
 build() {
 	local missing=() options=() roles=$1

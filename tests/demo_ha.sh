@@ -11,5 +11,5 @@ cd "$(dirname "$0")/.."
 site=()
 [[ ${1-} == --disks ]] && site=(lustre-sim-site)
 build coordinatool/daemon,coordinatool/agent,coordinatool/client "${site[@]}" -- \
-	coordinatool coordinatool-agent coordinatool-client halo ha-demo "${site[@]}"
+	coordinatool coordinatool-agent coordinatool-client ctool halo ha-demo "${site[@]}"
 exec "$programs/ha-demo" "$@"

@@ -6,7 +6,7 @@
 #     --shots DIR        save light, dark and phone screenshots of each page and exit (needs chromedriver)
 #     --dashboard FILE   save the README's screenshot (docs/web/dashboard.png) and exit (needs chromedriver)
 set -euo pipefail
-case " $* " in *" --help "* | *" -h "*) sed -n '2,/^set/{/^set/d;s/^# //;p}' "$0"; exit ;; esac
+case " $* " in *" --help "* | *" -h "*) sed -n '2,/^set/{/^set/d;s/^# \?//;p}' "$0"; exit ;; esac
 top=$(dirname "$0")/..
 cargo build --manifest-path "$top/Cargo.toml" --workspace --lib --bins --example demo-site
 exec "${CARGO_TARGET_DIR:-$top/target}/debug/examples/demo-site" "$@"

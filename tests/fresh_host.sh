@@ -21,7 +21,7 @@ built=$(realpath -m "${CARGO_TARGET_DIR:-target}")/debug
 
 debian=$cache/debian-12
 if [[ ! -d $debian ]]; then
-	echo "Getting a minimal Debian 12 ..."
+	echo "Downloading a minimal Debian 12 ..."
 	if ! command -v debootstrap >/dev/null; then
 		# debootstrap is a script, so unpacking the package is enough.
 		(cd "$cache" && apt-get -qq download debootstrap && dpkg-deb -x debootstrap_*.deb .)
@@ -78,7 +78,7 @@ RequiresMountsFor=/mnt/lustre
 [Service]
 ExecStart=/usr/sbin/lustre-sim serve --root /mnt/lustre --mount /mnt/lustre2
 END
-start() { # as process 1 of the host
+start() { # runs as process 1 of the container
 	mount --bind "$root" "$root"
 	cd "$root"
 	mount -t proc proc proc
@@ -109,11 +109,11 @@ on_host() {
 	nsenter -t "$boot" -m -u -i -n -p -C -- \
 		env -i HOME=/root PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LUSTRE_SIM_ROOT=/mnt/lustre "$@"
 }
-within() { # SECONDS COMMAND...: until it succeeds
+within() { # SECONDS COMMAND...: retries the command until it succeeds
 	local end=$((SECONDS + $1))
 	shift
 	until "$@"; do
-		((SECONDS < end)) || { echo "not in time: $*" >&2; return 1; }
+		((SECONDS < end)) || { echo "timed out waiting for: $*" >&2; return 1; }
 		sleep 0.2
 	done
 }
@@ -149,12 +149,12 @@ while IFS= read -r line; do
 	fi
 done <README.md
 
-echo "What the README does not type ..."
+echo "Running the checks that go beyond the README ..."
 git ls-files -z packaging conf systemd docs tests/fresh_host_checks.sh tests/acceptance tests/ha_agents '*.md' 'LICENSE*' |
 	tar --null --files-from=- -cf - | tar -xf - -C "$root/root/tree"
 on_host timeout 300 bash /root/tree/tests/fresh_host_checks.sh </dev/null
 echo "The README's installation works on a fresh host."
 
-echo "The acceptance suite, on the embedded Lustre ..."
+echo "Running the acceptance suite on the embedded Lustre ..."
 on_host bash -c 'cd /root/packages/deb && dpkg -i coordinatool{,-client,-lib,-agent}_*.deb' >/dev/null
 on_host timeout 1800 /root/tree/tests/acceptance/embedded/run.sh </dev/null

@@ -5,15 +5,25 @@ set -euo pipefail
 cd /root/packages
 
 fail() { echo "$*" >&2; exit 1; }
-within() { # SECONDS COMMAND...: until it succeeds
+within() { # SECONDS COMMAND...: retries the command until it succeeds
 	local end=$((SECONDS + $1))
 	shift
 	until "$@" &>/dev/null; do
-		((SECONDS < end)) || fail "not in time: $*"
+		((SECONDS < end)) || fail "timed out waiting for: $*"
 		sleep 0.2
 	done
 }
 daemon=coordinatool@mnt-lustre mover=coordinatool-mover@mnt-lustre
+
+# The client package installs ctool with its man page and shell completions.
+ctool --version >/dev/null || fail "ctool is not installed"
+within 30 ctool status
+compgen -G '/usr/share/man/man1/ctool.1*' >/dev/null || fail "the man page of ctool is not installed"
+bash -c '. /usr/share/bash-completion/completions/ctool && complete -p ctool' >/dev/null ||
+	fail "the bash completion of ctool is not installed or does not load"
+for completion in zsh/vendor-completions/_ctool fish/vendor_completions.d/ctool.fish; do
+	[[ -s /usr/share/$completion ]] || fail "/usr/share/$completion is not installed"
+done
 
 # Restored files have their original content, even if the daemon restarts between release and restore.
 mkdir /mnt/lustre/files
@@ -32,7 +42,7 @@ systemctl reload $daemon
 # Only root on this host may lock the daemon.
 coordinatool-client --lock
 coordinatool-client --unlock
-[[ $(coordinatool-client -H localhost --lock 2>&1) == *"not permitted"* ]] || fail "anybody may lock the daemon"
+[[ $(coordinatool-client -H localhost --lock 2>&1) == *"not permitted"* ]] || fail "a client on the plain TCP port may lock the daemon"
 
 # A mover stops cleanly, and does not start without its library.
 systemctl stop $mover
@@ -41,7 +51,7 @@ library=$(dpkg -L coordinatool-lib | grep '\.so$')
 mv "$library" .
 ! systemctl start $mover || fail "the mover started without its library"
 mv "${library##*/}" "$library"
-within 30 systemctl is-active $mover # by itself
+within 30 systemctl is-active $mover # systemd restarts it
 
 # Run two movers for one mount, as described in libcoordinatool_client(7).
 cp /usr/lib/systemd/system/coordinatool-mover@.service /etc/systemd/system/coordinatool-mover2@.service
@@ -89,11 +99,11 @@ within 60 runs
 sleeper=$(cat /run/sleeper.pid)
 systemctl restart coordinatool-agent coordinatool-ha
 within 60 runs
-{ kill -0 "$sleeper" && [[ $(cat /run/sleeper.pid) == "$sleeper" ]]; } || fail "a restart of the agent touched what runs"
-said() { journalctl -q -o cat -t job@fresh-host | grep ' nobody$'; }
-within 30 said
-read -r job _ < <(said)
-{ kill -0 "$job" && systemctl -q is-active gateway; } || fail "a unit and a command do not run on"
+{ kill -0 "$sleeper" && [[ $(cat /run/sleeper.pid) == "$sleeper" ]]; } || fail "restarting the agent disturbed a running resource"
+job_output() { journalctl -q -o cat -t job@fresh-host | grep ' nobody$'; }
+within 30 job_output
+read -r job _ < <(job_output)
+{ kill -0 "$job" && systemctl -q is-active gateway; } || fail "the systemd unit or the exec resource is not running"
 coordinatool-client ha stop unit >/dev/null
 within 30 test ! -e "/proc/$job"
 ! systemctl -q is-active gateway || fail "the unit was not stopped"
@@ -101,12 +111,12 @@ systemctl stop coordinatool-agent coordinatool-ha
 
 # The observer collects and serves metrics.
 systemctl start coordinatool-observer
-has_figures() {
+serves_metrics() {
 	exec 3<>/dev/tcp/127.0.0.1/32221
 	printf 'GET /metrics HTTP/1.0\r\n\r\n' >&3
 	grep 'coordinatool_observer_age_seconds{source="storage"}' <&3
 }
-within 30 has_figures
+within 30 serves_metrics
 
 # The web UI queries the observer. It runs as its own user and must be able to read accounts that root
 # created.
@@ -116,7 +126,7 @@ echo correct horse | coordinatool-web user add anna --role administrator
 systemctl start coordinatool-web
 token=$(coordinatool web user add cron --token)
 page() { curl -fsS --noproxy '*' --cacert /var/lib/coordinatool-web/tls/ca.crt "${@:2}" "https://localhost:8043$1"; }
-page /login -d 'name=anna&password=correct+horse' || fail "the page lets nobody in"
+page /login -d 'name=anna&password=correct+horse' || fail "cannot log in to the web UI"
 shows_this_host() { page /servers --oauth2-bearer "$token" | grep 'Lustre is not loaded'; }
 within 60 shows_this_host
 systemctl stop coordinatool-web coordinatool-observer
@@ -124,7 +134,7 @@ dpkg --purge coordinatool-web >/dev/null
 
 # A package installs its own configuration file only if none exists.
 conf=/etc/coordinatool.conf
-grep -qx 'plain_role mover' $conf || fail "a first installation lets anybody lock"
+grep -qx 'plain_role mover' $conf || fail "a first installation does not set plain_role mover"
 dpkg --purge coordinatool >/dev/null
 [[ ! -e $conf ]] || fail "purging leaves the configuration"
 
@@ -163,7 +173,7 @@ for how in "dpkg deb/coordinatool_*.deb old.deb" "rpm rpm/coordinatool-[0-9]*.rp
 	# shellcheck disable=SC2086,SC2116 # Expands the patterns.
 	read -r how ours old <<<"$(echo $how)"
 	"${how}_install" "$ours"
-	grep -qx 'plain_role mover' $conf || fail "$how: a first installation lets anybody lock"
+	grep -qx 'plain_role mover' $conf || fail "$how: a first installation does not set plain_role mover"
 	"${how}_remove"
 	"${how}_install" "$old"
 	kept "$how" "$ours" '#plain_role admin'
@@ -186,8 +196,8 @@ export PREFIX=/usr/local
 systemctl start $daemon
 [[ $(readlink "/proc/$(systemctl show -P MainPID $daemon)/exe") == /usr/local/bin/coordinatool ]] || fail "the unit starts another program"
 LD_PRELOAD=libcoordinatool_client.so grep -q '/usr/local/.*libcoordinatool_client' /proc/self/maps || fail "the loader does not find the library"
-! ../tree/packaging/install.sh --uninstall || fail "what runs was taken away"
+! ../tree/packaging/install.sh --uninstall || fail "--uninstall succeeded while the daemon was running"
 systemctl stop $daemon
 ../tree/packaging/install.sh --uninstall
 [[ $(files | diff before - | grep '^[<>]' | grep -v /var/lib/coordinatool | xargs) == "> /etc/coordinatool-web/web.conf > /etc/coordinatool.conf > /etc/sysconfig/coordinatool > /etc/sysconfig/coordinatool-mover" ]] ||
-	fail "--uninstall leaves more or less than the configuration: $(files | diff before -)"
+	fail "--uninstall must leave exactly the configuration files: $(files | diff before -)"

@@ -16,7 +16,7 @@ for kind in "${kinds[@]}"; do
 	case $kind in
 	deb) command -v dh >/dev/null || need+=(debhelper dpkg-dev) ;;
 	rpm) command -v rpmbuild >/dev/null || need+=(rpm) ; command -v cpio >/dev/null || need+=(cpio) ;;
-	*) echo "$0: what is \`$kind\`?" >&2; exit 2 ;;
+	*) echo "$0: unknown package format \`$kind\`; use deb or rpm" >&2; exit 2 ;;
 	esac
 done
 if ((${#need[@]})); then
@@ -48,20 +48,20 @@ for kind in "${kinds[@]}"; do
 	done
 	[[ $(find "$work/$kind" -maxdepth 1 -name "*.$kind" | wc -l) == 6 ]] || fail "there should be six packages"
 
-	for program in coordinatool coordinatool-client coordinatool-agent coordinatool-observer coordinatool-web halo; do
+	for program in coordinatool coordinatool-client ctool coordinatool-agent coordinatool-observer coordinatool-web halo; do
 		"$root/usr/bin/$program" --version >/dev/null || fail "$program does not run"
 	done
 	[[ $("$root/usr/bin/lhsmd_coordinatool" --version) == "$("$root/usr/bin/coordinatool" --version)" ]] ||
 		fail "lhsmd_coordinatool is not the daemon"
 	COORDINATOOL_CONF=$root/usr/share/coordinatool/coordinatool.conf "$root/usr/bin/coordinatool" --lustre none --fsname testfs0 --check-config \
-		>/dev/null || fail "the sample configuration is refused"
+		>/dev/null || fail "the sample configuration is rejected"
 	library=$(find "$root/usr" -name libcoordinatool_client.so)
-	{ [[ -n $library ]] && LD_PRELOAD=$library /bin/true; } || fail "the movers' library cannot be loaded"
+	{ [[ -n $library ]] && LD_PRELOAD=$library /bin/true; } || fail "cannot load the preload library"
 
 	for program in "$root"/usr/bin/* "$library"; do
 		sections=$(readelf -S "$program")
 		[[ $sections != *.debug_info* && $sections == *.symtab* ]] ||
-			fail "${program##*/} should have the names of functions, and no more debug information"
+			fail "${program##*/} should have a symbol table and no debug information"
 	done
 
 	# Verify every unit and the program that it starts, using a mock mount unit. Then check that all man pages
@@ -71,7 +71,7 @@ for kind in "${kinds[@]}"; do
 	for unit in "$root"/usr/lib/systemd/system/*.service; do
 		sed "s|/usr/bin/coordinatool|$root&|" "$unit" >"$work/$kind/units/${unit##*/}"
 		unit=${unit##*/}
-		SYSTEMD_UNIT_PATH=$work/$kind/units: systemd-analyze --man=no verify "${unit/@/@mnt-lustre}" || fail "$unit is not sound"
+		SYSTEMD_UNIT_PATH=$work/$kind/units: systemd-analyze --man=no verify "${unit/@/@mnt-lustre}" || fail "systemd-analyze rejects $unit"
 	done
 	for page in docs/reference/man/*; do
 		ls "$root/usr/share/man/man${page##*.}/${page##*/}"* >/dev/null || fail "${page##*/} is not installed"
@@ -79,13 +79,13 @@ for kind in "${kinds[@]}"; do
 	for unit in systemd/*.service; do
 		[[ -f $root/usr/lib/systemd/system/${unit##*/} ]] || fail "${unit##*/} is not installed"
 	done
-	bash -n "$root/usr/share/bash-completion/completions/coordinatool-client" || fail "the completions are no script"
+	bash -n "$root/usr/share/bash-completion/completions/coordinatool-client" || fail "the bash completion has a syntax error"
 	zsh=site-functions
-	[[ $kind == rpm ]] || zsh=vendor-completions # as Debian's zsh looks for them
-	[[ -s $root/usr/share/zsh/$zsh/_coordinatool-client ]] || fail "zsh does not find the completions"
+	[[ $kind == rpm ]] || zsh=vendor-completions # Debian's zsh uses this directory
+	[[ -s $root/usr/share/zsh/$zsh/_coordinatool-client ]] || fail "the zsh completion is not installed"
 	if [[ $kind == rpm ]]; then
 		# The C version is numbered from 0.4. Without the epoch, rpm would consider this package older.
 		[[ $(rpm -qp --qf '%{EPOCH}' "$work"/rpm/coordinatool-lib-*.rpm) == 1 ]] || fail "the epoch is missing"
 	fi
-	echo "$kind: six packages built, unpacked and tried"
+	echo "$kind: six packages built, unpacked and tested"
 done

@@ -13,17 +13,17 @@ cp tests/data/units/*.* "$units"
 for unit in systemd/*.service; do
 	sed 's|^\(Exec[A-Za-z]*=\).*|\1/bin/true|' "$unit" >"$units/${unit##*/}"
 done
-said=$(SYSTEMD_UNIT_PATH=$units: systemd-analyze --man=no --recursive-errors=yes verify "$units/server.target" 2>&1) || true
-if grep -i 'cycle' <<<"$said"; then
-	echo "the units form a circle" >&2
+report=$(SYSTEMD_UNIT_PATH=$units: systemd-analyze --man=no --recursive-errors=yes verify "$units/server.target" 2>&1) || true
+if grep -i 'cycle' <<<"$report"; then
+	echo "the units have an ordering cycle" >&2
 	exit 1
 fi
 for unit in coordinatool-ha coordinatool@; do
 	hidden=$(systemd-analyze --man=no security --offline=true --json=short "$units/$unit.service" | tr '{' '\n' |
 		grep -E '"json_field":"(PrivateDevices|ProtectClock|DeviceAllow|ProtectHome)"' | grep '"set":true') || true
 	if [[ -n $hidden ]]; then
-		printf '%s hides from fence agents what they need:\n%s\n' "$unit" "$hidden" >&2
+		printf 'the sandbox of %s hides files or devices that fence agents need:\n%s\n' "$unit" "$hidden" >&2
 		exit 1
 	fi
 done
-echo "no circle among ours, OpenZFS's and Lustre's units, and nothing hidden from fence agents"
+echo "units: no ordering cycle with OpenZFS and Lustre, and fence agents can reach their files and devices"

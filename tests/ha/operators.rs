@@ -108,8 +108,8 @@ fn a_dry_run_changes_nothing() {
         &["unmanage", "g0", "--dry-run"],
         &["power", "off", "h0", "--dry-run"],
     ] {
-        let said = run_ok(&cluster, arguments);
-        assert!(said.contains("h0") || said.contains("g0"), "{arguments:?}: {said}");
+        let printed = run_ok(&cluster, arguments);
+        assert!(printed.contains("h0") || printed.contains("g0"), "{arguments:?}: {printed}");
     }
     cluster.settle();
     let status = cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
@@ -140,7 +140,7 @@ fn a_failure_is_cleared() {
         cluster.behave(&format!("g0c.start.{host}"), &["code 6", "reason no such disk"]);
     }
     cluster.stop_by_hand("g0c");
-    cluster.wait("it is given up", |status| {
+    cluster.wait("g0 has failed and has an alert", |status| {
         status.group("g0").phase == "failed" && status.has_alert("g0", "g0c")
     });
     let shown = text(&cluster.client(&["history", "g0c"]));

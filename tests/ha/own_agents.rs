@@ -139,13 +139,13 @@ fn a_command_that_cannot_run_is_reported() {
     let Some(root) = ocf_root() else { return };
     let cluster = Cluster::start(pair(&root).group(resource("job", "exec", &[("command", "/nonexistent")])));
     cluster.wait("the failure is reported", |status| {
-        status.resource("job").failures.iter().any(|one| one.what.contains("ended at once"))
+        status.resource("job").failures.iter().any(|one| one.what.contains("exited immediately"))
     });
 }
 
 #[test]
 fn a_group_leaves_a_host_whose_network_is_down() {
-    for (kind, said) in [("lnet", "no interface of LNet is up"), ("site/score", "pingd is 0")] {
+    for (kind, reason) in [("lnet", "no LNet interface is up"), ("site/score", "pingd is 0")] {
         let Some(root) = ocf_root() else { return };
         let name = format!("net{}", std::process::id());
         let mut group = volume("ost");
@@ -158,7 +158,7 @@ fn a_group_leaves_a_host_whose_network_is_down() {
         cluster.command("hosts/h0/failback").unwrap();
         fs::write(root.join("h0.down"), "").unwrap();
         cluster.wait("the group has moved and an alert gives the reason", |status| {
-            status.runs_on("ost", "h1") && status.has_alert(&instances[0], said)
+            status.runs_on("ost", "h1") && status.has_alert(&instances[0], reason)
         });
         assert_eq!((lines(&root.join("mounts")), cluster.fenced()), (vec!["h1 ost".to_owned()], vec![]));
         fs::remove_file(root.join("h0.down")).unwrap();
@@ -216,7 +216,7 @@ fn resources_with_equal_unique_parameters_are_started_once() {
     let cluster = Cluster::start(pair(&root).group(volume("a")).group(at_home_on_h1(volume("b"))));
     cluster.wait("one group runs and the other has an alert", |status| {
         let phases = ["a", "b"].map(|name| status.group(name).phase.as_str());
-        phases.contains(&"running") && phases.contains(&"frozen") && status.has_alert("b", "the same as a")
+        phases.contains(&"running") && phases.contains(&"frozen") && status.has_alert("b", "duplicates a")
     });
     assert_eq!(lines(&root.join("mounts")).len(), 1);
 }

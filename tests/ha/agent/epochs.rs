@@ -6,7 +6,7 @@ use std::fs;
 use coordinatool_ha_model::ids::{Epoch, ManagerId};
 use coordinatool_ha_model::protocol::{Action, FromAgent, Refusal, Rejected, Seal, ToAgent};
 
-use super::player::{Agent, DONE, Manager};
+use super::support::{Agent, DONE, Manager};
 
 fn rejected(manager: &mut Manager) -> Rejected {
     let why = manager.wait("a rejection", |message| match message {

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use harness::{Programs, TestDirectory};
 
-use super::player::Agent;
+use super::support::Agent;
 
 #[test]
 fn only_configuration_errors_exit_with_64() {
@@ -26,8 +26,8 @@ fn only_configuration_errors_exit_with_64() {
         let mut command = Command::new(Programs::find_ha().path("coordinatool-agent"));
         command.env_remove("HALO_NET").env_remove("HALO_PORT").args(["--state-dir", &state]).args(options);
         let output = command.output().unwrap();
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(code), "{options:?}: {said}");
-        assert!(!said.is_empty(), "{options:?}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(code), "{options:?}: {stderr}");
+        assert!(!stderr.is_empty(), "{options:?}");
     }
 }

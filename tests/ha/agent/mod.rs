@@ -1,9 +1,9 @@
 //! Tests the agent as a real process, with mock managers that use its protocol.
 
+mod connections;
 mod epochs;
 mod exits;
 mod operations;
-mod player;
 mod restarts;
-mod strangers;
+mod support;
 mod tasks;

@@ -9,7 +9,7 @@ use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{Action, FromAgent, Refusal, ToAgent};
 use harness::{patience, poll};
 
-use super::player::{Agent, DONE, id};
+use super::support::{Agent, DONE, id};
 
 const MONITOR: Action = Action::Monitor { depth: 10, interval_ms: 3000 };
 

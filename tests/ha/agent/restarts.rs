@@ -8,7 +8,7 @@ use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{Action, FromAgent};
 use harness::{Programs, TestDirectory, patience, poll};
 
-use super::player::{Agent, DONE, Manager};
+use super::support::{Agent, DONE, Manager};
 
 fn wait_for_file(path: &str) {
     assert!(poll(patience(), || fs::metadata(path).ok()).is_some(), "{path} was not created");

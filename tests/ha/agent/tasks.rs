@@ -14,9 +14,9 @@ use coordinatool_ha_model::protocol::{Action, Finished, Operation};
 use harness::{TestDirectory, patience, poll, write_program};
 use serde::de::DeserializeOwned;
 
-use super::player::{Agent, DONE, Manager};
+use super::support::{Agent, DONE, Manager};
 
-/// The mock for every program. Each call first removes and runs the first line of `NAME.apply`. The file
+/// The mock for every program. Each call first removes and runs the first line of `NAME.does`. The file
 /// `dev/sdb` holds the output of `blkid`.
 const PROGRAM: &str = r#"#!/bin/sh
 cd "${0%/bin/*}"; name=${0##*/}
@@ -167,8 +167,8 @@ fn an_index_is_reused_only_after_our_own_mount_attempt() {
         ("exit 98\n", 98, false, "tried: false", "Unused"),
         ("exit 98\n", 98, false, "tried: false", "Unused"),
         ("exit 5\n", 5, false, "tried: true", "Unused"),
-        ("kill -9 $PPID; exit\n", -9, false, "tried: true", "not formatted again"),
-        ("exit 98\nexit 5\n", 5, true, "tried: true", "not formatted again"),
+        ("kill -9 $PPID; exit\n", -9, false, "tried: true", "refusing to reformat"),
+        ("exit 98\nexit 5\n", 5, true, "tried: true", "refusing to reformat"),
         ("exit 98\n", 0, true, "Registered", "Registered"),
     ] {
         server.write("mount.does", mounts);
@@ -189,10 +189,10 @@ fn an_index_is_reused_only_after_our_own_mount_attempt() {
 fn a_device_that_may_hold_data_is_not_formatted() {
     let mut server = Server::start("doubt");
     for (file, text, why) in [
-        ("dev/sdb", "PTTYPE=gpt\n", "/dev/sdb holds gpt"),
-        ("blkid.does", "exit 8\n", "/dev/sdb holds several signatures"),
-        ("blkid.does", "echo Input/output error >&2; exit 2\n", "/dev/sdb cannot be read"),
-        ("blkid.does", "rm dev/sdb; exit 2\n", "/dev/sdb cannot be read"),
+        ("dev/sdb", "PTTYPE=gpt\n", "/dev/sdb contains gpt"),
+        ("blkid.does", "exit 8\n", "/dev/sdb contains several signatures"),
+        ("blkid.does", "echo Input/output error >&2; exit 2\n", "cannot read /dev/sdb"),
+        ("blkid.does", "rm dev/sdb; exit 2\n", "cannot read /dev/sdb"),
         ("sys/block/sdb/ro", "1", "/dev/sdb is read-only"),
         ("proc/self/mountinfo", "1 1 8:16 / /data rw - xfs /dev/x rw", "in use: mounted on /data"),
         ("sys/block/sdb/device/wwid", "naa.5000c500a1b2c3d2", "/dev/sdb has the serial 5000c500a1b2c3d2"),
@@ -205,7 +205,7 @@ fn a_device_that_may_hold_data_is_not_formatted() {
     server.write("sys/block/sdb/device/wwid", "naa.5000c500a1b2c3d1");
     let inode = fs::metadata(server.root.join("dev/sdb")).unwrap().ino();
     server.write(&format!("sys/dev/block/inode {inode}/partition"), "1");
-    assert!(server.examine(&target("--ost")).contains("no such partition"));
+    assert!(server.examine(&target("--ost")).contains("a stale partition"));
     server.write("dev/sdb", "PART_ENTRY_NUMBER=1\n");
     assert_eq!(server.examine(&target("--ost")), "Blank");
     fs::remove_file(server.root.join("bin/mkfs.lustre")).unwrap();
@@ -218,7 +218,7 @@ fn offline_work_needs_the_right_target_and_leaves_it_unmounted() {
     let mut server = Server::start("offline");
     let tunefs = || offline(OfflineWork::Tunefs(vec!["--writeconf".to_owned()]));
     server.write("dev/sdb", "TYPE=ext4\nLABEL=fs-OST0002\n");
-    assert_eq!(server.change(tunefs()).1, "/dev/sdb holds fs-OST0002 (ext4), not fs-OST0001");
+    assert_eq!(server.change(tunefs()).1, "/dev/sdb contains fs-OST0002 (ext4), not the target fs-OST0001");
     assert_eq!(server.change(offline(OfflineWork::Check { repair: true })).0, 1);
     server.write("dev/sdb", "TYPE=ext4\nLABEL=fs=OST0001\n");
     server.write("proc/self/mountinfo", "1 1 0:61 / /mnt/a rw - lustre /dev/sdb rw");
@@ -229,7 +229,7 @@ fn offline_work_needs_the_right_target_and_leaves_it_unmounted() {
     let checks = [true, false, false].map(|repair| server.change(offline(OfflineWork::Check { repair })));
     assert_eq!(
         checks.map(|(code, reason)| format!("{code} {reason}")),
-        ["0 ", "4 e2fsck has found errors on /dev/sdb", "12 unsupported feature"]
+        ["0 ", "4 e2fsck found errors on /dev/sdb", "12 unsupported feature"]
     );
     assert_eq!(
         server.calls()[..3],
@@ -297,8 +297,8 @@ fn a_query_only_reads_and_its_answer_is_bounded() {
     assert_eq!(printed, Ok(Printed { code: 2, output: "a\n".to_owned(), errors: "b\n".to_owned() }));
     for (line, why) in [
         ("dl", "the limit is 409600"),
-        ("set_param a=1", "no question"),
-        ("--device dl cleanup", "no question"),
+        ("set_param a=1", "is not allowed in a query"),
+        ("--device dl cleanup", "is not allowed in a query"),
     ] {
         let refused = server.query::<Printed>(Query::Lctl(words(line))).unwrap_err();
         assert!(refused.contains(why), "{line}: {refused}");

@@ -123,7 +123,7 @@ fn fencing() {
         // Retry while the manager is still unfencing a host that has just connected.
         let done =
             poll(patience(), || match cluster.command_with("hosts/h1/power", &json!({"action": action})) {
-                Err(busy) if busy.contains("is being changed") => None,
+                Err(busy) if busy.contains("already in progress") || busy.contains("or unfenced") => None,
                 done => Some(done),
             });
         done.unwrap().unwrap()

@@ -48,7 +48,7 @@ fn fencing_fails_until_the_device_is_repaired() {
             .group("g1")
             .waits_for
             .iter()
-            .any(|what| what.contains("fencing h1 failed and is tried again: "))
+            .any(|what| what.contains("fencing h1 failed and will be retried: "))
     });
     assert_nothing_moved(&cluster);
     cluster.behave("fence.off.h1", &[]);
@@ -65,7 +65,7 @@ fn fencing_fails_and_the_operator_fences_manually() {
     cluster.behave("fence.off.h1", &["code 1"]);
     cluster.kill_agent("h1");
     cluster.wait("an alert reports a fencing retry", |status| {
-        status.has_alert("g1", "fencing h1 failed and is tried again: ")
+        status.has_alert("g1", "fencing h1 failed and will be retried: ")
     });
     assert_nothing_moved(&cluster);
     cluster.behave("fence.off.h1", &[]);
@@ -142,12 +142,13 @@ fn a_fence_agent_falsely_reports_off() {
     let cluster = at_home();
     cluster.behave("fence.off.h1", &["lie"]);
     let failure = cluster.command("hosts/h1/fence").unwrap_err();
-    assert!(failure.contains("its agent was heard after that"), "{failure}");
+    assert!(failure.contains("its agent sent a message afterwards"), "{failure}");
     assert_nothing_moved(&cluster);
     cluster.wait("an alert suggests a reset of h1", |status| {
-        status.alerts.iter().any(|alert| {
-            alert.object == "h1" && alert.command.as_deref() == Some("coordinatool-client ha reset h1")
-        })
+        status
+            .alerts
+            .iter()
+            .any(|alert| alert.object == "h1" && alert.command.as_deref() == Some("ctool ha reset h1"))
     });
 }
 
@@ -158,11 +159,11 @@ fn a_device_reports_a_live_host_as_off() {
     let mut cluster = running(Shape::pair().set("fence_monitor_interval", "1s"));
     std::fs::write(cluster.directory().join("says/h1"), "off\n").unwrap();
     cluster.wait("an alert reports the false power status", |status| {
-        status.has_alert("h1", "calls it off although it lives")
+        status.has_alert("h1", "reports the host as off although it is running")
     });
     cluster.kill_agent("h1");
     cluster.wait("an alert reports the untrusted fence devices", |status| {
-        status.has_alert("g1", "the fence devices of h1 are not believed")
+        status.has_alert("g1", "the fence devices of h1 are not trusted")
     });
     assert_nothing_moved(&cluster);
     assert_eq!(cluster.fenced(), NO_HOSTS);
@@ -182,7 +183,7 @@ fn one_of_two_devices_reports_a_live_host_as_off() {
     cluster.start_manager();
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
     cluster.wait("an alert reports the false power status", |status| {
-        status.has_alert("h1", "fence_liar calls it off although it lives")
+        status.has_alert("h1", "fence_liar reports the host as off although it is running")
     });
     cluster.kill_agent("h1");
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
@@ -214,7 +215,7 @@ fn the_wrong_plug() {
     cluster.wait_until("the fence agent is called", |cluster| !cluster.fenced().is_empty());
     cluster.pause_agent("h0");
     cluster
-        .wait("an alert suspects the wrong plug", |status| status.has_alert("h1", "is it the right plug?"));
+        .wait("an alert suspects the wrong plug", |status| status.has_alert("h1", "controls the right plug"));
     cluster.resume_agent("h0");
     cluster.resume_agent("h1");
     cluster.wait_connected();
@@ -227,11 +228,11 @@ fn the_wrong_plug() {
 fn a_host_has_no_fence_device() {
     let mut cluster = running(Shape::pair().fencing("h1", Fencing::None));
     cluster.wait("an alert reports the missing fence device", |status| {
-        status.has_alert("h1", "it has no fence device")
+        status.has_alert("h1", "the host has no fence device")
     });
     cluster.power_off("h1");
     cluster.wait("an alert suggests confirm-off", |status| {
-        status.has_alert("g1", "once you have seen that it is off: coordinatool-client ha confirm-off h1")
+        status.has_alert("g1", "h1 is powered off, run `ctool ha confirm-off h1`")
     });
     cluster.settle();
     assert!(cluster.manager_ended().is_none());
@@ -265,7 +266,7 @@ fn a_server_and_its_bmc_lose_power() {
         cluster.behave(&format!("fence.{action}.h1"), &["code 1", "say Connection timed out"]);
     }
     cluster.power_off("h1");
-    let advice = "once you have seen that it is off: coordinatool-client ha confirm-off h1";
+    let advice = "h1 is powered off, run `ctool ha confirm-off h1`";
     cluster.wait("an alert suggests confirm-off", |status| status.has_alert("g1", advice));
     cluster.settle();
     assert_eq!(cluster.count("start", "g1", "h0"), 0);

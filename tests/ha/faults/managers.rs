@@ -44,7 +44,7 @@ fn a_manager_is_killed_while_it_fences() {
     cluster.kill_agent("h1");
     cluster.wait_until("h1 is being fenced", |cluster| !cluster.fenced().is_empty());
     cluster.crash_manager();
-    let advice = "is waited out; once you have seen that it is off: coordinatool-client ha confirm-off h1";
+    let advice = "to expire; if you have verified that h1 is powered off, run `ctool ha confirm-off h1`";
     cluster.wait("an alert explains the wait", |status| status.has_alert("g1", advice));
     cluster.settle();
     assert!(cluster.is_placed("g0", "h0") && cluster.is_placed("g1", "h1"));
@@ -174,8 +174,8 @@ fn two_managers() {
     cluster.start_manager_as("other");
     let refused = |status: &harness::ha::Status| {
         status.alerts.iter().any(|alert| {
-            alert.text.contains("obeys another manager")
-                && alert.command.as_deref() == Some("coordinatool-client ha takeover")
+            alert.text.contains("is registered with another manager")
+                && alert.command.as_deref() == Some("ctool ha takeover")
         })
     };
     cluster.wait_as("other", "the second manager is refused and suggests a takeover", refused);
@@ -227,7 +227,7 @@ fn the_state_is_lost() {
     fs::remove_dir_all(cluster.manager_state("manager")).unwrap();
     cluster.start_manager();
     let takes_over = poll(patience(), || cluster.status().alerts.into_iter().find_map(|alert| alert.command));
-    assert_eq!(takes_over.as_deref(), Some("coordinatool-client ha takeover"));
+    assert_eq!(takes_over.as_deref(), Some("ctool ha takeover"));
     cluster.command("takeover").unwrap();
     cluster.wait_placed(&[("g0", "h0")]);
     cluster.settle();
@@ -260,7 +260,7 @@ fn the_state_directory_is_full() {
             }
         }
     };
-    let full = |cluster: &Cluster| cluster.status().has_alert("cluster", "the state cannot be stored");
+    let full = |cluster: &Cluster| cluster.status().has_alert("cluster", "cannot store the manager state");
     fill();
     // Fill the free space in the state file's last block.
     let reason = "x".repeat(500);

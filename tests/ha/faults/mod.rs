@@ -55,3 +55,10 @@ fn starts_and_stops(cluster: &Cluster) -> usize {
 fn wait_reasons(cluster: &Cluster, group: &str) -> String {
     cluster.status().group(group).waits_for.join("; ")
 }
+
+/// Waits until a group is in `phase` and its alerts contain all of `texts`.
+fn wait_phase_with_alert(cluster: &Cluster, group: &str, phase: &str, texts: &[&str]) {
+    cluster.wait(&format!("{group} is {phase} and has an alert with {texts:?}"), |status| {
+        status.group(group).phase == phase && texts.iter().all(|text| status.has_alert(group, text))
+    });
+}

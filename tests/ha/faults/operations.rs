@@ -3,7 +3,7 @@
 use harness::ha::{Cluster, GroupShape, Shape};
 use serde_json::json;
 
-use super::{NO_HOSTS, at_home, root_only, running, starts_and_stops};
+use super::{NO_HOSTS, at_home, root_only, running, starts_and_stops, wait_phase_with_alert};
 
 /// Sets the timeout of all operations to one second.
 const SHORT_TIMEOUTS: &str =
@@ -154,8 +154,7 @@ fn exit_codes_of_start() {
             assert_eq!(cluster.status().resource(&name).failures.len(), 1, "{code}");
         }
     }
-    let status = cluster.wait_phase(&["c6"], "failed");
-    assert!(status.has_alert("c6", "coordinatool-client ha clear c6"), "{:?}", status.alerts);
+    wait_phase_with_alert(&cluster, "c6", "failed", &["ctool ha clear c6"]);
     assert_eq!(cluster.count("start", "c6", "h1"), 0);
     cluster.command("groups/c6/clear").unwrap();
     cluster.wait_placed(&[("c6", "h0")]);
@@ -214,8 +213,7 @@ fn a_resource_that_flaps_everywhere_fails_with_an_alert() {
         root_only("g0", "h0", &["h1"]).resource_key("failures: {retries: 1, threshold: 3, window: 1h}"),
     ));
     cluster.behave("g0.monitor", &["code 1"]);
-    let status = cluster.wait_phase(&["g0"], "failed");
-    assert!(status.has_alert("g0", "coordinatool-client ha clear g0"), "{:?}", status.alerts);
+    wait_phase_with_alert(&cluster, "g0", "failed", &["ctool ha clear g0"]);
     let starts = cluster.count("start", "g0", "h0") + cluster.count("start", "g0", "h1");
     assert_eq!(starts, 3, "there must be one start for each failure");
     cluster.behave("g0.monitor", &[]);
@@ -331,8 +329,7 @@ fn a_start_fails_everywhere_until_its_dependency_runs() {
     cluster.behave("g1.start", &["code 1", "reason Is the MGS running?"]);
     cluster.start_agents();
     cluster.start_manager();
-    let status = cluster.wait_phase(&["g1"], "failed");
-    assert!(status.has_alert("g1", "Is the MGS running?"), "{:?}", status.alerts);
+    wait_phase_with_alert(&cluster, "g1", "failed", &["Is the MGS running?"]);
     let tried = cluster.count("start", "g1", "h0") + cluster.count("start", "g1", "h1");
     cluster.wait_until("the start is retried", |cluster| {
         cluster.count("start", "g1", "h0") + cluster.count("start", "g1", "h1") > tried

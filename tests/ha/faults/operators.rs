@@ -5,7 +5,7 @@ use std::process::Stdio;
 use harness::ha::{Cluster, GroupShape, Shape};
 use harness::{Signal, json};
 
-use super::{NO_HOSTS, at_home, root_only, running, starts_and_stops};
+use super::{NO_HOSTS, at_home, root_only, running, starts_and_stops, wait_phase_with_alert};
 
 /// Starts a pair, powers h1 off, and waits until both groups run on h0.
 fn without_h1() -> Cluster {
@@ -159,8 +159,7 @@ fn a_group_is_active_on_both_hosts() {
     cluster.start_group_by_hand("g1", "h1");
     cluster.start_agents();
     cluster.start_manager();
-    let status = cluster.wait_phase(&["g0"], "frozen");
-    assert!(status.has_alert("g0", "active on more than one host"), "{:?}", status.alerts);
+    wait_phase_with_alert(&cluster, "g0", "frozen", &["active on more than one host"]);
     cluster.wait_placed(&[("g1", "h1")]);
     cluster.settle();
     assert_eq!(starts_and_stops(&cluster), 0);
@@ -196,8 +195,7 @@ fn half_of_an_unmanaged_group_was_moved() {
     cluster.stop_by_hand("g0");
     cluster.start_by_hand("g0", "h1");
     cluster.command("groups/g0/manage").unwrap();
-    let status = cluster.wait_phase(&["g0"], "frozen");
-    assert!(status.has_alert("g0", "g0 on h1") && status.has_alert("g0", "g0c on h0"), "{:?}", status.alerts);
+    wait_phase_with_alert(&cluster, "g0", "frozen", &["g0 on h1", "g0c on h0"]);
     cluster.settle();
     assert_eq!(cluster.count("start", "g0c", "h1"), 0);
     cluster.stop_by_hand("g0c");
@@ -253,7 +251,7 @@ fn a_server_is_rebooted() {
 fn an_agent_is_stopped() {
     let mut cluster = running(Shape::pair().set("agent_grace", "30s"));
     cluster.stop_agent("h1");
-    let follows = "unless it is back after 30 s, the host is powered off, and g1 started elsewhere";
+    let follows = "within 30 s, the host will be powered off and g1 will be started elsewhere";
     cluster.wait("an alert warns about fencing", |status| status.has_alert("h1", follows));
     cluster.start_agent("h1");
     cluster.wait_connected();

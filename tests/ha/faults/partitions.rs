@@ -48,7 +48,7 @@ fn a_host_is_cut_off_and_cannot_be_fenced() {
     cluster.behave("fence.off.h1", &["code 1"]);
     cluster.link("h1").cut();
     cluster.wait("an alert reports a fencing retry", |status| {
-        status.has_alert("g1", "fencing h1 failed and is tried again")
+        status.has_alert("g1", "fencing h1 failed and will be retried")
     });
     cluster.settle();
     cluster.link("h1").mend();

@@ -34,7 +34,7 @@ fn a_host_with_an_unmanaged_group_is_left_to_the_operator() {
     let mut cluster = running(Shape::pair().group(root_only("g2", "h1", &["h0"])));
     cluster.command("groups/g2/unmanage").unwrap();
     cluster.kill_agent("h1");
-    let advice = "is not fenced because g2 is unmanaged and was there; coordinatool-client ha fence h1";
+    let advice = "because g2 is unmanaged and was active there; to fence it anyway, run `ctool ha fence h1`";
     cluster.wait("an alert explains why h1 is not fenced", |status| status.has_alert("g1", advice));
     cluster.settle();
     assert!(cluster.status().has_alert("g1", advice), "the alert must persist");
@@ -57,7 +57,7 @@ fn when_both_agents_are_lost_the_first_to_return_runs_all() {
     cluster.kill_agent("h1");
     cluster.wait("both hosts are lost", |status| status.hosts.iter().all(|host| host.state == "lost"));
     cluster.wait("alerts explain why the groups cannot start", |status| {
-        ["g0", "g1"].iter().all(|group| status.has_alert(group, "no host can run it"))
+        ["g0", "g1"].iter().all(|group| status.has_alert(group, "no host can run the group"))
     });
     cluster.settle();
     assert_eq!(cluster.fenced(), NO_HOSTS);
@@ -105,7 +105,7 @@ fn a_host_may_be_fenced_again_without_a_reset_where_that_is_configured() {
     }
     cluster.kill_agent("h1");
     cluster.wait("an alert reports the fencing limit", |status| {
-        status.has_alert("g1", "was fenced 2 times lately")
+        status.has_alert("g1", "reached the limit of 2 automatic fencings")
     });
     assert_eq!(cluster.fenced(), ["h1 off", "h1 off"]);
 }
@@ -135,7 +135,7 @@ fn a_cold_start_with_a_missing_host_waits_for_the_operator() {
     cluster.wait("alerts suggest fencing h1", |status| {
         ["g0", "g1"]
             .iter()
-            .all(|group| status.has_alert(group, "if it is dead: coordinatool-client ha fence h1"))
+            .all(|group| status.has_alert(group, "if the host is dead, run `ctool ha fence h1`"))
     });
     cluster.settle();
     assert_eq!((cluster.active(), cluster.fenced()), (vec![], vec![]));

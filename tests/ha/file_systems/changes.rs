@@ -14,8 +14,8 @@ const START_ORDER: [&str; 4] = ["MGS", "fs-MDT0000", "fs-MDT0001", "fs-OST0000"]
 fn targets_stop_are_checked_and_start_in_order() {
     let (mut cluster, [.., ost]) = created(slow_detection(), FOUR_TARGETS);
     cluster.mount_client("fs");
-    let said = refused(&cluster, "fs stop fs --no-hsm --yes");
-    assert!(said.contains("10.0.0.200@tcp") && said.contains("--force"), "{said}");
+    let printed = refused(&cluster, "fs stop fs --no-hsm --yes");
+    assert!(printed.contains("10.0.0.200@tcp") && printed.contains("--force"), "{printed}");
     assert!(refused(&cluster, "fs check fs-OST0000").contains("must be stopped first"));
     assert_eq!(cluster.site().mounted().len(), 4);
 
@@ -39,9 +39,9 @@ fn renumber<const N: usize>(targets: [(&str, &[&str]); N], writeconf: bool) {
     std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("10.0.0.", "10.9.9.")).unwrap();
     let command = cluster.order("file-systems/fs/nids", &json!({"writeconf": writeconf})).unwrap();
     for (host, nid) in [("h0", "10.9.9.1@tcp"), ("h1", "10.9.9.2@tcp")] {
-        wait_job(&cluster, command, host, &format!("give it the NIDs {nid}"));
+        wait_job(&cluster, command, host, &format!("configure the NIDs {nid}"));
         let refusal = refused(&cluster, "start fs-OST0000");
-        assert!(refusal.contains("new addresses"), "{refusal}");
+        assert!(refusal.contains("is changing the NIDs"), "{refusal}");
         assert!(site.mounted().is_empty());
         site.set_host(host, &[nid]);
     }
@@ -87,7 +87,7 @@ fn show_prints_the_nids_in_effect_after_a_cancelled_change() {
     let file = cluster.directory().join("ha.d/fs.yaml");
     std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("10.0.0.", "10.9.9.")).unwrap();
     let command = begin(&cluster, "file-systems/fs/nids");
-    wait_job(&cluster, command, "h0", "give it the NIDs");
+    wait_job(&cluster, command, "h0", "configure the NIDs");
     cluster.run_client(&format!("command {command} cancel"));
     assert!(outcome(&mut cluster, command).is_err());
     let assert_shown = |source: &str, cause: &str| {
@@ -97,7 +97,7 @@ fn show_prints_the_nids_in_effect_after_a_cancelled_change() {
         assert!(printed.contains(&format!("are not in effect: {cause}")), "{printed}");
     };
     let old = "10.0.0.1@tcp:10.0.0.2@tcp:/fs";
-    assert_shown(old, "h0 has 10.0.0.1@tcp");
+    assert_shown(old, "h0 has the NIDs 10.0.0.1@tcp");
 
     let renumber = |network: &str| {
         site.set_host("h0", &[&format!("{network}.1@tcp")]);
@@ -135,12 +135,15 @@ fn an_ost_is_emptied_and_removed() {
     let site = cluster.site();
     cluster.mount_client("fs");
     site.run(CLIENT, "lfs setstripe -i 0 /mnt/fs/old");
-    let said = refused(&cluster, "fs retire-ost fs-OST0001 --remove --yes --mount /");
-    assert!(said.contains("fs-OST0001 may still get new objects"), "{said}");
+    let printed = refused(&cluster, "fs retire-ost fs-OST0001 --remove --yes --mount /");
+    assert!(printed.contains("fs-OST0001: new objects may still be created"), "{printed}");
     let long = cluster.client(&["fs", "retire-ost", "fs-OST0000", "--reason", &"x".repeat(1001)]);
     assert_eq!(long.status.code(), Some(1), "{long:?}");
-    let said = cluster.run_client("fs retire-ost fs-OST0000");
-    assert!(said.contains("lfs find MOUNT --ost fs-OST0000_UUID -type f -print0 | lfs migrate -0"), "{said}");
+    let printed = cluster.run_client("fs retire-ost fs-OST0000");
+    assert!(
+        printed.contains("lfs find MOUNT --ost fs-OST0000_UUID -type f -print0 | lfs migrate -0"),
+        "{printed}"
+    );
 
     // The retired OST gets no new objects, even after the MDT moves.
     site.run(CLIENT, "lfs setstripe -i 0 /mnt/fs/new");
@@ -157,8 +160,11 @@ fn an_ost_is_emptied_and_removed() {
         let output = command.output().unwrap();
         (output.status.success(), String::from_utf8(output.stderr).unwrap())
     };
-    let (removed, said) = remove();
-    assert!(!removed && said.contains("files are left on fs-OST0000, as /mnt/fs/old"), "{said}");
+    let (removed, printed) = remove();
+    assert!(
+        !removed && printed.contains("fs-OST0000: it still holds files, such as /mnt/fs/old"),
+        "{printed}"
+    );
     site.run(CLIENT, "lfs migrate /mnt/fs/old");
     assert_eq!(remove(), (true, String::new()));
     assert!(!site.mounted().contains_key("fs-OST0000"));

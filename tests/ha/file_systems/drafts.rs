@@ -34,11 +34,16 @@ fn free_disks_are_drafted_created_and_extended() {
     start(&mut cluster);
     let file = cluster.directory().join("ha.d/fs.yaml");
     let main = fs::read(cluster.configuration()).unwrap();
-    assert_output(&cluster, "discover --devices fs --print", 0, &["on h0, h1: it holds data (xfs)"]);
+    assert_output(&cluster, "discover --devices fs --print", 0, &["on h0, h1: it contains data (xfs)"]);
     assert_output(&cluster, "discover --devices fs h7", 1, &["there is no host h7"]);
     assert!(!file.exists());
     assert_output(&cluster, "discover --devices fs --config", 0, &["wrote"]);
-    assert_output(&cluster, "discover --devices fs --config", 1, &["no device is free", "it is fs-MDT0000"]);
+    assert_output(
+        &cluster,
+        "discover --devices fs --config",
+        1,
+        &["no device is free", "it belongs to the target fs-MDT0000"],
+    );
     assert_output(
         &cluster,
         "fs show fs",
@@ -59,7 +64,12 @@ fn free_disks_are_drafted_created_and_extended() {
 
     cluster.add_disk(8, &["h0", "h1"]);
     let before = fs::read_to_string(&file).unwrap();
-    assert_output(&cluster, "discover --devices fs --config", 0, &["- name: OST0005", "nothing was written"]);
+    assert_output(
+        &cluster,
+        "discover --devices fs --config",
+        0,
+        &["- name: OST0005", "the draft was not written"],
+    );
     assert_eq!(fs::read_to_string(&file).unwrap(), before);
     assert_output(&cluster, "discover --devices fs --config --append", 0, &["fs extend fs"]);
     assert_output(&cluster, "fs list", 0, &["fs yes 1 2 1 new, 2 running 10.0.0.1@tcp:10.0.0.2@tcp:/fs"]);
@@ -75,7 +85,7 @@ fn free_disks_are_drafted_created_and_extended() {
     for (line, code) in
         [(&*validate, 64), ("reload -y", 64), ("discover --devices x --print", 64), ("fs list", 0)]
     {
-        assert_output(&cluster, line, code, &["ha.d/fs.yaml:", "targets[0].mgs: true or false is expected"]);
+        assert_output(&cluster, line, code, &["ha.d/fs.yaml:", "targets[0].mgs: expected true or false"]);
     }
 }
 
@@ -102,17 +112,17 @@ fn mounted_targets_are_imported_untouched_and_fail_over() {
         &cluster,
         "fs list",
         0,
-        &["home no 1 1 3 running 10.0.0.1@tcp:/home", "what h2 has is not known"],
+        &["home no 1 1 3 running 10.0.0.1@tcp:/home", "cannot read the devices and mounts of h2"],
     );
     cluster.resume_agent("h2");
     cluster.wait_connected();
     assert_output(&cluster, "fs show hme", 1, &["did you mean `home`?"]);
-    assert_output(&cluster, "discover --devices home --print", 1, &["`fs import home` comes first"]);
+    assert_output(&cluster, "discover --devices home --print", 1, &["run `ctool fs import home` first"]);
     assert_output(&cluster, "fs import home --config --dry-run", 0, &["- name: MGT hosts: [h0, h1]"]);
-    assert_output(&cluster, "fs import home --config", 2, &["nobody can be asked"]);
+    assert_output(&cluster, "fs import home --config", 2, &["cannot prompt for confirmation"]);
     assert!(!file.exists());
     assert_output(&cluster, "fs import home --config -y", 0, &["- name: OST0000 hosts: [h1, h0]"]);
-    assert_output(&cluster, "fs import home --config -y", 1, &["has home already"]);
+    assert_output(&cluster, "fs import home --config -y", 1, &["home is already in the configuration"]);
     cluster.wait_phase(&["home-MGT", "home-MDT0000", "home-OST0000"], "running");
     assert_eq!(cluster.site().ledger(), ledger);
 
@@ -153,7 +163,10 @@ fn a_target_fails_over_only_to_its_service_nodes() {
     std::fs::write(&file, edited).unwrap();
     cluster.run_client("reload -y");
     let is_warned = || {
-        cluster.run_client("status").contains("h0: it is not a service node of home-OST0000").then_some(())
+        cluster
+            .run_client("status")
+            .contains("h0: the host is not a service node of home-OST0000")
+            .then_some(())
     };
     assert_eq!(harness::poll(harness::patience(), is_warned), Some(()), "{}", cluster.run_client("status"));
     assert_output(
@@ -162,7 +175,12 @@ fn a_target_fails_over_only_to_its_service_nodes() {
         0,
         &["h0 is not a service node of home-OST0000"],
     );
-    assert_output(&cluster, "move home-OST0000 --to h0", 1, &["clients do not look for home-OST0000 on h0"]);
+    assert_output(
+        &cluster,
+        "move home-OST0000 --to h0",
+        1,
+        &["h0 is not a service node of home-OST0000, so clients"],
+    );
     cluster.run_client("fence h2");
     let moved = || cluster.site().mounted().get("home-OST0000").cloned().filter(|host| host != "h2");
     assert_eq!(harness::poll(harness::patience(), moved).as_deref(), Some("h1"));

@@ -24,8 +24,8 @@ fn running_requests_finish_before_a_stop_and_queued_ones_resume_after_the_start(
     bed.wait("three archive requests are running", || daemon.status()["running_archive"] == 3);
 
     let line = |verb: &str| format!("fs {verb} {FSNAME} --hsm-socket {}", bed.api_socket().display());
-    let said = cluster.run_client(&(line("stop") + " --dry-run"));
-    assert!(said.contains("3 requests") && daemon.status()["locked"] != 1, "{said}");
+    let printed = cluster.run_client(&(line("stop") + " --dry-run"));
+    assert!(printed.contains("3 running requests") && daemon.status()["locked"] != 1, "{printed}");
     let is_locked = || daemon.status()["locked"] == 1;
     let begin_stop = || {
         let stop = line("stop") + " --yes";
@@ -49,8 +49,8 @@ fn running_requests_finish_before_a_stop_and_queued_ones_resume_after_the_start(
     let start = line("start") + " --no-wait";
     let begun = cluster.client(&start.split(' ').collect::<Vec<_>>());
     assert!(String::from_utf8_lossy(&begun.stderr).contains("stays locked") && is_locked(), "{begun:?}");
-    let said = String::from_utf8(begun.stdout).unwrap();
-    cluster.run_client(&format!("wait {}", said.split_whitespace().next_back().unwrap()));
+    let printed = String::from_utf8(begun.stdout).unwrap();
+    cluster.run_client(&format!("wait {}", printed.split_whitespace().next_back().unwrap()));
     cluster.run_client(&line("start"));
     files.wait_archived();
 }

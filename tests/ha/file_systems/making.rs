@@ -17,16 +17,16 @@ fn from_empty_disks_to_a_client_and_a_failover() {
 
     let draft =
         cluster.run_client(&format!("discover --devices fs --config {}", cluster.configuration().display()));
-    assert!(draft.contains("it holds backup (xfs)"), "{draft}");
+    assert!(draft.contains("it contains backup (xfs)"), "{draft}");
     cluster.run_client("fs create fs --dry-run");
     assert_eq!(cluster.site().ledger(), []);
-    let said = cluster.run_client("fs create fs --yes");
+    let printed = cluster.run_client("fs create fs --yes");
     assert_formatted_once(&cluster, &disks);
     assert_eq!(cluster.site().run("h1", &format!("e2label {}", disks[1].path)), "fs-MDT0000\n");
     assert!(cluster.site().content(&taken.serial) == content);
 
     // Mount a client with the command that `fs create` printed.
-    let (_, source) = said.split_once("mount -t lustre ").unwrap();
+    let (_, source) = printed.split_once("mount -t lustre ").unwrap();
     let source = source.split(' ').next().unwrap();
     cluster.site().make_directory(CLIENT, "/mnt/fs");
     cluster.site().run(CLIENT, &format!("mount -t lustre {source} /mnt/fs"));
@@ -58,12 +58,12 @@ fn a_live_ost_under_another_name_is_refused() {
     let mut attempt = |serial: &str, path: &str, words: &str| {
         (wanted.serial, wanted.path) = (serial.to_owned(), path.to_owned());
         cluster.write_file_system("fs", &[("MDT0000", &mdt), ("OST0000", &wanted)]);
-        let said = refused(&cluster, "fs extend fs --yes");
-        assert!(said.contains(words), "{said}");
+        let printed = refused(&cluster, "fs extend fs --yes");
+        assert!(printed.contains(words), "{printed}");
     };
     let blank = "5000c50000000003";
     let other_name = site.run("h0", &format!("realpath {}", live.path));
-    attempt(&live.serial, other_name.trim(), "holds fs-OST0007");
+    attempt(&live.serial, other_name.trim(), "contains fs-OST0007");
     // The serial is that of a blank disk, but the path leads to the live OST.
     attempt(blank, other_name.trim(), blank);
     assert!(site.content(&live.serial) == content);
@@ -73,8 +73,8 @@ fn a_live_ost_under_another_name_is_refused() {
     // The live OST's index cannot be given to another disk either.
     wanted.path = format!("/dev/disk/by-id/wwn-0x{blank}");
     cluster.write_file_system("fs", &[("MDT0000", &mdt), ("OST0007", &wanted)]);
-    let said = refused(&cluster, "fs extend fs --yes");
-    assert!(said.contains("the MGS knows fs-OST0007 already"), "{said}");
+    let printed = refused(&cluster, "fs extend fs --yes");
+    assert!(printed.contains("fs-OST0007 is already registered with the MGS"), "{printed}");
     assert_eq!(site.count("format-begun", blank), 0);
 }
 
@@ -111,7 +111,7 @@ fn a_failover_goes_before_a_first_mount() {
     cluster.site().wait_held(&new.serial, "after-label");
     cluster.power_off("h1");
     cluster.site().release(&new.serial, "after-label");
-    wait_job(&cluster, command, "fs-OST0001", "when fs-OST0000 runs again");
+    wait_job(&cluster, command, "fs-OST0001", "waiting for fs-OST0000 to run again");
 
     let mounts = order_of(&mut cluster, "mounted", |cluster| {
         cluster.run_client("fence h1");

@@ -43,10 +43,10 @@ fn type_in(cluster: &Cluster, arguments: &[&str], keys: &str) {
 fn a_parameter_is_set_edited_and_unset() {
     let mut cluster = running();
     cluster.mount_client("fs");
-    assert_contains(&cluster.run_client("param list"), &["nothing is set"]);
+    assert_contains(&cluster.run_client("param list"), &["no parameters are set"]);
     assert_contains(
         &cluster.run_client("param list --all"),
-        &["lod.fs-*.qos_threshold_rr", "17%", "in turn"],
+        &["lod.fs-*.qos_threshold_rr", "17%", "round-robin"],
     );
     assert_contains(&refused(&cluster, "param set max_dirty_mb=9999"), &["0 to 2047"]);
     assert_contains(&refused(&cluster, "param set max_drity_mb=1"), &["did you mean `max_dirty_mb`?"]);
@@ -59,7 +59,7 @@ fn a_parameter_is_set_edited_and_unset() {
 
     cluster.run_client("param set max_dirty_mb=1G");
     assert_eq!(live(&cluster, CLIENT, "osc.*.max_dirty_mb"), "1024");
-    assert_contains(&cluster.run_client("param unset max_dirty_mb"), &["clients keep their value"]);
+    assert_contains(&cluster.run_client("param unset max_dirty_mb"), &["clients keep the current value"]);
 
     cluster.run_client("param set brw_size=8 --reason streams");
     cluster.run_client("param set brw_size-=5");
@@ -96,17 +96,17 @@ fn a_parameter_is_set_edited_and_unset() {
 fn diff_finds_changes_made_by_hand() {
     let mut cluster = running();
     cluster.run_client("param set at_max=400");
-    assert_eq!(cluster.run_client("param diff"), "nothing differs\n");
+    assert_eq!(cluster.run_client("param diff"), "no differences\n");
     for (host, by_hand, found, remedy) in [
         ("h1", "set_param at_max=500", "at_max is 500 on h1; the MGS has 400", "set at_max=400"),
-        ("h0", "set_param -P -d at_max", "at_max was removed from the MGS by hand", "unset at_max"),
+        ("h0", "set_param -P -d at_max", "at_max was removed from the MGS manually", "unset at_max"),
         (
             "h0",
             "set_param -P mdt.*.hsm.max_requests=9",
-            "was set to 9 by hand",
+            "was set to 9 manually",
             "unset mdt.*.hsm.max_requests",
         ),
-        ("h0", "conf_param fs.sys.timeout=40", "by hand, with conf_param fs.sys.timeout", "unset timeout"),
+        ("h0", "conf_param fs.sys.timeout=40", "manually with conf_param fs.sys.timeout", "unset timeout"),
         (
             "h0",
             "conf_param fs-MDT0000.mdd.atime_diff=5",
@@ -116,15 +116,20 @@ fn diff_finds_changes_made_by_hand() {
         (
             "h0",
             "set_param mdt.*.hsm.loop_period=1",
-            "is 1 on h0; it is not set, and its default is 10",
+            "is 1 on h0; it is not set on the MGS, and its default is 10",
             "unset loop_period",
         ),
-        ("h1", "set_param at_min=9", "at_min is 9 on h1; it is not set, and others have 5", "set at_min=5"),
+        (
+            "h1",
+            "set_param at_min=9",
+            "at_min is 9 on h1; it is not set on the MGS, and the value elsewhere is 5",
+            "set at_min=5",
+        ),
     ] {
         cluster.site().run(host, &format!("lctl {by_hand}"));
         assert_contains(&refused(&cluster, "param diff --fs fs"), &[found]);
         cluster.run_client(&format!("param {remedy} --fs fs"));
-        assert_eq!(cluster.run_client("param diff --fs fs"), "nothing differs\n", "{by_hand}");
+        assert_eq!(cluster.run_client("param diff --fs fs"), "no differences\n", "{by_hand}");
     }
     assert_eq!([live(&cluster, "h1", "timeout"), live(&cluster, "h1", "at_max")], ["100", "600"]);
     for name in ["fs-client", "fs-MDT0000", "fs-OST0000"] {
@@ -145,14 +150,15 @@ fn diff_finds_changes_made_by_hand() {
     assert_contains(&cluster.ask("POST", PATH, r#"{"name": "at_min"}"#).errors(), &["missing field `value`"]);
 
     cluster.kill_agent("h1");
+    cluster.wait("h1 is disconnected", |status| !status.is_connected("h1"));
     cluster.site().run("h0", "lctl set_param at_history=1");
     assert_contains(&refused(&cluster, "param diff --fs fs"), &["at_history is 1 on h0", "warning: h1"]);
     cluster.kill_agent("h0");
     assert_contains(
         &refused(&cluster, "param diff --fs fs"),
-        &["nothing was compared", "the MGS cannot be asked"],
+        &["cannot compare the parameters", "cannot query the MGS"],
     );
-    assert_contains(&refused(&cluster, "param set at_max=1 --fs fs"), &["the MGS cannot be asked"]);
+    assert_contains(&refused(&cluster, "param set at_max=1 --fs fs"), &["cannot query the MGS"]);
 }
 
 #[test]
@@ -184,7 +190,7 @@ fn block_quota_reaches_mdts_and_root_squash_reaches_clients() {
     for name in ["fs-client", "fs-MDT0000", "fs-OST0000"] {
         assert!(!log(&cluster, name).contains("parameter:"), "{}", log(&cluster, name));
     }
-    assert_eq!(cluster.run_client("param diff"), "nothing differs\n");
+    assert_eq!(cluster.run_client("param diff"), "no differences\n");
 }
 
 #[test]
@@ -194,10 +200,10 @@ fn the_logs_of_older_versions_are_read_and_changed() {
     site.set_version("h0", "2.15.3");
     let many: Vec<String> = (1..=50).map(|seconds| format!("at_history={seconds}")).collect();
     site.run("h0", &format!("lctl set_param -P {}", many.join(" ")));
-    assert_eq!(log(&cluster, "params"), "", "this version stops at the cancelled records");
-    assert_contains(&refused(&cluster, "param diff"), &["at_history was set to 50 by hand"]);
+    assert_eq!(log(&cluster, "params"), "", "this Lustre version stops printing at cancelled records");
+    assert_contains(&refused(&cluster, "param diff"), &["at_history was set to 50 manually"]);
     cluster.run_client("param unset at_history");
-    assert_eq!(cluster.run_client("param diff"), "nothing differs\n");
+    assert_eq!(cluster.run_client("param diff"), "no differences\n");
 
     site.set_version("h0", "2.12.9");
     site.run("h0", "lctl conf_param fs.sys.timeout=40");

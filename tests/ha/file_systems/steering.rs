@@ -47,8 +47,8 @@ fn a_command_is_paused_resumed_and_tried_again() {
     wait_job(&cluster, command, "fs-MDT0000", "paused");
     assert_eq!((site.count("formatted", &mdt.serial), site.count("mounted", &mdt.serial)), (1, 0));
 
-    let said = refused(&cluster, &format!("command {command} resume"));
-    assert!(said.contains("fs-OST0000") && said.contains("Input/output error"), "{said}");
+    let refusal = refused(&cluster, &format!("command {command} resume"));
+    assert!(refusal.contains("fs-OST0000") && refusal.contains("Input/output error"), "{refusal}");
     wait_mounted(&cluster, "fs-MDT0000", "h0");
     let tree = cluster.run_client(&format!("command {command}"));
     assert!(tree.contains("exit 5") && tree.contains("mkfs.lustre --ost"), "{tree}");

@@ -65,7 +65,7 @@ pub fn wait_job(cluster: &Cluster, command: u64, object: &str, words: &str) {
 /// the error.
 pub fn outcome(cluster: &mut Cluster, command: u64) -> Result<(), String> {
     let ended = poll(patience(), || {
-        cluster.play_hosts();
+        cluster.simulate_hosts();
         Some(jobs(cluster, command)["progress"].take()).filter(|progress| progress["state"] != "running")
     });
     let ended = ended.unwrap_or_else(|| {

@@ -111,7 +111,8 @@ fn every_path_of_the_openapi_document_exists() {
             // This cluster has no file system, so an error about a missing file system shows that the path
             // was routed.
             let known = !matches!(answer.code, 405 | 500)
-                && !answer.body.replace("there is no file system", "").contains("there is no");
+                && !answer.body.replace("there is no file system", "").contains("there is no")
+                && !answer.body.contains("unknown action");
             // `g0` is not a valid command id.
             assert!(known || real.contains("/commands/"), "{method} {path}: {} {}", answer.code, answer.body);
         }

@@ -71,7 +71,7 @@ fn a_failover_is_sent_by_mail_webhook_and_program_despite_a_hanging_notifier() {
     let pages = file("pages");
     script(&file("sendmail"), &format!("echo \"ARGS $*\" >> {0}; exec cat >> {0}\n", mails.display()));
     script(&file("page"), &format!("echo \"$1\" >> {0}; exec cat >> {0}\n", pages.display()));
-    fs::write(file("token"), "Bearer geheim\n").unwrap();
+    fs::write(file("token"), "Bearer s3cr3t-token\n").unwrap();
     fs::set_permissions(file("token"), fs::Permissions::from_mode(0o600)).unwrap();
     cluster.start_agents();
     cluster.start_manager();
@@ -83,23 +83,24 @@ fn a_failover_is_sent_by_mail_webhook_and_program_despite_a_hanging_notifier() {
     cluster.power_off("h0");
     cluster.wait_placed(&[("g0", "h1"), ("g1", "h1")]);
 
-    cluster.wait_until("a mail reports the failover", |_| {
-        read(&mails).contains("g0 runs on h1, and was on h0 before")
-    });
+    cluster.wait_until("a mail reports the failover", |_| read(&mails).contains("g0 moved from h0 to h1"));
     let mail = read(&mails);
     assert!(mail.starts_with("ARGS -t -i\nTo: admins@localhost\nSubject: [lustre] "), "{mail}");
-    cluster.wait_until("the program is notified", |_| read(&pages).contains("was on h0 before"));
+    cluster.wait_until("the program is notified", |_| read(&pages).contains("moved from h0"));
     assert!(read(&pages).starts_with("storage\n{"), "{}", read(&pages));
     let mut last_body = String::new();
-    while !last_body.contains("was on h0 before") {
+    while !last_body.contains("moved from h0") {
         let (head, body) = posted.recv_timeout(patience()).expect("the webhook should be called");
-        assert!(head.starts_with("POST /ha ") && head.contains("Authorization: Bearer geheim"), "{head}");
+        assert!(
+            head.starts_with("POST /ha ") && head.contains("Authorization: Bearer s3cr3t-token"),
+            "{head}"
+        );
         let value: Value = serde_json::from_str(&body).expect("JSON");
         assert_eq!(value["version"], "4", "{body}");
         last_body = body;
     }
     let log = fs::read_to_string(cluster.manager_log()).unwrap();
-    assert!(!log.contains("geheim"), "{log}");
+    assert!(!log.contains("s3cr3t-token"), "{log}");
 }
 
 #[test]

@@ -28,13 +28,13 @@ fn the_socket_and_the_state_are_for_their_owner_only() {
 fn two_managers_cannot_share_a_state() {
     let cluster = Cluster::start(Shape::pair());
     let state = cluster.manager_state("manager").display().to_string();
-    let (code, said) = run(&cluster, "second", &["--state-dir", &state]);
-    assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("another manager uses this directory"), "{said}");
+    let (code, stderr) = run(&cluster, "second", &["--state-dir", &state]);
+    assert_eq!(code, Some(1), "{stderr}");
+    assert!(stderr.contains("another manager uses this directory"), "{stderr}");
     let socket = cluster.socket().display().to_string();
-    let (code, said) = run(&cluster, "third", &["--socket", &socket]);
-    assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("another manager listens on it"), "{said}");
+    let (code, stderr) = run(&cluster, "third", &["--socket", &socket]);
+    assert_eq!(code, Some(1), "{stderr}");
+    assert!(stderr.contains("another manager listens on it"), "{stderr}");
     // The first manager is not affected.
     assert_eq!(cluster.ask("GET", "/api/v1/ha/status", "").code, 200);
 }
@@ -45,10 +45,10 @@ fn all_configuration_errors_are_reported_together() {
     let text = fs::read_to_string(cluster.configuration()).unwrap();
     let broken = text.replace("home_host: h0", "home_host: h7").replace("detection_time:", "detektion_time:");
     fs::write(cluster.configuration(), broken).unwrap();
-    let (code, said) = run(&cluster, "manager", &[]);
-    assert_eq!(code, Some(64), "{said}");
+    let (code, stderr) = run(&cluster, "manager", &[]);
+    assert_eq!(code, Some(64), "{stderr}");
     for words in ["detektion_time", "detection_time", "h7", "ha.yaml:"] {
-        assert!(said.contains(words), "no {words} in {said}");
+        assert!(stderr.contains(words), "no {words} in {stderr}");
     }
     assert!(!cluster.manager_state("manager").exists(), "the state directory must not be created");
 }
@@ -61,9 +61,12 @@ fn the_manager_does_not_start_without_certificates() {
     command.arg("--state-dir").arg(cluster.manager_state("manager")).args(["--tls-dir", "/nonexistent"]);
     command.arg("--socket").arg(cluster.socket());
     let output = command.output().unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(64), "{said}");
-    assert!(said.contains("/nonexistent/") && said.contains("ca issue manager --role manager"), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(64), "{stderr}");
+    assert!(
+        stderr.contains("/nonexistent/") && stderr.contains("cert issue manager --role manager"),
+        "{stderr}"
+    );
 }
 
 #[test]
@@ -75,8 +78,8 @@ fn an_old_socket_is_replaced_and_a_file_is_not() {
     cluster.stop_manager();
     assert!(!cluster.socket().exists(), "a clean stop must remove the socket");
     fs::write(cluster.socket(), "precious").unwrap();
-    let (code, said) = run(&cluster, "again", &["--socket", &cluster.socket().display().to_string()]);
-    assert_eq!((code, said.contains("is no socket")), (Some(64), true), "{said}");
+    let (code, stderr) = run(&cluster, "again", &["--socket", &cluster.socket().display().to_string()]);
+    assert_eq!((code, stderr.contains("is not a socket")), (Some(64), true), "{stderr}");
     assert_eq!(fs::read_to_string(cluster.socket()).unwrap(), "precious");
 }
 

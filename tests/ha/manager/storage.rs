@@ -63,7 +63,7 @@ fn a_secret_reaches_only_its_plugin() {
     let dry = order("erase", "--dry-run");
     let unasked = order("erase", "--reason=old");
     assert!(dry.0 == 0 && dry.1.contains("The volume is lost."), "{dry:?}");
-    assert!(unasked.0 == 2 && unasked.1.contains("nobody can be asked"), "{unasked:?}");
+    assert!(unasked.0 == 2 && unasked.1.contains("cannot prompt for confirmation"), "{unasked:?}");
     assert!(!folder.join("array.seen").exists());
 
     let done = order("erase", "-y");
@@ -96,17 +96,17 @@ fn an_action_without_a_plan_is_refused() {
     fs::set_permissions(folder.join("open"), fs::Permissions::from_mode(0o775)).unwrap();
     for (line, why) in [
         ("array erase d9", "array: I have no d9"),
-        ("lister erase v1", "lister: it answers with no plan"),
-        ("open erase v1", "can be changed by others"),
+        ("lister erase v1", "lister: the plugin returned no plan"),
+        ("open erase v1", "is writable by other users"),
         ("array.bak erase v1", "there is no plugin array.bak"),
         ("../plugins/array erase v1", "there is no plugin"),
         (&format!("{} erase v1", folder.join("array").display()), "there is no plugin"),
-        ("array erase\n v1", "action: a name is one line"),
-        ("array erase v1 size", "it lacks NAME="),
-        ("array erase v1 --secret password=/nowhere", "the file of --secret password cannot be read"),
+        ("array erase\n v1", "action: a name must be one line"),
+        ("array erase v1 size", "must start with NAME="),
+        ("array erase v1 --secret password=/nowhere", "cannot read the file for --secret password"),
     ] {
-        let (code, said) = storage(&cluster, &format!("{line} -y"));
-        assert!(code != 0 && said.contains(why), "{line}: {code} {said}");
+        let (code, printed) = storage(&cluster, &format!("{line} -y"));
+        assert!(code != 0 && printed.contains(why), "{line}: {code} {printed}");
     }
     let body = json!({"plugin": "array", "action": "erase", "component": "v1"});
     assert_eq!(cluster.order("hosts/h7/storage", &body).unwrap_err().0, 404);

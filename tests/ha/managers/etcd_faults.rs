@@ -20,11 +20,11 @@ fn an_old_snapshot_with_the_same_epoch_is_detected_by_the_managers() {
     cluster.link("h3").cut();
     etcd.restore();
     cluster.wait("an alert reports the etcd rollback", |status| {
-        status.has_alert("cluster", "etcd went back")
+        status.has_alert("cluster", "etcd has lost data")
             && status.seen("g0", "h3") == "unknown"
             && status.is_connected("h0")
     });
-    assert!(run_ok(cluster, &["status"]).contains("-> coordinatool-client ha takeover"));
+    assert!(run_ok(cluster, &["status"]).contains("-> ctool ha takeover"));
     cluster.settle();
     assert_eq!((starts_and_stops(cluster), cluster.fenced()), (before, vec![]));
 
@@ -50,7 +50,8 @@ fn an_old_snapshot_with_an_older_epoch_is_detected_by_the_agents() {
     site.join(2);
     let cluster = &site.cluster;
     let status = cluster.wait("g0 is stopped and an alert reports the etcd rollback", |status| {
-        status.group("g0").phase == "stopped" && status.has_alert("cluster", "etcd went back: the agent of h")
+        status.group("g0").phase == "stopped"
+            && status.has_alert("cluster", "etcd has lost data: the agent on h")
     });
     assert!(status.epoch > epoch + 1, "{status:?}");
     cluster.settle();
@@ -63,7 +64,10 @@ fn assert_resumes_after_takeover(cluster: &Cluster) {
     // confirmation.
     cluster.stop_group_by_hand("g1");
     cluster.wait_until("g1 is restarted after the takeover is confirmed", |cluster| {
-        if cluster.try_status("manager").is_some_and(|status| status.has_alert("cluster", "went back")) {
+        if cluster
+            .try_status("manager")
+            .is_some_and(|status| status.has_alert("cluster", "etcd has lost data"))
+        {
             cluster.client(&["takeover", "-y"]);
         }
         cluster.is_placed("g1", "h1")
@@ -85,9 +89,11 @@ fn a_full_etcd_raises_an_alert_and_stops_no_resource() {
     let before = starts_and_stops(cluster);
     cluster.stop_by_hand("g1c");
     cluster.wait("an alert reports that etcd is full", |status| {
-        status.has_alert("cluster", "etcd is full") && status.runs_on("g0", "h0")
+        status.has_alert("cluster", "exceeded its storage quota") && status.runs_on("g0", "h0")
     });
-    assert!(cluster.order("stop", &json!({"target": "g0"})).unwrap_err().1.contains("etcd is full"));
+    assert!(
+        cluster.order("stop", &json!({"target": "g0"})).unwrap_err().1.contains("exceeded its storage quota")
+    );
     assert_eq!(starts_and_stops(cluster), before);
 
     let read: harness::Value = serde_json::from_str(&etcd.ctl(&["get", "x", "-w", "json"]).unwrap()).unwrap();
@@ -118,12 +124,14 @@ fn a_standby_detaches_from_etcd_and_attaches_again() {
     });
     etcd.members.clear();
     cluster.wait("an alert reports that etcd is down", |status| {
-        status.has_alert("cluster", "etcd does not answer") && status.runs_on("g1", "h1")
+        status.has_alert("cluster", "etcd is unavailable") && status.runs_on("g1", "h1")
     });
 
     run_ok(cluster, &["etcd", "detach", "-y"]);
     cluster.wait("the standby leads without etcd", |status| {
-        status.has_alert("cluster", "without etcd") && status.runs_on("g1", "h1") && status.is_connected("h0")
+        status.has_alert("cluster", "detached from etcd")
+            && status.runs_on("g1", "h1")
+            && status.is_connected("h0")
     });
     etcd.start();
     run_ok(cluster, &["stop", "g1"]);

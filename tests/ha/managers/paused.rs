@@ -103,7 +103,7 @@ fn stopped_during(command: &[&str], words: &'static str) -> Option<Site> {
 fn wake(cluster: &mut Cluster) {
     cluster.manager("m0").signal(Signal::CONT);
     cluster.wait_until("the old leader steps down", |cluster| {
-        read(cluster.manager_log_as("m0")).contains("leads no more")
+        read(cluster.manager_log_as("m0")).contains("this manager lost the leadership")
     });
 }
 
@@ -135,7 +135,8 @@ fn a_paused_leaders_operation_and_watchdog_lease_have_no_effect() {
     let cluster = &mut site.cluster;
     cluster.wait_phase(&["g1"], "stopped");
     run_ok(cluster, &["start", "g1"]);
-    let lapses = |cluster: &Cluster| read(cluster.agent_log("h4")).matches("is not fed any more").count();
+    let lapses =
+        |cluster: &Cluster| read(cluster.agent_log("h4")).matches("no longer feeding the watchdog").count();
     let keepalives = |cluster: &Cluster| read(cluster.directory().join("watchdog0")).len();
     let before = starts_and_stops(cluster);
     let lapsed = lapses(cluster);
@@ -159,11 +160,11 @@ fn a_new_leader_relies_on_a_watchdog_that_it_never_renewed() {
     site.cluster.manager("m0").kill();
     site.cluster.link("h4").cut();
     site.cluster.wait_until("the watchdog lease expires", |cluster| {
-        read(cluster.agent_log("h4")).contains("is not fed any more")
+        read(cluster.agent_log("h4")).contains("no longer feeding the watchdog")
     });
     site.cluster.power_off("h4");
     site.cluster.wait_placed(&[("g4", "h0")]);
-    assert_eq!(site.cluster.wait_event("fence", "h4"), "its own watchdog has reset it");
+    assert_eq!(site.cluster.wait_event("fence", "h4"), "reset by its watchdog");
 }
 
 /// Without etcd, an operator moves the manager by moving its state directory to another machine.

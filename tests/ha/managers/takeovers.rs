@@ -52,7 +52,7 @@ fn the_ha_leader_the_etcd_leader_and_a_server_die_together() {
     assert!(died.elapsed().as_secs() < 2 * (2 * 3 + 5 + 4));
     assert_eq!((cluster.fenced(), starts_and_stops(cluster)), (vec!["h2 off".to_owned()], before + 2));
     cluster.wait("an alert reports the frozen etcd member", |status| {
-        status.has_alert("cluster", "does not answer")
+        status.has_alert("cluster", "does not respond")
     });
 }
 

@@ -104,10 +104,10 @@ fn the_hsm_shell_runs_its_suggested_commands() {
     let mut demo = Demo::start(HSM);
     let greeting = demo.read_to_prompt();
     let answers = [
-        ("coordinatool-client status", "1 RESTORE request for archive 2: no connected mover serves it"),
-        ("coordinatool-client explain climate/run7", "  waits: no connected mover serves archive 2"),
+        ("ctool status", "1 RESTORE request for archive 2 waiting: no connected mover serves this archive"),
+        ("ctool file explain climate/run7", "  waiting: no connected mover serves archive 2"),
         ("mover mover3 --archive 2 &", ""),
-        ("coordinatool-client top", ""),
+        ("ctool hsm top", ""),
     ];
     assert_eq!(suggested(&greeting), answers.map(|(command, _)| command));
     demo.expect(answers[0].0, answers[0].1);
@@ -117,21 +117,21 @@ fn the_hsm_shell_runs_its_suggested_commands() {
     demo.expect("lctl get_param mdt.*.hsm.max_requests", "mdt.testfs0-MDT0001.hsm.max_requests=1000");
 
     // A drained mover finishes its running requests, while other movers continue.
-    demo.expect("coordinatool-client drain mover1 --wait", "mover1 gets nothing new and runs nothing");
-    demo.expect("coordinatool-client movers | grep mover1", " drained ");
-    demo.expect("coordinatool-client undrain mover1", "mover1 gets work again");
+    demo.expect("ctool mover drain mover1 --wait", "mover mover1 is drained and idle");
+    demo.expect("ctool mover list | grep mover1", " drained ");
+    demo.expect("ctool mover undrain mover1", "mover mover1 is no longer drained");
 
     // No mover serves archive 3, so this request stays queued until it is cancelled.
     demo.expect("date > mine && lfs hsm_archive --archive 3 --data tag=mine mine", "");
     demo.expect(
-        "until coordinatool-client explain mine | grep waits:; do sleep 0.1; done",
+        "until ctool file explain mine | grep waiting:; do sleep 0.1; done",
         "no connected mover serves archive 3",
     );
-    demo.expect("coordinatool-client cancel --hint tag=mine -y", "cancelled 1 request: 1 waiting, 0 running");
+    demo.expect("ctool request cancel --hint tag=mine -y", "cancelled 1 request: 1 queued, 0 running");
     demo.expect("until lfs hsm_action mine | grep NOOP; do sleep 0.1; done", "\nmine: NOOP");
 
     // Ctrl-C stops the foreground command, not the shell.
-    demo.press("coordinatool-client top\n");
+    demo.press("ctool hsm top\n");
     let shown = demo.read_to("\nMOVER ");
     assert!(shown.contains("\nRESTORE 2 ") && shown.contains("\nARCHIVE 1 "), "{shown}");
     demo.read_to("\nuser ");
@@ -141,7 +141,7 @@ fn the_hsm_shell_runs_its_suggested_commands() {
     demo.expect(answers[2].0, "");
     let restored = "lustre-sim wait state --clear released climate/run7 && cat climate/run7";
     demo.expect(restored, "\nThe results of run 7");
-    demo.expect("coordinatool-client retry --all --wait", "2 requests ended well");
+    demo.expect("ctool request retry --all --wait", "2 requests succeeded");
     demo.press("exit 7\n");
     assert_eq!(demo.ends().code(), Some(7));
 }

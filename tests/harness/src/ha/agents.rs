@@ -8,7 +8,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::cluster::Cluster;
-use super::dark::blocked_marker;
+use super::port_blocker::blocked_marker;
 use crate::process::{Process, TEST_VARIABLE, processes_of, processes_with, read_log};
 use crate::wait::{patience, poll};
 
@@ -113,7 +113,7 @@ impl Cluster {
         kill_all(|| processes_of_host(self.directory(), host));
         if let Some(site) = &self.site {
             site.power_off(host);
-            // Like the fence agent, remove the boot id, so that `play_hosts` boots the host when it has power
+            // Like the fence agent, remove the boot id, so that `simulate_hosts` boots the host when it has power
             // again.
             let _ = fs::remove_file(self.directory().join("boot").join(host));
         }
@@ -202,7 +202,7 @@ fn cgroups(directory: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for log in logs.map(|path| read_log(&path)) {
         for line in log.lines() {
-            let path = line.split_once("a cgroup of its own below ").map(|(_, rest)| rest);
+            let path = line.split_once("its own cgroup under ").map(|(_, rest)| rest);
             if let Some((path, _)) = path.and_then(|rest| rest.split_once(" (version")) {
                 found.push(PathBuf::from(path));
             }

@@ -8,8 +8,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::agents::{PORT, end_agents_of, write};
-use super::dark::PortBlocker;
 use super::manager::MANAGER;
+use super::port_blocker::PortBlocker;
 use super::shape::Shape;
 use super::site::{Entry, Site};
 use super::status::Status;

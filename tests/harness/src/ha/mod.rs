@@ -26,11 +26,11 @@
 
 mod agents;
 mod cluster;
-mod dark;
 mod etcd;
 pub mod http;
 mod isolated;
 mod manager;
+mod port_blocker;
 mod servers;
 mod shape;
 mod site;

@@ -101,10 +101,10 @@ impl Cluster {
 
     /// Simulates the hardware: shuts down hosts on which `systemctl poweroff` ran, and boots hosts that were
     /// powered on.
-    pub fn play_hosts(&mut self) {
+    pub fn simulate_hosts(&mut self) {
         for host in self.host_names() {
             let booted = self.directory().join("boot").join(&host);
-            if self.site.as_ref().is_some_and(|site| site.wants_to_shut_down(&host)) {
+            if self.site.as_ref().is_some_and(|site| site.shutdown_requested(&host)) {
                 self.shut_down(&host);
             }
             if !booted.exists() && !self.is_off(&host) {

@@ -168,7 +168,7 @@ impl Site {
     }
 
     /// Returns whether `systemctl poweroff` was run on a host.
-    pub fn wants_to_shut_down(&self, host: &str) -> bool {
+    pub fn shutdown_requested(&self, host: &str) -> bool {
         self.root(host).join("run/shutdown").exists()
     }
 

@@ -9,24 +9,34 @@ use harness::{Programs, write_program};
 
 /// The introduction for `--shell`. `tests/harness/tests/demo.rs` runs the suggested commands.
 const GREETING: &str = "\
-Four servers in two pairs, and a manager. Try first:
-  coordinatool-client ha status                what runs where
-  crash oss2                                   a server dies; soon its target runs on oss1
-  coordinatool-client ha events                what was done about it, and why
-  coordinatool-client ha power on oss2         it boots
-  coordinatool-client ha failback --onto oss2  and has its target back
-`exit` ends it all. More to try: docs/ha/install.md";
+This shell has an HA manager and four simulated Lustre servers in two failover pairs.
+Try a failover and a failback:
+
+  ctool ha status                show where each target runs
+  crash oss2                     cut a server's power; its target moves to oss1
+  ctool ha events                show what the manager did, and why
+  ctool ha power on oss2         boot the server again
+  ctool ha failback --onto oss2  move its target back
+
+`ctool --help` lists all commands, and docs/ha/install.md has more examples.
+Type `exit` to stop the demo and remove its files.
+";
 
 /// The introduction for `--disks`.
 const DISKS_GREETING: &str = "\
-Two servers with five blank disks, a client, and a manager. Try first:
-  coordinatool-client ha discover --devices demo        drafts ha.d/demo.yaml
-  coordinatool-client fs create demo                    formats and mounts its targets
+This shell has an HA manager, two simulated servers with five blank disks, and a client.
+`on HOST COMMAND` runs a command on one of them. Create a file system and fail it over:
+
+  ctool fs discover --devices demo  find the disks and draft ha.d/demo.yaml
+  ctool fs create demo              format and mount the targets
   on client mount -t lustre 10.0.0.1@tcp:10.0.0.2@tcp:/demo /mnt
-  on client lfs df
-  crash server1                                         soon all targets run on server2
-  coordinatool-client fs show demo
-`exit` ends it all. More to try: docs/ha/file-systems.md";
+  on client lfs df                  list the targets as the client sees them
+  crash server1                     cut a server's power; its targets move to server2
+  ctool fs show demo                show where each target runs
+
+`ctool --help` lists all commands, and docs/ha/file-systems.md has more examples.
+Type `exit` to stop the demo and remove its files.
+";
 
 /// Starts the cluster and runs a shell until the user exits.
 pub fn open() -> ExitCode {
@@ -49,7 +59,7 @@ pub fn open_with_disks() -> ExitCode {
     std::fs::create_dir_all(&programs).expect("cannot create a directory");
     let on = format!(
         "#!/bin/sh\nhosts='{}/hosts'\n[ $# -gt 1 ] && [ -d \"$hosts/$1\" ] && PATH=$hosts/$1/bin:$PATH && shift && exec \"$@\"\n\
-         echo \"Usage: on HOST COMMAND, with one of\" $(ls \"$hosts\") >&2\nexit 2\n",
+         echo \"Usage: on HOST COMMAND, where HOST is one of:\" $(ls \"$hosts\") >&2\nexit 2\n",
         cluster.site().directory().display()
     );
     write_program(&programs.join("on"), &on);
@@ -68,7 +78,7 @@ fn shell(mut cluster: Cluster, greeting: &str) -> ExitCode {
     }
     let crash = format!(
         "#!/bin/sh\nup='{}'\n[ -f \"$up/$1\" ] && : >'{}'/\"$1\" && exit\n\
-         echo \"Usage: crash SERVER, one of\" $(ls \"$up\") >&2\nexit 2\n",
+         echo \"Usage: crash SERVER, where SERVER is one of:\" $(ls \"$up\") >&2\nexit 2\n",
         directory.join("boot").display(),
         crashes.display()
     );
@@ -97,5 +107,5 @@ fn simulate_servers(cluster: &mut Cluster) {
             let _ = std::fs::remove_file(cluster.directory().join("boot").join(&host));
         }
     }
-    cluster.play_hosts();
+    cluster.simulate_hosts();
 }

@@ -1,8 +1,9 @@
 //! The scripted HA demo: a server crashes, another hangs, one returns, and the manager is killed. The result
 //! is verified against the resource agents' own records.
 
-use std::process::{ExitCode, Stdio};
+use std::process::{Command, ExitCode, Stdio};
 
+use harness::TEST_VARIABLE;
 use harness::demo::{self, Step};
 use harness::ha::{Cluster, Etcd, Record};
 
@@ -23,8 +24,9 @@ pub fn run(verbose: bool) -> ExitCode {
 
 /// Runs a `ctool ha` command and prints it with its output.
 fn show(cluster: &Cluster, arguments: &[&str]) {
-    let mut command = cluster.client_command(arguments);
-    command.stdout(Stdio::inherit());
+    let mut command = Command::new(cluster.program("ctool"));
+    command.arg("ha").args(arguments).env("COORDINATOOL_HA_SOCKET", cluster.socket());
+    command.env(TEST_VARIABLE, cluster.directory()).stdin(Stdio::null());
     demo::show(&format!("ctool ha {}", arguments.join(" ")), &mut command);
 }
 

@@ -12,12 +12,17 @@ const ENOSPC: &str = "28";
 
 /// The introduction for `--shell`. `tests/harness/tests/demo.rs` runs the suggested commands.
 const GREETING: &str = "\
-An embedded Lustre, a daemon, two movers, and users at work. Try first:
-  coordinatool-client status                what needs somebody, and what helps
-  coordinatool-client explain climate/run7  why its reader has to wait
-  mover mover3 --archive 2 &                what was missing
-  coordinatool-client top                   who keeps the movers busy
-`exit` ends it all. More to try: \"Situations\" in docs/hsm/operations.md";
+This shell is in a simulated Lustre file system with the HSM daemon, two movers and busy users.
+One user's read is blocked. Find the cause and fix it:
+
+  ctool status                     show the alerts and how to resolve them
+  ctool file explain climate/run7  show why this file is not being restored
+  mover mover3 --archive 2 &       start the missing mover
+  ctool hsm top                    watch the queues and movers (Ctrl-C to leave)
+
+`ctool --help` lists all commands, and docs/hsm/operations.md has more examples.
+Type `exit` to stop the demo and remove its files.
+";
 
 /// Starts the site and runs a shell until the user exits.
 pub fn open() -> ExitCode {
@@ -92,11 +97,13 @@ fn programs(bed: &Testbed) -> PathBuf {
     fs::create_dir_all(&directory).expect("cannot create a directory");
     let program = |name: &str| bed.programs().path(name).display().to_string();
     let lustre = bed.liblustreapi().display();
-    let client =
-        format!("#!/bin/sh\nLD_PRELOAD='{lustre}' exec '{}' \"$@\"\n", program("coordinatool-client"));
+    for name in ["ctool", "coordinatool-client"] {
+        let wrapper = format!("#!/bin/sh\nLD_PRELOAD='{lustre}' exec '{}' \"$@\"\n", program(name));
+        harness::write_program(&directory.join(name), &wrapper);
+    }
     let mover = format!(
-        "#!/bin/sh\n# A copytool that knows nothing of coordinatool, under its library.\n\
-         id=${{1:?the id of the mover, then options of the copytool}}\nshift\n\
+        "#!/bin/sh\n# Runs an unmodified copytool with the preload library.\n\
+         id=${{1:?usage: mover ID [COPYTOOL_OPTION...]}}\nshift\n\
          LD_LIBRARY_PATH='{}' LD_PRELOAD='{}' COORDINATOOL_CLIENT_ID=\"$id\" \\\n  \
          exec '{}' --hsm-root '{}' \"$@\" '{}' >>'{}'/\"$id.log\" 2>&1\n",
         bed.liblustreapi().parent().unwrap_or(Path::new("")).display(),
@@ -106,7 +113,6 @@ fn programs(bed: &Testbed) -> PathBuf {
         bed.mount(1).display(),
         bed.directory().join("logs").display(),
     );
-    harness::write_program(&directory.join("coordinatool-client"), &client);
     harness::write_program(&directory.join("mover"), &mover);
     std::os::unix::fs::symlink(program("lustre-sim"), directory.join("lustre-sim"))
         .expect("cannot create a symbolic link");

@@ -46,7 +46,7 @@ pub fn run(verbose: bool) -> ExitCode {
 
 /// Runs a `ctool` command in the file system's root, and prints it with its output.
 fn show(bed: &Testbed, arguments: &[&str]) {
-    let mut command = Command::new(bed.programs().path("coordinatool-client"));
+    let mut command = Command::new(bed.programs().path("ctool"));
     // The client gets FIDs from the embedded Lustre.
     command.args(arguments).env("LD_PRELOAD", bed.liblustreapi()).current_dir(bed.mount(0));
     command.env("COORDINATOOL_CONF", bed.configuration());
@@ -171,7 +171,7 @@ fn cancel_one(bed: &Testbed, daemon: &Daemon<'_>, rows: &mut Vec<Row>) {
     lustre.request(Ask::Archive, std::slice::from_ref(&path), &Request::default());
     daemon.wait_known(1);
     println!("         The daemon is locked for maintenance. A user checks why a file is not archived:");
-    show(bed, &["explain", CANCELLED]);
+    show(bed, &["file", "explain", CANCELLED]);
     let step = Step::begin("cancelling", 1);
     lustre.request(Ask::Cancel, std::slice::from_ref(&path), &Request::default());
     bed.wait("the archive and cancel requests have completed", || {

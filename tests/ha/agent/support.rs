@@ -108,7 +108,7 @@ impl Agent {
     /// Returns the mount point of the agent's cgroup hierarchy, as found in its log.
     pub fn cgroup_hierarchy(&self) -> Option<PathBuf> {
         let log = self.process.log();
-        let (_, rest) = log.split_once("a cgroup of its own below ")?;
+        let (_, rest) = log.split_once("its own cgroup under ")?;
         Some(Path::new(rest.split(' ').next()?).parent()?.to_owned())
     }
 

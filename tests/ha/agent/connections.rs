@@ -10,7 +10,7 @@ use coordinatool_tls::pki::authority::Request;
 use coordinatool_tls::pki::{Authority, Role};
 use harness::{Programs, TestDirectory, patience, poll};
 
-use super::player::{Agent, DONE, host};
+use super::support::{Agent, DONE, host};
 
 fn is_closed(stream: &mut TcpStream) -> bool {
     stream.set_read_timeout(Some(patience())).unwrap();
@@ -77,17 +77,17 @@ fn without_certificates_only_loopback_is_served() {
     for (options, error) in [
         (&["--insecure-loopback"][..], "not a loopback address"),
         (&["--insecure-loopback", "--listen", "0.0.0.0"][..], "not a loopback address"),
-        (&["--listen", "127.0.0.1", "--tls-dir", "/nonexistent"][..], "ca issue"),
-        (&["--network", "everything"][..], "is not a network"),
+        (&["--listen", "127.0.0.1", "--tls-dir", "/nonexistent"][..], "ctool cert issue"),
+        (&["--network", "everything"][..], "invalid network"),
         (&["--bogus"][..], "--bogus"),
         (
             &["--insecure-loopback", "--listen", "127.0.0.1", "--watchdog", "/dev/none"][..],
             "/sys/class/watchdog/none",
         ),
     ] {
-        let (code, said) = run(options);
-        assert_eq!(code, Some(64), "{options:?}: {said}");
-        assert!(said.contains(error), "{options:?}: {said}");
+        let (code, stderr) = run(options);
+        assert_eq!(code, Some(64), "{options:?}: {stderr}");
+        assert!(stderr.contains(error), "{options:?}: {stderr}");
     }
 }
 
