@@ -1,17 +1,18 @@
-//! Names of block devices that mean the same disk on every server: `/dev/vdb` here is another disk there.
+//! Finds stable names for block devices. A kernel name such as `/dev/vdb` can refer to a different disk on
+//! each server.
 
 use std::collections::BTreeMap;
 
-/// Links of a server to its disks.
+/// The symbolic links to the block devices of one server.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Links {
-    /// By the kernel's name: `sdb`, `dm-3`.
-    of: BTreeMap<String, Vec<String>>,
+    /// Link paths by kernel device name, such as `sdb` or `dm-3`.
+    by_kernel_name: BTreeMap<String, Vec<String>>,
 }
 
-/// Links below `/dev/disk/by-id` by what they are made of, best first: the disk's own number, before what a controller or
-/// the file system says.
-const BEST: [&str; 7] = [
+/// Link prefixes in order of preference. An id of the disk itself is better than one from a controller or
+/// from the file system.
+const PREFERRED_LINK_PREFIXES: [&str; 7] = [
     "/dev/disk/by-id/wwn-",
     "/dev/disk/by-id/nvme-eui.",
     "/dev/disk/by-id/md-uuid-",
@@ -24,37 +25,39 @@ const BEST: [&str; 7] = [
 impl Links {
     /// Adds a link from a line of `find -printf '%p\t%l\n'`.
     pub fn add(&mut self, line: &str) {
-        let Some((link, leads_to)) = line.split_once('\t') else { return };
-        let name = leads_to.rsplit('/').next().unwrap_or(leads_to);
-        self.of.entry(name.to_owned()).or_default().push(link.to_owned());
+        let Some((link, link_target)) = line.split_once('\t') else { return };
+        let name = link_target.rsplit('/').next().unwrap_or(link_target);
+        self.by_kernel_name.entry(name.to_owned()).or_default().push(link.to_owned());
     }
 
-    /// The name of a device by which every server finds the same disk, or the one that it has. What the device mapper makes keeps
-    /// the name under which the kernel mounts it: `lustre/Lustre` compares that as text (`lustre_is_mounted`).
+    /// Returns a name that identifies the same disk on every server, or `device` if there is no such name.
+    ///
+    /// Device mapper devices keep the `/dev/mapper` name that the kernel shows for the mount, because the
+    /// `lustre/Lustre` resource agent compares that name as text (`lustre_is_mounted`).
     pub fn same_everywhere(&self, device: &str) -> String {
         let name = match device.strip_prefix("/dev/") {
-            Some(name) if !is_same_everywhere(device) => name,
+            Some(name) if !is_stable_name(device) => name,
             _ => return device.to_owned(),
         };
-        let links = self.of.get(name).map(Vec::as_slice).unwrap_or_default();
+        let links = self.by_kernel_name.get(name).map(Vec::as_slice).unwrap_or_default();
         let mapped = links.iter().find(|link| link.starts_with("/dev/mapper/"));
-        let rank = |link: &str| BEST.iter().position(|kind| link.starts_with(kind));
+        let rank = |link: &str| PREFERRED_LINK_PREFIXES.iter().position(|kind| link.starts_with(kind));
         let best = links.iter().filter_map(|link| Some((rank(link)?, link))).min().map(|(_, link)| link);
         mapped.or(best).map_or_else(|| device.to_owned(), Clone::clone)
     }
 }
 
-/// Whether a name means the same disk on every server, as far as a name can tell: the kernel counts `sdb`, `dm-3`, `md0` anew at
-/// each boot.
-pub fn is_same_everywhere(device: &str) -> bool {
+/// Returns whether a device name can identify the same disk on every server. Kernel names such as `sdb`,
+/// `dm-3` and `md0` cannot, because they are reassigned at each boot.
+pub fn is_stable_name(device: &str) -> bool {
     let Some(name) = device.strip_prefix("/dev/") else { return true };
-    let counted = |kinds: &[&str], next: fn(&u8) -> bool| {
+    let has_kernel_prefix = |kinds: &[&str], next: fn(&u8) -> bool| {
         kinds
             .iter()
             .any(|kind| name.strip_prefix(kind).is_some_and(|rest| rest.as_bytes().first().is_some_and(next)))
     };
-    !(counted(&["sd", "hd", "vd", "xvd"], u8::is_ascii_lowercase)
-        || counted(&["nvme", "dm-", "md", "nbd", "loop"], u8::is_ascii_digit))
+    !(has_kernel_prefix(&["sd", "hd", "vd", "xvd"], u8::is_ascii_lowercase)
+        || has_kernel_prefix(&["nvme", "dm-", "md", "nbd", "loop"], u8::is_ascii_digit))
 }
 
 #[cfg(test)]
@@ -62,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_that_all_servers_have() {
+    fn kernel_names_are_replaced_by_stable_links() {
         let mut links = Links::default();
         for line in [
             "/dev/disk/by-id/scsi-35000c500a1b2\t../../sdb",
@@ -85,7 +88,7 @@ mod tests {
             ("tank/ost0", "tank/ost0"),
         ] {
             assert_eq!(links.same_everywhere(device), name, "{device}");
-            assert_eq!(is_same_everywhere(name), name != "/dev/sdz", "{name}");
+            assert_eq!(is_stable_name(name), name != "/dev/sdz", "{name}");
         }
     }
 }

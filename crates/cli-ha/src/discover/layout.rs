@@ -1,24 +1,24 @@
-//! From what was found on servers to groups with a home.
+//! Builds resource groups, with home and failover hosts, from the discovered targets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::disks::is_same_everywhere;
+use super::disks::is_stable_name;
 use super::parse::{Found, LdevLine, Mount, is_mgs};
 pub use crate::draft::{Group, Resource};
 
-/// A target, from all that was seen of it.
+/// A Lustre target, with the data from all hosts and `ldev.conf` files combined.
 #[derive(Debug, Default)]
 struct Target {
     label: String,
     device: String,
     zfs: bool,
     mountpoint: Option<String>,
-    /// Where it is mounted.
+    /// Hosts that have the target mounted.
     mounted: BTreeSet<String>,
-    /// Where its device is seen.
+    /// Hosts on which the device is visible.
     seen: BTreeSet<String>,
-    /// How it is called there.
-    called: BTreeMap<String, String>,
+    /// The device name on each host.
+    device_names: BTreeMap<String, String>,
     local: Option<String>,
     foreign: Option<String>,
 }
@@ -28,53 +28,57 @@ impl Target {
         self.zfs.then(|| self.device.split('/').next().unwrap_or(&self.device))
     }
 
-    /// What is wrong with the name of its device, which must mean the same disk on every host.
-    fn name_trouble(&self, name: &str) -> Option<String> {
+    /// Returns a warning if the device name may not identify the same disk on every host.
+    fn device_name_warning(&self, name: &str) -> Option<String> {
         let device = &self.device;
         if self.zfs {
             return None;
         }
-        if !is_same_everywhere(device) {
+        if !is_stable_name(device) {
             return Some(format!(
-                "DANGER: {device} may be another disk on another host: name {name} by a link in /dev/disk/by-id that all have"
+                "DANGER: {device} may be another disk on another host; for target {name}, use a \
+                     link in /dev/disk/by-id that exists on all hosts"
             ));
         }
-        let (host, other) = self.called.iter().find(|(_, other)| *other != device)?;
+        let (host, other) = self.device_names.iter().find(|(_, other)| *other != device)?;
         Some(format!(
-            "{name} is {other} on {host}: give it one name on all hosts (`alias` in multipath.conf)"
+            "the device of {name} is named {other} on {host}; give it one name on all hosts \
+                 (`alias` in multipath.conf)"
         ))
     }
 }
 
-/// Makes groups of what was found on hosts, and of lines of an `ldev.conf` that was given; `mountpoints` is where a target
-/// is mounted of which that is not known. Also says what was left out or odd.
+/// Builds groups from the host inventories and from the lines of an additional `ldev.conf`. Also returns
+/// warnings.
+///
+/// `mountpoints` is the parent directory for targets whose mount point is unknown.
 pub fn groups(found: &[(String, Found)], ldev: &[LdevLine], mountpoints: &str) -> (Vec<Group>, Vec<String>) {
     let mut warnings = Vec::new();
     let targets = targets(found, ldev);
     let names = names(&targets);
-    // Pools and targets that are not in a pool, in the order of their labels.
+    // Make one group for each pool and one for each target outside a pool, ordered by target label.
     let mut roots: BTreeMap<usize, Vec<(&Target, &str)>> = BTreeMap::new();
     let mut first: BTreeMap<(&str, usize), usize> = BTreeMap::new();
     for (index, (target, name)) in targets.iter().zip(&names).enumerate() {
-        let of_pool = |pool| *first.entry((pool, pool_host(&targets, pool, target))).or_insert(index);
+        let of_pool = |pool| *first.entry((pool, pool_identity(&targets, pool, target))).or_insert(index);
         roots.entry(target.pool().map_or(index, of_pool)).or_default().push((target, name));
     }
     let mut groups: Vec<Group> = roots.values().map(|members| group(members, found, mountpoints)).collect();
-    rename_twins(&mut groups);
+    rename_duplicate_roots(&mut groups);
     groups.iter_mut().for_each(Group::depend_on_root);
     let used: BTreeSet<&str> = targets.iter().filter_map(Target::pool).collect();
     for (host, found) in found {
         for pool in found.pools.iter().filter(|pool| !used.contains(pool.as_str())) {
-            warnings.push(format!("pool {pool} on {host} holds no Lustre target; it is left out"));
+            warnings.push(format!("pool {pool} on {host} has no Lustre target and was skipped"));
         }
         warnings.extend(found.warnings.iter().map(|warning| format!("{host}: {warning}")));
     }
     (groups, warnings)
 }
 
-/// Pools of one name on hosts that have nothing to do with each other are not the same pool: the first target's number
-/// stands for the pool that this target is in.
-fn pool_host(targets: &[Target], pool: &str, target: &Target) -> usize {
+/// Identifies the pool of `target` by the index of the first target in that pool. Pools with the same name on
+/// unrelated hosts are different pools.
+fn pool_identity(targets: &[Target], pool: &str, target: &Target) -> usize {
     let hosts = |target: &Target| -> BTreeSet<String> {
         target.seen.iter().chain(&target.local).chain(&target.foreign).cloned().collect()
     };
@@ -84,20 +88,29 @@ fn pool_host(targets: &[Target], pool: &str, target: &Target) -> usize {
     targets.iter().position(same).unwrap_or(0)
 }
 
-/// A label, and what tells targets of this label apart.
+/// A target label, and a string that distinguishes targets with the same label.
 type Key = (String, String);
 
-/// Targets as they are put together.
+/// Collects targets and merges the records of the same target.
 #[derive(Default)]
 struct Targets(BTreeMap<Key, Target>);
 
 impl Targets {
-    /// Notes that a target is there. A block device may have another name on each host, so its label says what is the same.
-    /// Datasets are told apart by their names as well, and each file system may have an MGS, all with the same label: `apart`
-    /// tells those.
-    fn note(&mut self, label: &str, device: &str, zfs: bool, apart: &str, host: Option<&str>) -> Key {
-        let apart = if zfs { device } else { apart };
-        let key = (label.to_owned(), apart.to_owned());
+    /// Records a target and returns its key.
+    ///
+    /// A block device may have a different name on each host, so it is identified by its label. A ZFS target
+    /// is also identified by its dataset name. Several file systems may each have a target labeled `MGS`;
+    /// `discriminator` distinguishes these.
+    fn record(
+        &mut self,
+        label: &str,
+        device: &str,
+        zfs: bool,
+        discriminator: &str,
+        host: Option<&str>,
+    ) -> Key {
+        let discriminator = if zfs { device } else { discriminator };
+        let key = (label.to_owned(), discriminator.to_owned());
         let target = self.0.entry(key.clone()).or_default();
         if target.device.is_empty() {
             target.label = label.to_owned();
@@ -106,18 +119,19 @@ impl Targets {
         }
         if let Some(host) = host {
             target.seen.insert(host.to_owned());
-            target.called.entry(host.to_owned()).or_insert_with(|| device.to_owned());
+            target.device_names.entry(host.to_owned()).or_insert_with(|| device.to_owned());
         }
         key
     }
 
-    /// The target that a line of an `ldev.conf` means, which may give an MGS a label of its own.
-    fn of_line(&self, line: &LdevLine) -> Option<Key> {
+    /// Finds the known MGS that a line of `ldev.conf` refers to. The file may use a different label for the
+    /// MGS than the disk has.
+    fn find_mgs(&self, line: &LdevLine) -> Option<Key> {
         let mgs = || self.0.iter().filter(|(key, _)| is_mgs(&key.0) && is_mgs(&line.label));
         let host = |host: &String| *host == line.local || Some(host) == line.foreign.as_ref();
-        let there = |target: &Target| !target.zfs && !line.zfs && target.seen.iter().any(host);
+        let is_on_same_hosts = |target: &Target| !target.zfs && !line.zfs && target.seen.iter().any(host);
         let same = mgs().find(|(_, target)| target.device == line.device);
-        same.or_else(|| mgs().find(|(_, target)| there(target))).map(|(key, _)| key.clone())
+        same.or_else(|| mgs().find(|(_, target)| is_on_same_hosts(target))).map(|(key, _)| key.clone())
     }
 }
 
@@ -131,21 +145,22 @@ fn targets(found: &[(String, Found)], ldev: &[LdevLine]) -> Vec<Target> {
         };
         for mount in &found.mounts {
             let zfs = !mount.device.starts_with('/');
-            let apart = uuid(&mount.device, &mount.label);
-            let key = targets.note(&mount.label, &mount.device, zfs, &apart, Some(host));
+            let discriminator = uuid(&mount.device, &mount.label);
+            let key = targets.record(&mount.label, &mount.device, zfs, &discriminator, Some(host));
             mounts.push((key, host.clone(), mount.mountpoint.clone(), mount.device.clone()));
         }
         for (dataset, label) in &found.datasets {
-            targets.note(label, dataset, true, "", Some(host));
+            targets.record(label, dataset, true, "", Some(host));
         }
         for disk in &found.devices {
-            // The path that it is mounted by is as good, and better if blkid shows one path of many.
+            // Prefer the device path of the mount, because blkid may show only one path of a multipath
+            // device.
             let mounted = |mount: &Mount| {
                 mount.label == disk.label && (!is_mgs(&disk.label) || mount.device == disk.device)
             };
             if !found.mounts.iter().any(mounted) {
-                let apart = uuid(&disk.device, &disk.label);
-                targets.note(&disk.label, &disk.device, false, &apart, Some(host));
+                let discriminator = uuid(&disk.device, &disk.label);
+                targets.record(&disk.label, &disk.device, false, &discriminator, Some(host));
             }
         }
     }
@@ -157,9 +172,10 @@ fn targets(found: &[(String, Found)], ldev: &[LdevLine]) -> Vec<Target> {
         }
     }
     for line in found.iter().flat_map(|(_, found)| &found.ldev).chain(ldev) {
-        let apart = if is_mgs(&line.label) { line.device.as_str() } else { "" };
-        let key = targets.of_line(line);
-        let key = key.unwrap_or_else(|| targets.note(&line.label, &line.device, line.zfs, apart, None));
+        let discriminator = if is_mgs(&line.label) { line.device.as_str() } else { "" };
+        let key = targets.find_mgs(line);
+        let key =
+            key.unwrap_or_else(|| targets.record(&line.label, &line.device, line.zfs, discriminator, None));
         if let Some(target) = targets.0.get_mut(&key) {
             target.local.get_or_insert_with(|| line.local.clone());
             if target.foreign.is_none() {
@@ -170,7 +186,7 @@ fn targets(found: &[(String, Found)], ldev: &[LdevLine]) -> Vec<Target> {
     targets.0.into_values().collect()
 }
 
-/// Labels as names of resources; those that several targets have are told apart by their devices.
+/// Returns the resource name of each target: its label, plus its device if several targets have that label.
 fn names(targets: &[Target]) -> Vec<String> {
     let count = |label: &str| targets.iter().filter(|target| target.label == label).count();
     targets
@@ -206,10 +222,15 @@ fn group(members: &[(&Target, &str)], found: &[(String, Found)], mountpoints: &s
     for (target, name) in members {
         let places: Vec<&str> = target.mounted.iter().map(String::as_str).collect();
         match places.as_slice() {
-            [] if !found.is_empty() => notes.push(format!("{name} was not mounted on any host that was asked")),
-            [place] if *place != home => notes.push(format!("{name} is on {place} now")),
+            [] if !found.is_empty() => {
+                notes.push(format!("{name} was not mounted on any of the probed hosts"))
+            }
+            [place] if *place != home => {
+                notes.push(format!("{name} is currently mounted on {place}, which is not its home host"))
+            }
             [_, _, ..] => notes.push(format!(
-                "DANGER: {name} is mounted on several hosts at once: {}. Unmount all but one, and check the file system",
+                "DANGER: {name} is mounted on several hosts at the same time: {}. Unmount it on \
+                     all but one host, then check the file system",
                 places.join(", ")
             )),
             _ => {}
@@ -217,17 +238,17 @@ fn group(members: &[(&Target, &str)], found: &[(String, Found)], mountpoints: &s
         if let Some(other) = &target.local
             && *other != home
         {
-            notes.push(format!("ldev.conf says that {name} belongs to {other}"));
+            notes.push(format!("ldev.conf lists {other} as the home host of {name}"));
         }
     }
-    notes.extend(members.iter().filter_map(|(target, name)| target.name_trouble(name)));
+    notes.extend(members.iter().filter_map(|(target, name)| target.device_name_warning(name)));
     let mut resources = Vec::new();
     if let Some(pool) = pool {
         resources.push(Resource::new(pool, "heartbeat/ZFS", &[("pool", pool)]));
     }
     for (target, name) in members {
         let mountpoint = target.mountpoint.clone().unwrap_or_else(|| {
-            notes.push(format!("the mount point of {name} is not known: {mountpoints}/{name} is a guess"));
+            notes.push(format!("the mount point of {name} is unknown; assuming {mountpoints}/{name}"));
             format!("{mountpoints}/{name}")
         });
         let parameters = [("target", target.device.as_str()), ("mountpoint", mountpoint.as_str())];
@@ -237,8 +258,8 @@ fn group(members: &[(&Target, &str)], found: &[(String, Found)], mountpoints: &s
     Group { root, home, failover, resources, notes, ..Group::default() }
 }
 
-/// Pools of one name get their home's name as well: names are unique in a configuration.
-fn rename_twins(groups: &mut [Group]) {
+/// Appends the home host to the names of pools that share a name, because resource names must be unique.
+fn rename_duplicate_roots(groups: &mut [Group]) {
     let roots: Vec<String> = groups.iter().map(|group| group.root.clone()).collect();
     for group in groups.iter_mut() {
         if roots.iter().filter(|root| **root == group.root).count() > 1 {

@@ -1,4 +1,4 @@
-//! `discover`: looks at servers over ssh and writes a configuration for what they run.
+//! `ctool fs discover`: probes servers over ssh and generates an HA configuration for their Lustre targets.
 
 mod disks;
 pub mod layout;
@@ -19,10 +19,10 @@ use tokio::sync::Semaphore;
 use self::parse::Found;
 use super::Outcome;
 
-/// How many hosts are asked at a time.
-const AT_ONCE: usize = 16;
-/// No answer is longer.
-const MAX_ANSWER: usize = 16 << 20;
+/// Maximum number of hosts that are probed at the same time.
+const MAX_PARALLEL_PROBES: usize = 16;
+/// Limit for the output of the probe script on one host.
+const MAX_OUTPUT_BYTES: usize = 16 << 20;
 
 /// `discover`.
 #[derive(Debug, Args)]
@@ -44,15 +44,15 @@ pub struct DiscoverOptions {
     pub timeout: u64,
 }
 
-/// Asks the hosts and prints the configuration. Fails if a host cannot be asked, or a target may be missing, but prints what is
-/// known.
+/// Probes the hosts and prints the configuration. Fails if a host cannot be probed or a target may be
+/// missing, but still prints the partial result.
 pub async fn run(options: &DiscoverOptions, verbose: bool) -> Outcome {
     let names = match hosts(&options.hosts) {
         Ok(names) => names,
         Err(error) => return Outcome::usage(&error),
     };
     if let Some(name) = names.iter().find(|name| name.starts_with('-')) {
-        return Outcome::usage(&format!("{name:?} is not the name of a host"));
+        return Outcome::usage(&format!("invalid host name {name:?}: it must not start with '-'"));
     }
     let mut outcome = Outcome::Done;
     let mut lines = Vec::new();
@@ -67,20 +67,20 @@ pub async fn run(options: &DiscoverOptions, verbose: bool) -> Outcome {
                     outcome = Outcome::Failed;
                 }
             }
-            Err(error) => return Outcome::failed(format!("{shown}: {error}")),
+            Err(error) => return Outcome::failed(format!("cannot read {shown}: {error}")),
         }
     }
-    let slots = Arc::new(Semaphore::new(AT_ONCE));
+    let slots = Arc::new(Semaphore::new(MAX_PARALLEL_PROBES));
     let tasks: Vec<_> = names
         .iter()
         .map(|host| {
             let slots = slots.clone();
             let host = host.clone();
             let ssh = options.ssh_command.clone();
-            let patience = Duration::from_secs(options.timeout);
+            let timeout = Duration::from_secs(options.timeout);
             tokio::spawn(async move {
                 let _slot = slots.acquire().await;
-                ask(&ssh, &host, patience).await
+                probe_host(&ssh, &host, timeout).await
             })
         })
         .collect();
@@ -90,7 +90,7 @@ pub async fn run(options: &DiscoverOptions, verbose: bool) -> Outcome {
             Ok(seen) => {
                 if verbose {
                     print_error(&format!(
-                        "{host}: {} mounted targets, {} pools",
+                        "{host}: found {} mounted targets and {} pools",
                         seen.mounts.len(),
                         seen.pools.len()
                     ));
@@ -100,7 +100,7 @@ pub async fn run(options: &DiscoverOptions, verbose: bool) -> Outcome {
                 }
                 found.push((host.clone(), seen));
             }
-            Err(error) => outcome = Outcome::failed(format!("{host}: {error}")),
+            Err(error) => outcome = Outcome::failed(format!("cannot probe {host}: {error}")),
         }
     }
     let (groups, warnings) = layout::groups(&found, &lines, options.mountpoints.trim_end_matches('/'));
@@ -115,24 +115,26 @@ pub async fn run(options: &DiscoverOptions, verbose: bool) -> Outcome {
     outcome
 }
 
-/// Runs the script on one host.
-async fn ask(ssh: &str, host: &str, limit: Duration) -> Result<Found, String> {
+/// Runs the probe script on one host over ssh and parses its output.
+async fn probe_host(ssh: &str, host: &str, limit: Duration) -> Result<Found, String> {
     let mut words = ssh.split_whitespace();
     let program = words.next().unwrap_or("ssh");
     let mut command = program::command(program);
     command.args(words);
     command.args(["-o", "BatchMode=yes", "-o", "ConnectTimeout=15", host, "sh", "-s"]);
-    let run = program::run(&mut command, parse::SCRIPT.as_bytes(), Keep::All(MAX_ANSWER), limit).await;
+    let run = program::run(&mut command, parse::SCRIPT.as_bytes(), Keep::All(MAX_OUTPUT_BYTES), limit).await;
     let Run { status, output, errors } = run.map_err(|error| match error {
         RunError::Start(error) => format!("cannot run {program}: {error}"),
         RunError::Read(error) => error.to_string(),
-        RunError::Timeout => format!("no answer within {} s", limit.as_secs()),
-        RunError::TooMuch(most) => format!("it says more than {most} bytes"),
+        RunError::Timeout => {
+            format!("timed out after {} s; check the host or raise --timeout", limit.as_secs())
+        }
+        RunError::TooMuch(max_bytes) => format!("the output exceeds the limit of {max_bytes} bytes"),
     })?;
-    let said = one_line(&errors.text());
-    let said = if said.is_empty() { said } else { format!(": {said}") };
+    let stderr = one_line(&errors.text());
+    let stderr = if stderr.is_empty() { stderr } else { format!(": {stderr}") };
     if !status.success() {
-        return Err(format!("{program} failed ({status}){said}"));
+        return Err(format!("{program} failed ({status}){stderr}"));
     }
-    parse::output(&output.text()).map_err(|error| format!("{error}{said}"))
+    parse::output(&output.text()).map_err(|error| format!("{error}{stderr}"))
 }

@@ -1,77 +1,77 @@
-//! What the commands print that `discover` runs on a server, and `ldev.conf`.
+//! The probe script of `discover`, and parsers for its output and for `ldev.conf`.
 
 use super::disks::Links;
 
-/// All that was found on one host.
+/// The result of probing one host.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Found {
     /// Mounted targets.
     pub mounts: Vec<Mount>,
-    /// Imported pools.
+    /// Names of the imported ZFS pools.
     pub pools: Vec<String>,
-    /// Datasets with a target's label, mounted or not: dataset and label.
+    /// ZFS datasets that have a target label, mounted or not, as (dataset, label).
     pub datasets: Vec<(String, String)>,
-    /// Block devices with a target's label, mounted or not.
+    /// Block devices that have a target label, mounted or not.
     pub devices: Vec<Disk>,
-    /// Its `ldev.conf`.
+    /// The entries of the host's `/etc/ldev.conf`.
     pub ldev: Vec<LdevLine>,
-    /// How its disks are called.
+    /// Symbolic links to the host's block devices.
     pub links: Links,
-    /// What was odd, for people.
+    /// Warnings for the user.
     pub warnings: Vec<String>,
-    /// A target may be there that was not seen, or could not be understood.
+    /// True if the probe may have missed a target or failed to parse one.
     pub incomplete: bool,
 }
 
 /// A block device with a target on it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Disk {
-    /// `/dev/sda`.
+    /// Device path, such as `/dev/sda`.
     pub device: String,
-    /// `lustre-OST0000`, `MGS`.
+    /// Target label, such as `lustre-OST0000` or `MGS`.
     pub label: String,
-    /// That of the file system, if it is known.
+    /// UUID of the file system on the device, if known.
     pub uuid: Option<String>,
 }
 
 /// A mounted target.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mount {
-    /// Device or dataset.
+    /// Block device path or ZFS dataset name.
     pub device: String,
-    /// Where.
     pub mountpoint: String,
-    /// `lustre-OST0000`, `MGS`.
+    /// Target label, such as `lustre-OST0000` or `MGS`.
     pub label: String,
 }
 
 /// A line of `ldev.conf`: `local foreign label device`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LdevLine {
-    /// Where the target belongs.
+    /// The home host of the target.
     pub local: String,
-    /// Where else it may run.
+    /// The failover host of the target.
     pub foreign: Option<String>,
-    /// `lustre-OST0000`.
+    /// Target label, such as `lustre-OST0000`.
     pub label: String,
-    /// Device or dataset.
+    /// Block device path or ZFS dataset name.
     pub device: String,
-    /// It is a dataset.
+    /// True if `device` is a ZFS dataset.
     pub zfs: bool,
 }
 
-/// What an `ldev.conf` says.
+/// A parsed `ldev.conf`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Ldev {
-    /// Its targets.
+    /// One entry for each target.
     pub lines: Vec<LdevLine>,
-    /// What was odd, for people.
+    /// Warnings about invalid lines and unsupported features.
     pub warnings: Vec<String>,
-    /// A line could not be understood, and may be a target.
+    /// True if a line could not be parsed, so a target may be missing.
     pub incomplete: bool,
 }
 
-/// Run by `sh` on each server. Parts are told apart by lines that no command prints.
+/// The probe script, which `sh` runs on each server. Lines that start with `=====` separate the sections of
+/// its output.
 pub const SCRIPT: &str = r#"PATH=$PATH:/sbin:/usr/sbin:/usr/local/sbin
 export PATH LC_ALL=C
 echo "=====user"; id -u
@@ -84,10 +84,10 @@ echo "=====ldev"; if [ -r /etc/ldev.conf ]; then cat /etc/ldev.conf; fi
 echo "=====end"
 "#;
 
-/// Reads the output of [`SCRIPT`].
+/// Parses the output of [`SCRIPT`].
 ///
 /// # Errors
-/// Fails if it does not reach its end.
+/// Fails if the output lacks the end marker.
 pub fn output(text: &str) -> Result<Found, String> {
     let mut found = Found::default();
     let mut part = "";
@@ -96,14 +96,17 @@ pub fn output(text: &str) -> Result<Found, String> {
         if let Some(name) = line.strip_prefix("=====") {
             part = name;
             if let Some(program) = name.strip_prefix("failed ") {
-                found.warnings.push(format!("{program} failed, so that targets may be missing"));
+                found.warnings.push(format!("{program} failed, so targets may be missing"));
                 found.incomplete = true;
             }
             continue;
         }
         match part {
             "user" if line.trim() != "0" => {
-                found.warnings.push("only root sees the disks of targets that are not mounted".to_owned());
+                found.warnings.push(
+                    "the probe did not run as root, so unmounted targets may be missing; log in as root"
+                        .to_owned(),
+                );
                 found.incomplete = true;
             }
             "mount" => found.mounts.extend(mount(line)),
@@ -115,12 +118,12 @@ pub fn output(text: &str) -> Result<Found, String> {
                 ldev.push_str(line);
                 ldev.push('\n');
             }
-            // What the login shell says before it begins.
+            // Ignore other output, such as a login banner.
             _ => {}
         }
     }
     if part != "end" {
-        return Err("its answer is not complete".to_owned());
+        return Err("the output of the probe script is incomplete".to_owned());
     }
     let ldev = ldev_conf(&ldev, "ldev.conf");
     found.ldev = ldev.lines;
@@ -134,8 +137,8 @@ pub fn output(text: &str) -> Result<Found, String> {
     Ok(found)
 }
 
-/// A line of `mount -t lustre`: `DEVICE on DIRECTORY type lustre (OPTIONS)`. A client's mount is none of ours: it has no
-/// `svname`.
+/// Parses a line of `mount -t lustre`: `DEVICE on DIRECTORY type lustre (OPTIONS)`. Returns `None` for a
+/// client mount, which has no `svname` option.
 pub fn mount(line: &str) -> Option<Mount> {
     let (device, rest) = line.split_once(" on ")?;
     let (mountpoint, options) = rest.rsplit_once(" type lustre (")?;
@@ -143,34 +146,35 @@ pub fn mount(line: &str) -> Option<Mount> {
     is_label(label).then(|| Mount {
         device: device.to_owned(),
         mountpoint: mountpoint.to_owned(),
-        label: normal(label),
+        label: normalize_label(label),
     })
 }
 
-/// A line of `zpool list -H -o name`.
+/// Parses a line of `zpool list -H -o name`.
 pub fn pool(line: &str) -> Option<String> {
     let name = line.trim();
     (!name.is_empty() && !name.contains(char::is_whitespace)).then(|| name.to_owned())
 }
 
-/// A line of `zfs get -H -o name,value lustre:svname`.
+/// Parses a line of `zfs get -H -o name,value lustre:svname`.
 fn dataset(line: &str) -> Option<(String, String)> {
     let (name, label) = line.split_once('\t')?;
-    is_label(label).then(|| (name.to_owned(), normal(label)))
+    is_label(label).then(|| (name.to_owned(), normalize_label(label)))
 }
 
-/// A line of `blkid -o full`: `/dev/sda: LABEL="lustre-OST0000" UUID="..." TYPE="ext4"`.
+/// Parses a line of `blkid -o full`: `/dev/sda: LABEL="lustre-OST0000" UUID="..." TYPE="ext4"`.
 fn device(line: &str) -> Option<Disk> {
     let (device, tags) = line.split_once(": ")?;
     let tags = format!(" {tags}");
     let tag = |name: &str| Some(tags.split_once(&format!(" {name}=\""))?.1.split_once('"')?.0);
     let label = tag("LABEL").filter(|label| is_label(label))?;
     let uuid = tag("UUID").map(str::to_owned);
-    Some(Disk { device: device.to_owned(), label: normal(label), uuid })
+    Some(Disk { device: device.to_owned(), label: normalize_label(label), uuid })
 }
 
-/// `MGS`, or a file system's name and a target's: `lustre-OST0000`, with `:` before its first mount and `=` after a
-/// writeconf. In an `ldev.conf` sites also call an MGS `lustre-MGS0000`.
+/// Returns whether `label` is a Lustre target label: `MGS`, or a name such as `lustre-OST0000`. The separator
+/// is `:` before the first mount and `=` after a writeconf. Some sites label an MGS `lustre-MGS0000` in
+/// `ldev.conf`.
 fn is_label(label: &str) -> bool {
     if label == "MGS" {
         return true;
@@ -186,21 +190,21 @@ fn is_label(label: &str) -> bool {
             .is_some_and(|number| number.len() == 4 && number.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
-/// Whether it is the label of a management target.
+/// Returns whether `label` is the label of a management target.
 pub fn is_mgs(label: &str) -> bool {
     label == "MGS" || label.contains("-MGS")
 }
 
-/// A label as it is once the target has been mounted.
-fn normal(label: &str) -> String {
+/// Returns the form that a label has after the target was mounted, with `-` as the separator.
+fn normalize_label(label: &str) -> String {
     match label.rfind(['-', ':', '=']) {
         Some(at) => format!("{}-{}", &label[..at], &label[at + 1..]),
         None => label.to_owned(),
     }
 }
 
-/// Reads an `ldev.conf`: `local foreign|- label [md|zfs:]device [journal|- [raidtab]]`, `#` begins a comment. Lines that
-/// cannot be read are told.
+/// Parses an `ldev.conf`. Each line is `local foreign|- label [md|zfs:]device [journal|- [raidtab]]`, and `#`
+/// starts a comment. Invalid lines produce warnings.
 pub fn ldev_conf(text: &str, file: &str) -> Ldev {
     let Ldev { mut lines, mut warnings, mut incomplete } = Ldev::default();
     for (number, line) in text.lines().enumerate() {
@@ -208,33 +212,33 @@ pub fn ldev_conf(text: &str, file: &str) -> Ldev {
         if line.is_empty() {
             continue;
         }
-        let mut wrong = |what: &str| warnings.push(format!("{file}:{}: {what}: {line:?}", number + 1));
+        let mut warn = |problem: &str| warnings.push(format!("{file}:{}: {problem}: {line:?}", number + 1));
         let fields: Vec<&str> = line.split_whitespace().collect();
         let &[local, foreign, label, device, ..] = fields.as_slice() else {
-            wrong("not four fields");
+            warn("expected at least four fields (local, foreign, label, device)");
             incomplete = true;
             continue;
         };
         if !is_label(label) {
-            wrong("no label of a Lustre target");
+            warn("the third field is not a Lustre target label");
             incomplete = true;
             continue;
         }
         let (zfs, device) = match device.split_once(':') {
             Some(("zfs", device)) => (true, device),
             Some(("md", device)) => {
-                wrong("the array under an md device is not taken care of");
+                warn("the array of an md device is not assembled automatically");
                 (false, device)
             }
             _ => (false, device),
         };
         if fields.get(4).is_some_and(|journal| *journal != "-") {
-            wrong("the external journal is not taken care of");
+            warn("the external journal is not managed automatically");
         }
         lines.push(LdevLine {
             local: local.to_owned(),
             foreign: (foreign != "-").then(|| foreign.to_owned()),
-            label: normal(label),
+            label: normalize_label(label),
             device: device.to_owned(),
             zfs,
         });
@@ -251,12 +255,12 @@ mod tests {
     fn mounted_targets_are_found() {
         let line = "oss01e0/ost2 on /mnt/ost2 type lustre \
                     (ro,svname=test-OST0002,mgsnode=10.0.0.1@tcp:10.0.0.2@tcp,osd=osd-zfs)";
-        let wanted = Mount {
+        let expected = Mount {
             device: "oss01e0/ost2".into(),
             mountpoint: "/mnt/ost2".into(),
             label: "test-OST0002".into(),
         };
-        assert_eq!(mount(line), Some(wanted));
+        assert_eq!(mount(line), Some(expected));
         let line = "/dev/mapper/mgs on /mnt/a b type lustre (ro,svname=MGS,nosvc,mgs,osd=osd-ldiskfs)";
         assert_eq!(mount(line).unwrap().mountpoint, "/mnt/a b");
         for other in [
@@ -280,8 +284,8 @@ mod tests {
     }
 
     #[test]
-    fn labels_are_known() {
-        for (line, wanted) in [
+    fn target_labels_are_recognized() {
+        for (line, expected) in [
             ("/dev/sda: LABEL=\"lustre-OST0000\" TYPE=\"ext4\"", Some(("/dev/sda", "lustre-OST0000"))),
             ("/dev/sda: LABEL=\"lustre:OST00fa\" TYPE=\"ext4\"", Some(("/dev/sda", "lustre-OST00fa"))),
             ("/dev/sda: TYPE=\"ext4\" LABEL=\"lu-st=MDT0001\"", Some(("/dev/sda", "lu-st-MDT0001"))),
@@ -294,8 +298,9 @@ mod tests {
             ("/dev/sda: TYPE=\"swap\"", None),
             ("LABEL=\"MGS\"", None),
         ] {
-            let wanted = wanted.map(|(device, label): (&str, &str)| (device.to_owned(), label.to_owned()));
-            assert_eq!(device(line).map(|disk| (disk.device, disk.label)), wanted, "{line}");
+            let expected =
+                expected.map(|(device, label): (&str, &str)| (device.to_owned(), label.to_owned()));
+            assert_eq!(device(line).map(|disk| (disk.device, disk.label)), expected, "{line}");
         }
         assert_eq!(dataset("tank/ost0\tlustre:OST0000"), Some(("tank/ost0".into(), "lustre-OST0000".into())));
         assert_eq!(dataset("tank/ost0\t-"), None);
@@ -331,16 +336,18 @@ mod tests {
         assert_eq!(
             warnings,
             [
-                "F:4: the array under an md device is not taken care of: \"mds1 mds2 MGS md:/dev/md0\"",
-                "F:5: the external journal is not taken care of: \"mds1 mds2 lustre-MDT0000 /dev/sdb /dev/sdj\"",
-                "F:6: not four fields: \"short line\"",
-                "F:7: no label of a Lustre target: \"a b c d\"",
+                "F:4: the array of an md device is not assembled automatically: \"mds1 mds2 MGS \
+                     md:/dev/md0\"",
+                "F:5: the external journal is not managed automatically: \"mds1 mds2 \
+                     lustre-MDT0000 /dev/sdb /dev/sdj\"",
+                "F:6: expected at least four fields (local, foreign, label, device): \"short line\"",
+                "F:7: the third field is not a Lustre target label: \"a b c d\"",
             ]
         );
     }
 
     #[test]
-    fn a_whole_answer() {
+    fn complete_probe_output_is_parsed() {
         let text = "Welcome!\n=====mount\np/o on /m type lustre (ro,svname=l-OST0000,osd=osd-zfs)\n=====zpool\np\nrpool\n\
                     =====zfs\np/o\tl-OST0000\n=====blkid\n/dev/sda: LABEL=\"MGS\" UUID=\"1\" TYPE=\"ext4\"\n=====links\n\
                     /dev/disk/by-id/wwn-1\t../../sda\n=====ldev\na b l-OST0000 zfs:p/o\nx\n=====end\n";
@@ -356,9 +363,9 @@ mod tests {
     }
 
     proptest::proptest! {
-        /// Servers may answer with anything.
+        /// The output of a server is untrusted, so no output may cause a panic.
         #[test]
-        fn no_answer_breaks_the_reader(lines in proptest::collection::vec(
+        fn arbitrary_probe_output_does_not_panic(lines in proptest::collection::vec(
             "(=====(mount|zpool|zfs|blkid|ldev|end)|.{0,30}|a on b type lustre \\(svname=.{0,9}\\)|/d: LABEL=\"[a-z:=-]{0,9}OST0000\".*|a b c-MDT0000 .{0,9})", 0..20)) {
             if let Ok(found) = output(&(lines.join("\n") + "\n=====end")) {
                 let (groups, _) = super::super::layout::groups(&[("h".to_owned(), found)], &[], "/m");
@@ -367,7 +374,7 @@ mod tests {
                 if !groups.is_empty() {
                     let loaded = coordinatool_ha_model::config::load(&text, "f");
                     let problems = loaded.err().unwrap_or_default();
-                    // Odd names may be refused, but it is YAML with our keys.
+                    // Validation may reject unusual names, but the text must be valid YAML with known keys.
                     proptest::prop_assert!(problems.iter().all(|problem| problem.line > 0), "{problems:?}\n{text}");
                 }
             }

@@ -1,133 +1,127 @@
-//! A configuration that is written for an administrator to go on with: by `discover` from what servers run, by `import` from the
-//! files of other programs.
+//! A generated HA configuration that an administrator reviews and completes. `discover` builds it from
+//! running servers, and `import` from the configuration files of other programs.
 
 mod yaml;
 
 pub use yaml::render;
 
-/// A configuration before anybody has read it.
+/// A generated configuration that has not been reviewed or validated.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Draft {
-    /// Comments at its beginning, a line each.
+    /// Comment lines at the top of the file.
     pub notes: Vec<String>,
-    /// Keys of `cluster`.
+    /// Settings of the `cluster` section.
     pub cluster: Vec<(&'static str, String)>,
-    /// Hosts. Those that only groups name are added when it is written.
+    /// Hosts that appear only in groups need not be listed, because rendering adds them.
     pub hosts: Vec<Host>,
-    /// Groups with their resources.
     pub groups: Vec<Group>,
-    /// Clones with their resources.
     pub clones: Vec<Cloned>,
-    /// Groups of processes, for any host.
+    /// Process groups, which may run on any host.
     pub processes: Vec<ProcessGroup>,
 }
 
-/// A group of processes.
+/// A resource group that consists of supervised processes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProcessGroup {
-    /// Its name.
     pub name: String,
-    /// The level that it is to run in.
+    /// The run level that the group should be in.
     pub level: String,
-    /// In order.
+    /// The processes, in the order of the input.
     pub processes: Vec<Process>,
 }
 
-/// A process.
+/// A process of a [`ProcessGroup`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Process {
-    /// Its name.
     pub name: String,
-    /// In which it runs.
+    /// The run levels in which the process runs.
     pub levels: Vec<String>,
-    /// How.
+    /// How the process is run, such as `once` or `wait`.
     pub mode: String,
-    /// A line for `sh`.
+    /// The command line, which is passed to `sh`.
     pub command: String,
 }
 
-/// Resources that run on several hosts at once.
+/// A clone: resources that run on several hosts at the same time.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Cloned {
-    /// Where.
+    /// The hosts that each run an instance.
     pub hosts: Vec<String>,
-    /// The root first.
+    /// The resources, starting with the root.
     pub resources: Vec<Resource>,
 }
 
-/// A host.
+/// An entry of the `hosts` section.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Host {
-    /// Its name.
     pub name: String,
-    /// Where its agent listens, and the like.
+    /// Other keys of the host, such as the address and port of its agent.
     pub settings: Vec<(&'static str, String)>,
-    /// Levels of devices. Empty: the reader is shown how to write one.
+    /// Fencing levels, each a list of devices. If there are none, the file shows a commented example.
     pub fencing: Vec<Vec<Device>>,
 }
 
 /// A fence device.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Device {
-    /// `fence_ipmilan`.
+    /// The fence agent, such as `fence_ipmilan`.
     pub agent: String,
-    /// What it is told.
+    /// Parameters for the fence agent, as (name, value).
     pub parameters: Vec<(String, String)>,
-    /// Parameters whose values are in files, with those files.
+    /// Secret parameters, as (name, path of the file that holds the value).
     pub secrets: Vec<(String, String)>,
-    /// Times and attempts.
+    /// Timeout, delay and number of attempts.
     pub settings: Vec<(&'static str, String)>,
 }
 
-/// A group.
+/// A resource group.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Group {
-    /// The root's name.
+    /// The name of the root resource.
     pub root: String,
-    /// Where it belongs.
+    /// The home host.
     pub home: String,
-    /// Where else it may run, as far as that is known.
+    /// The known failover hosts.
     pub failover: Vec<String>,
-    /// Clones that it goes by.
+    /// Names of clones. The group prefers hosts on which these clones run.
     pub prefers: Vec<String>,
-    /// Groups that it never shares a host with.
+    /// Groups that must not run on the same host as this group.
     pub apart_from: Vec<String>,
-    /// Other keys.
+    /// Other keys of the group, such as `auto_failback`.
     pub settings: Vec<(&'static str, String)>,
-    /// The root first.
+    /// The resources, starting with the root.
     pub resources: Vec<Resource>,
-    /// Comments before it.
+    /// Comment lines above the group in the file.
     pub notes: Vec<String>,
 }
 
-/// A resource.
+/// An entry of the `resources` section.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Resource {
-    /// Its name.
     pub name: String,
-    /// `provider/type`.
+    /// The resource agent, as `provider/type`.
     pub kind: String,
-    /// Its parameters, in order.
+    /// Parameters for the resource agent, in output order.
     pub parameters: Vec<(String, String)>,
-    /// What is started after it.
+    /// Resources of the same group that start after this one.
     pub dependents: Vec<String>,
-    /// What it is started after, on whatever host.
+    /// Resources that start before this one, on any host.
     pub after: Vec<String>,
-    /// Times of `start`, `stop` and `monitor`.
+    /// Settings, such as timeouts, for the `start`, `stop` and `monitor` operations.
     pub operations: Vec<(&'static str, Vec<(&'static str, String)>)>,
-    /// How its failures are met.
+    /// The failure policy: the keys of `failures`.
     pub failures: Vec<(&'static str, String)>,
 }
 
 impl Host {
-    /// A host of which only the name is known.
+    /// Creates a host with default settings and no fence devices.
     pub fn named(name: &str) -> Self {
         Self { name: name.to_owned(), ..Self::default() }
     }
 }
 
 impl Resource {
-    /// A resource with these parameters, for which all defaults hold.
+    /// Creates a resource with the given parameters and default settings.
     pub fn new(name: &str, kind: &str, parameters: &[(&str, &str)]) -> Self {
         let parameters = parameters.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         Self {
@@ -145,7 +139,7 @@ impl Group {
         std::iter::once(&self.home).chain(&self.failover)
     }
 
-    /// Has everything of the group started after its root.
+    /// Makes all other resources of the group dependents of the root.
     pub fn depend_on_root(&mut self) {
         if let [root, others @ ..] = self.resources.as_mut_slice() {
             root.dependents = others.iter().map(|resource| resource.name.clone()).collect();

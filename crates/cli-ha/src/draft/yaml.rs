@@ -1,4 +1,4 @@
-//! A draft as the file that it becomes.
+//! Renders a draft as YAML.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -7,18 +7,19 @@ use coordinatool_ha_model::file_system::draft::scalar;
 
 use super::{Device, Draft, Group, Host, Process, ProcessGroup, Resource};
 
-/// A number, time or boolean that is ours, else a text.
+/// Formats the value of a setting. Alphanumeric values (numbers, durations, booleans) stay unquoted; other
+/// values are formatted as strings.
 fn setting(text: &str) -> String {
     if text.bytes().all(|byte| byte.is_ascii_alphanumeric()) { text.to_owned() } else { scalar(text) }
 }
 
-/// `{key: value, ...}` of values that are YAML already.
+/// Formats `{key: value, ...}`. The values must already be valid YAML.
 fn mapping<'a>(pairs: impl Iterator<Item = (&'a str, String)>) -> String {
     let pairs: Vec<String> = pairs.map(|(key, value)| format!("{}: {value}", scalar(key))).collect();
     format!("{{{}}}", pairs.join(", "))
 }
 
-fn texts(pairs: &[(String, String)]) -> String {
+fn string_mapping(pairs: &[(String, String)]) -> String {
     mapping(pairs.iter().map(|(key, value)| (key.as_str(), scalar(value))))
 }
 
@@ -30,11 +31,11 @@ fn list(names: &[String]) -> String {
     format!("[{}]", names.iter().map(|name| scalar(name)).collect::<Vec<_>>().join(", "))
 }
 
-/// What is written, line by line.
+/// Builds the YAML text line by line.
 #[derive(Default)]
-struct File(String);
+struct YamlWriter(String);
 
-impl File {
+impl YamlWriter {
     fn line(&mut self, text: &str) {
         // Writing to a String does not fail.
         let _ = writeln!(self.0, "{text}");
@@ -55,7 +56,9 @@ impl File {
         self.settings("    ", &host.settings);
         if host.fencing.is_empty() {
             let bmc = format!("{}-bmc", host.name);
-            self.line("    # How to power it off: without this nothing is ever started elsewhere for it.");
+            self.line(
+                "    # Add a fence device. Without one, groups do not fail over when this host is lost.",
+            );
             self.line("    # fencing:");
             self.line("    #   - agent: fence_ipmilan");
             self.line(&format!("    #     parameters: {{ip: {}, username: USER, lanplus: 1}}", scalar(&bmc)));
@@ -80,7 +83,7 @@ impl File {
         self.line(&format!("{begin}agent: {}", scalar(&device.agent)));
         for (key, pairs) in [("parameters", &device.parameters), ("secrets", &device.secrets)] {
             if !pairs.is_empty() {
-                self.line(&format!("{indent}{key}: {}", texts(pairs)));
+                self.line(&format!("{indent}{key}: {}", string_mapping(pairs)));
             }
         }
         self.settings(&indent, &device.settings);
@@ -131,12 +134,12 @@ impl File {
     }
 }
 
-/// The file. Hosts that only groups name are the last ones.
+/// Returns the text of the configuration file. Hosts that appear only in groups are listed last.
 pub fn render(draft: &Draft) -> String {
     let mut known: BTreeSet<&str> = draft.hosts.iter().map(|host| host.name.as_str()).collect();
     let named = draft.groups.iter().flat_map(Group::hosts);
     let others: Vec<Host> = named.filter(|name| known.insert(name)).map(|name| Host::named(name)).collect();
-    let mut file = File::default();
+    let mut file = YamlWriter::default();
     for note in &draft.notes {
         file.comment("", note);
     }
@@ -144,7 +147,7 @@ pub fn render(draft: &Draft) -> String {
         file.line("cluster:");
         file.settings("  ", &draft.cluster);
     }
-    let head = |file: &mut File, key: &str, empty: bool| {
+    let head = |file: &mut YamlWriter, key: &str, empty: bool| {
         file.line(&format!("{key}:"));
         if empty {
             file.line("  []");
@@ -163,8 +166,11 @@ pub fn render(draft: &Draft) -> String {
         }
         file.line(&format!("  - root: {}", scalar(&group.root)));
         file.line(&format!("    home_host: {}", scalar(&group.home)));
-        let unknown =
-            if group.failover.is_empty() { "  # fill in which other hosts reach its disks" } else { "" };
+        let unknown = if group.failover.is_empty() {
+            "  # add the other hosts that can access the disks of this group"
+        } else {
+            ""
+        };
         file.line(&format!("    failover_hosts: {}{unknown}", list(&group.failover)));
         file.settings("    ", &group.settings);
         for (key, names) in [("prefers", &group.prefers), ("apart_from", &group.apart_from)] {
@@ -189,7 +195,7 @@ mod tests {
     use crate::discover::{layout, parse};
 
     #[test]
-    fn texts_are_quoted_where_they_must_be() {
+    fn strings_are_quoted_only_if_needed() {
         for (text, yaml) in [
             ("oss1", "oss1"),
             ("/dev/mapper/ost-0", "/dev/mapper/ost-0"),
@@ -205,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_is_halos_with_hints() {
+    fn output_uses_halo_format_with_comments() {
         let resource = |name: &str| Resource::new(name, "heartbeat/ZFS", &[("pool", name)]);
         let mut group = Group {
             root: "a".into(),
@@ -219,16 +225,16 @@ mod tests {
         let draft = Draft { hosts: vec![Host::named("oss1")], groups: vec![group], ..Draft::default() };
         let text = render(&draft);
         let lines: Vec<&str> = text.lines().filter(|line| !line.trim_start().starts_with("# ")).collect();
-        let wanted = "hosts:\n  - hostname: oss1\n  - hostname: oss2\nresources:\n  - name: a\n    kind: heartbeat/ZFS\n    \
+        let expected = "hosts:\n  - hostname: oss1\n  - hostname: oss2\nresources:\n  - name: a\n    kind: heartbeat/ZFS\n    \
                       parameters:\n      pool: a\n    dependents: [b]\n  - name: b\n    kind: heartbeat/ZFS\n    \
                       parameters:\n      pool: b\n    dependents: []\nresource_groups:\n  - root: a\n    home_host: oss1\n    \
                       failover_hosts: [oss2]";
-        assert_eq!(lines.join("\n"), wanted);
+        assert_eq!(lines.join("\n"), expected);
         assert!(text.contains("  # b is on oss2 now\n  - root: a\n"));
     }
 
     #[test]
-    fn everything_that_a_draft_holds_can_be_read() {
+    fn rendered_settings_survive_loading() {
         let device = |agent: &str| Device {
             agent: agent.into(),
             parameters: vec![("ip".into(), "a, b".into())],
@@ -267,14 +273,14 @@ mod tests {
     }
 
     #[test]
-    fn the_file_is_a_good_configuration() {
+    fn output_is_a_valid_configuration() {
         let text = "oss1 oss2 l-OST0000 zfs:a/o\nmds1 - MGS /dev/m\n1 - l-MDT0000 /dev/mapper/on\n";
         let (groups, _) = layout::groups(&[], &parse::ldev_conf(text, "F").lines, "/mnt");
         let text = render(&Draft { groups, ..Draft::default() });
         let config = coordinatool_ha_model::config::load(&text, "F").map(|loaded| loaded.config);
         let config = config.unwrap_or_else(|problems| panic!("{problems:?}\n{text}"));
         assert_eq!((config.hosts.len(), config.groups.len(), config.resources.len()), (4, 3, 4));
-        // What is commented out for the reader to fill in is right as well.
+        // The commented fencing example must also be valid.
         let filled = text.replace("    # fencing:", "    fencing:").replace("    #   ", "      ");
         let config = coordinatool_ha_model::config::load(&filled, "F").map(|loaded| loaded.config);
         let config = config.unwrap_or_else(|problems| panic!("{problems:?}\n{filled}"));

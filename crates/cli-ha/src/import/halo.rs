@@ -1,4 +1,4 @@
-//! From a configuration that can be read, HALO's of any age among them, to a draft.
+//! Imports a file that the HA configuration loader accepts, which includes all versions of HALO's format.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use super::report::Report;
 use super::secrets::Secrets;
 use crate::draft::{Device, Draft, Group, Host, Resource, render};
 
-/// Copies the keys that HALO has, and reports any other setting of the file.
+/// Copies the settings that HALO supports. Reports an error if the file has any other setting.
 pub(super) fn import(loaded: &Loaded, secrets: &mut Secrets, report: &mut Report) -> Draft {
     let config = &loaded.config;
     let mut hosts: Vec<_> = config.hosts.values().collect();
@@ -23,11 +23,14 @@ pub(super) fn import(loaded: &Loaded, secrets: &mut Secrets, report: &mut Report
     for warning in &loaded.warnings {
         report.warn(format!("line {}: {}", warning.line, warning.message));
     }
-    // Loading the draft again finds every lost setting, including those that are added to the configuration later.
-    let copy = config::load(&render(&draft), "the result");
+    // Load the rendered draft and compare it with the input. This detects every lost setting, including keys
+    // that future versions add.
+    let copy = config::load(&render(&draft), "generated configuration");
     if !copy.is_ok_and(|copy| without_secrets(&copy.config) == without_secrets(config)) {
         report.error(
-            "settings that HALO does not have; use this file as it is, because it needs no import".to_owned(),
+            "settings that HALO does not support; this file is already a coordinatool \
+                 configuration and needs no import, so use it unchanged"
+                .to_owned(),
         );
     }
     draft
@@ -68,7 +71,7 @@ fn device(host: &str, device: &FenceDevice, secrets: &mut Secrets) -> Device {
             Parameter::Plain(text) => written.parameters.push((name.clone(), text.clone())),
             Parameter::File(file) => written.secrets.push((name.clone(), file.clone())),
             Parameter::Secret(secret) => {
-                let file = secrets.keep(&format!("{host}-{name}"), &secret.0);
+                let file = secrets.add(&format!("{host}-{name}"), &secret.0);
                 written.secrets.push((name.clone(), file));
             }
         }

@@ -5,16 +5,17 @@ use crate::discover::parse::LdevLine;
 use crate::discover::{layout, parse};
 use crate::draft::{Draft, Group};
 
-/// The fields up to the journal: `local foreign label device journal`.
+/// Number of fields that the parser reads: `local foreign label device journal`.
 const KNOWN_FIELDS: usize = 5;
 
-/// Returns `None` if no line of the text is a line of `ldev.conf`.
+/// Translates an `ldev.conf`. Returns `None` if the text has no valid `ldev.conf` line.
 pub(super) fn import(text: &str, mountpoints: &str, report: &mut Report) -> Option<Draft> {
     let ldev = parse::ldev_conf(text, "ldev.conf");
     if ldev.lines.is_empty() {
         return None;
     }
-    // Each of these is an unreadable line, or an array or journal without which the target must not be mounted.
+    // Treat the parser's warnings as errors. Each is about an invalid line, or about an array or journal that
+    // the target needs before it can be mounted.
     for warning in &ldev.warnings {
         report.error(format!(
             "line {}; add the missing resource by hand",
@@ -31,15 +32,15 @@ pub(super) fn import(text: &str, mountpoints: &str, report: &mut Report) -> Opti
     notes.into_iter().for_each(|note| report.warn(note));
     for line in ldev.lines.iter().filter(|line| !groups.iter().any(|group| implements(group, line))) {
         report.error(format!(
-            "target {} on {}: another line has the same label or pool, but another device or other hosts; \
-             correct the lines and import again",
+            "target {} on {}: another line has the same label or pool, but a different device or \
+                 different hosts; correct the lines and import again",
             line.label, line.local
         ));
     }
     Some(Draft { groups, ..Draft::default() })
 }
 
-/// Whether a group mounts the device of a line, and only on the hosts of that line.
+/// Returns whether the group mounts the device of `line`, and only on the hosts of that line.
 fn implements(group: &Group, line: &LdevLine) -> bool {
     let mut parameters = group.resources.iter().flat_map(|resource| &resource.parameters);
     parameters.any(|(name, value)| name == "target" && *value == line.device)

@@ -1,7 +1,8 @@
 //! Merges the drafts of several input files.
 //!
-//! Files may describe the same servers, as an `ldev.conf` and a CIB do. Then the first definition is used, and it is an error if
-//! a later one is stricter. Files may also describe separate pairs of servers, which can reuse names and device paths.
+//! Files may describe the same servers, as an `ldev.conf` and a CIB do. In that case the first definition is
+//! used, and a stricter later definition is an error. Files may also describe separate pairs of servers,
+//! which can reuse names and device paths.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,18 +11,18 @@ use coordinatool_base::host_name::short_name;
 use super::report::Report;
 use crate::draft::{Cloned, Draft, Group, Host, Resource};
 
-/// Device names that identify the same disk on every host.
+/// Prefixes of device names that identify the same disk on every host.
 const GLOBAL_NAMES: [&str; 4] = ["/dev/disk/by-id/", "/dev/disk/by-uuid/", "UUID=", "PARTUUID="];
 
-/// Adds the draft of a further file.
+/// Merges `more`, the draft of the next file, into `all`.
 pub(super) fn merge(all: &mut Draft, mut more: Draft, report: &mut Report) {
     for (key, value) in std::mem::take(&mut more.cluster) {
         match all.cluster.iter().find(|(known, _)| *known == key) {
             None => all.cluster.push((key, value)),
             Some((_, first)) if *first == value => {}
-            Some((_, first)) => {
-                report.warn(format!("cluster {key} {value} is not used: an earlier file has {first}"))
-            }
+            Some((_, first)) => report.warn(format!(
+                "cluster setting {key}={value} is ignored: an earlier file sets it to {first}"
+            )),
         }
     }
     for host in std::mem::take(&mut more.hosts) {
@@ -42,7 +43,8 @@ fn merge_host(hosts: &mut Vec<Host>, host: Host, report: &mut Report) {
     let address_agrees = fill(&mut known.settings, host.settings);
     if !fencing_agrees || !address_agrees {
         report.error(format!(
-            "host {}: an earlier file has other fence devices or another address, which are used; check them by hand",
+            "host {}: an earlier file has different fence devices or a different address, and \
+                 takes precedence; check these settings by hand",
             host.name
         ));
     }
@@ -57,7 +59,8 @@ fn fill<T: PartialEq>(first: &mut Vec<T>, later: Vec<T>) -> bool {
     later.is_empty() || *first == later
 }
 
-/// Adds the hosts of a clone to an equal clone. Returns false if there is none.
+/// Adds the hosts of `clone` to an existing clone with the same resources. Returns false if there is no such
+/// clone.
 fn extend_clone(clones: &mut [Cloned], clone: &Cloned) -> bool {
     let Some(known) = clones.iter_mut().find(|known| known.resources == clone.resources) else {
         return false;
@@ -73,7 +76,8 @@ fn device(resource: &Resource) -> Option<&str> {
     Some(value.trim_end_matches('/'))
 }
 
-/// Compares host names without their domains, because one file may have short names and another full ones.
+/// Returns whether two groups have a host in common. A short host name matches a fully qualified one, because
+/// files may differ in this.
 fn share_host(left: &Group, right: &Group) -> bool {
     let is_same =
         |left: &str, right: &str| left == right || left == short_name(right) || short_name(left) == right;
@@ -87,7 +91,8 @@ fn is_same_resource(left: &Resource, right: &Resource) -> bool {
     }
 }
 
-/// Whether an earlier file has a resource of this group already. Reports the consequences.
+/// Returns whether an earlier file already defines a resource of this group. If so, the caller drops the
+/// group, and this function reports a warning, or an error if settings are lost.
 fn is_duplicate(earlier: &[Group], group: &Group, report: &mut Report) -> bool {
     for known in earlier {
         let is_known =
@@ -100,14 +105,16 @@ fn is_duplicate(earlier: &[Group], group: &Group, report: &mut Report) -> bool {
         if !is_global && !share_host(known, group) {
             if let Some(device) = device(resource) {
                 report.warn(format!(
-                    "group {root} has the device name {device} like group {first} of an earlier file, but on other hosts; \
-                     check that these are different disks"
+                    "group {root} and group {first} of an earlier file both use the device name \
+                         {device}, but on different hosts; check that these are different disks"
                 ));
             }
             continue;
         }
         if covers(known, group) {
-            report.warn(format!("group {root} is in an earlier file as group {first}, which is used"));
+            report.warn(format!(
+                "group {root} is skipped: an earlier file already defines it as group {first}"
+            ));
         } else {
             report.error(format!(
                 "group {root}: an earlier file has {} in group {first}, but with other hosts, resources or settings; \
@@ -120,7 +127,7 @@ fn is_duplicate(earlier: &[Group], group: &Group, report: &mut Report) -> bool {
     false
 }
 
-/// Whether `first` has all resources and restrictions of `later`.
+/// Returns whether `first` has all resources and restrictions of `later`.
 fn covers(first: &Group, later: &Group) -> bool {
     fn is_subset<T: PartialEq>(part: &[T], whole: &[T]) -> bool {
         part.iter().all(|item| whole.contains(item))
@@ -149,7 +156,7 @@ fn parent<'a>(group: &'a Group, resource: &Resource) -> Option<&'a Resource> {
     group.resources.iter().find(|parent| parent.dependents.contains(&resource.name))
 }
 
-/// Whether a group starts its counterpart of `resource` after its counterpart of `required`.
+/// Returns whether the group starts its counterpart of `resource` after its counterpart of `required`.
 fn starts_after(group: &Group, resource: &Resource, required: &Resource) -> bool {
     let own = group.resources.iter().find(|known| is_same_resource(known, resource));
     let mut ancestors = std::iter::successors(own, |child| parent(group, child)).skip(1);

@@ -1,7 +1,7 @@
-//! `import`: converts the configurations of other programs into one HA configuration.
+//! `ctool ha import`: converts the configurations of other programs into one HA configuration.
 //!
-//! Every part of an input is translated, known to be irrelevant, or reported. If the result lacks a resource or a restriction of
-//! the input, the command fails.
+//! Every part of an input is translated, known to be irrelevant, or reported. If the result lacks a resource
+//! or a restriction of the input, the command fails.
 
 mod halo;
 mod ldev;
@@ -11,6 +11,7 @@ mod pacemaker;
 mod report;
 mod secrets;
 
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -43,7 +44,8 @@ pub struct ImportOptions {
     pub hosts: Vec<String>,
 }
 
-/// Reads the files and prints the configuration. Fails if it lacks a resource or a restriction of the files.
+/// Reads the files and prints the configuration. Fails if the configuration lacks a resource or a restriction
+/// of the input.
 pub fn run(options: &ImportOptions) -> Outcome {
     let Ok(hosts) = coordinatool_cli_common::text::hosts(&options.hosts).map_err(|error| print_error(&error))
     else {
@@ -52,7 +54,7 @@ pub fn run(options: &ImportOptions) -> Outcome {
     // The configuration needs absolute paths.
     let directory = match options.secrets.as_deref().map(std::path::absolute).transpose() {
         Ok(directory) => directory,
-        Err(error) => return Outcome::failed(format!("--secrets: {error}")),
+        Err(error) => return Outcome::failed(format!("cannot resolve the directory of --secrets: {error}")),
     };
     let mut secrets = Secrets::new(directory.as_deref());
     let mut report = Report::default();
@@ -68,7 +70,9 @@ pub fn run(options: &ImportOptions) -> Outcome {
     if all.hosts.is_empty() && !all.processes.is_empty() {
         all.hosts.push(draft::Host::named(&coordinatool_system::hostname()));
         report.warn(
-            "a cltab names no hosts, so this one stands for them: add the others, or give --hosts".to_owned(),
+            "a cltab names no hosts, so only the local host was added; add the other hosts to the \
+                 result, or use --hosts"
+                .to_owned(),
         );
     }
     if let Err(error) = secrets.write(&mut report) {
@@ -76,15 +80,17 @@ pub fn run(options: &ImportOptions) -> Outcome {
     }
     // On a terminal the errors come last, where they stay visible. In the file they come first.
     report.warnings.iter().chain(&report.errors).for_each(|message| print_error(message));
-    all.notes.push("Written by `import`. Read it all, then check it with `validate`.".to_owned());
+    all.notes.push(
+        "Written by `ctool ha import`. Review this file, then check it with `ctool ha validate`.".to_owned(),
+    );
     if !report.errors.is_empty() {
         all.notes.push("INCOMPLETE: resolve each `left out` below before you use this file.".to_owned());
     }
     all.notes.extend(report.errors.iter().chain(&report.warnings).cloned());
     let text = draft::render(&all);
     print(&text);
-    // `validate` would find these too, but the exit code must already show them.
-    let problems = config::load(&text, "the result").err().unwrap_or_default();
+    // Validate the result now, so that the exit code shows whether it is usable.
+    let problems = config::load(&text, "generated configuration").err().unwrap_or_default();
     problems.iter().for_each(|problem| print_error(&problem.to_string()));
     if problems.is_empty() && report.errors.is_empty() { Outcome::Done } else { Outcome::Failed }
 }
@@ -114,37 +120,50 @@ fn read_all(
     }
     let mut all = Draft::default();
     for (file, text) in files {
-        let mut own = Report::default();
+        let mut file_report = Report::default();
         let draft = match hactls.as_slice() {
-            _ if !openmosix::is_cltab(&text) => read(&text, &file, options, secrets, &mut own)?,
-            [levels] => openmosix::import(&text, levels, &mut own),
+            _ if !openmosix::is_cltab(&text) => read(&text, &file, options, secrets, &mut file_report)?,
+            [levels] => openmosix::import(&text, levels, &mut file_report),
             [] => {
                 return Err(vec![format!(
-                    "{file}: name its hactl as well, in which each line is GROUP LEVEL"
+                    "cannot import {file}: a cltab needs its hactl file (lines of GROUP LEVEL); \
+                         pass that file as well"
                 )]);
             }
             _ => {
                 return Err(vec![format!(
-                    "{file}: more than one file is empty or a hactl; name exactly one"
+                    "cannot import {file}: more than one input file is empty or a hactl file; pass \
+                         exactly one hactl file"
                 )]);
             }
         };
-        merge(&mut all, draft, &mut own);
-        own.errors.iter().for_each(|error| report.error(format!("{file}: left out: {error}")));
-        own.warnings.iter().for_each(|warning| report.warn(format!("{file}: {warning}")));
+        merge(&mut all, draft, &mut file_report);
+        file_report.errors.iter().for_each(|error| report.error(format!("{file}: left out: {error}")));
+        file_report.warnings.iter().for_each(|warning| report.warn(format!("{file}: {warning}")));
     }
     Ok(all)
 }
 
+/// Reads a file, or standard input for `-`. Removes a byte order mark and normalizes line endings.
 fn content(path: &Path) -> Result<String, Vec<String>> {
-    let wrong = |error: String| vec![format!("{}: {error}", path.display())];
+    let read_error = |error: String| vec![format!("cannot read {}: {error}", path.display())];
     let bytes = if path == Path::new("-") {
-        read_up_to(std::io::stdin(), validate::MAX_FILE).map_err(|error| error.to_string())
+        read_limited(std::io::stdin(), validate::MAX_FILE)
     } else {
         validate::content(path)
     };
-    let text = String::from_utf8(bytes.map_err(wrong)?).map_err(|error| wrong(error.to_string()))?;
+    let text =
+        String::from_utf8(bytes.map_err(read_error)?).map_err(|error| read_error(error.to_string()))?;
     Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))
+}
+
+/// Reads `source` to its end. Fails beyond `max_bytes`, because a truncated input could lose restrictions unnoticed.
+fn read_limited(source: impl Read, max_bytes: u64) -> Result<Vec<u8>, String> {
+    let bytes = read_up_to(source, max_bytes + 1).map_err(|error| error.to_string())?;
+    if bytes.len() as u64 > max_bytes {
+        return Err(format!("the input is longer than {max_bytes} bytes"));
+    }
+    Ok(bytes)
 }
 
 /// Detects the format of a file and translates it.
@@ -157,7 +176,7 @@ fn read(
 ) -> Result<Draft, Vec<String>> {
     if let Some(format) = Format::detect(text) {
         return pacemaker::import(text, format, secrets, report)
-            .map_err(|error| vec![format!("{file}: {error}")]);
+            .map_err(|error| vec![format!("cannot import {file}: {error}")]);
     }
     if let Some(draft) = ldev::import(text, &options.mountpoints, report) {
         return Ok(draft);

@@ -1,4 +1,5 @@
-//! `cltab` and `hactl` of OpenMosix::HA, as `Cluster/Init/Conf.pm` and `gethactl` in `OpenMosix/HA.pm` read them.
+//! Imports the `cltab` and `hactl` files of OpenMosix::HA. Parsing follows `Cluster/Init/Conf.pm`, and
+//! `gethactl` in `OpenMosix/HA.pm`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,10 +8,10 @@ use coordinatool_ha_model::process::Mode;
 use super::report::Report;
 use crate::draft::{Draft, Process, ProcessGroup};
 
-/// The level of each group.
+/// The requested run level of each group, by group name.
 pub type Levels = BTreeMap<String, String>;
 
-/// With their numbers; without comments.
+/// Returns the lines with their line numbers, without blank lines and comment lines.
 fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
 }
@@ -23,7 +24,8 @@ pub(super) fn is_cltab(text: &str) -> bool {
     lines(text).filter_map(|(_, line)| fields(line)).any(|[.., mode, _]| mode.parse::<Mode>().is_ok())
 }
 
-/// `None`: this is no `hactl`. Of two lines for a group the later holds.
+/// Parses a `hactl` file, or returns `None` if the text is not one. If a group has several lines, the last
+/// line wins.
 pub fn hactl(text: &str) -> Option<Levels> {
     let entry =
         |(_, line): (usize, &str)| match *line.split('#').next()?.split_whitespace().collect::<Vec<_>>() {
@@ -33,56 +35,65 @@ pub fn hactl(text: &str) -> Option<Levels> {
     lines(text).map(entry).collect()
 }
 
-/// The groups of a `cltab` in these levels, and what was left out of it.
-pub fn cltab(text: &str, wanted: &Levels) -> (Vec<ProcessGroup>, Vec<String>) {
-    let (mut groups, mut lost, mut tags) =
+/// Parses a `cltab` and sets each group to its level in `requested`. Returns the groups, and an error message
+/// for each entry that was not imported.
+pub fn cltab(text: &str, requested: &Levels) -> (Vec<ProcessGroup>, Vec<String>) {
+    let (mut groups, mut errors, mut tags) =
         (BTreeMap::<&str, ProcessGroup>::new(), Vec::new(), BTreeSet::new());
     let names: BTreeSet<&str> = lines(text).filter_map(|(_, line)| Some(fields(line)?[0])).collect();
     for (number, line) in lines(text) {
         let entry = fields(line)
-            .ok_or_else(|| "GROUP:TAG:LEVELS:MODE:COMMAND is expected".to_owned())
+            .ok_or_else(|| "invalid syntax: expected GROUP:TAG:LEVELS:MODE:COMMAND".to_owned())
             .and_then(|entry| match entry {
-                // Where Cluster::Init has its own files.
+                // Lines without a group set the paths of Cluster::Init's own files.
                 ["", ..] => Ok(None),
-                [_, tag, ..] if !tags.insert(tag) => Err(format!("the tag {tag:?} is there already")),
+                [_, tag, ..] if !tags.insert(tag) => Err(format!("duplicate tag {tag:?}")),
                 [.., mode, _] => mode.parse::<Mode>().map(|_| Some(entry)),
             });
         let Ok(Some([group, tag, field, mode, command])) =
-            entry.map_err(|why| lost.push(format!("line {number}: {why}")))
+            entry.map_err(|message| errors.push(format!("line {number}: {message}")))
         else {
             continue;
         };
-        let level = wanted.get(group).map_or("stop", String::as_str);
+        let level = requested.get(group).map_or("stop", String::as_str);
         let new = || ProcessGroup { name: group.to_owned(), level: level.to_owned(), processes: Vec::new() };
         groups.entry(group).or_insert_with(new).processes.push(Process {
-            // Here groups and processes share their names.
+            // Groups and processes share one namespace in the HA configuration.
             name: if names.contains(tag) { format!("{tag}.process") } else { tag.to_owned() },
             levels: levels(field, level),
             mode: mode.to_owned(),
             command: command.to_owned(),
         });
     }
-    let unknown = wanted.keys().filter(|group| !groups.contains_key(group.as_str()));
-    lost.extend(unknown.map(|group| format!("hactl names the group {group}, which has no line here")));
-    (groups.into_values().collect(), lost)
+    let unknown = requested.keys().filter(|group| !groups.contains_key(group.as_str()));
+    errors.extend(
+        unknown.map(|group| format!("hactl names the group {group}, which is not defined in the cltab")),
+    );
+    (groups.into_values().collect(), errors)
 }
 
-/// A field without a comma is a level, and so is each of its letters: written is what was meant by all that is known.
-fn levels(field: &str, wanted: &str) -> Vec<String> {
+/// Parses the LEVELS field of a `cltab` line.
+///
+/// Without a comma the field is ambiguous: it can be one level name, or a list of one-character levels. The
+/// requested level and the standard level names decide which reading is used.
+fn levels(field: &str, requested: &str) -> Vec<String> {
     let letters = || field.chars().map(String::from);
-    let is_name = field == wanted || ["plan", "test", "start", "stop"].contains(&field);
+    let is_name = field == requested || ["plan", "test", "start", "stop"].contains(&field);
     let are_letters =
-        letters().any(|letter| letter == wanted) || field.bytes().all(|byte| byte.is_ascii_digit());
+        letters().any(|letter| letter == requested) || field.bytes().all(|byte| byte.is_ascii_digit());
     if are_letters && !is_name && !field.contains(',') {
         return letters().collect();
     }
     field.split(',').map(str::trim).filter(|level| !level.is_empty()).map(str::to_owned).collect()
 }
 
-pub(super) fn import(text: &str, wanted: &Levels, report: &mut Report) -> Draft {
-    let (processes, errors) = cltab(text, wanted);
+pub(super) fn import(text: &str, requested: &Levels, report: &mut Report) -> Draft {
+    let (processes, errors) = cltab(text, requested);
     errors.into_iter().for_each(|error| report.error(error));
-    report.warn("stop mosha on all nodes first: what it has started is not found here".to_owned());
+    report.warn(
+        "stop mosha on all nodes first: the HA manager does not detect processes that mosha started"
+            .to_owned(),
+    );
     Draft { processes, ..Draft::default() }
 }
 
@@ -92,7 +103,7 @@ mod tests {
 
     #[test]
     fn levels_are_names_lists_or_letters() {
-        for (field, wanted, expected) in [
+        for (field, requested, expected) in [
             ("start", "3", "start"),
             ("12", "stop", "1 2"),
             ("12", "12", "12"),
@@ -101,23 +112,23 @@ mod tests {
             ("long1,long2,5", "5", "long1 long2 5"),
             ("night", "start", "night"),
         ] {
-            assert_eq!(levels(field, wanted).join(" "), expected, "{field} in {wanted}");
+            assert_eq!(levels(field, requested).join(" "), expected, "{field} in {requested}");
         }
     }
 
     #[test]
-    fn what_the_original_would_try_for_ever_is_told() {
-        let wanted = hactl("# all\nweb 1\nweb start # now\ngone 2\n").unwrap();
-        let (groups, lost) = cltab(
+    fn invalid_lines_and_unknown_groups_are_reported() {
+        let requested = hactl("# all\nweb 1\nweb start # now\ngone 2\n").unwrap();
+        let (groups, errors) = cltab(
             ":::log:/x\nweb:web:start:once:a:b\ndb:d:1:wait:c\ndb:d:1:wait:c\ndb:e:1:twice:c\nhm",
-            &wanted,
+            &requested,
         );
         let read: Vec<_> = groups
             .iter()
             .map(|group| (&*group.level, &*group.processes[0].name, &*group.processes[0].command))
             .collect();
         assert_eq!(read, [("stop", "d", "c"), ("start", "web.process", "a:b")]);
-        let places: Vec<_> = lost.iter().map(|why| &why[..6]).collect();
+        let places: Vec<_> = errors.iter().map(|message| &message[..6]).collect();
         assert_eq!(places, ["line 4", "line 5", "line 6", "hactl "]);
     }
 }

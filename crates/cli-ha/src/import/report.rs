@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 /// Messages in the order in which they were added, without repetitions.
 #[derive(Debug, Default)]
 pub(super) struct Report {
-    /// A resource or restriction of the input is missing in the result. The import fails.
+    /// Each error means that the result lacks a resource or restriction of the input. Any error makes the
+    /// import fail.
     pub errors: Vec<String>,
-    /// The result differs in a preference or in timing, or needs a manual step.
+    /// Each warning means that the result differs in a preference or in timing, or needs a manual step.
     pub warnings: Vec<String>,
     seen: BTreeSet<String>,
 }
@@ -26,10 +27,11 @@ impl Report {
         }
     }
 
-    /// Adds an error for a part of the input that the importer does not know. It may be a restriction.
+    /// Adds an error for an unrecognized part of the input, because that part may be a restriction.
     pub fn unknown(&mut self, part: &str) {
         self.error(format!(
-            "{part} is not supported; if it restricts anything, add the restriction by hand, else remove it from the input"
+            "{part} is not supported; if it restricts the cluster, add the restriction to the \
+                 result by hand, otherwise remove it from the input"
         ));
     }
 }

@@ -1,4 +1,4 @@
-//! Passwords that an imported file holds: never in the configuration, which others may read, but in files of their own.
+//! Moves imported passwords into separate files, because other users may be able to read the configuration.
 
 use std::collections::BTreeMap;
 use std::fs::{DirBuilder, OpenOptions};
@@ -8,15 +8,16 @@ use std::path::{Path, PathBuf};
 
 use super::report::Report;
 
-/// Whether a value only stands for a secret: crmsh masks passwords with asterisks, and `cibsecret` leaves `lrm://` in the CIB.
+/// Returns whether a value is a placeholder for a secret: crmsh masks passwords with asterisks, and
+/// `cibsecret` leaves `lrm://` in the CIB.
 pub(super) fn is_hidden(value: &str) -> bool {
     ["******", "lrm://"].contains(&value)
 }
 
-/// Where they are expected unless something else is said.
-const DIRECTORY: &str = "/etc/coordinatool/secrets";
+/// The directory that the configuration refers to if `--secrets` is not given.
+const DEFAULT_DIRECTORY: &str = "/etc/coordinatool/secrets";
 
-/// Secrets by the names of their files.
+/// The secrets of the input, by the name of the file that will hold each one.
 pub struct Secrets {
     directory: PathBuf,
     write: bool,
@@ -24,18 +25,18 @@ pub struct Secrets {
 }
 
 impl Secrets {
-    /// They are written into `directory`, if there is one.
+    /// Creates an empty collection. Secret files are written only if `directory` is given.
     pub fn new(directory: Option<&Path>) -> Self {
         let write = directory.is_some();
         Self {
-            directory: directory.unwrap_or(Path::new(DIRECTORY)).to_owned(),
+            directory: directory.unwrap_or(Path::new(DEFAULT_DIRECTORY)).to_owned(),
             write,
             files: BTreeMap::new(),
         }
     }
 
-    /// Keeps a secret, and says in which file it will be.
-    pub fn keep(&mut self, name: &str, value: &str) -> String {
+    /// Adds a secret and returns the path of the file that will hold it.
+    pub fn add(&mut self, name: &str, value: &str) -> String {
         let plain = |c: char| if c.is_ascii_alphanumeric() || "-_.".contains(c) { c } else { '-' };
         let mut name: String = name.trim_start_matches('.').chars().map(plain).collect();
         while self.files.get(&name).is_some_and(|known| known != value) {
@@ -46,10 +47,10 @@ impl Secrets {
         path
     }
 
-    /// Writes them, or says which files are to be written.
+    /// Writes the secret files, and reports those that the user must write by hand.
     ///
     /// # Errors
-    /// Fails if a file is there already, or cannot be written.
+    /// Fails if a file already exists or cannot be written.
     pub fn write(&self, report: &mut Report) -> Result<(), String> {
         let path = |name: &String| self.directory.join(name);
         for (name, value) in &self.files {
@@ -66,14 +67,16 @@ impl Secrets {
         if !self.write {
             return Ok(());
         }
-        let wrong = |path: &Path, error: std::io::Error| format!("{}: {error}", path.display());
+        let write_error = |path: &Path, error: std::io::Error| {
+            format!("cannot store secrets in {}: {error}", path.display())
+        };
         let made = DirBuilder::new().recursive(true).mode(0o700).create(&self.directory);
-        made.map_err(|error| wrong(&self.directory, error))?;
+        made.map_err(|error| write_error(&self.directory, error))?;
         for (name, value) in self.files.iter().filter(|(_, value)| !is_hidden(value)) {
             let path = path(name);
             let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
             let written = file.and_then(|mut file| writeln!(file, "{value}"));
-            written.map_err(|error| wrong(&path, error))?;
+            written.map_err(|error| write_error(&path, error))?;
         }
         Ok(())
     }

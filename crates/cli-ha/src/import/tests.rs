@@ -56,11 +56,14 @@ fn a_later_file_must_not_be_stricter_than_the_first() {
     expect_error(&[&pair("n1", "n2", disk), &pair("n3", "n4", disk)], "other hosts");
     let fenced =
         |ip: &str| format!("{cluster}primitive f stonith:fence_apc params ip={ip} pcmk_host_list=n1\n");
-    expect_error(&[&fenced("left"), &fenced("right")], "host n1: an earlier file has other fence devices");
+    expect_error(
+        &[&fenced("left"), &fenced("right")],
+        "host n1: an earlier file has different fence devices",
+    );
 }
 
 #[test]
-fn lines_of_ldev_conf_are_not_loosened() {
+fn ldev_conf_lines_that_cannot_be_preserved_are_errors() {
     for (text, part) in [
         ("n1 n2 fs-OST0000 zfs:tank/a\nn1 - fs-OST0001 zfs:tank/b\n", "target fs-OST0001 on n1"),
         ("n1 n2 fs-OST0000 /dev/a\nn3 n4 fs-OST0000 /dev/b\n", "target fs-OST0000 on n3"),
@@ -84,4 +87,10 @@ resource_groups: [{root: r, home_host: a}]\n";
     ] {
         expect_error(&[&changed], "needs no import");
     }
+}
+
+#[test]
+fn input_beyond_the_size_limit_is_rejected() {
+    assert_eq!(read_limited("1234".as_bytes(), 4), Ok(b"1234".to_vec()));
+    assert_eq!(read_limited("12345".as_bytes(), 4), Err("the input is longer than 4 bytes".to_owned()));
 }

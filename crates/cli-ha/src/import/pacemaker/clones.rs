@@ -6,11 +6,12 @@ use super::{operations, options, placement, values};
 use crate::draft::Cloned;
 use crate::import::report::Report;
 
-/// Agents that publish the health of their node in a node attribute, with the default of their parameter `name`.
+/// Resource agents that publish the health of their node in a node attribute, each with the default name of
+/// that attribute.
 const CHECK_AGENTS: [(&str, &str); 3] =
     [("healthLNET", "pingd"), ("healthLUSTRE", "lustred"), ("ping", "pingd")];
 
-/// The clones of the result.
+/// The imported clones, and the health checks among them.
 #[derive(Default)]
 pub(super) struct Clones<'a> {
     pub imported: Vec<ImportedClone<'a>>,
@@ -19,13 +20,13 @@ pub(super) struct Clones<'a> {
 
 pub(super) struct ImportedClone<'a> {
     members: Vec<&'a Primitive>,
-    /// The name of the clone in the result, which is that of its first resource.
+    /// The name of the clone in the generated configuration, which is the id of its first resource.
     pub name: &'a str,
     pub draft: Cloned,
 }
 
 impl<'a> Clones<'a> {
-    /// Finds a clone by its id, or by the id of anything inside it.
+    /// Finds a clone by its own id, or by the id of a group or resource inside it.
     pub fn find(&self, id: &str) -> Option<&ImportedClone<'a>> {
         self.imported
             .iter()
@@ -43,8 +44,8 @@ fn default_attribute(primitive: &Primitive) -> Option<&'static str> {
     CHECK_AGENTS.iter().find(|(kind, _)| *kind == primitive.kind).map(|(_, attribute)| *attribute)
 }
 
-/// Returns the reason why a clone has no counterpart, with the fix.
-fn obstacle(clone: &Container, members: &[&Primitive], host_count: usize) -> Option<&'static str> {
+/// Returns the reason and a fix if the clone cannot be imported.
+fn unsupported_reason(clone: &Container, members: &[&Primitive], host_count: usize) -> Option<&'static str> {
     // Pacemaker 3 makes a clone globally unique if it has several instances on a node.
     let has_several = clone.meta.get("clone-node-max").is_some_and(|count| count != "1");
     let is_unique = options::differs(&clone.meta, "globally-unique", false)
@@ -55,15 +56,16 @@ fn obstacle(clone: &Container, members: &[&Primitive], host_count: usize) -> Opt
             .is_some_and(|limit| usize::try_from(limit).is_ok_and(|limit| limit >= host_count))
     };
     if is_unique || options::differs(&clone.meta, "promotable", false) {
-        Some("promotable and globally unique clones are not supported; leave it under Pacemaker")
+        Some("promotable and globally unique clones are not supported; keep this clone in Pacemaker")
     } else if has_none || !clone.meta.get("clone-max").is_none_or(covers_hosts) {
         Some(
-            "it has fewer instances than hosts; add it to `clones` by hand, with the hosts that should run it",
+            "the clone has fewer instances than hosts; add it to `clones` by hand, with the hosts \
+                 that should run it",
         )
     } else if host_count == 0 {
         Some("its location constraints allow no host; add it to `clones` by hand if it should run")
     } else {
-        members.iter().find_map(|member| operations::obstacle(member))
+        members.iter().find_map(|member| operations::unsupported_reason(member))
     }
 }
 
@@ -74,8 +76,8 @@ pub(super) fn translate<'a>(cluster: &'a Cluster, report: &mut Report) -> Clones
             cluster.primitives.iter().filter(|primitive| primitive.ancestors.contains(&clone.id)).collect();
         let Some(root) = members.first().copied() else { continue };
         let candidates = placement::candidates(cluster, &[], &members, report);
-        if let Some(obstacle) = obstacle(clone, &members, candidates.len()) {
-            report.error(format!("clone {}: {obstacle}", clone.id));
+        if let Some(unsupported_reason) = unsupported_reason(clone, &members, candidates.len()) {
+            report.error(format!("clone {}: {unsupported_reason}", clone.id));
             continue;
         }
         let hosts: Vec<String> = candidates.iter().map(|candidate| candidate.host.to_owned()).collect();
@@ -85,7 +87,8 @@ pub(super) fn translate<'a>(cluster: &'a Cluster, report: &mut Report) -> Clones
             let mut resource = operations::resource(cluster, member, 1, report);
             resource.dependents.extend(members.get(index + 1).map(|next| next.id.clone()));
             if let Some(default) = default_attribute(member) {
-                // A check fails for as long as the network is down, and must recover with it.
+                // A health check fails for as long as the network is down. Remove the failure threshold so
+                // that the check recovers with the network.
                 resource.failures.retain(|(key, _)| *key != "threshold");
                 let multiplier = member.parameters.get("multiplier").and_then(|text| text.parse().ok());
                 clones.checks.push(HealthCheck {

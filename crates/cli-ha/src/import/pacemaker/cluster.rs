@@ -21,7 +21,7 @@ pub(super) struct Cluster {
     pub fence_devices: Vec<Primitive>,
     pub groups: Vec<Container>,
     pub clones: Vec<Container>,
-    /// By the id of a primitive, group or clone.
+    /// Location constraints by the id of a primitive, group or clone.
     pub locations: BTreeMap<String, Vec<Location>>,
     pub orders: Vec<Order>,
     pub colocations: Vec<Colocation>,
@@ -50,7 +50,7 @@ pub(super) struct Primitive {
     /// Includes inherited meta attributes and the resource defaults.
     pub meta: Pairs,
     pub operations: Vec<Operation>,
-    /// The ids of its clone and its group.
+    /// The ids of the clone and the group that contain this primitive, if any.
     pub ancestors: Vec<String>,
 }
 
@@ -74,22 +74,22 @@ pub(super) struct Location {
     /// Names the constraint in messages.
     pub place: String,
     pub rule: Rule,
-    /// `resource-discovery=exclusive`: the resource may run only on nodes that such a constraint matches.
+    /// `resource-discovery=exclusive`: the resource may run only on nodes that match an exclusive constraint.
     pub is_exclusive: bool,
 }
 
-/// `first` starts before `then`, and stops after it.
+/// An order constraint: `first` starts before `then`, and stops after it.
 #[derive(Debug)]
 pub(super) struct Order {
     pub place: String,
     pub first: String,
     pub then: String,
     pub is_mandatory: bool,
-    /// Only the order of the stops is prescribed.
+    /// True if the constraint orders only the stops, not the starts.
     pub stops_only: bool,
 }
 
-/// `resource` is placed relative to `with`.
+/// A colocation constraint: `resource` is placed relative to `with`.
 #[derive(Debug)]
 pub(super) struct Colocation {
     pub place: String,
@@ -98,7 +98,7 @@ pub(super) struct Colocation {
     pub score: i64,
 }
 
-/// Fence devices that must all succeed.
+/// A fencing level: a list of fence devices that must all succeed.
 #[derive(Debug)]
 pub(super) struct Level {
     pub target: Target,
@@ -120,14 +120,14 @@ impl Cluster {
         self.nodes.iter().find(|node| node.name.eq_ignore_ascii_case(name))
     }
 
-    /// Whether an id names a fence device, or a group or clone of fence devices.
+    /// Returns whether an id names a fence device, or a group or clone of fence devices.
     pub fn is_fence_device(&self, id: &str) -> bool {
         self.fence_devices.iter().any(|device| device.ids().any(|own| own == id))
     }
 }
 
 impl Primitive {
-    /// The ids by which a constraint can refer to it.
+    /// Returns the ids by which a constraint can refer to this primitive.
     pub fn ids(&self) -> impl Iterator<Item = &str> {
         self.ancestors.iter().chain([&self.id]).map(String::as_str)
     }

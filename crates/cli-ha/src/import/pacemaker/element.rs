@@ -11,13 +11,13 @@ use roxmltree::{Document, Node, ParsingOptions};
 /// Limits recursion. A CIB has about ten levels, plus those of nested rules.
 const MAX_DEPTH: usize = 64;
 const MAX_XML_NODES: u32 = 2_000_000;
-/// Attributes that do not affect the cluster on any element.
+/// Attributes that never affect the behavior of the cluster.
 const LABELS: [&str; 2] = ["id", "description"];
 
 #[derive(Debug)]
 pub(super) struct Element {
     pub name: String,
-    /// The line of the input, from 1.
+    /// The line number in the input, starting at 1.
     pub line: usize,
     attributes: Vec<Attribute>,
     children: Vec<Element>,
@@ -80,7 +80,7 @@ impl Element {
         self
     }
 
-    /// Returns an attribute without marking it.
+    /// Returns an attribute without marking it as read.
     pub fn peek(&self, name: &str) -> Option<&str> {
         self.attributes.iter().find(|attribute| attribute.name == name).map(|attribute| &*attribute.value)
     }
@@ -96,7 +96,7 @@ impl Element {
         Some(&attribute.value)
     }
 
-    /// Returns all attributes but the labels, and marks them as read.
+    /// Returns all attributes except `id` and `description`, and marks them as read.
     pub fn attributes(&self) -> impl Iterator<Item = (&str, &str)> {
         let attributes = self.attributes.iter().filter(|attribute| !LABELS.contains(&&*attribute.name));
         attributes.inspect(|attribute| attribute.is_read.set(true)).map(|one| (&*one.name, &*one.value))
@@ -108,14 +108,15 @@ impl Element {
         children.inspect(|child| child.is_read.set(true)).collect()
     }
 
-    /// Marks the element and all its content as read: it is irrelevant, or was reported as a whole.
+    /// Marks the element and all its content as read. Use this for an element that is irrelevant or was
+    /// reported as a whole.
     pub fn skip(&self) {
         self.is_read.set(true);
         self.attributes.iter().for_each(|attribute| attribute.is_read.set(true));
         self.children.iter().for_each(Self::skip);
     }
 
-    /// Collects this element and all below it by name and id, for `id-ref`.
+    /// Adds this element and its descendants to an index by name and id, which is used to resolve `id-ref`.
     pub fn index<'a>(&'a self, index: &mut BTreeMap<(&'a str, &'a str), &'a Self>) {
         if let Some(id) = self.peek("id") {
             index.entry((&self.name, id)).or_insert(self);

@@ -44,7 +44,7 @@ const IRRELEVANT: &[&str] = &[
 /// Parameters of the agent that the manager sets itself.
 const RESERVED: [&str; 3] = ["action", "nodename", "option"];
 
-/// A usable device for one node.
+/// A fence device that can power off a particular node.
 struct Outlet<'a> {
     primitive: &'a Primitive,
     /// The name of the node on the device, from `pcmk_host_map`.
@@ -80,8 +80,10 @@ pub(super) fn hosts(cluster: &Cluster, secrets: &mut Secrets, report: &mut Repor
     hosts
 }
 
-/// Returns the device ids of each level of a node, or `None` if they are uncertain. Levels for the node's name hide those for
-/// patterns and attributes, and among the latter Pacemaker picks at random (`find_topology_for_host`, Pacemaker 3.0).
+/// Returns the device ids of each fencing level of a node, or `None` if the levels are uncertain.
+///
+/// Levels for the node's name override levels for patterns and attributes. If several patterns or attributes
+/// match, Pacemaker picks one at random (`find_topology_for_host`, Pacemaker 3.0).
 fn topology<'a>(cluster: &'a Cluster, node: &Node, report: &mut Report) -> Option<Vec<Vec<&'a str>>> {
     if cluster.has_unreadable_level {
         return None;
@@ -103,7 +105,8 @@ fn topology<'a>(cluster: &'a Cluster, node: &Node, report: &mut Report) -> Optio
     if by_name.is_empty() && by_selector.len() > 1 {
         let selectors = by_selector.into_keys().collect::<Vec<_>>().join(" and ");
         report.error(format!(
-            "fencing of {}: the levels for {selectors} all match; write its `fencing` by hand",
+            "fencing of {}: the fencing levels for {selectors} all match this host, so the choice \
+                 is ambiguous; write its `fencing` by hand",
             node.name
         ));
         return None;
@@ -133,7 +136,8 @@ fn levels<'a>(
     for Outlet { primitive, .. } in outlets {
         if !topology.iter().flatten().any(|id| *id == primitive.id) {
             report.warn(format!(
-                "fence device {} is in no fencing level of {name}, and is not used for it",
+                "fence device {} is not in any fencing level of {name}, so it is not used for that \
+                     host",
                 primitive.id
             ));
         }
@@ -152,7 +156,7 @@ fn levels<'a>(
     levels
 }
 
-/// Whether a device can be imported. Reports the parameters that have no counterpart.
+/// Returns whether a fence device can be imported. Reports its unsupported parameters.
 fn is_usable(primitive: &Primitive, report: &mut Report) -> bool {
     let object = format!("fence device {}", primitive.id);
     let agent = &primitive.kind;
@@ -206,7 +210,8 @@ fn targets<'a>(
     let mut listed: Vec<_> =
         entries("pcmk_host_list", &[',', ';', ' ', '\t']).map(|name| (name, None)).collect();
     for entry in entries("pcmk_host_map", &[';', ' ', '\t']) {
-        // A comma separates plugs of one node. Another colon after it would be a second node, which Pacemaker misreads.
+        // A comma separates several plugs of one node. A second colon suggests that the comma was meant to
+        // separate nodes, which Pacemaker misreads.
         let is_plain = |alias: &str| !alias.is_empty() && !alias.contains(['\\', ':', '=']);
         match entry.split_once([':', '=']).filter(|(_, alias)| is_plain(alias)) {
             Some((name, alias)) => listed.push((name, Some(alias))),
@@ -228,7 +233,8 @@ fn targets<'a>(
     if listed.is_empty() {
         targets.extend(users.into_iter().map(|node| (node.name.as_str(), None)));
     }
-    // Pacemaker queries the device at run time. A guess from names could power off the wrong host.
+    // Without a host list, Pacemaker queries the device at run time. Do not guess from names: that could
+    // power off the wrong host.
     if targets.is_empty() {
         report.error(format!(
             "fence device {id}: the input does not show which hosts it powers off; set pcmk_host_list and import again, \
@@ -256,7 +262,7 @@ fn device(
             continue;
         }
         if is_secret(name) || is_hidden(value) {
-            device.secrets.push((name.clone(), secrets.keep(&format!("{}-{name}", primitive.id), value)));
+            device.secrets.push((name.clone(), secrets.add(&format!("{}-{name}", primitive.id), value)));
         } else {
             device.parameters.push((name.clone(), value.clone()));
         }
@@ -295,7 +301,7 @@ fn settings(
     report: &mut Report,
 ) -> Vec<(&'static str, String)> {
     let get = |name: &str| primitive.parameters.get(name).map(String::as_str);
-    // The delay is one time, or one for each node: `oss1:5s;oss2:0s`.
+    // The delay is a single duration, or one duration per node: `oss1:5s;oss2:0s`.
     let delay = get("pcmk_delay_base").and_then(|text| {
         let mut per_node = text.split([';', ' ']).filter_map(|entry| entry.split_once(':'));
         let own = per_node.find(|(name, _)| name.eq_ignore_ascii_case(&node.name));

@@ -1,7 +1,9 @@
-//! Builds the groups of the result: their trees, hosts and rules.
+//! Builds the resource groups of the generated configuration, with their start order, hosts and placement
+//! rules.
 //!
-//! A ban of hosts where a health check fails becomes `prefers`, which differs on purpose in one case: if the check fails on all
-//! hosts, as when a switch or the pinged peer is down, Pacemaker stops the group and the manager leaves it running.
+//! A ban of hosts where a health check fails becomes `prefers`. This differs on purpose in one case: if the
+//! check fails on all hosts, for example because a switch or the pinged peer is down, Pacemaker stops the
+//! group, but the HA manager leaves it running.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -84,11 +86,13 @@ fn group(
     if others.is_empty() && cluster.nodes.len() > 1 {
         notes.push(format!("the constraints allow only {}, so the group cannot fail over", home.host));
     } else if others.first().is_some_and(|second| second.score == home.score) {
-        notes.push(format!("no host is preferred; {} is the home because it is listed first", home.host));
+        notes
+            .push(format!("no host is preferred; {} is the home host because it is listed first", home.host));
     }
     for clone in &prefers {
         notes.push(format!(
-            "it prefers hosts where {clone} runs, but is not stopped if {clone} fails on all of them"
+            "the group prefers hosts where {clone} runs, but is not stopped if {clone} fails on \
+                 all hosts"
         ));
     }
     notes.iter().for_each(|note| report.warn(format!("group {root}: {note}")));
@@ -106,7 +110,8 @@ fn group(
     })
 }
 
-/// Whether the score of the home outweighs the stickiness on every other host.
+/// Returns whether Pacemaker would fail the group back: the score of the home host must exceed that of every
+/// other host plus the stickiness.
 fn fails_back(
     members: &[&Primitive],
     home: &Candidate<'_>,

@@ -1,4 +1,5 @@
-//! Translates a primitive: its agent, the times of its operations, and its reaction to failures.
+//! Translates a primitive: its resource agent, the timeouts and intervals of its operations, and its reaction
+//! to failures.
 
 use std::time::Duration;
 
@@ -36,14 +37,14 @@ enum Reaction {
     StayStopped,
 }
 
-/// Returns the reason why the manager cannot run a primitive, with the fix.
-pub(super) fn obstacle(primitive: &Primitive) -> Option<&'static str> {
+/// Returns the reason and a fix if the HA manager cannot run the primitive.
+pub(super) fn unsupported_reason(primitive: &Primitive) -> Option<&'static str> {
     match (primitive.class.as_str(), primitive.provider.as_str(), primitive.kind.as_str()) {
         ("ocf", "pacemaker", "remote") => {
             Some("remote nodes are not imported; add the node to `hosts` by hand")
         }
         ("ocf", "pacemaker", "controld" | "o2cb") => {
-            Some("the agent needs Corosync; leave it under Pacemaker")
+            Some("this resource agent needs Corosync; keep the resource in Pacemaker")
         }
         ("ocf" | "systemd" | "service", ..) => None,
         _ => Some("only OCF agents and systemd units are supported; add it as `kind: systemd:UNIT`"),
@@ -66,7 +67,8 @@ pub(super) fn resource(
     for action in ["start", "stop", "monitor"] {
         let object = format!("{action} of {id}");
         let mut times = Vec::new();
-        // Every monitor contributes its reaction, but only the first one its times.
+        // The strictest `on-fail` of all monitors applies, but only the first monitor provides the timeout
+        // and interval.
         for (index, settings) in settings_of(cluster, primitive, action, report).iter().enumerate() {
             reaction = reaction.max(on_fail(action, &object, settings, report));
             check_settings(&object, settings, report);
@@ -85,7 +87,7 @@ pub(super) fn resource(
     for Operation { name, .. } in &primitive.operations {
         if !["start", "stop", "monitor"].contains(&name.as_str()) && !UNUSED_ACTIONS.contains(&name.as_str())
         {
-            report.warn(format!("resource {id}: the action {name} is never called"));
+            report.warn(format!("resource {id}: the HA manager never calls the action {name}"));
         }
     }
     Resource {
@@ -101,7 +103,8 @@ pub(super) fn resource(
     }
 }
 
-/// Returns the settings of each enabled operation for an action, with the defaults applied. The most frequent one is first.
+/// Returns the settings of each enabled operation for an action, with the defaults applied. The operation
+/// with the shortest interval is first.
 fn settings_of(cluster: &Cluster, primitive: &Primitive, action: &str, report: &mut Report) -> Vec<Pairs> {
     let with_defaults = |operation: &Operation| {
         let mut settings = cluster.operation_defaults.clone();
@@ -110,7 +113,8 @@ fn settings_of(cluster: &Cluster, primitive: &Primitive, action: &str, report: &
     };
     let mut all: Vec<Pairs> =
         primitive.operations.iter().filter(|operation| operation.name == action).map(with_defaults).collect();
-    // The manager probes stopped resources by itself, and has no promoted ones.
+    // Ignore operations for other roles: the manager probes stopped resources anyway, and never promotes a
+    // resource.
     all.retain(|settings| {
         !settings.get("role").is_some_and(|role| ["Stopped", "Promoted", "Master"].contains(&&**role))
     });
@@ -118,8 +122,8 @@ fn settings_of(cluster: &Cluster, primitive: &Primitive, action: &str, report: &
     all.retain(|settings| !options::differs(settings, "enabled", true));
     if action == "monitor" && all.is_empty() && configured > 0 {
         report.error(format!(
-            "monitor of {}: enabled=false is not supported, so a failure restarts the resource; to prevent that, run \
-             `ha unmanage` for its group",
+            "monitor of {}: enabled=false is not supported, so a failure restarts the resource; to \
+                 prevent that, run `ctool ha unmanage` for its group",
             primitive.id
         ));
     }
@@ -176,28 +180,28 @@ fn on_fail(action: &str, object: &str, settings: &Pairs, report: &mut Report) ->
         // For a stop, Pacemaker replaces `stop` with its default, which is `fence`.
         ("stop", "fence" | "stop") | ("start" | "monitor", "restart") => Reaction::Restart,
         ("stop", "restart") => {
-            report.warn(format!("{setting}: a host on which the stop fails twice is fenced"));
+            report.warn(format!("{setting} is not imported: if the stop fails twice, the host is fenced"));
             Reaction::Restart
         }
         ("stop", _) => {
             report.error(format!(
-                "{setting} is not supported: a host on which the stop fails twice is fenced; to prevent that, remove \
-                 the `fencing` of its hosts"
+                "{setting} is not supported: if the stop fails twice, the host is fenced; to \
+                     prevent that, remove `fencing` from the hosts of the resource"
             ));
             Reaction::Restart
         }
         (_, "stop") => Reaction::StayStopped,
         (_, "fence" | "standby") => {
             report.error(format!(
-                "{setting} is not supported: with `retries: 0` the group moves, but the host stays in use unless the stop \
-                 fails; check that this is enough"
+                "{setting} is not supported and was imported as `retries: 0`: the group moves, but \
+                     the host stays in use unless the stop fails; check that this is enough"
             ));
             Reaction::Move
         }
         _ => {
             report.error(format!(
-                "{setting} is not supported: a failed resource is stopped and restarted; adjust `failures`, or run \
-                 `ha unmanage` for its group"
+                "{setting} is not supported: a failed resource is stopped and restarted; adjust \
+                     `failures`, or run `ctool ha unmanage` for its group"
             ));
             Reaction::Restart
         }
@@ -226,7 +230,8 @@ fn failures(
             if window.is_none() {
                 window = Some(MAX_WINDOW);
                 report.warn(format!(
-                    "{object}: on-fail=stop keeps it stopped for 30 days, or until `ha clear`"
+                    "{object}: with on-fail=stop, a failed resource stays stopped for 30 days, or \
+                         until you run `ctool ha clear`"
                 ));
             }
             (Some(0), Some(1))

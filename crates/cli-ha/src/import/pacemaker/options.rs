@@ -40,7 +40,7 @@ const IRRELEVANT_PROPERTIES: &[&str] = &[
     "priority-fencing-delay",
     "shutdown-escalation",
     "transition-delay",
-    // These modify a property that is reported.
+    // These only modify other properties, which the import reports.
     "node-health-base",
     "node-health-green",
     "node-health-red",
@@ -54,8 +54,8 @@ const REPLACED_PROPERTIES: &[(&str, &str)] = &[
     ("startup-fencing", "`startup_fencing`"),
     ("stonith-action", "`power_on_after_fence`"),
     ("stonith-max-attempts", "`fence_attempts`"),
-    ("stop-orphan-actions", "`ha reload`"),
-    ("stop-orphan-resources", "`ha reload`"),
+    ("stop-orphan-actions", "`ctool ha reload`"),
+    ("stop-orphan-resources", "`ctool ha reload`"),
 ];
 
 const TRANSLATED_META: &[&str] = &[
@@ -101,7 +101,7 @@ pub(super) fn normalize_properties(properties: &mut Pairs) {
     }
 }
 
-/// Returns the keys of `cluster`, and reports the properties that have no counterpart.
+/// Returns the settings of the `cluster` section, and reports unsupported properties.
 pub(super) fn cluster_settings(properties: &Pairs, report: &mut Report) -> Vec<(&'static str, String)> {
     let mut settings = Vec::new();
     for (name, value) in properties {
@@ -133,18 +133,24 @@ pub(super) fn cluster_settings(properties: &Pairs, report: &mut Report) -> Vec<(
                 report.error(format!("{property}: SBD is not supported; set `self_protection` or `fencing`"));
             }
             ("stop-all-resources", ..) => {
-                report.error(format!("{property}: do not enable `manage` while they must stay stopped"));
+                report.error(format!(
+                    "{property} is not supported; do not enable `manage` while the resources must stay \
+                     stopped"
+                ));
             }
             ("shutdown-lock", ..) => {
                 report.error(format!(
-                    "{property}: groups fail over when a host shuts down; set `shutdown_wait`"
+                    "{property} is not supported: groups fail over when a host shuts down; set \
+                         `shutdown_wait`"
                 ));
             }
             ("placement-strategy", ..) => report.error(format!(
-                "{property}: hosts have no capacity limits; use `apart_from` or shorter `failover_hosts`"
+                "{property} is not supported: hosts have no capacity limits; use `apart_from` or \
+                     shorter `failover_hosts`"
             )),
             ("node-health-strategy", ..) => report.error(format!(
-                "{property}: health attributes are not read; use `test`, or a clone with `prefers`"
+                "{property} is not supported: node health attributes are not read; use `test`, or \
+                     a clone with `prefers`"
             )),
             _ => report.unknown(&property),
         }
@@ -152,7 +158,7 @@ pub(super) fn cluster_settings(properties: &Pairs, report: &mut Report) -> Vec<(
     settings
 }
 
-/// Reports the meta attributes of one object that have no counterpart.
+/// Reports the unsupported meta attributes of one object.
 pub(super) fn check_meta(object: &str, meta: &Pairs, report: &mut Report) {
     for (name, value) in meta {
         let setting = format!("{object}: {name}={value}");
@@ -171,10 +177,14 @@ pub(super) fn check_meta(object: &str, meta: &Pairs, report: &mut Report) {
                 report.error(format!("{setting}: unfencing is not supported; use a power fence device"));
             }
             ("multiple-active", ..) => {
-                report.warn(format!("{setting}: a group that is active twice is frozen, as with `block`"));
+                report.warn(format!(
+                    "{setting} is not imported: a group that is active on two hosts is frozen, as with \
+                     `block`"
+                ));
             }
             ("notify" | "clone-min", ..) => report.error(format!(
-                "{setting}: the instances of a clone are independent; check that the agent works without it"
+                "{setting} is not supported: the instances of a clone are independent; check that \
+                     the resource agent works without this setting"
             )),
             ("remote-node", ..) => {
                 report.error(format!(
@@ -186,24 +196,27 @@ pub(super) fn check_meta(object: &str, meta: &Pairs, report: &mut Report) {
     }
 }
 
-/// Whether a flag is set to anything but `default`. An invalid value counts as set.
+/// Returns whether a boolean option differs from `default`. An invalid value counts as different.
 pub(super) fn differs(pairs: &Pairs, name: &str, default: bool) -> bool {
     pairs.get(name).is_some_and(|value| boolean(value) != Some(default))
 }
 
-/// Reports a disabled or unmanaged resource. The manager keeps these states in its journal, not in the configuration,
-/// and rejects `stop`, `unmanage` and `deactivate` until it manages. So the states cannot be set in advance.
+/// Reports a disabled or unmanaged resource.
+///
+/// These states cannot be set in advance: the manager stores them in its journal, not in the configuration,
+/// and it rejects `stop`, `unmanage` and `deactivate` until `manage` is enabled.
 pub(super) fn check_state(primitive: &Primitive, group: &str, report: &mut Report) {
     let id = &primitive.id;
     if let Some(role) = primitive.meta("target-role").filter(|role| !role.eq_ignore_ascii_case("started")) {
         report.error(format!(
-            "resource {id}: target-role={role} is not part of a configuration; remove {id} until it should run"
+            "resource {id}: target-role={role} cannot be set in the configuration; remove {id} \
+                 until it should run"
         ));
     }
     if differs(&primitive.meta, "is-managed", true) || differs(&primitive.meta, "maintenance", false) {
         report.error(format!(
-            "resource {id}: it is unmanaged, which is not part of a configuration; remove group {group} until the \
-             manager should control it"
+            "resource {id}: the unmanaged state cannot be set in the configuration; remove group \
+                 {group} until the HA manager should control it"
         ));
     }
 }
@@ -212,11 +225,12 @@ pub(super) fn check_state(primitive: &Primitive, group: &str, report: &mut Repor
 pub(super) fn check_node(node: &str, attributes: &Pairs, report: &mut Report) {
     for (state, fix) in [
         ("standby", format!("remove {node} from the hosts of all groups")),
-        ("maintenance", "finish the work on the node".to_owned()),
+        ("maintenance", "finish the maintenance of the node".to_owned()),
     ] {
         if differs(attributes, state, false) {
             report.error(format!(
-                "node {node}: {state} is not part of a configuration; {fix} before you enable `manage`"
+                "node {node}: {state} mode cannot be set in the configuration; {fix} before you \
+                     enable `manage`"
             ));
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Pairs of resources of which the first starts before the second. It never has a cycle.
+/// An acyclic graph of resources. An edge `(first, then)` means that `first` starts before `then`.
 #[derive(Default)]
 pub(super) struct Graph(BTreeSet<(usize, usize)>);
 
@@ -35,8 +35,11 @@ impl Graph {
     }
 }
 
-/// Resources that run on one host, as a tree: each with what is started after it, the root first. `orders` are pairs of places in
-/// `members`. Where they are no tree, everything is started one after the other, which keeps all of them; `true` says so.
+/// Arranges the resources `0..members` of a group as a tree. Each pair in `orders` is `(first, then)`.
+///
+/// Returns the resources in start order (root first), the dependents of each resource, and a flag. The flag
+/// is true if `orders` does not form a tree; the resources are then chained one after another, which
+/// satisfies every order.
 pub(super) fn tree(
     members: usize,
     orders: &BTreeSet<(usize, usize)>,
@@ -47,19 +50,20 @@ pub(super) fn tree(
         before[*then].insert(*first);
         next[*first].push(*then);
     }
-    let mut waits: Vec<usize> = before.iter().map(BTreeSet::len).collect();
-    let mut ready: BTreeSet<usize> = (0..members).filter(|one| waits[*one] == 0).collect();
-    let mut open: BTreeSet<usize> = (0..members).collect();
+    let mut pending_predecessors: Vec<usize> = before.iter().map(BTreeSet::len).collect();
+    let mut ready: BTreeSet<usize> =
+        (0..members).filter(|member| pending_predecessors[*member] == 0).collect();
+    let mut unsorted: BTreeSet<usize> = (0..members).collect();
     let mut sorted: Vec<usize> = Vec::new();
-    // What is in a circle comes in the order of the file.
-    while let Some(one) = ready.pop_first().or_else(|| open.first().copied()) {
-        if !open.remove(&one) {
+    // Sort topologically. Resources in a cycle keep the order of the input.
+    while let Some(member) = ready.pop_first().or_else(|| unsorted.first().copied()) {
+        if !unsorted.remove(&member) {
             continue;
         }
-        sorted.push(one);
-        for then in &next[one] {
-            waits[*then] = waits[*then].saturating_sub(1);
-            if waits[*then] == 0 {
+        sorted.push(member);
+        for then in &next[member] {
+            pending_predecessors[*then] = pending_predecessors[*then].saturating_sub(1);
+            if pending_predecessors[*then] == 0 {
                 ready.insert(*then);
             }
         }
@@ -75,25 +79,27 @@ pub(super) fn tree(
     (sorted, after, true)
 }
 
-/// The one after which each resource is started, if that keeps all orders: the others are before that one.
+/// Returns `(resource, parent)` pairs, or `None` if a tree cannot satisfy all orders. The parent is the last
+/// predecessor of the resource, and all other predecessors must be ancestors of that parent.
 fn parents(sorted: &[usize], before: &[BTreeSet<usize>]) -> Option<Vec<(usize, usize)>> {
     let (root, others) = sorted.split_first()?;
-    let place: BTreeMap<usize, usize> = sorted.iter().enumerate().map(|(place, one)| (*one, place)).collect();
-    let mut above: BTreeMap<usize, usize> = BTreeMap::new();
+    let place: BTreeMap<usize, usize> =
+        sorted.iter().enumerate().map(|(place, member)| (*member, place)).collect();
+    let mut parent_of: BTreeMap<usize, usize> = BTreeMap::new();
     let mut parents = Vec::new();
-    for one in others {
-        let parent = *before[*one].iter().max_by_key(|first| place.get(first))?;
-        let mut left = before[*one].clone();
+    for member in others {
+        let parent = *before[*member].iter().max_by_key(|first| place.get(first))?;
+        let mut left = before[*member].clone();
         let mut at = Some(parent);
         while let Some(next) = at.filter(|_| !left.is_empty()) {
             left.remove(&next);
-            at = above.get(&next).copied();
+            at = parent_of.get(&next).copied();
         }
-        if !left.is_empty() || place.get(&parent) > place.get(one) {
+        if !left.is_empty() || place.get(&parent) > place.get(member) {
             return None;
         }
-        above.insert(*one, parent);
-        parents.push((*one, parent));
+        parent_of.insert(*member, parent);
+        parents.push((*member, parent));
     }
     before[*root].is_empty().then_some(parents)
 }
@@ -104,23 +110,23 @@ mod tests {
 
     #[test]
     fn orders_become_trees_where_they_can() {
-        // members, orders, who starts after whom, whether that is more than was asked for
+        // Columns: member count, orders, expected dependents, and whether the result falls back to a chain.
         type Row = (usize, &'static [(usize, usize)], &'static [(usize, &'static [usize])], bool);
         let table: &[Row] = &[
             (1, &[], &[], false),
             (3, &[(0, 1), (0, 2)], &[(0, &[1, 2])], false),
             (3, &[(2, 0), (2, 1)], &[(2, &[0, 1])], false),
             (3, &[(0, 1), (1, 2), (0, 2)], &[(0, &[1]), (1, &[2])], false),
-            // Two roots, a diamond, a circle.
+            // Not trees: two roots, a diamond and a cycle.
             (2, &[], &[(0, &[1])], true),
             (4, &[(0, 1), (0, 2), (1, 3), (2, 3)], &[(0, &[1]), (1, &[2]), (2, &[3])], true),
             (2, &[(0, 1), (1, 0)], &[(0, &[1])], true),
         ];
-        for (members, orders, wanted, more) in table {
+        for (members, orders, expected, expect_chain) in table {
             let (sorted, after, chain) = tree(*members, &orders.iter().copied().collect());
-            let wanted: BTreeMap<usize, Vec<usize>> =
-                wanted.iter().map(|(one, then)| (*one, then.to_vec())).collect();
-            assert_eq!((after, chain, sorted.len()), (wanted, *more, *members), "{orders:?}");
+            let expected: BTreeMap<usize, Vec<usize>> =
+                expected.iter().map(|(member, then)| (*member, then.to_vec())).collect();
+            assert_eq!((after, chain, sorted.len()), (expected, *expect_chain, *members), "{orders:?}");
         }
     }
 }

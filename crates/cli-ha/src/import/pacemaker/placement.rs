@@ -8,14 +8,14 @@ use super::rules::{Context, HealthCheck, Undecidable};
 use super::values::add_scores;
 use crate::import::report::Report;
 
-/// An allowed host.
+/// A host that the location constraints allow, with its total score.
 #[derive(Debug)]
 pub(super) struct Candidate<'a> {
     pub host: &'a str,
     pub score: i64,
 }
 
-/// The location constraints of a primitive, its group and its clone.
+/// Returns the location constraints of a primitive, its group and its clone.
 pub(super) fn locations<'a>(
     cluster: &'a Cluster,
     primitive: &'a Primitive,
@@ -46,10 +46,12 @@ pub(super) fn candidates<'a>(
     candidates
 }
 
-/// Whether a resource may run on a node. Stores the score of the resource, its group and its clone by their ids.
+/// Returns whether a resource may run on a node. Stores the scores of the resource, its group and its clone
+/// in `scores`, by id.
 ///
-/// Pacemaker never starts a resource on a node with a negative score, even a finite one (`pcmk__node_available`). Scores of
-/// different ids are not offset against each other here, which can only exclude more hosts.
+/// Pacemaker never starts a resource on a node with a negative score, even a finite one
+/// (`pcmk__node_available`). This function does not offset the scores of different ids against each other, so
+/// it can only exclude more hosts than Pacemaker.
 fn allows<'a>(
     context: &Context<'_>,
     primitive: &'a Primitive,

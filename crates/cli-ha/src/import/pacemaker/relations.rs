@@ -1,4 +1,4 @@
-//! Translates orders and colocations. Resources that must share a host form one group of the result.
+//! Translates order and colocation constraints. Resources that must share a host form one resource group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,7 +60,8 @@ impl<'a> Relations<'a> {
             cluster.orders.iter().filter(|one| !cluster.is_fence_device(&one.then)).collect();
         orders.sort_by_key(|order| !order.is_mandatory);
         orders.into_iter().for_each(|order| relations.order(order, clones, report));
-        // A dependent must not run without its primary. An explicit order in the other direction has priority.
+        // Start a colocated resource after its primary, because it must not run without the primary. An
+        // explicit order in the other direction takes precedence.
         for (primary, dependent) in together {
             relations.starts.add(primary, dependent);
         }
@@ -68,7 +69,7 @@ impl<'a> Relations<'a> {
         relations
     }
 
-    /// The resources of each group, by the index that identifies the group.
+    /// Returns the resources of each group, by the index that identifies the group.
     pub fn groups(&self) -> BTreeMap<usize, Vec<usize>> {
         let mut groups: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
         for index in 0..self.primitives.len() {
@@ -127,7 +128,8 @@ impl<'a> Relations<'a> {
                     return;
                 }
                 let difference = format!(
-                    "imported as `after`: {then} waits five minutes at most for {first}, and is not stopped with it"
+                    "imported as `after`: {then} waits at most five minutes for {first}, and is \
+                         not stopped with it"
                 );
                 // Lustre targets may start in any order. They wait for each other over the network.
                 if [earlier, later].iter().all(|index| self.has_lustre_target(self.group_of(*index))) {
@@ -139,8 +141,8 @@ impl<'a> Relations<'a> {
                 return self.prefer(later, clone, place, order.is_mandatory, report);
             }
             (None, None) => format!(
-                "{then} does not wait for {first}, because one of them is a clone or was not imported; \
-                 check that it can start alone"
+                "{then} does not wait for {first}, because one of them is a clone or was not \
+                     imported; check that {then} can start alone"
             ),
         };
         if order.is_mandatory {
@@ -184,8 +186,9 @@ impl<'a> Relations<'a> {
         }
     }
 
-    /// Makes the group of a resource prefer a clone. That is weaker than a mandatory constraint, which is accepted only for
-    /// health checks: see [`super::groups`].
+    /// Makes the group of a resource prefer hosts where a clone runs. This is weaker than a mandatory
+    /// constraint, so a mandatory constraint is an error unless the clone is a health check (see
+    /// [`super::groups`]).
     fn prefer(
         &mut self,
         index: usize,
@@ -198,8 +201,8 @@ impl<'a> Relations<'a> {
         if is_mandatory && !clone.is_health_check() {
             let id = &self.primitives[index].id;
             report.error(format!(
-                "{place}: imported as `prefers`, so {id} also runs if {} is down on all its hosts; if it must not, \
-                 give the group a `test`",
+                "{place}: imported as `prefers`, so {id} also runs if {} is down on all its hosts; \
+                     to prevent that, give the group a `test`",
                 clone.name
             ));
         }
@@ -212,8 +215,10 @@ fn uncloned_primitives<'a>(cluster: &'a Cluster, report: &mut Report) -> Vec<&'a
     let mut primitives = Vec::new();
     for primitive in cluster.primitives.iter().filter(|primitive| !cloned.contains(&primitive.id)) {
         let Primitive { id, class, kind, .. } = primitive;
-        match operations::obstacle(primitive) {
-            Some(obstacle) => report.error(format!("resource {id} ({class}:{kind}): {obstacle}")),
+        match operations::unsupported_reason(primitive) {
+            Some(unsupported_reason) => {
+                report.error(format!("resource {id} ({class}:{kind}): {unsupported_reason}"))
+            }
             None => primitives.push(primitive),
         }
     }

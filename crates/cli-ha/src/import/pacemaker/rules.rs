@@ -105,7 +105,7 @@ impl Operator {
 }
 
 impl Rule {
-    /// The rule of a location constraint that names a node.
+    /// Creates the rule for a location constraint that names a node.
     pub fn for_node(node: &str, score: i64) -> Self {
         let condition = Condition::Compare {
             attribute: "#uname".to_owned(),
@@ -116,7 +116,7 @@ impl Rule {
         Self { score: RuleScore::Fixed(score), condition }
     }
 
-    /// Whether the rule can keep a resource off a node.
+    /// Returns whether the rule can ban a resource from a node.
     pub fn can_ban(&self) -> bool {
         !matches!(self.score, RuleScore::Fixed(0..))
     }

@@ -26,7 +26,7 @@ primitive a ocf:lustre:Lustre params target=/dev/a mountpoint=/a
 primitive b ocf:lustre:Lustre params target=/dev/b mountpoint=/b
 ";
 const LNET: &str = "primitive lnet ocf:lustre:healthLNET params multiplier=1000\nclone lnet-clone lnet\n";
-const FEEDS: &str = r#"primitive left stonith:fence_apc params ip=l pcmk_host_map="n1:1;n2:2;n3:3"
+const POWER_FEEDS: &str = r#"primitive left stonith:fence_apc params ip=l pcmk_host_map="n1:1;n2:2;n3:3"
 primitive right stonith:fence_apc params ip=r pcmk_host_map="n1:1;n2:2"
 "#;
 
@@ -111,7 +111,7 @@ fn a_lustre_site_is_imported_from_every_format() {
         for secret in ["geheim", "privat", "***"] {
             assert!(!imported.yaml.contains(secret), "{}", imported.yaml);
         }
-        imported.expect_warning("is not stopped if healthLNET fails on all");
+        imported.expect_warning("is not stopped if healthLNET fails on all hosts");
         imported.expect_warning("pool1 apart from mds (score -1000)");
         assert_eq!((&config.hosts, &config.resources), (&from_xml.config.hosts, &from_xml.config.resources));
     }
@@ -257,10 +257,10 @@ fn colocations_and_orders_shape_groups() {
 fn a_fencing_level_keeps_all_its_devices() {
     let both = "fence_apc(l, 1) + fence_apc(r, 1)";
     for target in ["n1:", "pattern:^n[12]$", "attr:rack=a"] {
-        let imported = Imported::clean(&format!("{FEEDS}fencing_topology {target} left,right right"));
+        let imported = Imported::clean(&format!("{POWER_FEEDS}fencing_topology {target} left,right right"));
         assert_eq!(imported.fencing("n1"), format!("{both}, fence_apc(r, 1)"), "{target}");
     }
-    let by_name = Imported::clean(&format!("{FEEDS}fencing_topology pattern:n left n1: left,right"));
+    let by_name = Imported::clean(&format!("{POWER_FEEDS}fencing_topology pattern:n left n1: left,right"));
     assert_eq!([by_name.fencing("n1"), by_name.fencing("n2")], [both, "fence_apc(l, 2)"]);
     for (topology, host, cause) in [
         ("left,right", "n3", "right is not a usable device"),
@@ -269,7 +269,7 @@ fn a_fencing_level_keeps_all_its_devices() {
         ("pattern:n left,right attr:rack=a left", "n1", "all match"),
         ("attr:rack left,right", "n1", "unknown syntax"),
     ] {
-        let imported = Imported::new(&format!("{BASE}{FEEDS}fencing_topology {topology}"));
+        let imported = Imported::new(&format!("{BASE}{POWER_FEEDS}fencing_topology {topology}"));
         imported.expect_error(cause);
         assert_eq!(imported.fencing(host), "", "{topology}");
     }
@@ -308,7 +308,7 @@ fn a_dropped_restriction_is_an_error() {
         ("group g a b meta is-managed=no", "remove group a until"),
         ("primitive c Dummy meta requires=unfencing", "unfencing is not supported"),
         ("primitive c Dummy meta novel=1", "meta attribute novel"),
-        ("primitive c Dummy params rule #uname eq n1 device=/dev/c", "when a rule matches"),
+        ("primitive c Dummy params rule #uname eq n1 device=/dev/c", "that a rule selects"),
         ("primitive c Dummy params $id-ref=gone", "id-ref gone is not defined"),
         ("primitive c Dummy params passwd=\"******\"", "hides the value of passwd"),
         ("primitive c Dummy op monitor interval=5 on-fail=block", "on-fail=block"),
@@ -368,7 +368,7 @@ fn incomplete_or_deeply_nested_input_is_rejected() {
     let deep_xml = format!("<cib>{}{}</cib>", "<a>".repeat(100_000), "</a>".repeat(100_000));
     let deep_pcs: String = (1..3000).map(|depth| format!("{}Group: g{depth}\n", " ".repeat(depth))).collect();
     for (text, expected) in [
-        ("<a/>", "<a> instead of"),
+        ("<a/>", "root element is <a>"),
         ("<cib/>", "exactly one <configuration>"),
         ("primitive a Dummy", "no cluster nodes"),
         (&deep_xml, "nested more than"),

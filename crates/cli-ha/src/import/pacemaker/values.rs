@@ -37,8 +37,8 @@ pub(super) fn boolean(text: &str) -> Option<bool> {
 
 /// Parses `20` (seconds), `20s`, `500ms`, `5min` or `1h`.
 ///
-/// Rejects fractions, sums and days. They are not Pacemaker's syntax, so the cluster may have used another time than the
-/// text suggests.
+/// Rejects fractions, sums and days. They are not valid in Pacemaker, so the cluster may have used a
+/// different duration than the text suggests.
 pub(super) fn duration(text: &str) -> Option<Duration> {
     let unit = text.trim().trim_start_matches(|c: char| c.is_ascii_digit()).trim_start();
     if !unit.bytes().all(|byte| byte.is_ascii_alphabetic()) || unit.eq_ignore_ascii_case("d") {

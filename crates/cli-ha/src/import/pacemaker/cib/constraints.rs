@@ -17,7 +17,7 @@ pub(super) struct Set<'a> {
 }
 
 impl<'a> Set<'a> {
-    /// The members that a link to the start of the set applies to.
+    /// Returns the members that are constrained when another set is linked to the start of this set.
     fn head(&self) -> &[&'a str] {
         if self.is_sequential {
             self.members.first_chunk::<1>().map_or(&[], |first| first)
@@ -26,7 +26,7 @@ impl<'a> Set<'a> {
         }
     }
 
-    /// The members that a link to the end of the set applies to.
+    /// Returns the members that are constrained when another set is linked to the end of this set.
     fn tail(&self) -> &[&'a str] {
         if self.is_sequential {
             self.members.last_chunk::<1>().map_or(&[], |last| last)
@@ -67,7 +67,7 @@ fn order_kind(element: &Element) -> Result<Option<OrderKind>, String> {
 fn check_started(element: &Element, attribute: &str) -> Result<(), String> {
     match element.get(attribute) {
         None | Some("Started") => Ok(()),
-        Some(role) => Err(format!("it applies to the role {role}, and resources have no roles here")),
+        Some(role) => Err(format!("it applies to the role {role}, and resource roles are not supported")),
     }
 }
 
@@ -90,9 +90,9 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The resources that an id stands for.
+    /// Returns the resources that the id of a resource, tag or template refers to.
     pub(super) fn referenced(&self, id: &str) -> Result<Vec<&'a str>, String> {
-        self.references.get(id).cloned().ok_or_else(|| format!("there is no resource {id:?}"))
+        self.references.get(id).cloned().ok_or_else(|| format!("the input defines no resource {id:?}"))
     }
 
     pub(super) fn sets(&mut self, constraint: &'a Element) -> Result<Vec<Set<'a>>, String> {
@@ -103,7 +103,8 @@ impl<'a> Reader<'a> {
             for member in element.children(&["resource_ref"]) {
                 members.extend(self.referenced(member.id())?);
             }
-            // Requiring all members, as the result does, is stricter than requiring one.
+            // Ignore `require-all`: the imported constraint always requires all members, which is stricter
+            // than requiring one.
             flag(element, "require-all")?;
             sets.push(Set { element, members, is_sequential: flag(element, "sequential")?.unwrap_or(true) });
         }
@@ -162,8 +163,10 @@ impl<'a> Reader<'a> {
         let (pairs, stops_only) = match actions {
             _ if kind == OrderKind::Serialize => {
                 let id = constraint.id();
-                self.report
-                    .warn(format!("constraint {id} (Serialize): its resources can start at the same time"));
+                self.report.warn(format!(
+                    "constraint {id} (Serialize) is not imported: its resources can start at the \
+                         same time"
+                ));
                 return Ok(());
             }
             ("start", "start") => (self.product(first, then)?, false),

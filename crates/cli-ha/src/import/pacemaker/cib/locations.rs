@@ -13,7 +13,8 @@ const MANUAL_MOVES: [&str; 3] = ["cli-ban-", "cli-prefer-", "cli-standby-"];
 impl<'a> Reader<'a> {
     pub(super) fn location(&mut self, constraint: &'a Element) -> Result<(), String> {
         let is_exclusive = match constraint.get("resource-discovery") {
-            // A resource is probed only on the hosts of its group.
+            // These need no translation, because the manager probes a resource only on the hosts of its
+            // group.
             None | Some("always" | "never") => false,
             Some("exclusive") => true,
             Some(other) => return Err(format!("resource-discovery={other} is invalid")),
@@ -70,11 +71,12 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Pacemaker applies a location for the unpromoted role to every started instance.
+/// Rejects roles that cannot be imported. Pacemaker applies a location for the unpromoted role to every
+/// started instance, so that role is accepted.
 fn check_role(element: &Element) -> Result<(), String> {
     match element.get("role") {
         None | Some("Started" | "Unpromoted" | "Slave") => Ok(()),
-        Some(role) => Err(format!("it applies to the role {role}, and resources have no roles here")),
+        Some(role) => Err(format!("it applies to the role {role}, and resource roles are not supported")),
     }
 }
 

@@ -17,7 +17,8 @@ const BOOTSTRAP_OPTIONS: &str = "cib-bootstrap-options";
 struct Reader<'a> {
     /// Elements by name and id.
     index: BTreeMap<(&'a str, &'a str), &'a Element>,
-    /// The resources that an id in a constraint stands for: a resource for itself, a tag or template for its users.
+    /// The resources that each id in a constraint refers to. A resource id refers to that resource; a tag or
+    /// template id refers to the resources that use it.
     references: BTreeMap<&'a str, Vec<&'a str>>,
     /// Resources that are not inside a group or clone. Patterns match only these.
     top_level: Vec<&'a str>,
@@ -31,7 +32,9 @@ pub(super) fn read(root: &Element, report: &mut Report) -> Result<Cluster, Strin
         ("cib", [configuration]) => *configuration,
         ("cib", _) => return Err("<cib> must contain exactly one <configuration>".to_owned()),
         ("configuration", _) => root,
-        (name, _) => return Err(format!("<{name}> instead of Pacemaker's <cib>")),
+        (name, _) => {
+            return Err(format!("the XML root element is <{name}>, but Pacemaker's <cib> was expected"));
+        }
     };
     // The attributes of the root are version counters and the state of the last election.
     root.attributes().for_each(drop);
@@ -136,7 +139,8 @@ impl<'a> Reader<'a> {
         for set in sets {
             let Some(set) = self.resolve(set) else { continue };
             if !set.children(&["rule"]).is_empty() {
-                let cause = "its values apply only where or when a rule matches";
+                let cause = "its values apply only on the hosts or at the times that a rule selects, which is \
+                     not supported";
                 self.reject(set, cause, "set one value by hand that is right on every host and at all times");
                 continue;
             }
@@ -151,7 +155,7 @@ impl<'a> Reader<'a> {
             let Some(source) = self.resolve(pair) else { continue };
             match (pair.get("name").or(source.get("name")), source.get("value")) {
                 (None, _) => self.reject(pair, "it has no name", "correct it in the input"),
-                // Pacemaker treats both as not set.
+                // Pacemaker treats a missing value and `#default` as not set.
                 (Some(_), None | Some("#default")) => {}
                 (Some(name), Some(value)) => {
                     pairs.entry(name.to_owned()).or_insert_with(|| value.to_owned());
@@ -209,7 +213,8 @@ impl<'a> Reader<'a> {
         Ok(Level { target, index, devices: devices.split(',').map(|id| id.trim().to_owned()).collect() })
     }
 
-    /// The status section is history, except for transient node attributes: these can put a node in standby.
+    /// Reads the transient node attributes, which can put a node in standby. The rest of the status section
+    /// is history and is ignored.
     fn status(&mut self, status: &Element) {
         for node in status.children(&["node_state"]) {
             let sets = entries(node, "transient_attributes", &["instance_attributes"]);
@@ -223,7 +228,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Utilization has an effect only with a `placement-strategy`, which is reported.
+/// Ignores the utilization of an element. It has an effect only with a `placement-strategy`, which the import
+/// reports.
 fn skip_utilization(element: &Element) {
     element.children(&["utilization"]).into_iter().for_each(Element::skip);
 }

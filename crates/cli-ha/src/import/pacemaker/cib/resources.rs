@@ -5,7 +5,7 @@ use super::super::element::Element;
 use super::super::options;
 use super::{Reader, entries, skip_utilization};
 
-/// The settings that a resource takes from the group and clone around it.
+/// The settings that a resource inherits from its enclosing group and clone.
 #[derive(Clone, Default)]
 struct Inherited {
     ancestors: Vec<String>,

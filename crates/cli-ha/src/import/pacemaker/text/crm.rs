@@ -39,7 +39,8 @@ pub(in super::super) fn parse(text: &str, report: &mut Report) -> Element {
         }
         report.error(format!("line {line}: unknown syntax; import the output of `cibadmin -Q` instead"));
         if statement.contains("fencing_topology") || statement.contains("<fencing-topology") {
-            // An invalid level keeps devices from becoming alternatives.
+            // Add an invalid level, so that no fencing is imported. Without a topology, devices that must all
+            // succeed would be imported as alternatives.
             parser.sections.add("fencing-topology", Element::new("fencing-level", line));
         }
     }
@@ -233,7 +234,8 @@ fn attribute_set(mut set: Element, words: &[Word]) -> Option<Element> {
     let line = set.line;
     for word in words {
         if word.is("rule") {
-            // A set with any rule is reported, so the rest is not needed.
+            // An attribute set with a rule is reported as an error, so the remaining words need not be
+            // parsed.
             set.push(Element::new("rule", line));
             break;
         }

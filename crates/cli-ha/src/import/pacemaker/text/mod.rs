@@ -30,7 +30,7 @@ impl Sections {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Word {
     text: String,
-    /// It begins with a quote, so it is neither a keyword nor `name=value`.
+    /// True if the word begins with a quote, so it is neither a keyword nor `name=value`.
     is_quoted: bool,
 }
 

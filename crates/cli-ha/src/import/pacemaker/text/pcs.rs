@@ -50,7 +50,7 @@ impl Parser<'_> {
                 self.sections.add("crm_config", attribute_set(section, "cluster_property_set")?);
                 return Ok(());
             }
-            // These describe Corosync.
+            // These sections describe Corosync and are irrelevant.
             "Corosync Nodes" | "Quorum" | "UID/GID" => return Ok(()),
             "Pacemaker Nodes" => "nodes",
             "Resources" | "Stonith Devices" => "resources",
@@ -71,7 +71,8 @@ impl Parser<'_> {
                 Err(unparsed) => {
                     self.reject(&unparsed);
                     if name == "fencing-topology" {
-                        // An invalid level keeps devices from becoming alternatives.
+                        // Add an invalid level, so that no fencing is imported. Without it, devices that must
+                        // all succeed could be imported as alternatives.
                         self.sections.add(name, line.element("fencing-level"));
                     }
                 }
@@ -166,7 +167,7 @@ fn attribute_set(line: &Line, name: &str) -> Result<Element, Unparsed> {
     }
     for inner in &line.below {
         if inner.head() == "Rule" || inner.text.starts_with("Rule (") {
-            // A set with any rule is reported, so the content of the rule is not needed.
+            // An attribute set with a rule is reported as an error, so the rule need not be parsed.
             set.push(inner.element("rule"));
         } else {
             set = set.with_children(nvpairs(inner)?);

@@ -1,4 +1,4 @@
-//! Parses the constraints in the output of `pcs config`. Since pcs 0.11.6 they are sentences.
+//! Parses the constraints in the output of `pcs config`. Since version 0.11.6, pcs prints them as sentences.
 
 use super::super::element::Element;
 use super::pcs_lines::{Line, Token, Unparsed};

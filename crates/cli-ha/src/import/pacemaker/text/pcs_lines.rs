@@ -27,22 +27,22 @@ pub(super) enum Token {
 }
 
 impl Line {
-    /// `Attributes` of `Attributes: a=b`.
+    /// Returns the text before the first colon: `Attributes` for `Attributes: a=b`.
     pub fn head(&self) -> &str {
         self.text.split_once(':').map_or(&self.text, |(head, _)| head)
     }
 
-    /// `a=b` of `Attributes: a=b`.
+    /// Returns the text after the first colon: `a=b` for `Attributes: a=b`.
     pub fn rest(&self) -> &str {
         self.text.split_once(':').map_or("", |(_, rest)| rest.trim())
     }
 
-    /// Joins the line with all below it, because pcs wraps long lines.
+    /// Returns the line joined with all lines nested below it, because pcs wraps long lines.
     pub fn whole(&self) -> String {
         self.below.iter().fold(self.text.clone(), |text, line| text + " " + &line.whole())
     }
 
-    /// Like [`Self::rest`], with all lines below.
+    /// Returns [`Self::rest`] joined with all nested lines.
     pub fn whole_rest(&self) -> String {
         self.below.iter().fold(self.rest().to_owned(), |text, line| text + " " + &line.whole())
     }
@@ -88,7 +88,7 @@ impl Line {
 }
 
 impl Token {
-    /// Sets a pair or an id as an attribute. Returns a word.
+    /// Sets a pair or an id as an attribute of `element`. If the token is a plain word, returns it instead.
     pub fn apply(self, element: &mut Element) -> Option<String> {
         match self {
             Self::Word(word) => return Some(word),
