@@ -144,11 +144,11 @@ fn discovery_builds_a_valid_configuration() {
     let ssh = fake_ssh(directory.path());
     let ran = ha(&["discover", "oss[1-2]", "--ssh-command", &ssh]);
     assert_eq!(ran.code, Some(0), "{ran:?}");
-    assert_eq!(ran.err, "coordinatool-client: pool rpool on oss1 holds no Lustre target; it is left out\n");
+    assert_eq!(ran.err, "coordinatool-client: pool rpool on oss1 has no Lustre target and was skipped\n");
     for part in [
         "  - name: a\n    kind: heartbeat/ZFS\n    parameters:\n      pool: a\n    dependents: [lab-OST0000]\n",
         "      target: /dev/mapper/ost1\n      mountpoint: /mnt/ost1\n",
-        "  # lab-OST0002 was not mounted on any host that was asked\n",
+        "  # lab-OST0002 was not mounted on any of the probed hosts\n",
         "      target: /dev/disk/by-id/wwn-0x5\n",
         "  - root: lab-OST0001\n    home_host: oss2\n",
     ] {
@@ -175,7 +175,7 @@ fn discovery_continues_after_an_unreachable_host() {
     let silent = script(directory.path(), "silent", "exec sleep 600\n");
     let ran = ha(&["discover", "oss1", "--timeout", "1", "--ssh-command", silent.to_str().unwrap()]);
     assert_eq!(ran.code, Some(1));
-    assert!(ran.err.contains("oss1: no answer within 1 s"), "{ran:?}");
+    assert!(ran.err.contains("oss1: timed out after 1 s"), "{ran:?}");
 }
 
 #[test]
@@ -186,7 +186,7 @@ fn an_ldev_conf_is_enough() {
     let ran = ha(&["discover", "--ldev", file.to_str().unwrap()]);
     // The invalid line may have described a target, so the result may be incomplete.
     assert_eq!(ran.code, Some(1), "{ran:?}");
-    assert!(ran.err.contains("ldev.conf:2: not four fields"), "{ran:?}");
+    assert!(ran.err.contains("ldev.conf:2: expected at least four fields"), "{ran:?}");
     assert!(
         ran.out.contains("  - root: a\n    home_host: oss1\n    failover_hosts: [oss2]\n"),
         "{}",
