@@ -1,7 +1,7 @@
-//! Feeds all entries of `fuzz/entries` with the examples in `fuzz/corpus` and with what becomes of them by chance.
+//! Runs every fuzz target in `fuzz/entries` on the examples in `fuzz/corpus` and on random mutations of them.
 //!
-//! Bounded and deterministic: `COORDINATOOL_FUZZ_RUNS` (inputs per entry, 1000 unless set) makes it run longer,
-//! `COORDINATOOL_FUZZ_SEED` starts elsewhere. A failure prints the seed of its input and the input.
+//! The run is bounded and deterministic. `COORDINATOOL_FUZZ_RUNS` sets the number of inputs per target
+//! (default 1000), and `COORDINATOOL_FUZZ_SEED` sets the first seed. A failure prints the input and its seed.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -11,11 +11,12 @@ use std::path::{Path, PathBuf};
 #[path = "../fuzz/entries/mod.rs"]
 mod entries;
 
-/// Inputs grow no longer.
-const MAX_INPUT: usize = 8192;
+/// Mutated inputs are truncated to this length.
+const MAX_INPUT_BYTES: usize = 8192;
 
-/// These take milliseconds for an input: a quarter of the inputs will do.
-const SLOW: &[&str] = &["coordinator", "server_config", "queue_lines", "file_list", "tls_files", "mgs_logs"];
+/// These targets take milliseconds per input, so they get a quarter of the inputs.
+const SLOW_TARGETS: &[&str] =
+    &["coordinator", "server_config", "queue_lines", "file_list", "tls_files", "mgs_logs"];
 
 struct Random(u64);
 
@@ -99,22 +100,22 @@ fn mutate(random: &mut Random, corpus: &[Vec<u8>]) -> Vec<u8> {
             _ => drop(input.splice(at..at, TOKENS[random.below(TOKENS.len())].iter().copied())),
         }
     }
-    input.truncate(MAX_INPUT);
+    input.truncate(MAX_INPUT_BYTES);
     input
 }
 
-fn folder(target: &str) -> PathBuf {
+fn corpus_directory(target: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus").join(target)
 }
 
 fn corpus(target: &str) -> Vec<Vec<u8>> {
     let mut paths: Vec<PathBuf> =
-        std::fs::read_dir(folder(target)).unwrap().map(|e| e.unwrap().path()).collect();
+        std::fs::read_dir(corpus_directory(target)).unwrap().map(|e| e.unwrap().path()).collect();
     paths.sort();
     paths.iter().map(|path| std::fs::read(path).unwrap()).collect()
 }
 
-fn number(variable: &str, default: u64) -> u64 {
+fn env_number(variable: &str, default: u64) -> u64 {
     std::env::var(variable).map_or(default, |text| text.parse().expect(variable))
 }
 
@@ -122,19 +123,19 @@ fn run(target: &str) {
     let (_, entry) = entries::TARGETS.iter().find(|(name, _)| *name == target).unwrap();
     let corpus = corpus(target);
     assert!(!corpus.is_empty(), "no examples for {target}");
-    let check = |what: &str, input: &[u8]| {
+    let check = |label: &str, input: &[u8]| {
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| entry(input))) {
-            eprintln!("{target} failed on {what}: {:?}", input.escape_ascii().to_string());
+            eprintln!("{target} failed on {label}: {:?}", input.escape_ascii().to_string());
             std::panic::resume_unwind(panic);
         }
     };
-    check("nothing", b"");
+    check("the empty input", b"");
     for (i, input) in corpus.iter().enumerate() {
         check(&format!("example {i}"), input);
     }
-    let first = number("COORDINATOOL_FUZZ_SEED", 1);
-    let runs = number("COORDINATOOL_FUZZ_RUNS", 1000);
-    let runs = if SLOW.contains(&target) { runs / 4 } else { runs };
+    let first = env_number("COORDINATOOL_FUZZ_SEED", 1);
+    let runs = env_number("COORDINATOOL_FUZZ_RUNS", 1000);
+    let runs = if SLOW_TARGETS.contains(&target) { runs / 4 } else { runs };
     for seed in first..first + runs {
         check(&format!("COORDINATOOL_FUZZ_SEED={seed}"), &mutate(&mut Random(seed), &corpus));
     }
@@ -142,7 +143,7 @@ fn run(target: &str) {
 
 macro_rules! targets {
     ($($target:ident)*) => {
-        const RUN: &[&str] = &[$(stringify!($target)),*];
+        const TESTED_TARGETS: &[&str] = &[$(stringify!($target)),*];
         $(
             #[test]
             fn $target() {
@@ -204,13 +205,13 @@ targets! {
 }
 
 #[test]
-fn every_entry_runs_here_and_under_cargo_fuzz() {
+fn every_target_runs_here_and_under_cargo_fuzz() {
     let names: Vec<&str> = entries::TARGETS.iter().map(|(name, _)| *name).collect();
-    assert_eq!(names, RUN);
+    assert_eq!(names, TESTED_TARGETS);
     let manifest = include_str!("../fuzz/Cargo.toml");
     for name in names {
         assert!(manifest.contains(&format!("name = \"{name}\"")), "{name} is not in fuzz/Cargo.toml");
-        let program = folder("../fuzz_targets").join(format!("{name}.rs"));
+        let program = corpus_directory("../fuzz_targets").join(format!("{name}.rs"));
         assert!(program.exists(), "{}", program.display());
     }
 }

@@ -5,7 +5,7 @@ mount="" second_mount="" servers=() remote_shell=(ssh) restart_mdt="" reader=(ca
 SKIPPED=77
 # The uid and gid of an unprivileged user. The MDT's identity upcall must know it.
 USER_ID=65534
-# Away from the default ports, so that no production mover connects to the daemon under test.
+# Not a default port, so that no production mover connects to the daemon under test.
 PORT=25123
 
 # --- Assertions

@@ -71,7 +71,7 @@ trap 'exit 130' INT TERM
 passed=0 failed=0 skipped=0
 for name in "${chosen[@]}"; do
 	begun=$SECONDS status=0
-	# In the background, because `set -e` has no effect inside a command that is tested with `||`.
+	# Run in the background, because `set -e` has no effect inside a command that is tested with `||`.
 	run_scenario "$name" >"$results/$name.log" 2>&1 </dev/null &
 	wait $! || status=$?
 	case $status in

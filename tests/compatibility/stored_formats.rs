@@ -1,5 +1,5 @@
-//! What earlier versions stored opens whole: samples of each format, written by the version that `tests/data/formats/README.md`
-//! names.
+//! Data stored by earlier versions must load without loss. `tests/data/formats/README.md` names the version
+//! that wrote each sample.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -20,7 +20,8 @@ fn text(name: &str) -> String {
     fs::read_to_string(sample(name)).unwrap()
 }
 
-/// All that a store holds, in order, in words that do not change with the code.
+/// Lists the store's requests and notes in order, in a fixed text format that does not depend on `Debug`
+/// output.
 fn listing(store: &mut dyn Store) -> String {
     let mut out = String::new();
     let recovery = store.recover(&mut |item, mover| {
@@ -55,7 +56,7 @@ fn journal_1() {
         fs::copy(entry.path(), &segment).unwrap();
         File::options().write(true).open(segment).unwrap().set_len(SEGMENT_BYTES.into()).unwrap();
     }
-    // The second time it is read as this version left it.
+    // The second pass reads the journal as the current version left it.
     for _ in 0..2 {
         let mut store = EmbeddedStore::open(scratch.path()).unwrap();
         assert_eq!(listing(&mut store), text("journal-1.txt"));
@@ -81,7 +82,7 @@ fn redis_hashes() {
 }
 
 #[test]
-fn state_of_the_ha_manager() {
+fn ha_manager_state() {
     let found = log::recover(&fs::read(sample("ha-state")).unwrap()).unwrap();
     assert_eq!(found.damage, None);
     let state = found.state;
@@ -98,13 +99,13 @@ fn state_of_the_ha_manager() {
     assert_eq!(failures, ["failed (1): no space in the pool"]);
     let fences: Vec<_> = state.fences.values().flatten().collect();
     assert!(fences.iter().all(|fence| fence.result.as_ref().is_some_and(|(success, _)| *success)));
-    // What is written anew says the same.
+    // Rewriting the state in the current format must preserve it.
     let again = log::recover(&log::file(&state).unwrap()).unwrap();
     assert_eq!((again.state, again.damage), (state, None));
 }
 
 #[test]
-fn state_that_managers_share() {
+fn ha_state_shared_through_etcd() {
     let stored = fs::read(sample("ha-state-etcd")).unwrap();
     let state = coordinatool_ha_core::election::restore(&stored, Default::default(), "mgmt1").unwrap();
     assert_eq!((state.epoch.0, state.lineage.highest(), &state.went_back), (2, 16, &None));
@@ -139,7 +140,7 @@ fn state_with_service_nodes_and_storage_scopes() {
 
 #[test]
 fn request_record_1() {
-    // With a limit, `history` prints requests as it has parsed them; without one it copies the lines.
+    // With a limit, the history command prints the parsed requests; without one, it only copies the lines.
     let output = Command::new(env!("CARGO_BIN_EXE_coordinatool-client"))
         .args(["history", "--json", "--limit", "100", "--record-dir"])
         .arg(sample("record-1"))

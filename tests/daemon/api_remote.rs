@@ -1,4 +1,4 @@
-//! Both APIs over TLS, as the command line and curl use them.
+//! Remote access to the HSM and HA APIs over TLS, from the command line and from curl.
 
 use std::net::IpAddr;
 use std::process::Command;
@@ -6,13 +6,13 @@ use std::process::Command;
 use harness::ha::{Cluster, Shape};
 use harness::{Daemon, FileSet, MoverSettings, Request, Settings, TestDirectory, Testbed, Value};
 
-/// An authority with a certificate of each role, and a server's for one address.
+/// A certificate authority with one client certificate per role, and a server certificate for one address.
 struct Site {
     files: TestDirectory,
     server: String,
 }
 
-/// Whether the client succeeds, and all that it says.
+/// Runs the client. Returns whether it succeeded, and its stdout followed by its stderr.
 fn client(arguments: &[&str]) -> (bool, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_coordinatool-client")).args(arguments).output().unwrap();
     (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
@@ -22,7 +22,7 @@ impl Site {
     fn new(address: IpAddr, port: u16) -> Self {
         let site = Self { files: TestDirectory::new("remote"), server: format!("{address}:{port}") };
         let server = format!("issue api --role server --also {address}");
-        for words in [
+        for arguments in [
             "init --name test",
             &server,
             "issue alice --role admin",
@@ -30,9 +30,9 @@ impl Site {
             "issue page --role web",
             "issue m0 --role mover",
         ] {
-            let line = format!("ca {words} --dir {}", site.file(""));
-            let (good, said) = client(&line.split(' ').collect::<Vec<_>>());
-            assert!(good, "{said}");
+            let line = format!("ca {arguments} --dir {}", site.file(""));
+            let (succeeded, said) = client(&line.split(' ').collect::<Vec<_>>());
+            assert!(succeeded, "{said}");
         }
         site
     }
@@ -42,13 +42,13 @@ impl Site {
     }
 
     #[track_caller]
-    fn expect(&self, who: &str, words: &str, succeeds: bool, says: &str) {
-        let line = format!("--server {} --certificate {}.crt {words}", self.server, self.file(who));
-        let (good, said) = client(&line.split(' ').collect::<Vec<_>>());
-        assert!(good == succeeds && said.contains(says), "{who} {words}: {said}");
+    fn expect(&self, identity: &str, arguments: &str, succeeds: bool, expected: &str) {
+        let line = format!("--server {} --certificate {}.crt {arguments}", self.server, self.file(identity));
+        let (succeeded, said) = client(&line.split(' ').collect::<Vec<_>>());
+        assert!(succeeded == succeeds && said.contains(expected), "{identity} {arguments}: {said}");
     }
 
-    /// What curl gets with the page's certificate.
+    /// Calls the API with curl, using the web UI's certificate, and returns the JSON response.
     fn curl(&self, path: &str, more: &[&str]) -> Value {
         let mut curl = Command::new("curl");
         curl.args(["-sS", "--noproxy", "*", "--cacert", &self.file("ca.crt")]);
@@ -57,21 +57,22 @@ impl Site {
         serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"))
     }
 
-    /// Whether the page may do something for anna, who has typed this.
-    fn page_may(&self, path: &str, typed: &str) -> bool {
+    /// Posts to `path` as the web UI on behalf of the user anna, with `typed` as her confirmation. Returns
+    /// whether the call succeeded.
+    fn web_ui_may(&self, path: &str, typed: &str) -> bool {
         let confirm = format!("Coordinatool-Confirm: {typed}");
         let answer = self.curl(path, &["-X", "POST", "-H", "Coordinatool-User: anna", "-H", &confirm]);
         answer["success"] == true
     }
 
-    /// The status once it has another revision, or after so many seconds.
+    /// Long-polls for a status with a different revision than `status`, for at most `seconds`.
     fn status_after(&self, role: &str, status: &Value, seconds: u32) -> Value {
         let revision = status["revision"].as_u64().unwrap_or(0);
         self.curl(&format!("{role}/status?revision={revision}&wait={seconds}"), &[])["response"].take()
     }
 
-    /// A status, if it has kept its revision for a second.
-    fn resting(&self, role: &str) -> Option<Value> {
+    /// Returns the status if its revision stays the same for one second.
+    fn stable_status(&self, role: &str) -> Option<Value> {
         let status = self.status_after(role, &Value::Null, 0);
         (self.status_after(role, &status, 1)["revision"].as_u64()? == status["revision"]).then_some(status)
     }
@@ -94,7 +95,7 @@ fn set(cluster: &mut Cluster, key: &str, value: &str) {
 }
 
 #[test]
-fn the_manager_is_steered_from_another_host() {
+fn manager_is_controlled_from_another_host() {
     let (mut cluster, site) = manager();
     site.expect("mon", "ha status", true, "g0");
     site.expect("mon", "ha move g0", false, "may only read");
@@ -106,12 +107,12 @@ fn the_manager_is_steered_from_another_host() {
     set(&mut cluster, "barred", "[Alice]");
     site.expect("alice", "ha status", false, "alice is barred");
 
-    // Neither side believes another authority.
+    // Neither side trusts a certificate from another authority.
     let other = Site::new(cluster.address().parse().unwrap(), 5126);
     other.expect("mon", "ha status", false, "no trust");
     std::fs::copy(site.file("ca.crt"), other.file("ca.crt")).unwrap();
     other.expect("mon", "ha status", false, "");
-    // Nor is a server believed that is another host.
+    // The client also rejects a server certificate that was issued for another host.
     assert!(client(&["ca", "issue", "elsewhere", "--role", "server", "--dir", &site.file("")]).0);
     for kind in ["crt", "key"] {
         std::fs::rename(site.file(&format!("elsewhere.{kind}")), site.file(&format!("api.{kind}"))).unwrap();
@@ -120,26 +121,27 @@ fn the_manager_is_steered_from_another_host() {
 }
 
 #[test]
-fn the_key_of_a_page_does_no_more_than_the_manager_allows() {
+fn web_ui_certificate_is_limited_by_the_web_setting() {
     let (mut cluster, site) = manager();
-    assert!(!site.page_may("ha/groups/g0/move", ""));
+    assert!(!site.web_ui_may("ha/groups/g0/move", ""));
     set(&mut cluster, "web", "operate");
-    cluster.wait_until("monitors change no revision", |_| site.resting("ha").is_some());
+    cluster
+        .wait_until("monitor operations do not change the revision", |_| site.stable_status("ha").is_some());
     let before = site.status_after("ha", &Value::Null, 0);
-    assert!(site.page_may("ha/groups/g0/move", ""));
+    assert!(site.web_ui_may("ha/groups/g0/move", ""));
     cluster.wait_placed(&[("g0", "h1")]);
     assert_ne!(site.status_after("ha", &before, 60)["revision"], before["revision"]);
     site.expect("mon", "ha history g0", true, "anna (through page)");
-    assert!(!site.page_may("ha/hosts/h0/fence", "h0"));
+    assert!(!site.web_ui_may("ha/hosts/h0/fence", "h0"));
     set(&mut cluster, "web", "administer");
-    assert!(!site.page_may("ha/hosts/h0/fence", "h1"));
+    assert!(!site.web_ui_may("ha/hosts/h0/fence", "h1"));
     assert_eq!(cluster.fenced(), [""; 0]);
-    assert!(site.page_may("ha/hosts/h0/fence", "h0"));
-    cluster.wait_until("it is off", |cluster| cluster.is_off("h0"));
+    assert!(site.web_ui_may("ha/hosts/h0/fence", "h0"));
+    cluster.wait_until("h0 is powered off", |cluster| cluster.is_off("h0"));
 }
 
 #[test]
-fn the_daemon_is_steered_from_another_host() {
+fn daemon_is_controlled_from_another_host() {
     let bed = Testbed::start("api-remote");
     let site = Site::new(bed.address().ip(), 5125);
     let mut settings = Settings::new().line(format!("api_listen {}", site.server)).line("web operate");
@@ -157,12 +159,12 @@ fn the_daemon_is_steered_from_another_host() {
     site.expect("alice", "drain m0", true, "gets nothing new");
     site.expect("alice", "history --since 1d", false, "on the daemon's host");
     files.part(1..2).archive(&Request::default());
-    let waiting = || site.resting("hsm").filter(|status| status["queued"]["archive"] == 1);
-    let before = bed.wait_for("time alone changes no revision", waiting);
-    assert!(!site.page_may("hsm/reconcile", "testfs0"));
+    let waiting = || site.stable_status("hsm").filter(|status| status["queued"]["archive"] == 1);
+    let before = bed.wait_for("the revision stays the same while the daemon is idle", waiting);
+    assert!(!site.web_ui_may("hsm/reconcile", "testfs0"));
     std::thread::scope(|scope| {
         let waiter = scope.spawn(|| site.status_after("hsm", &before, 60));
-        assert!(site.page_may("hsm/movers/m0/undrain", ""));
+        assert!(site.web_ui_may("hsm/movers/m0/undrain", ""));
         assert_ne!(waiter.join().unwrap()["revision"], before["revision"]);
     });
     files.wait_archived();

@@ -1,6 +1,6 @@
-//! A mover whose host is gone without a word must not block its id.
+//! A mover whose host disappears without closing its connection must not block its id.
 //!
-//! The test runs in a network of its own (`unshare -n`), in which an address can be made to vanish.
+//! The tests run in a private network namespace (`unshare -n`), where an address can be made unreachable.
 
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::process::Command;
@@ -9,11 +9,12 @@ use harness::standalone::{EHLO, Setup, item, item_of, oids};
 use harness::{Peer, patience, poll};
 use socket2::{Domain, Socket, Type};
 
-const INSIDE: &str = "TEST_IN_OWN_NETWORK";
+const IN_NAMESPACE_VARIABLE: &str = "TEST_IN_OWN_NETWORK";
 
-/// Runs the current test again in a network of its own. Returns whether this is already there.
+/// Returns true inside a private network namespace. Otherwise reruns the current test in one and returns
+/// false.
 fn in_own_network() -> bool {
-    if std::env::var_os(INSIDE).is_some() {
+    if std::env::var_os(IN_NAMESPACE_VARIABLE).is_some() {
         return true;
     }
     let test = &harness::current_test_name();
@@ -28,10 +29,13 @@ fn in_own_network() -> bool {
         ])
         .arg(exe)
         .arg(test)
-        .env(INSIDE, "1")
+        .env(IN_NAMESPACE_VARIABLE, "1")
         .status()
         .expect("`unshare` (util-linux) is needed");
-    assert!(status.success(), "in its own network: {status}; `ip` (iproute2) and user namespaces are needed");
+    assert!(
+        status.success(),
+        "the test failed in its network namespace: {status}; it needs `ip` (iproute2) and user namespaces"
+    );
     false
 }
 
@@ -42,9 +46,10 @@ fn connect_from(source: Ipv4Addr, port: u16) -> Peer {
     Peer::on(socket.into())
 }
 
-/// C: no keepalive; a half-open mover blocks its own id (defect 15), and its successor retries for ever.
+/// The C server uses no TCP keepalive, so a half-open connection blocks the mover's id (defect 15) and the
+/// reconnecting mover retries forever.
 #[test]
-fn a_mover_that_vanished_makes_room_for_its_successor() {
+fn unreachable_mover_can_reconnect_with_the_same_id() {
     if !in_own_network() {
         return;
     }
@@ -58,15 +63,15 @@ fn a_mover_that_vanished_makes_room_for_its_successor() {
     let mut second = daemon.peer();
     let claim = format!(r#"{{"command": "ehlo", "id": "m0", "hai_list": [{}]}}"#, item(20, 1, 1, ""));
     assert_eq!(second.ask_text(&claim), EHLO);
-    // It is the same mover: it keeps what it has.
+    // The new connection counts as the same mover and keeps its running request.
     second.end(1, 1, 0);
     assert_eq!(daemon.status()["done_archive"], 1);
 }
 
-/// Half of a conversation: hosts that vanish while they are sent a long answer, while they wait for work and in the middle of
-/// a message. C writes until the answer is taken, and serves nobody meanwhile.
+/// Hosts disappear while they receive a long reply, while they wait for work, and in the middle of a message.
+/// The C server blocks until its reply is written and serves no other client meanwhile.
 #[test]
-fn hosts_that_vanish_in_the_middle_disturb_nobody() {
+fn unreachable_hosts_do_not_affect_other_clients() {
     const STATUS: &str = r#"{"command": "status"}"#;
     if !in_own_network() {
         return;
@@ -96,13 +101,14 @@ fn hosts_that_vanish_in_the_middle_disturb_nobody() {
     let route = ["route", "add", "blackhole", "127.0.0.2/32", "table", "local"];
     assert!(Command::new("ip").args(route).status().unwrap().success());
     for n in 1..=50 {
-        // What those that are gone are given comes back when they are found to be dead.
+        // Requests dispatched to the unreachable movers are requeued once their connections are found to be
+        // dead.
         daemon.peer().queue(&[item_of(20, 30_000 + n, 30_000 + u64::from(n), 3, "")]);
         assert!(daemon.peer().ask_text(STATUS).starts_with(r#"{"command": "status""#));
     }
     assert_eq!(honest.work(r#", "max_archive": 5"#)["hsm_action_list"]["list"].as_array().unwrap().len(), 5);
-    // One of them comes back, by another way.
-    // Under load, the probe of its old connection can end before the kernel gives up. It then retries, as movers do.
+    // One of the movers reconnects from another address. Under load, the probe of its old connection can end
+    // before the kernel gives up. The mover then retries, as real movers do.
     let back = poll(patience(), || {
         let mut peer = daemon.peer();
         (peer.ask_text(r#"{"command": "ehlo", "id": "m1", "archive_ids": [3]}"#) == EHLO).then_some(peer)

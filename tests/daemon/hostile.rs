@@ -1,4 +1,4 @@
-//! Peers that the C server does not survive: none of them may disturb another.
+//! Misbehaving peers that hang or crash the C server. None of them may affect another peer.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -10,16 +10,16 @@ use rustix::process::Signal;
 
 const STATUS: &str = r#"{"command": "status"}"#;
 
-/// Another peer is served at once.
+/// Asserts that a new peer gets a status reply.
 fn others_are_served(daemon: &Daemon) {
     let reply = daemon.peer().ask_text(STATUS);
     assert!(reply.starts_with(r#"{"command": "status""#), "{reply}");
 }
 
-/// C: one client that sends half a JSON object freezes the whole server (4.9 d); so do one space, a trailing newline, a
-/// top-level `3` and a slow writer, for as long as they are connected.
+/// One client that sends half a JSON object freezes the whole C server (4.9 d) for as long as it stays
+/// connected. So does a single space, a trailing newline, a top-level `3` or a slow writer.
 #[test]
-fn a_peer_that_sends_half_a_message_or_none_disturbs_nobody() {
+fn partial_or_empty_message_does_not_block_other_peers() {
     let daemon = Setup::default().start();
     let mut peers = Vec::new();
     for text in [
@@ -35,7 +35,7 @@ fn a_peer_that_sends_half_a_message_or_none_disturbs_nobody() {
         others_are_served(&daemon);
         peers.push((peer, text));
     }
-    // They can go on where they stopped.
+    // Each peer can continue where it stopped.
     let mut half = peers.swap_remove(0).0;
     half.send("tus\"}");
     assert!(half.recv().unwrap().starts_with(r#"{"command": "status""#));
@@ -47,9 +47,9 @@ fn a_peer_that_sends_half_a_message_or_none_disturbs_nobody() {
     }
 }
 
-/// C: a slow writer hangs all other clients while it writes.
+/// A slow writer blocks all other clients of the C server while it writes.
 #[test]
-fn a_slow_writer_is_understood_byte_by_byte() {
+fn message_sent_byte_by_byte_is_parsed() {
     let daemon = Setup::default().start();
     let mut slow = daemon.peer();
     for byte in
@@ -64,7 +64,7 @@ fn a_slow_writer_is_understood_byte_by_byte() {
 }
 
 #[test]
-fn what_is_no_request_closes_the_connection_without_a_reply() {
+fn invalid_command_closes_the_connection_without_a_reply() {
     let daemon = Setup::default().start();
     for text in [
         "3",
@@ -83,7 +83,7 @@ fn what_is_no_request_closes_the_connection_without_a_reply() {
         assert_eq!(peer.recv(), None, "{text}");
         others_are_served(&daemon);
     }
-    // What was asked before is answered.
+    // Valid commands that precede the invalid one still get their replies.
     let mut peer = daemon.peer();
     peer.send(r#"{"command": "ehlo"}{"command": "lock", "locked": 0}{"command": "nope"}"#);
     assert_eq!(peer.recv().unwrap(), EHLO);
@@ -91,9 +91,9 @@ fn what_is_no_request_closes_the_connection_without_a_reply() {
     assert_eq!(peer.recv(), None);
 }
 
-/// C: a client that pipelines requests and closes kills the server with SIGPIPE.
+/// A client that pipelines commands and then closes its connection kills the C server with SIGPIPE.
 #[test]
-fn pipelining_and_closing_is_survived() {
+fn daemon_survives_a_peer_that_pipelines_and_closes() {
     let daemon = Setup::default().start();
     for _ in 0..20 {
         let mut peer = daemon.peer();
@@ -101,7 +101,7 @@ fn pipelining_and_closing_is_survived() {
         drop(peer);
     }
     others_are_served(&daemon);
-    // Whoever stops sending but still reads gets all answers.
+    // A peer that shuts down only its sending side still gets all replies.
     let mut peer = daemon.peer();
     peer.send(&STATUS.repeat(300));
     peer.half_close();
@@ -111,9 +111,10 @@ fn pipelining_and_closing_is_survived() {
     assert_eq!(peer.recv(), None);
 }
 
-/// C: a client that does not read its replies hangs all others, and kills the server when it closes.
+/// A client that does not read its replies blocks all other clients of the C server, and kills it by closing
+/// the connection.
 #[test]
-fn a_peer_that_does_not_read_a_long_status_disturbs_nobody() {
+fn unread_long_status_does_not_block_other_peers() {
     let daemon = Setup::default().start();
     let mut peer = daemon.peer();
     for start in (0..20_000u64).step_by(1000) {
@@ -121,25 +122,25 @@ fn a_peer_that_does_not_read_a_long_status_disturbs_nobody() {
             (start..start + 1000).map(|n| item(20, n as u32 + 1, n, "tag=a long enough tag")).collect();
         assert_eq!(peer.queue(&items), r#"{"command": "queue", "enqueued": 1000}"#);
     }
-    let mut deaf = Vec::new();
+    let mut non_reading = Vec::new();
     for _ in 0..4 {
         let mut peer = daemon.peer();
         peer.send(&r#"{"command": "status", "verbose": 6}"#.repeat(50));
-        deaf.push(peer);
+        non_reading.push(peer);
     }
     for _ in 0..20 {
         others_are_served(&daemon);
     }
-    // One that comes late to it gets it whole.
-    let mut late = deaf.pop().unwrap();
+    // A peer that starts to read late still gets complete replies.
+    let mut late = non_reading.pop().unwrap();
     for _ in 0..2 {
         let reply: serde_json::Value = serde_json::from_str(&late.recv().unwrap()).unwrap();
         assert_eq!(reply["pending_archive"], 20_000);
         assert_eq!(reply["waiting_archive"].as_array().unwrap().len(), 20_000);
     }
     drop(late);
-    drop(deaf);
-    daemon.wait_for_status("all gone", |status| {
+    drop(non_reading);
+    daemon.wait_for_status("the peers that did not read are disconnected", |status| {
         status["clients_connected"] == 2 || status["clients_connected"] == 1
     });
 }
@@ -159,9 +160,10 @@ fn messages_beyond_the_limits_close_their_connection_only() {
     others_are_served(&daemon);
 }
 
-/// C takes 2 GB of memory for a 100 MB array of numbers, and serves nobody meanwhile. Here they are 4 MB.
+/// The C server needs 2 GB of memory for a 100 MB array of numbers, and serves no other client meanwhile.
+/// This test sends 4 MB.
 #[test]
-fn a_long_array_of_numbers_is_no_list_of_requests() {
+fn long_array_of_numbers_is_rejected_with_bounded_memory() {
     let daemon = Setup::default().start();
     let numbers = "1,".repeat(2_000_000);
     let mut peer = daemon.peer();
@@ -180,12 +182,12 @@ fn a_long_array_of_numbers_is_no_list_of_requests() {
 }
 
 #[test]
-fn a_peer_that_says_nothing_is_sent_away_after_the_handshake_time() {
+fn silent_peer_is_disconnected_after_the_handshake_timeout() {
     let daemon = Setup::conf("handshake_timeout_ms 200\n").start();
     let mut silent = daemon.peer();
     let mut half = daemon.peer();
     half.send("{\"command\"");
-    // Who has said something may be silent for ever.
+    // A peer that has sent one complete message may stay idle indefinitely.
     let mut good = daemon.mover("m0");
     assert_eq!(silent.recv(), None);
     assert_eq!(half.recv(), None);
@@ -194,16 +196,16 @@ fn a_peer_that_says_nothing_is_sent_away_after_the_handshake_time() {
     assert_eq!(good.recv().unwrap(), r#"{"command": "lock"}"#);
 }
 
-/// C: more than 1024 descriptors, and it spins and logs 45 MB/s.
+/// With more than 1024 descriptors, the C server spins and logs 45 MB/s.
 #[test]
-fn running_out_of_descriptors_neither_spins_nor_hurts_those_connected() {
+fn descriptor_exhaustion_does_not_spin_or_affect_connected_peers() {
     let shell = Some("ulimit -n 48".to_owned());
     let daemon = Setup { shell, ..Setup::default() }.start();
     let mut mover = daemon.mover("m0");
     let crowd: Vec<_> = (0..100).map(|_| TcpStream::connect(("127.0.0.1", daemon.port())).unwrap()).collect();
     daemon.wait_for_log("refused: ");
     assert_eq!(mover.ask_text(r#"{"command": "lock", "locked": 0}"#), r#"{"command": "lock"}"#);
-    // The refused ones are told so.
+    // The daemon closes the connections that it refuses.
     let mut refused = 0;
     for mut stream in &crowd {
         stream.set_read_timeout(Some(Duration::from_millis(1))).unwrap();
@@ -217,7 +219,7 @@ fn running_out_of_descriptors_neither_spins_nor_hurts_those_connected() {
     let lines = daemon.log().lines().filter(|line| line.contains("refused: ")).count();
     assert!(lines < 5, "{lines} lines about refused peers");
     drop(crowd);
-    daemon.wait_for_status("room again", |status| status["clients_connected"] == 2);
+    daemon.wait_for_status("new connections are accepted again", |status| status["clients_connected"] == 2);
     daemon.signal(Signal::TERM);
 }
 
@@ -230,7 +232,7 @@ fn the_number_of_connections_can_be_limited() {
     assert_eq!(third.recv(), None);
     daemon.wait_for_log("refused: 2 connections are open");
     drop(second);
-    // As a mover would: again and again.
+    // Retry, as a mover would.
     let end = std::time::Instant::now() + PATIENCE;
     loop {
         let mut again = daemon.peer();
@@ -242,33 +244,34 @@ fn the_number_of_connections_can_be_limited() {
 }
 
 #[test]
-fn answers_that_nobody_reads_end_the_connection_at_the_limit() {
+fn unread_replies_close_the_connection_at_the_buffer_limit() {
     let daemon = Setup::conf("max_client_buffer 64K\n").start();
-    let mut deaf = daemon.mover("deaf");
+    let mut non_reading = daemon.mover("deaf");
     let data = "x".repeat(4000);
     let items: Vec<_> = (1..=100u64).map(|n| item(20, n as u32, n, &data)).collect();
     assert_eq!(daemon.peer().queue(&items), r#"{"command": "queue", "enqueued": 100}"#);
-    deaf.send(r#"{"command": "recv", "max_bytes": 10000000}"#);
+    non_reading.send(r#"{"command": "recv", "max_bytes": 10000000}"#);
     daemon.wait_for_log("more than max_client_buffer 65536: closing");
-    while deaf.recv().is_some() {}
+    while non_reading.recv().is_some() {}
     others_are_served(&daemon);
 }
 
-/// C renames no connection to an id in use, and a half-open mover blocks its own id for ever.
+/// The C server refuses an id that is in use, even if it belongs to a half-open connection, which then blocks
+/// the id forever.
 #[test]
-fn an_id_in_use_is_refused_while_its_owner_lives() {
+fn id_is_refused_while_its_owner_is_connected() {
     let daemon = Setup::default().start();
     let mut first = daemon.mover("m0");
     let mut second = daemon.peer();
     let reply = second.ask_text(r#"{"command": "ehlo", "id": "m0"}"#);
     assert_eq!(reply, r#"{"command": "ehlo", "status": 17, "error": "id already used by another client"}"#);
-    // The first is still the one.
+    // The first connection still owns the id.
     assert_eq!(daemon.peer().queue(&[item(20, 1, 1, "")]), r#"{"command": "queue", "enqueued": 1}"#);
     assert_eq!(oids(&first.work("")), [1]);
 }
 
 #[test]
-fn an_id_whose_owner_has_closed_is_free_at_once() {
+fn id_is_free_as_soon_as_its_owner_disconnects() {
     let daemon = Setup::default().start();
     for _ in 0..20 {
         let first = daemon.mover("m0");
@@ -278,7 +281,7 @@ fn an_id_whose_owner_has_closed_is_free_at_once() {
     }
 }
 
-/// What a peer asked for is worth as long as it reads: five seconds of nothing end it, not five seconds in all.
+/// The five-second timeout for a half-closed peer applies to inactivity, not to the whole transfer.
 #[test]
 fn a_half_closed_peer_that_reads_slowly_gets_all_of_a_long_status() {
     const COUNT: u64 = 100_000;
@@ -301,7 +304,7 @@ fn a_half_closed_peer_that_reads_slowly_gets_all_of_a_long_status() {
             break;
         }
         bytes.extend_from_slice(&chunk[..len]);
-        // Slow is what this peer is: longer than the daemon would wait for one that reads nothing.
+        // Read slowly for longer than the daemon would wait for a peer that reads nothing.
         if began.elapsed() < Duration::from_secs(7) {
             std::thread::sleep(Duration::from_millis(100));
         }

@@ -4,7 +4,7 @@
 mod api_remote;
 mod dead_peer;
 mod hostile;
-mod life;
+mod lifecycle;
 mod protocol;
 mod start;
 mod tls;

@@ -1,6 +1,7 @@
-//! The sessions that were recorded with the C server, as far as requests can come through `queue`.
+//! Replays the sessions recorded with the C server, as far as their requests can be submitted with `queue`.
 //!
-//! Ports, host names and times vary; answers that show a defect of C are given as they should have been.
+//! Ports, host names and times vary. Where a recorded reply shows a bug of the C server, the test expects the
+//! correct reply.
 
 use harness::standalone::{EHLO, Setup, client, item, item_of, oids, without};
 
@@ -9,7 +10,7 @@ const BAD_RECV: &str = concat!(
     r#""error": "Client must send EHLO first and not already be in RECV"}"#
 );
 
-/// `t1-protocol-status-cancel-queue`, up to the cancels, which only Lustre can send.
+/// Replays `t1-protocol-status-cancel-queue` up to the cancels, which only Lustre can send.
 #[test]
 fn session_1_protocol_and_status() {
     let daemon = Setup::conf("client_grace_ms 3000\n").start();
@@ -24,7 +25,7 @@ fn session_1_protocol_and_status() {
     let mut d = daemon.peer();
     let used = d.ask_text(r#"{"command": "ehlo", "id": "m0"}"#);
     assert_eq!(used, r#"{"command": "ehlo", "status": 17, "error": "id already used by another client"}"#);
-    // C says `done` here, which its own clients take for an error of the protocol.
+    // The C server replies with the command `done` here, which its own clients treat as a protocol error.
     let bad = d.ask_text(r#"{"command": "ehlo", "archive_ids": [0]}"#);
     assert_eq!(bad, r#"{"command": "ehlo", "status": 22, "error": "Bad archive id in list"}"#);
     let mut small = daemon.peer();
@@ -53,7 +54,9 @@ fn session_1_protocol_and_status() {
 
     let mut e = daemon.peer();
     assert_eq!(e.ask_text(r#"{"command": "ehlo"}"#), EHLO);
-    daemon.wait_for_status("three peers and the asker", |status| status["clients_connected"] == 4);
+    daemon.wait_for_status("three peers and the status client are connected", |status| {
+        status["clients_connected"] == 4
+    });
     let status =
         without(&e.ask_text(r#"{"command": "status", "verbose": 6}"#), r#""client_id": "localhost:"#);
     let want = concat!(
@@ -94,7 +97,7 @@ fn session_1_protocol_and_status() {
         r#"{"command": "queue", "status": -22, "error": "Error while parsing hsm action items"}"#
     );
 
-    // The mover goes; it keeps its work for the grace time.
+    // The mover disconnects and keeps its running request for the grace period.
     drop(c);
     let gone =
         |status: &serde_json::Value| client(status, "m0").is_some_and(|c| c["status"] == "disconnected");
@@ -102,15 +105,21 @@ fn session_1_protocol_and_status() {
     let m0 = client(&status, "m0").unwrap();
     assert_eq!(m0["active_requests"].as_array().unwrap().len(), 1, "{status}");
     assert!(m0["disconnected_timestamp"].as_i64().unwrap() > 1_700_000_000_000_000_000);
-    let status = daemon.wait_for_status("after grace", |status| client(status, "m0").is_none());
+    let status = daemon.wait_for_status("the mover is removed after the grace period", |status| {
+        client(status, "m0").is_none()
+    });
     assert_eq!(status["locked"], 1);
-    assert_eq!(status["pending_cancel"], serde_json::Value::Null, "C leaks it");
+    assert_eq!(
+        status["pending_cancel"],
+        serde_json::Value::Null,
+        "pending_cancel must be absent (the C server leaks this count)"
+    );
 }
 
-/// `t2-nonutf8-dup-partial`: C drops the duplicate of a running request, then the mover's error ends it: it is lost until
-/// the MDT gives up on it (4.9 b).
+/// Replays `t2-nonutf8-dup-partial`. The C server drops the duplicate of a running request. If the mover then
+/// fails the request, it is lost until the MDT times it out (4.9 b).
 #[test]
-fn session_2_a_request_that_comes_again_while_it_runs_is_not_lost() {
+fn session_2_duplicate_of_a_running_request_is_not_lost() {
     let daemon = Setup::default().start();
     let mut c = daemon.mover("m0");
     let it = item(21, 21, 0x1001, "");
@@ -123,7 +132,7 @@ fn session_2_a_request_that_comes_again_while_it_runs_is_not_lost() {
     assert_eq!(daemon.status()["running_restore"], serde_json::Value::Null);
 }
 
-/// C: a QUEUE does not wake movers that wait (defect 23).
+/// In the C server, QUEUE does not wake waiting movers (defect 23).
 #[test]
 fn a_queue_command_wakes_a_waiting_mover() {
     let daemon = Setup::default().start();
@@ -136,7 +145,7 @@ fn a_queue_command_wakes_a_waiting_mover() {
     assert_eq!(oids(&reply), [1]);
 }
 
-/// `t7-batch-hostmapping`.
+/// Replays `t7-batch-hostmapping`.
 #[test]
 fn session_7_batches_and_host_mapping() {
     let conf = "batch_archives_slices_sec 10 20\nbatch_archives_slots_per_client 2\n\
@@ -167,7 +176,8 @@ fn session_7_batches_and_host_mapping() {
     assert_eq!(m0["batches"][0]["waiting_archive"][0]["hai_cookie"], 0x5001);
 }
 
-/// C aborts on a mover of another archive id being starved, and `archive_ids` decide who gets what.
+/// A mover's `archive_ids` select the requests that it gets. Requests for other archive ids must not starve
+/// it, a case in which the C server aborts.
 #[test]
 fn movers_get_only_their_archive_ids() {
     let daemon = Setup::default().start();

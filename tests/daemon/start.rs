@@ -1,7 +1,7 @@
-//! The first start: on a host that knows nothing of coordinatool, without a configuration and with wrong ones.
+//! The first start on a host that is not set up for coordinatool, with no configuration or an invalid one.
 //!
-//! The tests run on "fresh hosts": a network, an `/etc/hosts` and a `/run` of their own (`unshare`), so that the usual port and
-//! sockets are free and names are known or not as the test wants.
+//! Each test runs on a "fresh host": a private network, `/etc/hosts` and `/run` (`unshare`). The default port
+//! and sockets are free there, and the test controls which host names resolve.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -10,12 +10,12 @@ use std::process::{Child, Command, Output, Stdio};
 use harness::{Daemon as LustreDaemon, FileSet, MoverSettings, Request, Settings, Testbed};
 use rustix::process::{Pid, Signal, kill_process};
 
-const INSIDE: &str = "TEST_ON_FRESH_HOST";
+const ON_FRESH_HOST_VARIABLE: &str = "TEST_ON_FRESH_HOST";
 
-/// Runs the current test again on a fresh host, whose names come from there (`hosts` in nsswitch.conf(5)). Returns whether
-/// this is already there.
+/// Returns true on a fresh host. Otherwise reruns the current test on one and returns false. `names` is that
+/// host's `hosts` entry in nsswitch.conf(5).
 fn on_fresh_host(names: &str) -> bool {
-    if std::env::var_os(INSIDE).is_some() {
+    if std::env::var_os(ON_FRESH_HOST_VARIABLE).is_some() {
         return true;
     }
     let test = &harness::current_test_name();
@@ -26,10 +26,13 @@ fn on_fresh_host(names: &str) -> bool {
         .args(["--net", "--mount", "--map-root-user", "sh", "-c", script])
         .arg(std::env::current_exe().unwrap())
         .args([test, names])
-        .env(INSIDE, "1")
+        .env(ON_FRESH_HOST_VARIABLE, "1")
         .status()
         .expect("`unshare` (util-linux) is needed");
-    assert!(status.success(), "on a fresh host: {status}; `ip` (iproute2) and user namespaces are needed");
+    assert!(
+        status.success(),
+        "the test failed on its fresh host: {status}; it needs `ip` (iproute2) and user namespaces"
+    );
     false
 }
 
@@ -48,14 +51,14 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// A daemon of the usual kind, which keeps its requests in a directory of its own.
+/// A daemon with default settings and its own state directory.
 struct Daemon {
     child: Child,
     log: Vec<String>,
 }
 
 impl Daemon {
-    /// Starts it and reads its log up to a line with this text.
+    /// Starts the daemon and reads its log up to the first line that contains `until`.
     fn start(directory: &Path, arguments: &[&str], until: &str) -> Self {
         let mut command =
             program(env!("CARGO_BIN_EXE_coordinatool"), &["--lustre", "none", "--fsname", "lus"]);
@@ -66,15 +69,15 @@ impl Daemon {
         while log.last().is_none_or(|line: &String| !line.contains(until)) {
             match lines.next() {
                 Some(line) => log.push(line.unwrap()),
-                None => panic!("the daemon ended without `{until}`:\n{}", log.join("\n")),
+                None => panic!("the daemon exited without logging `{until}`:\n{}", log.join("\n")),
             }
         }
-        // What follows is read, so that nobody waits.
+        // Drain the rest of the log, so that the daemon does not block on a full pipe.
         std::thread::spawn(move || lines.map_while(Result::ok).for_each(drop));
         Self { child, log }
     }
 
-    /// The only line of the log that has this.
+    /// Returns the only log line that contains `text`.
     fn line(&self, text: &str) -> &str {
         let found: Vec<_> = self.log.iter().filter(|line| line.contains(text)).collect();
         assert_eq!(found.len(), 1, "{text}:\n{}", self.log.join("\n"));
@@ -89,7 +92,7 @@ impl Drop for Daemon {
     }
 }
 
-/// Nobody knows the default name `coordinatool` there.
+/// The default host name `coordinatool` does not resolve on the fresh host.
 #[test]
 fn a_daemon_without_a_configuration_serves_its_own_host() {
     if !on_fresh_host("files") {
@@ -98,7 +101,7 @@ fn a_daemon_without_a_configuration_serves_its_own_host() {
     let directory = tempfile::tempdir().unwrap();
     let state = directory.path().join("state");
     let daemon = Daemon::start(&state, &[], "Starting main loop");
-    // `localhost` is not known here either: that is a redis that is not there.
+    // `localhost` does not resolve either, which the daemon treats as an absent redis.
     let serves = daemon.line(" serves ");
     for part in [env!("CARGO_PKG_VERSION"), "lus", "127.0.0.1:5123", state.to_str().unwrap()] {
         assert!(serves.contains(part), "{part}: {serves}");
@@ -117,7 +120,7 @@ fn a_daemon_without_a_configuration_serves_its_own_host() {
         assert!(status.success() && text(&stdout).contains("\"status\""), "{socket}: {}", text(&stderr));
     }
 
-    // Another one for the same file system has its port, but not the sockets.
+    // A second daemon for the same file system gets its own port, but cannot bind the sockets.
     let second = Daemon::start(&directory.path().join("second"), &["-p", "5200"], "Starting main loop");
     let owner = format!("process {} (coordinatool)", daemon.child.id());
     for (socket, key) in [("hsm-lus.sock", "`api_socket PATH`"), ("mover-lus.sock", "`local_socket PATH`")] {
@@ -127,14 +130,17 @@ fn a_daemon_without_a_configuration_serves_its_own_host() {
 }
 
 #[test]
-fn a_name_server_that_is_away_is_waited_for() {
+fn daemon_waits_for_an_unreachable_name_server() {
     if !on_fresh_host("files dns") {
         return;
     }
     let directory = tempfile::tempdir().unwrap();
     let daemon = Daemon::start(directory.path(), &["--store", "none"], "no name server answers");
     assert!(daemon.line("no name server answers").contains("`coordinatool`"), "{:?}", daemon.log);
-    assert!(std::net::TcpStream::connect("127.0.0.1:5123").is_err(), "the name may be another host's");
+    assert!(
+        std::net::TcpStream::connect("127.0.0.1:5123").is_err(),
+        "the daemon must not listen yet: the name may belong to another host"
+    );
     let (code, said) = check(directory.path(), b"store none\n");
     assert_eq!(code, Some(1), "{said}");
     assert!(
@@ -144,9 +150,10 @@ fn a_name_server_that_is_away_is_waited_for() {
     assert_eq!(check(directory.path(), b"store none\nhost 127.0.0.1\n").0, Some(0));
 }
 
-/// `timeout` sends its signal to the daemon and to the whole group (coreutils timeout.c); a second one would end it at once.
+/// `timeout` signals both the daemon and its process group (coreutils timeout.c). If that counted as two
+/// signals, the daemon would exit without a clean shutdown.
 #[test]
-fn signals_that_come_together_are_one() {
+fn simultaneous_signals_count_as_one() {
     let directory = tempfile::tempdir().unwrap();
     let args = ["-H", "127.0.0.1", "-p", "0", "--api-socket", "none", "--redis-host", ""];
     let conf = directory.path().join("conf");
@@ -154,13 +161,13 @@ fn signals_that_come_together_are_one() {
     let args = [&args[..], &["-c", conf.to_str().unwrap()]].concat();
     let mut daemon = Daemon::start(&directory.path().join("state"), &args, "Starting main loop");
     let pid = Pid::from_child(&daemon.child);
-    // Signals of one kind may become one on the way.
+    // Use two different signals, because the kernel may merge two of the same kind.
     kill_process(pid, Signal::TERM).unwrap();
     kill_process(pid, Signal::INT).unwrap();
     assert_eq!(daemon.child.wait().unwrap().code(), Some(0));
 }
 
-/// What `--check-config` ends with, and what it says.
+/// Runs `--check-config` on `conf`. Returns the exit code and the output.
 fn check(directory: &Path, conf: &[u8]) -> (Option<i32>, String) {
     let path = directory.join("coordinatool.conf");
     std::fs::write(&path, conf).unwrap();
@@ -171,7 +178,7 @@ fn check(directory: &Path, conf: &[u8]) -> (Option<i32>, String) {
 }
 
 #[test]
-fn only_what_can_work_is_good() {
+fn check_config_accepts_only_usable_configurations() {
     if !on_fresh_host("files") {
         return;
     }
@@ -197,7 +204,7 @@ fn only_what_can_work_is_good() {
     let (code, said) = check("host elsewhere\n");
     assert!(code == Some(0) && said.contains("`elsewhere` is no address of this host"), "{said}");
 
-    // All at once.
+    // All errors are reported in one run.
     let (code, said) = check(
         "host hsm1\nport no-such-service\nclient_grace_ms x\nprot 1\nredis_host hsm2\narchive_on_hosts a m[0-\n\
          api_group no-such-group\ntls on\n",
@@ -219,15 +226,15 @@ fn only_what_can_work_is_good() {
 }
 
 #[test]
-fn a_mover_finds_the_daemon_of_its_host_without_its_name() {
+fn mover_finds_the_local_daemon_if_the_host_name_does_not_resolve() {
     if !on_fresh_host("files") {
         return;
     }
     let bed = Testbed::start("unnamed");
-    // The last line counts: this is the default.
+    // The last `host` line wins, so this restores the default.
     bed.configure(&Settings::new().line("host coordinatool"));
     let daemon = LustreDaemon::start_without_waiting(&bed, &[]);
-    bed.wait("the daemon serves", || daemon.log().contains("Starting main loop"));
+    bed.wait("the daemon has started", || daemon.log().contains("Starting main loop"));
     let mover = MoverSettings::new(&bed, "m0", 1).own_archive(&bed).start(&bed);
     let files = FileSet::create(&bed, 1..3);
     files.archive(&Request { archive_id: None, data: Vec::new() });

@@ -1,4 +1,4 @@
-//! The HTTP API of the HSM role, asked as any client may ask it, while movers speak their own protocol.
+//! The daemon's HTTP API, used as any HTTP client would use it, while movers use the mover protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
@@ -19,8 +19,8 @@ fn get(daemon: &Daemon, path: &str) -> Answer {
     ask(&socket(daemon), "GET", path, "").unwrap()
 }
 
-/// What is in the envelope of a good answer.
-fn good(daemon: &Daemon, path: &str) -> Value {
+/// Sends a GET request, asserts that it succeeds, and returns the `response` member of the envelope.
+fn get_ok(daemon: &Daemon, path: &str) -> Value {
     let answer = get(daemon, path);
     assert_eq!(answer.code, 200, "{path}: {}", answer.body);
     let json = answer.json();
@@ -37,7 +37,7 @@ fn fid(oid: u32) -> String {
 }
 
 #[test]
-fn the_socket_is_the_owners_and_goes_with_the_daemon() {
+fn api_socket_is_private_and_removed_on_exit() {
     let mut daemon = Setup::default().start();
     let path = socket(&daemon);
     assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
@@ -46,9 +46,10 @@ fn the_socket_is_the_owners_and_goes_with_the_daemon() {
     assert!(!path.exists());
 }
 
-/// A socket that was told must be there; without `api_socket` the daemon does its work all the same.
+/// A configured API socket that cannot be created is a fatal error. With `--api-socket none`, the daemon runs
+/// without one.
 #[test]
-fn a_socket_that_cannot_be_is_told() {
+fn unusable_api_socket_is_a_startup_error() {
     let args = |socket: &str| vec!["--api-socket".to_owned(), socket.to_owned()];
     let (code, text) = Daemon::run_to_end(&Setup { args: args("/proc/no/s.sock"), ..Setup::default() });
     assert_eq!((code, text.contains("api_socket /proc/no/s.sock")), (Some(1), true), "{text}");
@@ -58,7 +59,7 @@ fn a_socket_that_cannot_be_is_told() {
 }
 
 #[test]
-fn mistakes_are_told_in_the_envelope() {
+fn errors_are_reported_in_the_envelope() {
     let daemon = Setup::default().start();
     let cases: [(&str, &str, &str, u16, &str); 15] = [
         ("GET", "/api/v1/hsm/nothing", "", 404, "openapi.json"),
@@ -101,18 +102,18 @@ fn errors_have_a_kind() {
     }
 }
 
-/// Every path of the document is there, under its method.
+/// Every path and method in the OpenAPI document is served.
 #[test]
-fn the_document_describes_what_there_is() {
+fn openapi_document_lists_only_served_endpoints() {
     let daemon = Setup::default().start();
     let document = get(&daemon, "/api/v1/openapi.json").json();
     let mut seen = 0;
     for (path, methods) in document["paths"].as_object().unwrap() {
         for method in methods.as_object().unwrap().keys() {
-            // A body that no order takes: nothing happens.
+            // No endpoint accepts this body, so the call has no effect.
             let body = if method == "post" { r#"{"no such member": 1}"# } else { "" };
             let path = path.replace("{id}", "m1");
-            // It never ends, unless it is asked for what is not there.
+            // The event stream never ends, so request an invalid kind to get an immediate response.
             let path = if path.ends_with("/events") { format!("{path}?kind=none") } else { path };
             let answer = ask(&socket(&daemon), &method.to_uppercase(), &path, body).unwrap();
             let known = !matches!(answer.code, 404 | 405);
@@ -136,7 +137,7 @@ fn requests_are_listed_once_each_and_filtered() {
     let mut mover = daemon.mover("m1");
     let running = oids(&mover.work(r#", "max_archive": 4, "max_restore": 0"#));
     let list = |query: &str| -> Vec<Value> {
-        good(&daemon, &format!("/api/v1/hsm/requests{query}")).as_array().unwrap().clone()
+        get_ok(&daemon, &format!("/api/v1/hsm/requests{query}")).as_array().unwrap().clone()
     };
     let all = list("");
     let fids: BTreeSet<&str> = all.iter().map(|request| request["fid"].as_str().unwrap()).collect();
@@ -162,7 +163,7 @@ fn requests_are_listed_once_each_and_filtered() {
 }
 
 #[test]
-fn a_cancel_is_previewed_and_done() {
+fn cancel_is_previewed_and_applied() {
     let daemon = Setup::default().start();
     let items: Vec<String> =
         (1..=2500).map(|n| item(20, n, u64::from(n), if n % 2 == 0 { "tag=a" } else { "" })).collect();
@@ -173,19 +174,19 @@ fn a_cancel_is_previewed_and_done() {
     let preview = post(&daemon, "/api/v1/hsm/cancel", &body(true)).json()["response"].take();
     assert_eq!((&preview["preview"], &preview["selected"]), (&json!(true), &json!(1250)), "{preview}");
     assert_eq!(preview["examples"].as_array().unwrap().len(), 3);
-    assert_eq!(good(&daemon, "/api/v1/hsm/status")["queued"]["archive"], 2498);
+    assert_eq!(get_ok(&daemon, "/api/v1/hsm/status")["queued"]["archive"], 2498);
     let done = post(&daemon, "/api/v1/hsm/cancel", &body(false)).json()["response"].take();
     assert_eq!(
         (&done["selected"], &done["waiting"], &done["running"]),
         (&json!(1250), &json!(1249), &json!(1)),
         "{done}"
     );
-    assert_eq!(good(&daemon, "/api/v1/hsm/status")["queued"]["archive"], 1249);
-    // What ran was told to the mover, before anything else.
+    assert_eq!(get_ok(&daemon, "/api/v1/hsm/status")["queued"]["archive"], 1249);
+    // The cancel of the running request is sent to the mover before any new work.
     let cancels = mover.work(r#", "max_archive": 2"#);
     assert_eq!(oids(&cancels), [running[1]]);
     assert_eq!(cancels["hsm_action_list"]["list"][0]["hai_action"], 23, "{cancels}");
-    let history = good(&daemon, "/api/v1/hsm/history?failed=true&limit=2000");
+    let history = get_ok(&daemon, "/api/v1/hsm/history?failed=true&limit=2000");
     let history = history.as_array().unwrap();
     assert!(history.iter().all(|ended| ended["outcome"] == "cancelled"), "{:?}", history.first());
     assert_eq!(history.len(), 1249);
@@ -196,7 +197,7 @@ fn a_lock_is_shown_as_an_alert() {
     let daemon = Setup::default().start();
     daemon.peer().queue(&[item(20, 1, 1, "")]);
     assert_eq!(post(&daemon, "/api/v1/hsm/lock", &json!({"lock": "locked"})).code, 200);
-    let status = good(&daemon, "/api/v1/hsm/status");
+    let status = get_ok(&daemon, "/api/v1/hsm/status");
     assert_eq!(status["lock"], "locked");
     let kinds: Vec<&str> =
         status["alerts"].as_array().unwrap().iter().map(|alert| alert["kind"].as_str().unwrap()).collect();
@@ -206,16 +207,16 @@ fn a_lock_is_shown_as_an_alert() {
     assert_eq!(oids(&daemon.mover("m1").work("")), [1]);
 }
 
-/// A line of a page of metrics, with the sum of the values of all lines that begin with `what`.
-fn metric(page: &str, what: &str) -> f64 {
-    let lines = page.lines().filter(|line| line.starts_with(what));
+/// Returns the sum of all samples whose line starts with `prefix`.
+fn metric(page: &str, prefix: &str) -> f64 {
+    let lines = page.lines().filter(|line| line.starts_with(prefix));
     lines.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum()
 }
 
 #[test]
-fn metrics_count_what_happens_and_are_well_formed() {
+fn metrics_are_correct_and_well_formed() {
     let setup = Setup::conf("metrics_listen 127.0.0.1:0\n");
-    // Port 0 is nobody's choice, but then the log must say which it became: the test asks the socket instead.
+    // With port 0 the TCP port is not known in advance, so the test reads the metrics from the API socket.
     let daemon = setup.start();
     let items: Vec<String> = (1..=10).map(|n| item_of(20, n, u64::from(n), 1 + n % 2, "")).collect();
     daemon.peer().queue(&items);
@@ -232,14 +233,14 @@ fn metrics_count_what_happens_and_are_well_formed() {
     assert_eq!(metric(&page, "lustre_hsm_mover_failed_total{mover=\"m1\"}"), 1.0);
     let counts = page.lines().filter(|line| line.starts_with("lustre_hsm_request_seconds_count"));
     let counts: f64 = counts.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum();
-    assert_eq!(counts, 2.0 * ended, "each was queued and sent:\n{page}");
-    // Every line belongs to the family before it, and every family is there once.
+    assert_eq!(counts, 2.0 * ended, "each request must be counted once as queued and once as sent:\n{page}");
+    // Every sample belongs to the preceding family, and every family appears once.
     let mut families = BTreeSet::new();
     let mut family = String::new();
     for line in page.lines() {
         if let Some(rest) = line.strip_prefix("# TYPE ") {
             family = rest.split(' ').next().unwrap().to_owned();
-            assert!(families.insert(family.clone()), "{family} comes twice");
+            assert!(families.insert(family.clone()), "{family} appears twice");
         } else if !line.starts_with('#') {
             let (name, value) = line.rsplit_once(' ').unwrap();
             assert!(value.parse::<f64>().is_ok(), "{line}");
@@ -251,23 +252,23 @@ fn metrics_count_what_happens_and_are_well_formed() {
 }
 
 #[test]
-fn over_tcp_there_are_metrics_and_nothing_else() {
+fn tcp_listener_serves_only_metrics() {
     let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let daemon = Setup::conf(&format!("metrics_listen {port}\n")).start();
-    let far = |method: &str, path: &str| {
+    let over_tcp = |method: &str, path: &str| {
         ask_on(TcpStream::connect(("127.0.0.1", port)).unwrap(), method, path, "").unwrap()
     };
-    assert_eq!(far("GET", "/metrics").body, get(&daemon, "/metrics").body);
+    assert_eq!(over_tcp("GET", "/metrics").body, get(&daemon, "/metrics").body);
     for (method, path) in
         [("GET", "/api/v1/hsm/status"), ("POST", "/api/v1/hsm/lock"), ("GET", "/api/v1/hsm/requests")]
     {
-        assert_eq!(far(method, path).code, 404, "{method} {path}");
+        assert_eq!(over_tcp(method, path).code, 404, "{method} {path}");
     }
 }
 
-/// Movers are served while clients of the API do what they like.
+/// Movers are still served while API clients misbehave.
 #[test]
-fn hostile_clients_delay_nobody() {
+fn misbehaving_api_clients_do_not_delay_movers() {
     let daemon = Setup::default().start();
     let items: Vec<String> =
         (1..=20_000).map(|n| item(20, n, u64::from(n), "tag=some-data-to-fill-the-answer")).collect();
@@ -275,7 +276,7 @@ fn hostile_clients_delay_nobody() {
         daemon.peer().queue(part);
     }
     let connect = || UnixStream::connect(socket(&daemon)).unwrap();
-    // Heads and bodies that never end, and answers that nobody reads.
+    // Incomplete headers, incomplete bodies, and responses that are never read.
     let mut idle = Vec::new();
     for number in 0..60 {
         let mut stream = connect();
@@ -293,7 +294,7 @@ fn hostile_clients_delay_nobody() {
     long.write_all(head.as_bytes()).unwrap();
     let writer = std::thread::spawn({
         let mut stream = long.try_clone().unwrap();
-        // It is not read to its end.
+        // The daemon does not read the whole body, so this write may fail.
         move || drop(stream.write_all(&vec![b' '; 10_000_000]))
     });
     let mut answer = [0; 12];
@@ -301,7 +302,7 @@ fn hostile_clients_delay_nobody() {
     assert_eq!(&answer, b"HTTP/1.1 413");
     drop(long);
     writer.join().unwrap();
-    // A thousand at once, more than there are places for.
+    // A thousand simultaneous connections, which is more than the connection limit.
     let mut many: Vec<UnixStream> = Vec::new();
     for number in 0..1000 {
         let path = ["status", "top", "movers", "history"][number % 4];
@@ -320,7 +321,7 @@ fn hostile_clients_delay_nobody() {
         stream.read_to_string(&mut text).unwrap();
         assert!(text.starts_with("HTTP/1.1 200"), "{text}");
     }
-    assert_eq!(good(&daemon, "/api/v1/hsm/status")["done"]["archive"], 200);
+    assert_eq!(get_ok(&daemon, "/api/v1/hsm/status")["done"]["archive"], 200);
     drop(idle);
     let memory = std::fs::read_to_string(format!("/proc/{}/status", daemon.pid().as_raw_nonzero())).unwrap();
     let resident = memory.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap().trim();
@@ -331,9 +332,10 @@ fn hostile_clients_delay_nobody() {
 const RECV: &str =
     r#"{"command": "recv", "max_archive": 1, "max_restore": 1, "max_remove": 1, "max_bytes": 1048576}"#;
 
-/// Whoever does what `explain` says gets every request served: the reasons are the scheduler's own.
+/// Fixing each reason that `explain` reports gets every request served, which shows that the reasons match
+/// the scheduler's decisions.
 #[test]
-fn doing_what_explain_says_serves_everything() {
+fn fixing_the_reasons_from_explain_serves_all_requests() {
     let conf = "archive_on_hosts tag=h0 h0\narchive_on_hosts tag=h1 h1 h2\n";
     let daemon = Setup::conf(conf).start();
     let items = [
@@ -342,28 +344,29 @@ fn doing_what_explain_says_serves_everything() {
         item_of(21, 3, 3, 3, ""),
         item_of(22, 4, 4, 1, "tag=h0"),
         item_of(20, 5, 5, 1, "other"),
-        // The same file again: it has to wait for the first.
+        // A second request for the same file, which must wait for the first.
         item_of(20, 5, 6, 1, "other"),
     ];
     daemon.peer().queue(&items);
     post(&daemon, "/api/v1/hsm/lock", &json!({"lock": "locked"}));
     post(&daemon, "/api/v1/hsm/movers/h0/drain", &json!({}));
     let mut movers: BTreeMap<String, Peer> = BTreeMap::new();
-    let comes = |id: &str, archives: &str, movers: &mut BTreeMap<String, Peer>| {
+    let connect_mover = |id: &str, archives: &str, movers: &mut BTreeMap<String, Peer>| {
         let mut peer = daemon.peer();
         let text =
             format!(r#"{{"command": "ehlo", "fsname": "testfs0", "id": "{id}", "archive_ids": {archives}}}"#);
         assert_eq!(peer.ask_text(&text), harness::standalone::EHLO);
         peer.send(RECV);
-        assert!(movers.insert(id.to_owned(), peer).is_none(), "{id} is there already");
+        assert!(movers.insert(id.to_owned(), peer).is_none(), "mover {id} is already connected");
     };
     let mut served = BTreeSet::new();
     let mut reasons = BTreeSet::new();
-    // The last request of the first file that has any.
+    // Returns the last request of the first file that still has one.
     let next = || {
         (1..=5).find_map(|oid| {
             let fid = fid(oid);
-            let report = good(&daemon, &format!("/api/v1/hsm/explain?fid={}", fid.trim_matches(['[', ']'])));
+            let report =
+                get_ok(&daemon, &format!("/api/v1/hsm/explain?fid={}", fid.trim_matches(['[', ']'])));
             report["requests"].as_array().unwrap().last().cloned()
         })
     };
@@ -381,10 +384,11 @@ fn doing_what_explain_says_serves_everything() {
                     200
                 );
             }
-            "no_mover" => comes("any", "[]", &mut movers),
-            "host_absent" => comes(&mover, "[1, 2]", &mut movers),
-            "hosts_absent" => comes("h1", "[1, 2]", &mut movers),
-            // It runs, or the mover or the file is busy with something else: that ends.
+            "no_mover" => connect_mover("any", "[]", &mut movers),
+            "host_absent" => connect_mover(&mover, "[1, 2]", &mut movers),
+            "hosts_absent" => connect_mover("h1", "[1, 2]", &mut movers),
+            // The request is running, or its mover or file is busy with another one. Complete the mover's
+            // work.
             "running" | "mover_full" | "mover_not_asking" | "file_busy" => {
                 let peer = movers.get_mut(&mover).unwrap();
                 let work: Value = serde_json::from_str(&peer.recv().unwrap()).unwrap();
@@ -395,10 +399,11 @@ fn doing_what_explain_says_serves_everything() {
                 }
                 peer.send(RECV);
             }
-            other => panic!("what to do about {other}? {request}"),
+            other => panic!("unexpected reason {other}: {request}"),
         }
         reasons.insert(kind);
-        // What was sent has been read before an answer to this; `recv` is not answered while there is nothing.
+        // Wait until the daemon has read the earlier messages. `recv` cannot serve for this, because it gets
+        // no reply while there is no work.
         daemon.status();
     }
     assert_eq!(served, BTreeSet::from([1, 2, 3, 4, 5, 6]), "{reasons:?}");
@@ -407,9 +412,9 @@ fn doing_what_explain_says_serves_everything() {
     }
 }
 
-/// The life of a request can be followed by its FID or cookie; what users passed with it is not in the log.
+/// A request can be traced in the log by its FID or cookie. The user's request data is not logged.
 #[test]
-fn the_log_tells_a_requests_life() {
+fn log_traces_a_request_from_admission_to_completion() {
     let daemon = Setup::default().start();
     daemon.peer().queue(&[item_of(20, 7, 0xabc, 3, "secret=x")]);
     let mut mover = daemon.mover("m1");
@@ -430,9 +435,9 @@ fn the_log_tells_a_requests_life() {
     assert!(!log.contains("secret"), "{log}");
 }
 
-/// Asks as another user of the host: what the kernel says of a peer is what its thread was when it connected.
+/// Calls the API as another user. The socket's peer credentials are those of the thread that connected.
 fn ask_as(path: std::path::PathBuf, uid: u32, gid: u32, method: &'static str, what: &'static str) -> Answer {
-    let asks = move || {
+    let call = move || {
         use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
         let gid = rustix::fs::Gid::from_raw(gid);
         let uid = rustix::fs::Uid::from_raw(uid);
@@ -442,31 +447,31 @@ fn ask_as(path: std::path::PathBuf, uid: u32, gid: u32, method: &'static str, wh
         let body = if method == "GET" { "" } else { r#"{"lock": "locked"}"# };
         ask(&path, method, what, body).unwrap()
     };
-    std::thread::spawn(asks).join().unwrap()
+    std::thread::spawn(call).join().unwrap()
 }
 
-/// Members of `api_read_group` read; what changes something is refused them, and others are refused everything.
+/// Members of `api_read_group` can read but not modify. Other users are denied all access.
 #[test]
-fn who_may_only_look_reads() {
+fn read_group_has_read_only_access() {
     if !rustix::process::geteuid().is_root() {
-        return harness::skip("who_may_only_look_reads", "needs root, to be somebody else");
+        return harness::skip("read_group_has_read_only_access", "needs root to connect as another user");
     }
-    // Users and groups that need no entry anywhere.
+    // Numeric ids need no entry in the user or group database.
     let daemon = Setup::conf("api_group 54321\napi_read_group 54322\n").start();
     std::fs::set_permissions(daemon.dir(), std::fs::Permissions::from_mode(0o755)).unwrap();
     let code = |gid, method, what| ask_as(socket(&daemon), 54000, gid, method, what).code;
     let status = "/api/v1/hsm/status";
     let lock = "/api/v1/hsm/lock";
     assert_eq!((code(54321, "GET", status), code(54321, "POST", lock)), (200, 200));
-    assert_eq!(good(&daemon, status)["lock"], "locked");
+    assert_eq!(get_ok(&daemon, status)["lock"], "locked");
     post(&daemon, lock, &json!({"lock": "unlocked"}));
     assert_eq!((code(54322, "GET", status), code(54322, "GET", "/metrics")), (200, 200));
     let refused = ask_as(socket(&daemon), 54000, 54322, "POST", lock);
     assert_eq!((refused.code, refused.errors()), (403, "uid 54000 may only look".to_owned()));
     assert_eq!((code(54323, "GET", status), code(54323, "POST", lock)), (403, 403));
-    assert_eq!(good(&daemon, status)["lock"], "unlocked");
+    assert_eq!(get_ok(&daemon, status)["lock"], "unlocked");
     assert!(daemon.wait_for_log("may only look").contains("/api/v1/hsm/lock"));
-    // Without that group the socket is as it was.
+    // Without `api_read_group`, the socket has mode 0660.
     let daemon = Setup::conf("api_group 54321\n").start();
     assert_eq!(std::fs::metadata(socket(&daemon)).unwrap().permissions().mode() & 0o777, 0o660);
 }

@@ -1,6 +1,6 @@
-//! Requests captured from a real Lustre: the situation in which it printed them is rebuilt in the embedded one, with the
-//! same FIDs and cookies, what it printed is queued with `coordinatool-client -Q`, a mover does the work, and the ends
-//! count at the MDTs.
+//! Replays requests captured from a real Lustre. The test rebuilds their state in the embedded Lustre with
+//! the same FIDs and cookies, queues the captured listing with `coordinatool-client -Q`, and checks that the
+//! MDTs accept the mover's completions.
 
 use harness::captured::{ACTIONS, ACTIVE_REQUESTS, Captured};
 use harness::ledger::Status;
@@ -12,13 +12,14 @@ fn requests_of_a_real_lustre_are_queued_and_done() {
     let captured = Captured::rebuild(&bed, &MoverSettings::new(&bed, "agent_1", 1));
     let daemon = Daemon::start(&bed, &Settings::three_at_a_time());
 
-    // What waits at an MDT comes by itself; here they have all been handed out.
+    // `-Q` skips WAITING requests, which the MDT would send anyway. Here they have all been sent already, so
+    // queue them again as STARTED.
     let output = bed.client(&["-Q"], ACTIONS);
     assert!(output.status.success() && output.stdout.is_empty(), "{output:?}");
     let output = bed.client(&["-Q"], &ACTIONS.replace("status=WAITING", "status=STARTED"));
     assert!(output.status.success(), "{output:?}");
     daemon.wait_known(8);
-    // Three of them again, with data cut to five bytes: they are known.
+    // Three of the requests again, with their data truncated to five bytes. They count as duplicates.
     let output = bed.client(&["-Q"], ACTIVE_REQUESTS);
     assert!(output.status.success(), "{output:?}");
     daemon.wait_known(8);
@@ -28,7 +29,7 @@ fn requests_of_a_real_lustre_are_queued_and_done() {
     assert_eq!(pending, [json!(5), json!(2), json!(1)], "{status}");
 
     let mover = MoverSettings::new(&bed, "agent_2", 2).start(&bed);
-    bed.wait("all fourteen requests have ended", || {
+    bed.wait("all fourteen requests have completed", || {
         bed.lustre().ledger().iter().all(|entry| entry.has_ended())
     });
     let ledger = bed.lustre().ledger();
@@ -39,7 +40,7 @@ fn requests_of_a_real_lustre_are_queued_and_done() {
     for path in captured.paths() {
         assert_eq!(std::fs::read_to_string(path).unwrap(), Captured::content(path));
     }
-    // a4 was asked for archive 2 with one byte of data; a1 and a2 had more than five.
+    // File a4 was requested for archive 2 with one byte of data; a1 and a2 had more than five bytes.
     let seen: Vec<(String, u32, String)> = mover
         .journal()
         .into_iter()

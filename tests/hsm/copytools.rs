@@ -1,5 +1,5 @@
-//! Habits of copytools that know nothing of us, each end to end: an embedded Lustre, the daemon, and the copytool under
-//! the `LD_PRELOAD` library. Habits are those of lhsmtool_posix, lhsmtool_phobos, lhsmtool_cmd and lemur.
+//! End-to-end tests of unmodified copytools under the `LD_PRELOAD` library, with the daemon and the embedded
+//! Lustre. They reproduce behaviors of lhsmtool_posix, lhsmtool_phobos, lhsmtool_cmd and lemur.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -19,8 +19,9 @@ fn count(mover: &Mover<'_>, step: &str, action: &str) -> usize {
     steps(&mover.journal(), step, action).len()
 }
 
-/// Archives, releases, restores by request and by reading, and removes; everything must end well, once.
-fn all_kinds(bed: &Testbed, settings: &Settings, mover: impl Fn(MoverSettings) -> MoverSettings) {
+/// Archives, releases, restores (explicitly and by reading) and removes files. Each request must succeed
+/// exactly once.
+fn check_all_actions(bed: &Testbed, settings: &Settings, mover: impl Fn(MoverSettings) -> MoverSettings) {
     let daemon = Daemon::start(bed, settings);
     let mut mover = mover(MoverSettings::new(bed, "agent_1", 1)).start(bed);
     daemon.wait_mover("agent_1");
@@ -50,39 +51,40 @@ fn all_kinds(bed: &Testbed, settings: &Settings, mover: impl Fn(MoverSettings) -
 
 /// One thread for each item, like lhsmtool_posix and lhsmtool_phobos.
 #[test]
-fn threads() {
+fn copytool_with_a_thread_per_item() {
     let bed = Testbed::start("threads");
-    all_kinds(&bed, &Settings::new(), |mover| mover.argument("--threads").argument("32"));
+    check_all_actions(&bed, &Settings::new(), |mover| mover.argument("--threads").argument("32"));
 }
 
-/// A single thread, which asks for work only between items.
+/// A single thread, which requests work only between items.
 #[test]
-fn a_single_thread() {
+fn single_threaded_copytool() {
     let bed = Testbed::start("single");
-    all_kinds(&bed, &Settings::new(), |mover| mover.argument("--threads").argument("1"));
+    check_all_actions(&bed, &Settings::new(), |mover| mover.argument("--threads").argument("1"));
 }
 
-/// Actions end in forked children, whose memory the registered process does not see.
+/// Actions complete in forked children, whose memory the registered process cannot see.
 #[test]
-fn ends_in_forked_children() {
+fn copytool_completes_actions_in_forked_children() {
     let bed = Testbed::start("fork");
-    all_kinds(&bed, &Settings::three_at_a_time(), |mover| mover.argument("--fork-per-action"));
+    check_all_actions(&bed, &Settings::three_at_a_time(), |mover| mover.argument("--fork-per-action"));
 }
 
-/// Registered non-blocking, polling the descriptor of `llapi_hsm_copytool_get_fd` edge-triggered, and receiving until
-/// EAGAIN, like lemur.
+/// Like lemur, the copytool registers as non-blocking, polls the descriptor from `llapi_hsm_copytool_get_fd`
+/// edge-triggered, and receives until EAGAIN.
 ///
-/// The C library answers `get_fd` with EINVAL, so lemur cannot run under it.
+/// The C library fails `get_fd` with EINVAL, so lemur cannot run under it.
 #[test]
 fn polled_and_non_blocking() {
     let bed = Testbed::start("nonblock");
-    all_kinds(&bed, &Settings::three_at_a_time(), |mover| mover.argument("--nonblock"));
+    check_all_actions(&bed, &Settings::three_at_a_time(), |mover| mover.argument("--nonblock"));
 }
 
-/// lemur parses the data as JSON and so needs its exact length, which it gets because it registers non-blocking; others
-/// get it padded with zeros to a multiple of 8, at least one, as they do from the C library.
+/// lemur parses the request data as JSON and needs its exact length, which copytools get if they register as
+/// non-blocking. For other copytools the data is padded to a multiple of 8 bytes with at least one zero, as
+/// in the C library.
 #[test]
-fn length_of_data() {
+fn data_is_padded_only_for_blocking_copytools() {
     let bed = Testbed::start("hai-len");
     let daemon = Daemon::start(&bed, &Settings::new());
     let exact = MoverSettings::new(&bed, "exact", 1).archives(&[1]).argument("--nonblock").start(&bed);
@@ -115,26 +117,30 @@ fn length_of_data() {
     assert_eq!(seen.len(), 5);
 }
 
-/// The copytool becomes a daemon before it registers: `fork`, `setsid`, parent gone.
+/// The copytool daemonizes before it registers: it calls `fork` and `setsid`, and the parent exits.
 #[test]
-fn daemonised() {
+fn copytool_that_daemonizes() {
     let bed = Testbed::start("daemon");
     let daemon = Daemon::start(&bed, &Settings::three_at_a_time());
     let mut mover = MoverSettings::new(&bed, "agent_1", 1).argument("--daemon").start(&bed);
     let status = mover.wait_end();
-    assert!(status.success(), "the parent goes at once: {status}");
+    assert!(status.success(), "the parent must exit successfully: {status}");
     daemon.wait_mover("agent_1");
     let files = FileSet::create(&bed, 0..10);
     files.archive(&Request::default());
     files.wait_archived();
     files.wait_ended();
     files.check_each_done_once("ARCHIVE");
-    assert!(processes_of(bed.directory()).len() >= 3, "daemon, embedded Lustre and the copytool are there");
+    assert!(
+        processes_of(bed.directory()).len() >= 3,
+        "the daemon, the embedded Lustre and the copytool must be running"
+    );
 }
 
-/// A copytool that acknowledges the cancel itself and then ends the original as well, like lhsmtool_cmd.
+/// Like lhsmtool_cmd, the copytool acknowledges the cancel and then also completes the original request.
 ///
-/// The C library calls `abort()` when two ends arrive for one key: "SIGABRT, status 134; tree.c action_delete".
+/// The C library calls `abort()` when one key is completed twice: "SIGABRT, status 134; tree.c
+/// action_delete".
 #[test]
 fn double_acknowledgement() {
     let bed = Testbed::start("double");
@@ -147,26 +153,27 @@ fn double_acknowledgement() {
         .start(&bed);
     let files = FileSet::create(&bed, 0..6);
     files.archive(&Request::default());
-    bed.wait("all have begun", || count(&mover, "begun", "ARCHIVE") == 6);
+    bed.wait("all six archives have begun", || count(&mover, "begun", "ARCHIVE") == 6);
     files.part(0..3).cancel();
     bed.wait("the cancels were acknowledged", || count(&mover, "ended", "CANCEL") == 3);
-    assert_eq!(files.archived(), 0, "that a cancel has succeeded makes no copy");
+    assert_eq!(files.archived(), 0, "a successful cancel must not mark the file as archived");
     gate.open();
     files.wait_ended();
     daemon.wait_known(0);
     daemon.wait_mover("agent_1");
-    assert!(mover.is_running(), "it survived");
-    assert_eq!(files.part(3..6).archived(), 3, "the others were archived");
+    assert!(mover.is_running(), "the copytool must still be running");
+    assert_eq!(files.part(3..6).archived(), 3, "the requests that were not cancelled must succeed");
     for entry in files.part(0..3).entries().iter().filter(|entry| entry.action == "ARCHIVE") {
         assert_eq!(entry.status, Status::Cancelled, "{entry:?}");
     }
-    // And it goes on working.
+    // The copytool keeps working afterwards.
     let more = FileSet::create(&bed, 10..14);
     more.archive(&Request::default());
     more.wait_archived();
 }
 
-/// A copytool that never answers a cancel, but sees ECANCELED at its next progress and gives up, like lhsmtool_posix.
+/// Like lhsmtool_posix, the copytool never acknowledges a cancel. It gets ECANCELED at its next progress
+/// report and stops.
 #[test]
 fn cancel_seen_at_progress() {
     let bed = Testbed::start("posix-cancel");
@@ -179,18 +186,19 @@ fn cancel_seen_at_progress() {
         .start(&bed);
     let files = FileSet::create(&bed, 0..2);
     files.archive(&Request::default());
-    bed.wait("both have begun", || count(&mover, "begun", "ARCHIVE") == 2);
+    bed.wait("both archives have begun", || count(&mover, "begun", "ARCHIVE") == 2);
     files.part(0..1).cancel();
-    bed.wait("the daemon passed the cancel on", || count(&mover, "received", "CANCEL") == 1);
+    bed.wait("the mover has received the cancel", || count(&mover, "received", "CANCEL") == 1);
     gate.open();
     files.wait_ended();
     daemon.wait_known(0);
-    assert_eq!(files.archived(), 1, "the other one was archived");
+    assert_eq!(files.archived(), 1, "the file that was not cancelled must be archived");
     let status = daemon.status();
-    assert_eq!(status["done_archive"], 1, "a cancelled archive is not a done one: {status}");
+    assert_eq!(status["done_archive"], 1, "a cancelled archive must not count as done: {status}");
 }
 
-/// A copytool that neither answers a cancel nor reports progress, like lhsmtool_phobos: its end arrives in the end.
+/// Like lhsmtool_phobos, the copytool neither acknowledges a cancel nor reports progress. It eventually
+/// completes the request.
 #[test]
 fn cancel_ignored() {
     let bed = Testbed::start("phobos-cancel");
@@ -199,23 +207,24 @@ fn cancel_ignored() {
     let mover = MoverSettings::new(&bed, "agent_1", 1).behind(&gate).argument("--no-progress").start(&bed);
     let files = FileSet::create(&bed, 0..8);
     files.archive(&Request::default());
-    bed.wait("three have begun", || count(&mover, "begun", "ARCHIVE") == 3);
+    bed.wait("three archives have begun", || count(&mover, "begun", "ARCHIVE") == 3);
     files.cancel();
-    bed.wait("the daemon knows what it cancelled", || count(&mover, "received", "CANCEL") == 3);
+    bed.wait("the mover has received three cancels", || count(&mover, "received", "CANCEL") == 3);
     gate.open();
     files.wait_ended();
     daemon.wait_known(0);
-    assert_eq!(count(&mover, "begun", "ARCHIVE"), 3, "what waited was never handed out");
-    // Its places are free again.
+    assert_eq!(count(&mover, "begun", "ARCHIVE"), 3, "cancelled queued requests must not be dispatched");
+    // The mover's slots are free again.
     let more = FileSet::create(&bed, 10..16);
     more.archive(&Request::default());
     more.wait_archived();
 }
 
-/// A copytool that drops an item without begin or end, because the file was unlinked while it was queued, like
-/// lhsmtool_posix and lhsmtool_phobos on a failing `llapi_get_mdt_index_by_fid`. The place must not be lost for ever.
+/// The copytool drops an item without beginning or completing it, because the file was unlinked while the
+/// request was queued. lhsmtool_posix and lhsmtool_phobos do this when `llapi_get_mdt_index_by_fid` fails.
+/// The mover's slot must not leak.
 #[test]
-fn early_return_without_an_end() {
+fn dropped_item_does_not_leak_its_slot() {
     let bed = Testbed::start("early");
     let mut daemon = Daemon::start(&bed, &Settings::new().line("max_restore 1").line("begin_timeout_ms 300"));
     let mover = MoverSettings::new(&bed, "agent_1", 1).argument("--early-return-on-missing").start(&bed);
@@ -229,30 +238,31 @@ fn early_return_without_an_end() {
     daemon.wait_known(1);
     fs::remove_file(files.path(0)).unwrap();
     daemon.lock(0);
-    bed.wait("the copytool dropped it", || count(&mover, "dropped", "RESTORE") >= 1);
-    // The library sees that it was never begun and that its file is gone, and reports it.
+    bed.wait("the copytool has dropped the restore", || count(&mover, "dropped", "RESTORE") >= 1);
+    // The library detects that the request never began and that its file is gone, and reports this to the
+    // daemon.
     let kept = files.part(1..2);
     kept.restore(&Request::default());
     kept.wait_restored();
     assert!(daemon.is_running());
 }
 
-/// A mover that is killed in the middle of a copy: its work is done by the one that takes its id, and no half-made copy is
-/// left as if it were whole.
+/// A mover is killed during a copy. The next mover with the same id does the work, and no partial copy is
+/// left as if it were complete.
 #[test]
-fn killed_in_the_middle() {
+fn mover_killed_during_a_copy() {
     let bed = Testbed::start("killed");
     let daemon = Daemon::start(&bed, &Settings::three_at_a_time());
     let gate = Gate::closed_for_all(&bed, "1");
     let mut mover = MoverSettings::new(&bed, "agent_1", 1).behind(&gate).start(&bed);
     let files = FileSet::create(&bed, 0..20);
     files.archive(&Request::default());
-    bed.wait("three have begun", || count(&mover, "begun", "ARCHIVE") == 3);
+    bed.wait("three archives have begun", || count(&mover, "begun", "ARCHIVE") == 3);
     for _ in 0..3 {
         let begun = count(&mover, "begun", "ARCHIVE");
         mover.kill();
         mover.start_again();
-        bed.wait("three more have begun", || count(&mover, "begun", "ARCHIVE") >= begun + 3);
+        bed.wait("three more archives have begun", || count(&mover, "begun", "ARCHIVE") >= begun + 3);
     }
     gate.open();
     files.wait_archived();
@@ -264,11 +274,11 @@ fn killed_in_the_middle() {
     daemon.wait_known(0);
 }
 
-/// The server goes away while the copytool copies, many times. SIGPIPE must not kill it.
+/// The daemon restarts several times during transfers. SIGPIPE must not kill the copytool.
 ///
 /// The C library uses plain `write()`: "a server restart can kill the mover".
 #[test]
-fn server_restarts_in_transfers() {
+fn daemon_restarts_during_transfers() {
     let bed = Testbed::start("restarts");
     let mut daemon = Daemon::start(&bed, &Settings::three_at_a_time());
     let mut movers: Vec<Mover<'_>> = [("agent_1", 1), ("agent_2", 2)]
@@ -278,15 +288,15 @@ fn server_restarts_in_transfers() {
         .into();
     let files = FileSet::create(&bed, 0..120);
     files.archive(&Request::default());
-    // What is still in the pipe would die with the daemon.
-    bed.wait("the daemon has them all", || {
+    // Requests that are still in the kernel pipe would be lost in a crash.
+    bed.wait("the daemon has received all requests", || {
         let status = daemon.status();
         let count = |key: &str| status[key].as_u64().unwrap_or(0);
         count("pending_archive") + count("running_archive") + count("done_archive") == 120
     });
     daemon.wait_stored();
     for part in 1..=4 {
-        bed.wait("a part is archived", || files.archived() >= part * 20);
+        bed.wait("the next 20 files are archived", || files.archived() >= part * 20);
         if part % 2 == 0 {
             daemon.crash_and_restart();
         } else {
@@ -297,14 +307,14 @@ fn server_restarts_in_transfers() {
     files.wait_ended();
     files.check_each_done_once("ARCHIVE");
     for mover in &mut movers {
-        assert!(mover.is_running(), "{} is still alive", mover.id());
+        assert!(mover.is_running(), "mover {} must still be running", mover.id());
     }
 }
 
-/// Cookies of 2^31 and more, and of 2^32 and more.
+/// Cookies of at least 2^31, and of at least 2^32.
 ///
-/// The C library packs the cookie of `done` as an int: such requests "never finish with C movers" (Lustre seeds cookies
-/// from the seconds since 1970: this bites in 2038).
+/// The C library packs the cookie of `done` as an int, so such requests "never finish with C movers". Lustre
+/// seeds cookies from the Unix time, which reaches 2^31 in 2038.
 #[test]
 fn long_cookies() {
     for first in [0x7fff_fffa, 0xffff_fffa, 0x1234_5678_9abc_def0] {
@@ -326,9 +336,10 @@ fn long_cookies() {
     }
 }
 
-/// `lfs hsm_remove` of an unlinked file by FID has archive id 0: the MDT does not know where the copy is.
+/// `lfs hsm_remove` of an unlinked file by FID has archive id 0, because the MDT no longer has the file's
+/// archive id.
 ///
-/// The C server dies of it ("assert abort, then redis recovery refuses to start").
+/// Such a request crashes the C server ("assert abort, then redis recovery refuses to start").
 #[test]
 fn remove_of_an_unlinked_file() {
     let bed = TestbedSettings::new("unlinked").parameter("remove_archive_on_last_unlink=1").start();
@@ -340,7 +351,7 @@ fn remove_of_an_unlinked_file() {
     files.wait_ended();
     let fids = files.fids();
     assert_eq!(mover.copies(), 2);
-    // Queued while no work is handed out, so that it is seen in a store as well.
+    // Lock the daemon, so that the request stays queued and is also recovered from the store.
     daemon.lock(1);
     fs::remove_file(files.path(0)).unwrap();
     bed.lustre().remove_by_fid(&fids[0]);
@@ -354,17 +365,17 @@ fn remove_of_an_unlinked_file() {
     daemon.crash_and_restart();
     daemon.lock(0);
     bed.wait("the copy is removed", || mover.copies() == 1);
-    bed.wait("all removes have ended", || {
+    bed.wait("all removes have completed", || {
         bed.lustre().ledger().iter().filter(|entry| entry.action == "REMOVE").all(|entry| entry.has_ended())
     });
     assert!(daemon.is_running());
 }
 
-/// Data that is not UTF-8 travels exactly.
+/// Request data that is not UTF-8 reaches the mover unchanged.
 ///
 /// The C server drops such a request: "non-UTF-8 data: request dropped (ENOMEM)".
 #[test]
-fn data_that_is_not_text() {
+fn non_utf8_data_is_preserved() {
     let bed = Testbed::start("binary");
     let mut daemon = Daemon::start(&bed, &Settings::new());
     let files = FileSet::create(&bed, 0..3);
@@ -381,8 +392,8 @@ fn data_that_is_not_text() {
     assert_eq!(seen, data.map(<[u8]>::to_vec).into());
 }
 
-/// A file that changes while it is archived: the MDT refuses the end with EBUSY, the mover's `done` says so, the place is
-/// free, and a second request archives it.
+/// A file changes while it is being archived. The MDT rejects the completion with EBUSY, the mover reports
+/// that in `done`, the slot is freed, and a second request archives the file.
 #[test]
 fn file_changed_while_archived() {
     let bed = Testbed::start("busy");
@@ -391,12 +402,12 @@ fn file_changed_while_archived() {
     let mover = MoverSettings::new(&bed, "agent_1", 1).behind(&gate).start(&bed);
     let files = FileSet::create(&bed, 0..1);
     files.archive(&Request::default());
-    bed.wait("it has begun", || count(&mover, "begun", "ARCHIVE") == 1);
+    bed.wait("the archive has begun", || count(&mover, "begun", "ARCHIVE") == 1);
     fs::OpenOptions::new().append(true).open(files.path(0)).unwrap().write_all(b"more\n").unwrap();
     gate.open();
     let entries = files.wait_ended();
     assert_eq!((entries.len(), entries[0].status), (1, Status::Failed), "{entries:?}");
-    assert_eq!(entries[0].errno(), 16, "EBUSY: {entries:?}");
+    assert_eq!(i32::from(entries[0].errno()), libc::EBUSY, "expected EBUSY: {entries:?}");
     assert_eq!(files.archived(), 0);
     daemon.wait_known(0);
 
@@ -406,8 +417,8 @@ fn file_changed_while_archived() {
     assert_eq!(entries.iter().filter(|entry| entry.status == Status::Succeeded).count(), 1);
 }
 
-/// An MDT restarts while a restore runs: it sends the same request again, with the same cookie. The mover's end counts, the
-/// reader gets the data, and nothing runs twice at the same time.
+/// An MDT restarts during a restore and redelivers the request with the same cookie. The mover's completion
+/// is accepted, the reader gets the data, and no request runs twice concurrently.
 #[test]
 fn mdt_restart_with_a_running_restore() {
     let bed = Testbed::start("mdt-restart");
@@ -440,10 +451,11 @@ fn mdt_restart_with_a_running_restore() {
     assert!(files.states().iter().all(|state| state & RELEASED == 0));
 }
 
-/// The same, but the mover dies after the MDT sent the restore again: another mover does it.
+/// An MDT restarts and redelivers a running restore, and then the mover dies. Another mover completes the
+/// restore.
 ///
-/// The C server drops the duplicate of a running request and then forgets the running one: "request lost until the MDT
-/// timeout".
+/// The C server drops the duplicate of a running request and then forgets the original: "request lost until
+/// the MDT timeout".
 #[test]
 fn redelivered_restore_of_a_mover_that_dies() {
     let bed = Testbed::start("redelivery");
@@ -471,26 +483,26 @@ fn redelivered_restore_of_a_mover_that_dies() {
     daemon.wait_known(0);
 }
 
-/// A mover that is stopped (SIGSTOP) for longer than its grace and then goes on: what it held was given to another one,
-/// and its late ends must not spoil that.
+/// A mover is stopped (SIGSTOP) for longer than its grace period and then continues. Its requests were
+/// dispatched to another mover, and its late completions must not affect them.
 #[test]
-fn a_mover_that_slept_through_its_grace() {
+fn mover_paused_beyond_its_grace_period() {
     let bed = Testbed::start("slept");
     let mut daemon = Daemon::start(&bed, &Settings::three_at_a_time());
     let gate = Gate::closed_for_all(&bed, "1");
     let mut first = MoverSettings::new(&bed, "agent_1", 1).behind(&gate).start(&bed);
     let files = FileSet::create(&bed, 0..12);
     files.archive(&Request::default());
-    bed.wait("three have begun", || count(&first, "begun", "ARCHIVE") == 3);
+    bed.wait("three archives have begun", || count(&first, "begun", "ARCHIVE") == 3);
     first.signal(Signal::STOP);
-    // Its connection ends with the server, and it cannot make another one.
+    // The restart closes the connection, and the stopped mover cannot reconnect.
     daemon.restart();
     let _second = MoverSettings::new(&bed, "agent_2", 2).start(&bed);
     files.wait_archived();
     files.wait_ended();
     gate.open();
     first.signal(Signal::CONT);
-    bed.wait("its late ends are over", || count(&first, "ended", "ARCHIVE") == 3);
+    bed.wait("the first mover has reported its late completions", || count(&first, "ended", "ARCHIVE") == 3);
     daemon.wait_mover("agent_1");
     files.check_each_done_once("ARCHIVE");
     files.release();
@@ -499,9 +511,10 @@ fn a_mover_that_slept_through_its_grace() {
     daemon.wait_known(0);
 }
 
-/// The MDT does not get the answer to a list and sends it again, as a resent RPC is: each request is done once.
+/// The MDT gets no reply to an action list and sends it again, like a resent RPC. Each request still runs
+/// once.
 #[test]
-fn lists_that_come_twice() {
+fn duplicate_action_lists_run_once() {
     let bed = Testbed::start("twice");
     let daemon = Daemon::start(&bed, &Settings::three_at_a_time());
     let faults = Faults { deliver_twice: 1000, ..Faults::default() };
@@ -517,5 +530,5 @@ fn lists_that_come_twice() {
     more.wait_archived();
     files.check_each_done_once("ARCHIVE");
     daemon.wait_known(0);
-    assert_eq!(count(&mover, "begun", "ARCHIVE"), 42, "each was begun once");
+    assert_eq!(count(&mover, "begun", "ARCHIVE"), 42, "each request must begin once");
 }

@@ -1,5 +1,6 @@
-//! Defects of the C coordinatool (0.4, f6eaffc) that only show in a whole system, each with what was observed there.
-//! `docs/reference/c-differences.md` lists them all, with the tests of those that show in one part.
+//! Regression tests for bugs of the C coordinatool (0.4, f6eaffc) that appear only in a complete system. Each
+//! test quotes the behavior observed with the C version. `docs/reference/c-differences.md` lists all the
+//! bugs, including those covered by component tests.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -15,12 +16,12 @@ fn count(mover: &Mover<'_>, step: &str, action: &str) -> usize {
     mover.journal().iter().filter(|entry| entry.step == step && entry.action == action).count()
 }
 
-/// The items of the answer to `recv`.
+/// Returns the items in a reply to `recv`.
 fn work_in(answer: &Value) -> Vec<Value> {
     answer["hsm_action_list"]["list"].as_array().cloned().unwrap_or_default()
 }
 
-/// Gives work to a peer until it has `wanted` items.
+/// Sends `recv` until the peer has received `wanted` items.
 fn take(peer: &mut Peer, wanted: usize, max: i64) -> Vec<Value> {
     let mut taken = Vec::new();
     while taken.len() < wanted {
@@ -30,7 +31,7 @@ fn take(peer: &mut Peer, wanted: usize, max: i64) -> Vec<Value> {
     taken
 }
 
-/// An item for `queue` on an invented file.
+/// Returns a `queue` item for a file that does not exist.
 fn item(number: u64, data: &str) -> Value {
     let fid = json!({"f_seq": 0x2_0000_0402_u64, "f_oid": number, "f_ver": 0});
     json!({
@@ -39,13 +40,15 @@ fn item(number: u64, data: &str) -> Value {
     })
 }
 
-/// For invented requests that must outlive a restart: after one, the MDTs would be asked, and do not know them.
+/// Starts a daemon without Lustre, for synthetic requests that must survive a restart. A daemon with Lustre
+/// would query the MDTs after the restart and find that they do not have these requests.
 fn without_lustre<'bed>(bed: &'bed Testbed, settings: &Settings) -> Daemon<'bed> {
     Daemon::start_with(bed, settings, &["--lustre", "none", "--fsname", "testfs0"])
 }
 
-/// C 4.9 a and peer 33: "done cookie truncated to 32 bits by C movers (`si`): cookies >= 2^32, or >= 2^31 sign-extended:
-/// request stays running for ever". C movers are still around, so the server must understand what they mean.
+/// C 4.9 a and peer 33: "done cookie truncated to 32 bits by C movers (`si`): cookies >= 2^32, or >= 2^31
+/// sign-extended: request stays running for ever". C movers are still in use, so the daemon must match their
+/// truncated cookies.
 #[test]
 fn truncated_cookies_of_c_movers() {
     let bed = TestbedSettings::new("c-cookies").first_cookie(0xffff_fffa).start();
@@ -66,8 +69,8 @@ fn truncated_cookies_of_c_movers() {
         }));
         assert_eq!(answer, json!({"command": "done"}));
     }
-    assert!(long > 0 && long < 16, "cookies on both sides of 2^32");
-    assert_eq!(known(&daemon.status()), 0, "all of them have ended: {}", daemon.status());
+    assert!(long > 0 && long < 16, "the test needs cookies on both sides of 2^32");
+    assert_eq!(known(&daemon.status()), 0, "all requests must be complete: {}", daemon.status());
 }
 
 /// C 4.9 d and peer 12: "one client sending half a JSON object freezes the whole server"; the same with one space, a
@@ -80,13 +83,15 @@ fn one_peer_does_not_stop_the_others() {
     let mut hostile = Vec::new();
     for bytes in [&b"{\"command\":\"que"[..], b" ", b"{\"command\":\"status\"}\n", b"3", b"[", b"\""] {
         let mut peer = daemon.connect();
-        // It may be closed while we write: that is allowed.
+        // The daemon may close the connection during the write.
         let _ = peer.send_bytes(bytes);
         hostile.push(peer);
     }
-    let mut deaf = TcpStream::connect(daemon.address()).expect("the daemon listens");
+    let mut non_reading = TcpStream::connect(daemon.address()).expect("the daemon listens");
     for _ in 0..200 {
-        deaf.write_all(b"{\"command\":\"status\",\"verbose\":6}").expect("the daemon takes small requests");
+        non_reading
+            .write_all(b"{\"command\":\"status\",\"verbose\":6}")
+            .expect("the daemon accepts small commands");
     }
     let files = FileSet::create(&bed, 0..10);
     files.archive(&Request::default());
@@ -96,8 +101,8 @@ fn one_peer_does_not_stop_the_others() {
     drop(hostile);
 }
 
-/// Peer 2: "SIGPIPE kills the server: client pipelines requests and closes; a client of verbose status that does not read
-/// closes". The answers here wait for work, or are larger than socket buffers.
+/// Peer 2: "SIGPIPE kills the server: client pipelines requests and closes; a client of verbose status that
+/// does not read closes". The replies in this test are larger than the socket buffers.
 #[test]
 fn peers_that_close_do_not_kill_the_server() {
     let bed = Testbed::start("pipe");
@@ -129,7 +134,7 @@ fn assignments_survive_a_clean_stop() {
     assignments_survive(&bed, |daemon| daemon.stop());
 }
 
-/// The same after SIGKILL.
+/// Like `assignments_survive_a_clean_stop`, but with SIGKILL.
 #[test]
 fn assignments_survive_a_crash() {
     let bed = Testbed::start("assigned-k");
@@ -142,13 +147,13 @@ fn assignments_survive(bed: &Testbed, end: impl Fn(&mut Daemon<'_>)) {
     let mut first = MoverSettings::new(bed, "agent_1", 1).behind(&gate).start(bed);
     let files = FileSet::create(bed, 0..10);
     files.archive(&Request::default());
-    bed.wait("three have begun", || count(&first, "begun", "ARCHIVE") == 3);
-    // It cannot reconnect before the other mover has had everything else.
+    bed.wait("three archives have begun", || count(&first, "begun", "ARCHIVE") == 3);
+    // Pause the first mover, so that it cannot reconnect before the second one has done all other requests.
     first.signal(Signal::STOP);
     end(&mut daemon);
     daemon.start_again();
     let second = MoverSettings::new(bed, "agent_2", 2).start(bed);
-    bed.wait("the second mover did the rest", || files.archived() == 7);
+    bed.wait("the second mover has archived the other files", || files.archived() == 7);
     daemon.wait_mover("agent_2");
     assert_eq!(known(&daemon.status()), 3);
     first.signal(Signal::CONT);
@@ -160,7 +165,7 @@ fn assignments_survive(bed: &Testbed, end: impl Fn(&mut Daemon<'_>)) {
         mover.journal().into_iter().filter(|step| step.step == "begun").map(|step| step.fid).collect()
     };
     assert_eq!((begun(&first).len(), begun(&second).len()), (3, 7));
-    assert!(begun(&first).is_disjoint(&begun(&second)), "nothing was given out twice");
+    assert!(begun(&first).is_disjoint(&begun(&second)), "no request may be dispatched twice");
 }
 
 /// Peer 3: "reconnect with running batch requests writes to a freed client", and peer 7: "SIGABRT: mover reconnects while
@@ -179,11 +184,11 @@ fn reconnects_with_batches_and_cancels() {
     let mut mover = MoverSettings::new(&bed, "agent_1", 1).behind(&gate).start(&bed);
     let files = FileSet::create(&bed, 0..9);
     files.archive(&Request::data("tag=n0"));
-    bed.wait("three have begun", || count(&mover, "begun", "ARCHIVE") == 3);
+    bed.wait("three archives have begun", || count(&mover, "begun", "ARCHIVE") == 3);
     let begun: BTreeSet<String> =
         mover.journal().into_iter().filter(|s| s.step == "begun").map(|s| s.fid).collect();
 
-    // The mover is away, its running requests are cancelled, and it comes back without them.
+    // The mover dies, its running requests are cancelled, and it reconnects without them.
     mover.signal(Signal::STOP);
     mover.kill();
     files.cancel();
@@ -197,11 +202,11 @@ fn reconnects_with_batches_and_cancels() {
     mover.start_again();
     daemon.wait_mover("agent_1");
     files.wait_ended();
-    // The same over a lost connection: the server goes, the mover stays.
+    // Repeat with a lost connection: this time the daemon crashes and the mover keeps running.
     let more = FileSet::create(&bed, 20..29);
     more.archive(&Request::data("tag=n1"));
-    bed.wait("the next three have begun", || count(&mover, "begun", "ARCHIVE") == 6);
-    // What is still in the pipe would die with the daemon.
+    bed.wait("the next three archives have begun", || count(&mover, "begun", "ARCHIVE") == 6);
+    // Requests that are still in the kernel pipe would be lost in a crash.
     daemon.wait_known(9);
     daemon.crash_and_restart();
     daemon.wait_mover("agent_1");
@@ -262,7 +267,7 @@ fn limits_hold_across_reconnects() {
     let mover = MoverSettings::new(&bed, "agent_1", 1).behind(&gate).start(&bed);
     let files = FileSet::create(&bed, 0..20);
     files.archive(&Request::default());
-    bed.wait("three have begun", || count(&mover, "begun", "ARCHIVE") == 3);
+    bed.wait("three archives have begun", || count(&mover, "begun", "ARCHIVE") == 3);
     daemon.wait_known(20);
     for _ in 0..3 {
         daemon.crash_and_restart();
@@ -292,11 +297,15 @@ fn done_counts_from_the_owner_only() {
     let taken = take(&mut owner, 4, -1);
     let mut stranger = daemon.connect();
     stranger.ehlo("stranger");
-    let mut nobody = daemon.connect();
-    for peer in [&mut stranger, &mut nobody] {
+    let mut unidentified = daemon.connect();
+    for peer in [&mut stranger, &mut unidentified] {
         for item in &taken {
             peer.done(item, 0);
-            assert_eq!(peer.receive(), json!({"command": "done"}), "answered as any other");
+            assert_eq!(
+                peer.receive(),
+                json!({"command": "done"}),
+                "`done` from a non-owner gets the normal reply"
+            );
         }
     }
     let status = daemon.status();
@@ -307,7 +316,7 @@ fn done_counts_from_the_owner_only() {
     );
     assert_eq!(daemon.lock(2), json!({"command": "lock"}));
     for item in &taken {
-        assert!(daemon.is_running(), "it waits for the owner");
+        assert!(daemon.is_running(), "the daemon must wait for the owner's completions");
         owner.done(item, 0);
     }
     assert!(daemon.wait_end().success());
@@ -315,7 +324,7 @@ fn done_counts_from_the_owner_only() {
 
 /// Peer 23: "QUEUE and disconnects wake nobody"; c) "through QUEUE: never delivered: QUEUE does not wake waiting movers".
 #[test]
-fn everything_wakes_waiting_movers() {
+fn queue_disconnect_and_unlock_wake_waiting_movers() {
     let bed = Testbed::start("wake");
     let daemon = without_lustre(&bed, &Settings::new().line("client_grace_ms 600000"));
     let mut waiting = daemon.connect();
@@ -324,9 +333,9 @@ fn everything_wakes_waiting_movers() {
     daemon
         .connect()
         .ask(&json!({"command": "queue", "fsname": "testfs0", "hsm_action_items": [item(1, "")]}));
-    assert_eq!(work_in(&waiting.receive()).len(), 1, "QUEUE wakes it");
+    assert_eq!(work_in(&waiting.receive()).len(), 1, "QUEUE must wake the mover");
 
-    // A mover without an id takes one and goes: the other one gets it.
+    // An anonymous mover receives a request and disconnects. The other mover then gets that request.
     let mut anonymous = daemon.connect();
     anonymous.ask(&json!({"command": "ehlo", "fsname": "testfs0"}));
     daemon
@@ -335,7 +344,11 @@ fn everything_wakes_waiting_movers() {
     let taken = take(&mut anonymous, 1, -1);
     waiting.ask_for_work(-1);
     drop(anonymous);
-    assert_eq!(work_in(&waiting.receive())[0]["hai_fid"], taken[0]["hai_fid"], "a disconnect wakes it");
+    assert_eq!(
+        work_in(&waiting.receive())[0]["hai_fid"],
+        taken[0]["hai_fid"],
+        "a disconnect must wake the mover"
+    );
 
     daemon.lock(1);
     daemon
@@ -343,12 +356,12 @@ fn everything_wakes_waiting_movers() {
         .ask(&json!({"command": "queue", "fsname": "testfs0", "hsm_action_items": [item(3, "")]}));
     waiting.ask_for_work(-1);
     daemon.lock(0);
-    assert_eq!(work_in(&waiting.receive()).len(), 1, "unlocking wakes it");
+    assert_eq!(work_in(&waiting.receive()).len(), 1, "unlocking must wake the mover");
 }
 
 /// Peer 24: "batch timer not armed": with slices of 1 s and more tags than slots, "84,000 of 100,000 never received".
 #[test]
-fn slots_go_on_to_waiting_tags() {
+fn batch_slots_pass_to_waiting_tags() {
     let bed = Testbed::start("slots");
     let daemon = without_lustre(&bed, &Settings::new().line("batch_archives_slices_sec 1 30"));
     let items: Vec<Value> = (1..=40).map(|number| item(number, &format!("tag={}", number % 4))).collect();
@@ -365,7 +378,7 @@ fn slots_go_on_to_waiting_tags() {
         }
     }
     order.dedup();
-    assert_eq!(order.len(), 4, "one tag after the other: {order:?}");
+    assert_eq!(order.len(), 4, "each tag must be dispatched as one batch: {order:?}");
 }
 
 /// Peer 28: "a mover of archive 2 starves behind 150 requests of archive 1".
@@ -383,10 +396,11 @@ fn other_archives_do_not_block_a_mover() {
     daemon.wait_known(150);
 }
 
-/// C 4.9 k: "same cookie with another dfid is queued twice": an MDT restart sends a bound restore again with its volatile
-/// file as dfid. And two MDTs hand out the same cookies, so that the cookie alone is not the key.
+/// C 4.9 k: "same cookie with another dfid is queued twice". After a restart, an MDT redelivers a restore
+/// that has begun, with its volatile file as the dfid. Different MDTs can also issue the same cookie, so the
+/// cookie alone is not a unique key.
 #[test]
-fn requests_are_told_apart_by_cookie_and_file() {
+fn requests_are_keyed_by_cookie_and_fid() {
     let bed = Testbed::start("keys");
     let daemon = without_lustre(&bed, &Settings::new());
     let mut again = item(1, "");
@@ -399,8 +413,7 @@ fn requests_are_told_apart_by_cookie_and_file() {
     assert_eq!((&answer["enqueued"], &answer["skipped"]), (&json!(2), &json!(1)), "{answer}");
 }
 
-/// One running request per file. Two archives of one file share a temporary name in the back end, so
-/// the second waits for the first.
+/// Two archives of one file share a temporary name in the back end, so the second must wait for the first.
 #[test]
 fn one_running_request_per_file() {
     let bed = Testbed::start("per-file");
@@ -421,8 +434,9 @@ fn one_running_request_per_file() {
     assert_eq!(work_in(&answers[1])[0]["hai_data"], "second");
 }
 
-/// Peer 15: "no keepalive: a half-open mover blocks its own id". A mover whose machine is cut off does not answer any more;
-/// when it comes back under the same id, within seconds it must not be told 17 for ever.
+/// Peer 15: "no keepalive: a half-open mover blocks its own id". A mover whose host is cut off stops
+/// responding. When it reconnects with the same id, the daemon must accept it within seconds instead of
+/// returning EEXIST (17) forever.
 #[test]
 fn a_cut_off_mover_does_not_block_its_id() {
     let mut bed = Testbed::start("half-open");
@@ -438,43 +452,47 @@ fn a_cut_off_mover_does_not_block_its_id() {
     let far = mover(MoverSettings::new(&bed, "agent_1", 1)).prefix(network.prefix()).start(&bed);
     let files = FileSet::create(&bed, 0..10);
     files.archive(&Request::default());
-    bed.wait("three have begun", || count(&far, "begun", "ARCHIVE") == 3);
+    bed.wait("three archives have begun", || count(&far, "begun", "ARCHIVE") == 3);
     let ehlo = json!({"command": "ehlo", "fsname": "testfs0", "id": "agent_1", "archive_ids": []});
     let refused = daemon.connect().ask(&ehlo);
-    assert_eq!(refused["status"], 17, "while it lives its id is taken: {refused}");
+    assert_eq!(refused["status"], 17, "the id must be refused while its owner is reachable: {refused}");
 
     network.cut();
     let mut second = daemon.connect();
-    assert_eq!(second.ask(&ehlo), json!({"command": "ehlo"}), "it is dead, so its id is free");
-    // What it held was not claimed by the second one: it is handed out again.
+    assert_eq!(
+        second.ask(&ehlo),
+        json!({"command": "ehlo"}),
+        "the id must be free once its owner is unreachable"
+    );
+    // The new connection did not claim the running requests, so they are dispatched again.
     let taken = take(&mut second, 3, 3);
     assert_eq!(taken.len(), 3);
     drop(far);
 }
 
-/// `queue` of these items over a connection of its own; all must be new.
+/// Queues `items` over a new connection, and asserts that none is a duplicate.
 fn queue(daemon: &Daemon<'_>, items: &[Value]) {
     let answer =
         daemon.connect().ask(&json!({"command": "queue", "fsname": "testfs0", "hsm_action_items": items}));
     assert_eq!(answer, json!({"command": "queue", "enqueued": items.len()}));
 }
 
-/// Peer 25: "batch slots given to any connection, even a status client". Here such a client is there first, and the only
-/// one; the tag must wait for a mover, and another status client must not get the second tag.
+/// Peer 25: "batch slots given to any connection, even a status client". Here a status client is the first
+/// and only connection. Both tags must wait for movers, and no status client may be assigned one.
 #[test]
-fn slots_are_for_movers() {
+fn only_movers_get_batch_slots() {
     let bed = Testbed::start("status-slot");
     let daemon = without_lustre(&bed, &Settings::new().line("batch_archives_slices_sec 600"));
-    let mut onlooker = daemon.connect();
-    onlooker.ask(&json!({"command": "status", "verbose": 0}));
+    let mut status_client = daemon.connect();
+    status_client.ask(&json!({"command": "status", "verbose": 0}));
     queue(&daemon, &[item(1, "tag=a"), item(2, "tag=b")]);
-    onlooker.ask(&json!({"command": "status", "verbose": 0}));
+    status_client.ask(&json!({"command": "status", "verbose": 0}));
     for (id, others) in [("m1", 1), ("m2", 0)] {
         let mut mover = daemon.connect();
         mover.ehlo(id);
         assert_eq!(take(&mut mover, 1, -1).len(), 1, "{id} gets a tag");
         assert_eq!(daemon.status()["pending_archive"].as_u64().unwrap_or(0), others);
-        // It stays connected and keeps its slot.
+        // Keep the mover connected, so that it keeps its slot.
         std::mem::forget(mover);
     }
 }
@@ -491,7 +509,7 @@ fn a_large_item_does_not_block_small_ones() {
     let taken = work_in(&mover.receive());
     assert_eq!((taken.len(), &taken[0]["hai_data"]), (1, &json!("small")));
     let larger = take(&mut mover, 1, -1);
-    assert_eq!(larger[0]["hai_fid"], item(1, "")["hai_fid"], "a larger buffer gets it");
+    assert_eq!(larger[0]["hai_fid"], item(1, "")["hai_fid"], "a larger buffer must receive the large item");
 }
 
 /// C 4.9, peer 30: "re-hash of an already hashed `_ch` value when a request is rescheduled (grouping=7 -> 8, another
@@ -503,7 +521,7 @@ fn values_are_hashed_once_and_without_their_padding() {
         Settings::new().line("archive_on_hosts_ch grouping= 10 m0 m1 m2").line("client_grace_ms 1");
     let mut daemon = without_lustre(&bed, &settings);
     queue(&daemon, &[item(1, "grouping=test0"), item(2, "grouping=test0\0")]);
-    // test0 is 7, and 7 is host m1.
+    // `test0` hashes to 7, which maps to host m1.
     for round in 0..3 {
         let mut mover = daemon.connect();
         mover.ehlo("m1");
@@ -515,7 +533,7 @@ fn values_are_hashed_once_and_without_their_padding() {
         if round == 1 {
             daemon.crash_and_restart();
         }
-        bed.wait("they are queued again", || daemon.status()["pending_archive"] == 2);
+        bed.wait("both requests are requeued", || daemon.status()["pending_archive"] == 2);
     }
 }
 
@@ -533,11 +551,11 @@ fn cancels_of_queued_requests_are_counted_and_reported() {
     files.archive(&Request::data("cr=x"));
     daemon.wait_known(4);
     files.part(0..3).cancel();
-    bed.wait("the cancels have ended", || {
+    bed.wait("the cancels have completed", || {
         bed.lustre().ledger().iter().filter(|entry| entry.action == "CANCEL" && entry.has_ended()).count()
             == 3
     });
-    bed.wait("they are counted", || daemon.status()["done_cancel"].as_u64() >= Some(3));
+    bed.wait("the cancels are counted", || daemon.status()["done_cancel"].as_u64() >= Some(3));
     let status = daemon.status();
     assert_eq!(
         (&status["done_cancel"], &status["pending_archive"], &status["pending_cancel"]),
@@ -549,7 +567,7 @@ fn cancels_of_queued_requests_are_counted_and_reported() {
     let mut cancels: Vec<String> =
         files.part(0..3).fids().iter().map(|fid| format!("cancel [{fid}]")).collect();
     cancels.sort();
-    bed.wait("each has a line", || {
+    bed.wait("the report has a line for each cancel", || {
         let text = std::fs::read_to_string(&report).unwrap_or_default();
         let mut lines: Vec<&str> = text.lines().filter(|line| line.starts_with("cancel")).collect();
         lines.sort_unstable();
@@ -560,7 +578,7 @@ fn cancels_of_queued_requests_are_counted_and_reported() {
 /// C 4.9 l: "duplicates are logged enqueued"; and `ehlo` with a bad archive id is "answered with `\"command\": \"done\"`", so
 /// that C clients loop.
 #[test]
-fn answers_and_logs_say_what_happened() {
+fn duplicates_and_bad_archive_ids_are_reported_correctly() {
     let bed = Testbed::start("says");
     let daemon = without_lustre(&bed, &Settings::new());
     queue(&daemon, &[item(1, "")]);
@@ -572,7 +590,7 @@ fn answers_and_logs_say_what_happened() {
         let log = daemon.log();
         log.lines().filter(|line| line.contains("[0x200000402:0x1:0x0]") && line.contains(word)).count()
     };
-    // The log may be a moment behind the answers.
+    // The log may lag slightly behind the replies.
     bed.wait("the duplicate is logged", || logged("duplicate") > 0);
     assert_eq!((logged("admitted"), logged("duplicate")), (1, 1), "{}", daemon.log());
 

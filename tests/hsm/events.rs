@@ -1,4 +1,4 @@
-//! What happens, told as it happens over the HSM role's API.
+//! The event stream of the daemon's HTTP API.
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
@@ -7,11 +7,11 @@ use harness::ha::http::ask;
 use harness::standalone::{Daemon, PATIENCE, Setup, item, oids};
 use serde_json::{Value, json};
 
-/// A connection that follows.
-struct Follower(BufReader<UnixStream>);
+/// A connection that is subscribed to the event stream.
+struct Subscriber(BufReader<UnixStream>);
 
-impl Follower {
-    /// Returns once the daemon has taken it.
+impl Subscriber {
+    /// Subscribes, and returns once the daemon has accepted the subscription.
     fn new(daemon: &Daemon, query: &str) -> Self {
         let mut stream = UnixStream::connect(daemon.dir().join("hsm.sock")).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -27,7 +27,7 @@ impl Follower {
         follower
     }
 
-    /// The next event; `None` at the end.
+    /// Returns the next event, or `None` at the end of the stream.
     fn next(&mut self) -> Option<Value> {
         loop {
             let mut line = String::new();
@@ -40,9 +40,9 @@ impl Follower {
         }
     }
 
-    /// The next event in a few words.
+    /// Returns a one-line summary of the next event.
     fn words(&mut self) -> String {
-        let event = self.next().expect("another event");
+        let event = self.next().expect("the stream has another event");
         let text = |name: &str| event[name].as_str().unwrap_or("").to_owned();
         let about = if event["alert"].is_object() {
             event["alert"]["kind"].as_str().unwrap().to_owned()
@@ -60,13 +60,13 @@ fn post(daemon: &Daemon, path: &str, body: &Value) {
 }
 
 #[test]
-fn what_happens_is_told() {
+fn events_are_streamed_in_order() {
     let daemon = Setup::default().start();
     post(&daemon, "/api/v1/hsm/lock", &json!({"lock": "locked"}));
-    let mut all = Follower::new(&daemon, "");
-    assert_eq!(all.words(), "alert raised locked", "what there is comes first");
-    let mut failed = Follower::new(&daemon, "?failed=true");
-    let mut movers = Follower::new(&daemon, "?kind=mover");
+    let mut all = Subscriber::new(&daemon, "");
+    assert_eq!(all.words(), "alert raised locked", "active alerts must be sent first");
+    let mut failed = Subscriber::new(&daemon, "?failed=true");
+    let mut movers = Subscriber::new(&daemon, "?kind=mover");
     post(&daemon, "/api/v1/hsm/lock", &json!({"lock": "unlocked"}));
     assert_eq!(all.words(), "alert cleared locked");
     let mut mover = daemon.mover("m1");
@@ -90,46 +90,47 @@ fn what_happens_is_told() {
     assert_eq!([movers.words(), movers.words()], ["mover connected m1", "mover away m1"]);
 }
 
-/// Who reads nothing costs a bounded number of events, delays nobody, and is told what it missed when it reads again.
+/// A subscriber that does not read uses a bounded buffer and delays no other client. When it reads again, it
+/// is notified that it missed events.
 #[test]
-fn a_slow_follower_is_told_that_it_missed_something() {
+fn slow_subscriber_is_notified_of_missed_events() {
     let daemon = Setup::default().start();
-    let mut slow = Follower::new(&daemon, "?kind=request");
-    let mut quick = Follower::new(&daemon, "?kind=request");
+    let mut slow = Subscriber::new(&daemon, "?kind=request");
+    let mut quick = Subscriber::new(&daemon, "?kind=request");
     const COUNT: u32 = 60_000;
     let items: Vec<String> = (1..=COUNT).map(|n| item(20, n, u64::from(n), "")).collect();
     for part in items.chunks(2000) {
         daemon.peer().queue(part);
-        // This one reads all of it before there is more.
+        // The fast subscriber reads each batch before the next one is queued.
         for _ in part {
             let event = quick.next().unwrap();
             assert_eq!(event["what"], "admitted", "{event}");
         }
     }
     let mut mover = daemon.mover("m1");
-    assert_eq!(oids(&mover.work(r#", "max_archive": 1"#)), [1], "others are served");
+    assert_eq!(oids(&mover.work(r#", "max_archive": 1"#)), [1], "movers must still be served");
     let mut seen = 0;
     let mut last = Value::Null;
     while let Some(event) = slow.next() {
         (seen, last) = (seen + 1, event);
     }
-    assert_eq!((&last["kind"], &last["what"]), (&json!("end"), &json!("slow")), "after {seen}");
+    assert_eq!((&last["kind"], &last["what"]), (&json!("end"), &json!("slow")), "after {seen} events");
     let missed = last["text"].as_str().unwrap();
     assert!(missed.contains("events were missed"), "{missed}");
     assert!(seen < COUNT, "{seen}");
 }
 
-/// Followers do not take the places of those who only ask.
+/// Subscribers have their own limit and do not use up the connections for ordinary API calls.
 #[test]
-fn there_is_an_end_to_followers() {
+fn number_of_subscribers_is_limited() {
     let daemon = Setup::default().start();
-    let followers: Vec<Follower> = (0..64).map(|_| Follower::new(&daemon, "")).collect();
+    let subscribers: Vec<Subscriber> = (0..64).map(|_| Subscriber::new(&daemon, "")).collect();
     let socket = daemon.dir().join("hsm.sock");
     let refused = ask(&socket, "GET", "/api/v1/hsm/events", "").unwrap();
     assert_eq!((refused.code, refused.errors().contains("follow already")), (503, true), "{}", refused.body);
     assert_eq!(ask(&socket, "GET", "/api/v1/hsm/status", "").unwrap().code, 200);
-    drop(followers);
-    // Their places are free when the daemon has seen that they are gone.
+    drop(subscribers);
+    // The slots become free once the daemon notices the disconnects.
     let place = harness::poll(PATIENCE, || {
         let mut stream = UnixStream::connect(&socket).unwrap();
         stream.write_all(b"GET /api/v1/hsm/events HTTP/1.1\r\nhost: x\r\n\r\n").unwrap();
@@ -137,5 +138,5 @@ fn there_is_an_end_to_followers() {
         BufReader::new(stream).read_line(&mut line).unwrap();
         line.starts_with("HTTP/1.1 200").then_some(())
     });
-    assert!(place.is_some(), "nobody's place is given to others");
+    assert!(place.is_some(), "the slots of disconnected subscribers were not freed");
 }

@@ -1,18 +1,19 @@
-//! Whose requests go first, with real processes on the embedded Lustre. Judged by the order in which a copytool gets them.
+//! Fair share and priorities, with real processes on the embedded Lustre. The tests check the order in which
+//! a copytool receives the requests.
 
 use harness::{Daemon, FileSet, Mover, MoverSettings, Request, Settings, Testbed};
 
-/// The numbers of the files in the order in which the copytool got them.
+/// Returns the file numbers in the order in which the copytool received their requests.
 fn order(mover: &Mover<'_>, files: &FileSet<'_>, first: u32) -> Vec<u32> {
     let fids = files.fids();
     let number = |fid: &str| {
         let at = fids.iter().position(|of| of.trim_matches(['[', ']']) == fid.trim_matches(['[', ']']));
-        first + u32::try_from(at.expect("a file of the test")).unwrap()
+        first + u32::try_from(at.expect("the FID belongs to a test file")).unwrap()
     };
     mover.journal().iter().filter(|step| step.step == "received").map(|step| number(&step.fid)).collect()
 }
 
-/// How many owners the daemon's log says were looked up.
+/// Returns the number of owner lookups that the daemon has logged.
 fn looked_up(daemon: &Daemon<'_>) -> usize {
     let log = daemon.log();
     let counts = log.lines().filter(|line| line.contains("owners looked up"));
@@ -23,10 +24,10 @@ fn one_at_a_time() -> Settings {
     Settings::new().line("max_archive 1").line("max_restore 1").line("max_remove 1")
 }
 
-/// A job that has archived ten files does not delay the one file of another by more than a turn. The job is found in the
-/// file.
+/// A job with ten queued archives delays another job's single archive by at most one turn. The job id is read
+/// from the file's extended attribute.
 #[test]
-fn a_job_waits_for_one_turn_of_another() {
+fn large_job_delays_another_by_at_most_one_turn() {
     let bed = Testbed::start("fair-job");
     let daemon = Daemon::start(&bed, &one_at_a_time().line("fair_share job"));
     daemon.lock(1);
@@ -50,7 +51,7 @@ fn a_job_waits_for_one_turn_of_another() {
     assert!(order[..2].contains(&10), "{order:?}");
 }
 
-/// The same by a hint, with a weight, and with restores of many behind others.
+/// Fair share by hint with a weight, and bulk restores that are dispatched after other restores.
 #[test]
 fn hints_have_weights_and_bulk_restores_wait() {
     let bed = Testbed::start("fair-hint");
@@ -71,7 +72,7 @@ fn hints_have_weights_and_bulk_restores_wait() {
     daemon.lock(0);
     files.wait_archived();
     let archived = order(&mover, &files, 0);
-    // Six of big to two of small, with whatever tie at the start.
+    // The expected ratio is six requests of `big` to two of `small`; the initial tie may go either way.
     let of_small = archived[..8].iter().filter(|&&number| number >= 6).count();
     assert!((2..=3).contains(&of_small), "{archived:?}");
 

@@ -1,5 +1,6 @@
-//! An upgrade closes nothing: the daemon leaves its listening socket and its registration to a service manager, and the
-//! next one goes on. The service manager is this test: it keeps descriptors as systemd does (`FDSTORE=1`).
+//! A restart or upgrade interrupts nothing: the daemon passes its listening socket and copytool registration
+//! to the service manager, and the next daemon takes them over. The test acts as the service manager and
+//! stores the descriptors as systemd does (`FDSTORE=1`).
 
 use std::io::IoSliceMut;
 use std::mem::MaybeUninit;
@@ -12,14 +13,14 @@ use command_fds::{CommandFdExt, FdMapping};
 use harness::{FileSet, MoverSettings, Process, Request, Settings, TEST_VARIABLE, Testbed, TestbedSettings};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 
-/// Keeps descriptors and starts daemons.
-struct Manager<'bed> {
+/// A mock service manager that stores descriptors and starts daemons.
+struct ServiceManager<'bed> {
     bed: &'bed Testbed,
     socket: UnixDatagram,
     store: Vec<(String, OwnedFd)>,
 }
 
-impl<'bed> Manager<'bed> {
+impl<'bed> ServiceManager<'bed> {
     fn new(bed: &'bed Testbed, settings: &Settings) -> Self {
         bed.configure(settings);
         let socket = UnixDatagram::bind(bed.directory().join("notify")).unwrap();
@@ -27,7 +28,7 @@ impl<'bed> Manager<'bed> {
         Self { bed, socket, store: Vec::new() }
     }
 
-    /// Reads one message of the daemon. Returns its text.
+    /// Reads one notification from the daemon and returns its text.
     fn message(&mut self) -> Option<String> {
         let mut bytes = [0; 4096];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(8))];
@@ -54,7 +55,7 @@ impl<'bed> Manager<'bed> {
         while self.message().is_some() {}
     }
 
-    /// Starts a daemon with what is stored, and waits until it is ready.
+    /// Starts a daemon with the stored descriptors, and waits until it is ready.
     fn start(&mut self) -> Process {
         let mut process = self.spawn();
         let mut ready = false;
@@ -62,14 +63,14 @@ impl<'bed> Manager<'bed> {
             ready |= self.message().is_some_and(|text| text.lines().any(|line| line == "READY=1"));
             (ready || !process.is_running()).then_some(())
         });
-        assert!(ready, "the daemon ended: {}", process.log());
+        assert!(ready, "the daemon exited: {}", process.log());
         self.read_messages();
         process
     }
 
     fn spawn(&self) -> Process {
         let mut command = Command::new("sh");
-        // What is passed is for one process, which must be named.
+        // `LISTEN_PID` must name the process that receives the descriptors.
         command
             .args(["-c", "LISTEN_PID=$$ LD_PRELOAD=$LIBRARY exec \"$0\" \"$@\""])
             .arg(self.bed.programs().path("coordinatool"))
@@ -90,10 +91,14 @@ impl<'bed> Manager<'bed> {
         Process::spawn("coordinatool", command, &self.bed.log_path("coordinatool"))
     }
 
-    /// A clean stop, as before a new start.
+    /// Stops the daemon cleanly, as a restart does.
     fn stop(&mut self, mut process: Process) {
         let status = process.terminate(harness::patience());
-        assert!(status.success(), "the daemon stops cleanly, not with {status}: {}", process.log());
+        assert!(
+            status.success(),
+            "the daemon must stop cleanly, but exited with {status}: {}",
+            process.log()
+        );
         self.read_messages();
     }
 
@@ -111,27 +116,30 @@ fn started(bed: &Testbed, files: &FileSet<'_>) -> bool {
         && bed.lustre().ledger().iter().filter(|entry| fids.contains(&entry.fid)).count() == fids.len()
 }
 
-/// Requests before, between and after two daemons are each done once, and the MDTs do not notice.
+/// Requests submitted before, during and after a restart each run once, and the MDTs keep the registration
+/// throughout.
 #[test]
-fn the_next_daemon_goes_on() {
+fn next_daemon_takes_over_the_socket_and_registration() {
     let bed = Testbed::start("handover");
     let settings = Settings::three_at_a_time().line("client_grace_ms 60000");
-    let mut manager = Manager::new(&bed, &settings);
+    let mut manager = ServiceManager::new(&bed, &settings);
     let daemon = manager.start();
     let before = FileSet::create(&bed, 0..40);
     before.archive(&Request::default());
     let _mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
-    bed.wait("some are done", || bed.lustre().ledger().iter().filter(|entry| entry.has_ended()).count() > 5);
+    bed.wait("some requests have completed", || {
+        bed.lustre().ledger().iter().filter(|entry| entry.has_ended()).count() > 5
+    });
     manager.stop(daemon);
     assert_eq!(manager.stored(), ["listener", "pipe", "root"]);
 
     let between = FileSet::create(&bed, 40..60);
     between.archive(&Request::default());
-    // Nobody reads the pipe, but somebody is registered: the MDTs hand out what they get.
-    bed.wait("the MDTs send to nobody", || started(&bed, &between));
+    // No daemon reads the pipe, but the registration remains, so the MDTs keep sending requests.
+    bed.wait("the MDTs have sent the requests while no daemon runs", || started(&bed, &between));
     assert_eq!(bed.lustre().agents(), bed.mdts());
-    // Whoever connects now is served later.
-    let waiting = harness::Peer::connect(bed.address()).expect("somebody listens");
+    // A client that connects now is served by the next daemon.
+    let waiting = harness::Peer::connect(bed.address()).expect("the stored socket still listens");
 
     let daemon = manager.start();
     assert!(daemon.log().contains("took over the registration"), "{}", daemon.log());
@@ -147,45 +155,47 @@ fn the_next_daemon_goes_on() {
     manager.stop(daemon);
 }
 
-/// As `systemctl stop`, or a unit that failed for good: what nobody takes over ends.
+/// The registration ends when the service manager closes the descriptors, as it does after `systemctl stop`
+/// or when a unit fails permanently.
 #[test]
-fn what_nobody_takes_over_ends() {
+fn registration_ends_if_no_daemon_takes_it_over() {
     let bed = Testbed::start("handover-none");
-    let mut manager = Manager::new(&bed, &Settings::new());
+    let mut manager = ServiceManager::new(&bed, &Settings::new());
     let daemon = manager.start();
     manager.stop(daemon);
     assert_eq!(bed.lustre().agents(), bed.mdts());
     while manager.store.pop().is_some() {}
-    bed.wait("nobody is registered", || bed.lustre().agents() == 0);
+    bed.wait("no copytool is registered", || bed.lustre().agents() == 0);
     let daemon = manager.start();
-    bed.wait("a new one is", || bed.lustre().agents() == bed.mdts());
+    bed.wait("the new daemon is registered", || bed.lustre().agents() == bed.mdts());
     manager.stop(daemon);
 }
 
-/// A kernel that writes into a pipe that nobody reads stops all copytools of the host, once the pipe is full.
+/// Once a pipe without a reader is full, the kernel blocks and all copytools on the host stall. A daemon that
+/// fails to start must therefore end the inherited registration.
 #[test]
-fn a_start_that_fails_leaves_nobody_registered() {
+fn failed_start_ends_the_inherited_registration() {
     let bed = TestbedSettings::new("handover-mistake").released().start();
     for mistake in ["client_grace_ms soon", "fsname other", "store redis\nredis_host 127.0.0.1\nredis_port 1"]
     {
-        let mut manager = Manager::new(&bed, &Settings::new());
+        let mut manager = ServiceManager::new(&bed, &Settings::new());
         let daemon = manager.start();
         manager.stop(daemon);
         assert_eq!((bed.lustre().agents(), manager.stored().len()), (bed.mdts(), 3));
         bed.configure(&Settings::new().line(mistake));
         let mut daemon = manager.spawn();
-        bed.wait("it ends", || !daemon.is_running());
+        bed.wait("the daemon has exited", || !daemon.is_running());
         manager.read_messages();
         assert_eq!((bed.lustre().agents(), manager.stored().len()), (0, 0), "{mistake}: {}", daemon.log());
         std::fs::remove_file(bed.directory().join("notify")).unwrap();
     }
 }
 
-/// A frame may be half read when a daemon dies: the next one registers anew.
+/// A crashed daemon may have read half a frame, so the next daemon must register again.
 #[test]
-fn nothing_is_left_by_a_crash() {
+fn crash_hands_over_no_descriptors() {
     let bed = Testbed::start("handover-crash");
-    let mut manager = Manager::new(&bed, &Settings::new());
+    let mut manager = ServiceManager::new(&bed, &Settings::new());
     let mut daemon = manager.start();
     daemon.kill();
     manager.read_messages();
@@ -195,25 +205,28 @@ fn nothing_is_left_by_a_crash() {
     manager.stop(daemon);
 }
 
-/// The last run's registration is for all archives; and then one of a newer version.
+/// The daemon replaces an inherited registration that has the wrong archive ids, and one that a newer version
+/// stored.
 #[test]
-fn what_does_not_fit_is_given_up_and_made_anew() {
-    does_not_fit(&Testbed::start("handover-other"));
+fn mismatched_registration_is_replaced() {
+    check_mismatched_registration_is_replaced(&Testbed::start("handover-other"));
 }
 
-/// There an MDT keeps what it knows of a mount until somebody ends it.
+/// In released Lustre versions, an MDT keeps a mount's registration until it is explicitly ended.
 #[test]
-fn what_does_not_fit_is_given_up_on_a_released_lustre() {
-    does_not_fit(&TestbedSettings::new("handover-other-released").released().start());
+fn mismatched_registration_is_replaced_on_released_lustre() {
+    check_mismatched_registration_is_replaced(
+        &TestbedSettings::new("handover-other-released").released().start(),
+    );
 }
 
-fn does_not_fit(bed: &Testbed) {
-    let mut manager = Manager::new(bed, &Settings::new());
+fn check_mismatched_registration_is_replaced(bed: &Testbed) {
+    let mut manager = ServiceManager::new(bed, &Settings::new());
     let daemon = manager.start();
     manager.stop(daemon);
     bed.configure(&Settings::new().line("archive_id 2"));
     let daemon = manager.start();
-    bed.wait("registered for archive 2", || {
+    bed.wait("the daemon is registered for archive 2", || {
         let agents = bed.lustre().parameter_text("hsm.agents");
         agents.matches("archive_id=2 ").count() == bed.mdts() && !agents.contains("ANY")
     });
@@ -224,7 +237,7 @@ fn does_not_fit(bed: &Testbed) {
         *name = name.replace("coordinatool.1.", "coordinatool.9.");
     }
     let daemon = manager.start();
-    bed.wait("registered anew", || bed.lustre().agents() == bed.mdts());
+    bed.wait("the daemon has registered again", || bed.lustre().agents() == bed.mdts());
     assert!(daemon.log().contains("is not one of ours"), "{}", daemon.log());
     manager.stop(daemon);
 }

@@ -1,10 +1,10 @@
-//! Lists of requests that administrators saved and hand in: they bring back what the MDTs still have, and never do harm. The
-//! whole system on the embedded Lustre, judged by its MDTs' ledgers.
+//! Request lists that an administrator saved and queues later. They must recover only requests that the MDTs
+//! still have, and never cause damage. The tests run on the embedded Lustre and check the MDTs' ledgers.
 
 use harness::ledger::Status;
 use harness::{Daemon, FileSet, MoverSettings, Request, Settings, Testbed};
 
-/// The record of a request as `active_requests` shows it.
+/// Formats a request as a line of `active_requests`.
 fn record(fid: &str, cookie: u32, action: &str) -> String {
     format!(
         "fid=[{fid}] dfid=[{fid}] compound/cookie=0x0/{cookie:#x} action={action} archive#=1 flags=0x0 \
@@ -18,12 +18,12 @@ fn queue(bed: &Testbed, list: &str) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// A list from before an upgrade, whose requests have ended, or one without names of another file system, whose files have the
-/// same FIDs.
+/// The list is either stale (saved before an upgrade, its requests have since completed), or comes from
+/// another file system with the same FIDs and has no file system name.
 #[test]
-fn a_list_brings_back_only_what_its_mdt_still_has() {
+fn list_recovers_only_requests_that_the_mdt_still_has() {
     let bed = Testbed::start("lists-old");
-    // Twice in a second it asks the MDTs what they know.
+    // With this timeout, the daemon checks its requests with the MDTs twice per second.
     let mut daemon = Daemon::start(&bed, &Settings::new().line("request_timeout_sec 2").line("settle_ms 0"));
     let _mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
     let files = FileSet::create(&bed, 0..6);
@@ -49,15 +49,19 @@ fn a_list_brings_back_only_what_its_mdt_still_has() {
             daemon.crash_and_restart();
         }
         daemon.wait_known(0);
-        assert_eq!(bed.lustre().ledger().len(), before, "nobody has asked for any of that");
+        assert_eq!(
+            bed.lustre().ledger().len(),
+            before,
+            "no request from the list may be submitted to the MDTs"
+        );
         assert_eq!((archived.archived(), new.archived()), (4, 0));
     }
     assert!(daemon.log().contains("queued from a list, but its MDT does not know it"));
 }
 
-/// `hsm/actions` also shows what was given to nobody yet, with the first bytes of its data.
+/// `hsm/actions` also lists requests that the MDT has not sent yet, with truncated data. `-Q` must skip them.
 #[test]
-fn what_waits_at_the_mdt_comes_by_itself() {
+fn list_skips_requests_that_the_mdt_has_not_sent() {
     let bed = Testbed::start("lists-waiting");
     let daemon = Daemon::start(&bed, &Settings::new().line("archive_id 1"));
     let mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
@@ -75,7 +79,7 @@ fn what_waits_at_the_mdt_comes_by_itself() {
     assert_eq!(begun, ["tag=project"; 3]);
 }
 
-/// Restores that were purged while no daemon was there to hear of it. The MDT goes on taking keepalives of them.
+/// Sets up restores that were purged while the daemon was stopped. The MDT still accepts keepalives for them.
 fn purged<'bed>(bed: &'bed Testbed) -> (Daemon<'bed>, FileSet<'bed>) {
     let mut daemon = Daemon::start(bed, &Settings::new().line("archive_id 1"));
     let mover = MoverSettings::new(bed, "agent_1", 1).start(bed);
@@ -90,7 +94,7 @@ fn purged<'bed>(bed: &'bed Testbed) -> (Daemon<'bed>, FileSet<'bed>) {
     daemon.stop();
     drop(mover);
     bed.lustre().set_parameter("hsm_control", "purge");
-    bed.wait("the MDTs have cancelled them", || {
+    bed.wait("the MDTs have cancelled the restores", || {
         files.entries().iter().filter(|entry| entry.status == Status::Cancelled).count() == 4
     });
     daemon.start_again();
@@ -100,25 +104,25 @@ fn purged<'bed>(bed: &'bed Testbed) -> (Daemon<'bed>, FileSet<'bed>) {
 }
 
 #[test]
-fn what_was_purged_without_the_daemon_ends_when_it_compares() {
+fn reconcile_drops_requests_purged_while_the_daemon_was_stopped() {
     let bed = Testbed::start("lists-purged");
     let (daemon, _) = purged(&bed);
     let output = bed.client(&["reconcile", "-"], &bed.lustre().parameter_text("hsm.actions"));
     let told = String::from_utf8_lossy(&output.stdout);
     assert!(told.contains("4 here, and ended at the MDT: dropped"), "{output:?}");
     daemon.wait_known(0);
-    bed.wait("the MDTs wait for nothing", || bed.lustre().no_active_requests());
+    bed.wait("the MDTs have no active requests", || bed.lustre().no_active_requests());
 }
 
 #[test]
-fn what_was_purged_without_the_daemon_is_not_given_out() {
+fn requests_purged_while_the_daemon_was_stopped_are_not_dispatched() {
     let bed = Testbed::start("lists-purged-start");
     let (daemon, files) = purged(&bed);
     let mover = MoverSettings::new(&bed, "agent_2", 2).start(&bed);
     daemon.wait_known(0);
-    bed.wait("the MDTs wait for nothing", || bed.lustre().no_active_requests());
+    bed.wait("the MDTs have no active requests", || bed.lustre().no_active_requests());
     assert_eq!(mover.journal().len(), 0);
-    // What is asked for afterwards is done.
+    // New restores of the same files succeed.
     files.part(0..2).restore(&Request::default());
     files.part(0..2).wait_restored();
 }

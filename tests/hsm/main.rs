@@ -1,9 +1,11 @@
 //! The whole HSM system as real processes: the embedded Lustre, the daemon, movers and the command line.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod alerts;
 mod api;
 mod captured;
 mod copytools;
+mod data_safety;
 mod defects;
 mod events;
 mod fair;
@@ -17,8 +19,6 @@ mod registration;
 mod restore_ahead;
 mod rows;
 mod rows_redis;
-mod saving;
-mod seen;
 mod tape;
 mod tls;
 mod users;

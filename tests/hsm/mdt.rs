@@ -1,5 +1,5 @@
-//! Requests that wait for long, MDTs that restart or go away, and what a crash loses: nothing is lost, run twice or timed
-//! out. The whole system on the embedded Lustre, judged by its MDTs' ledgers.
+//! Long-queued requests, MDT restarts and outages, and daemon crashes. No request may be lost, run twice or
+//! time out. The tests run on the embedded Lustre and check the MDTs' ledgers.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -14,67 +14,68 @@ fn count(mover: &Mover<'_>, step: &str, action: &str) -> usize {
     mover.journal().iter().filter(|entry| entry.step == step && entry.action == action).count()
 }
 
-/// A `reconcile_command` that asks the MDTs for these parameters, as `ssh MDS lctl get_param` does.
-fn asks_the_mdts(bed: &Testbed, names: &[&str]) -> String {
+/// Returns a `reconcile_command` line that reads these parameters from the MDTs, as `ssh MDS lctl get_param`
+/// would.
+fn reconcile_command(bed: &Testbed, names: &[&str]) -> String {
     let names: Vec<String> = names.iter().map(|name| format!("mdt.*.hsm.{name}")).collect();
     let lustre_sim = bed.programs().path("lustre-sim");
     let mount = bed.mount(0).display();
     format!("reconcile_command {} -C {mount} get-param {}", lustre_sim.display(), names.join(" "))
 }
 
-/// The daemon keeps requests alive by the MDTs' own timeout.
-fn kept_alive(bed: &Testbed) -> Settings {
+/// Returns settings with which the daemon derives its keepalive interval from the MDTs' timeout.
+fn keepalive_settings(bed: &Testbed) -> Settings {
     Settings::new()
-        .line(asks_the_mdts(bed, &["active_request_timeout"]))
+        .line(reconcile_command(bed, &["active_request_timeout"]))
         .line("settle_ms 0")
         .line("archive_id 1")
 }
 
-/// A copytool that knows nothing of the daemon and neither ends nor reports anything: what it was given times out. It shows
-/// that the MDTs' timeout has passed.
-fn idler<'bed>(bed: &'bed Testbed, gate: &Gate) -> Mover<'bed> {
+/// Starts a copytool that bypasses the daemon and never reports progress or completion. Its requests time
+/// out, which shows that the MDTs' timeout has passed.
+fn stalled_copytool<'bed>(bed: &'bed Testbed, gate: &Gate) -> Mover<'bed> {
     let mover = MoverSettings::new(bed, "idler", 3).without_library().archives(&[9]).behind(gate);
     let mover = mover.argument("--no-progress").start(bed);
-    bed.wait("it is registered", || bed.lustre().agents() == 2 * bed.mdts());
+    bed.wait("the stalled copytool is registered", || bed.lustre().agents() == 2 * bed.mdts());
     mover
 }
 
-fn times_out(bed: &Testbed, files: &FileSet<'_>) {
+fn wait_for_mdt_timeout(bed: &Testbed, files: &FileSet<'_>) {
     files.archive(&Request::archive(9));
-    bed.wait("the MDT gives up on what nobody keeps alive", || {
+    bed.wait("the MDT times out the request that gets no keepalives", || {
         let entries = files.entries();
         !entries.is_empty() && entries.iter().all(|entry| entry.status == Status::Cancelled)
     });
 }
 
-/// One request of each file and action has ended well, and only one.
+/// Asserts that exactly one request succeeded for each file and action.
 fn check_done_once(entries: &[Entry]) {
     let mut done: BTreeMap<(&str, &str), Vec<&Entry>> = BTreeMap::new();
     for entry in entries {
         done.entry((&entry.fid, &entry.action)).or_default().push(entry);
     }
-    for (what, entries) in done {
-        let well = entries.iter().filter(|entry| entry.status == Status::Succeeded).count();
-        assert_eq!(well, 1, "{what:?}: {entries:?}");
-        assert!(entries.iter().all(|entry| entry.accepted_ends <= 1), "{what:?}: {entries:?}");
+    for (file_and_action, entries) in done {
+        let succeeded = entries.iter().filter(|entry| entry.status == Status::Succeeded).count();
+        assert_eq!(succeeded, 1, "{file_and_action:?}: {entries:?}");
+        assert!(entries.iter().all(|entry| entry.accepted_ends <= 1), "{file_and_action:?}: {entries:?}");
     }
 }
 
-/// The pain of the C version: a request that waits longer than `active_request_timeout` is gone. A mover that never reports
-/// progress (phobos) is no different.
+/// With the C version, a request that is queued for longer than `active_request_timeout` is lost. So is a
+/// request on a mover that never reports progress, such as Phobos.
 #[test]
-fn what_waits_or_runs_for_long_is_not_timed_out() {
+fn long_queued_or_running_requests_do_not_time_out() {
     let bed = TestbedSettings::new("mdt-timeout").parameter("active_request_timeout=2").start();
-    let daemon = Daemon::start(&bed, &kept_alive(&bed).line("max_archive 2"));
+    let daemon = Daemon::start(&bed, &keepalive_settings(&bed).line("max_archive 2"));
     let gate = Gate::closed_for_all(&bed, "1");
-    let _idler = idler(&bed, &gate);
+    let _idler = stalled_copytool(&bed, &gate);
     let mover = MoverSettings::new(&bed, "agent_1", 1).behind(&gate).argument("--no-progress").start(&bed);
     daemon.wait_mover("agent_1");
     let files = FileSet::create(&bed, 0..10);
     files.archive(&Request::archive(1));
-    bed.wait("two run, eight wait", || count(&mover, "begun", "ARCHIVE") == 2);
+    bed.wait("two requests are running and eight are queued", || count(&mover, "begun", "ARCHIVE") == 2);
     for number in [20, 21] {
-        times_out(&bed, &FileSet::create(&bed, number..number + 1));
+        wait_for_mdt_timeout(&bed, &FileSet::create(&bed, number..number + 1));
     }
     for entry in files.entries() {
         assert_eq!(entry.status, Status::Started, "{entry:?}");
@@ -87,31 +88,31 @@ fn what_waits_or_runs_for_long_is_not_timed_out() {
     daemon.wait_known(0);
 }
 
-/// A restarting MDT evicts clients that do not recover in time, and always those on its own node: what they ask fails with
-/// EIO. The C version gives such an archive up.
+/// A restarting MDT evicts clients that do not recover in time, and always evicts those on its own node.
+/// Their calls fail with EIO. The C version abandons such an archive.
 #[test]
-fn what_a_restarting_mdt_cuts_off_is_done_nevertheless() {
+fn archives_interrupted_by_an_eviction_complete() {
     let bed = TestbedSettings::new("mdt-evicts").start();
-    let daemon = Daemon::start(&bed, &kept_alive(&bed));
+    let daemon = Daemon::start(&bed, &keepalive_settings(&bed));
     let gate = Gate::closed_for_all(&bed, "1");
     let mover = MoverSettings::new(&bed, "agent_1", 1).behind(&gate).argument("--no-progress").start(&bed);
     daemon.wait_mover("agent_1");
     let files = FileSet::create(&bed, 0..3);
     files.archive(&Request::archive(1));
-    bed.wait("they run", || count(&mover, "begun", "ARCHIVE") == 3);
+    bed.wait("the archives have begun", || count(&mover, "begun", "ARCHIVE") == 3);
     let client = bed.lustre().client();
     let calls = |name: &str| client.calls().unwrap().iter().filter(|call| call.name == name).count();
     for index in 0..2 {
         client.command(&Control::StopMdt { index }, &[]).unwrap();
     }
     gate.open();
-    bed.wait("the ends wait for their MDTs", || client.status().unwrap().blocked_calls >= 3);
+    bed.wait("the completions are blocked on their MDTs", || client.status().unwrap().blocked_calls >= 3);
     assert_eq!(calls("COPY_END"), 0);
     let clients = client.status().unwrap().clients;
     let mount = bed.mount(1).display().to_string();
     let uuid = &clients.iter().find(|client| client.mount.as_ref() == Some(&mount)).unwrap().uuid;
     client.command(&Control::Evict { uuid: uuid.clone(), mdt: None }, &[]).unwrap();
-    bed.wait("the mover hears of errors", || calls("COPY_END") >= 3);
+    bed.wait("the mover's completions have failed", || calls("COPY_END") >= 3);
     for index in 0..2 {
         client.command(&Control::StartMdt { index }, &[]).unwrap();
     }
@@ -119,9 +120,10 @@ fn what_a_restarting_mdt_cuts_off_is_done_nevertheless() {
     daemon.wait_known(0);
 }
 
-/// A user's cancel of what waits here comes through the pipe and ends both.
+/// A user's cancel of a queued request arrives through the kernel pipe. Both the request and the cancel are
+/// completed.
 #[test]
-fn a_user_cancels_what_waits() {
+fn user_cancels_queued_requests() {
     let bed = Testbed::start("mdt-cancel");
     let daemon = Daemon::start(&bed, &Settings::new());
     let files = FileSet::create(&bed, 0..6);
@@ -130,19 +132,19 @@ fn a_user_cancels_what_waits() {
     files.part(0..4).cancel();
     daemon.wait_known(2);
     let entries = files.part(0..4).wait_ended();
-    assert_eq!(entries.len(), 8, "four requests and their cancels: {entries:?}");
+    assert_eq!(entries.len(), 8, "expected four requests and their cancels: {entries:?}");
     let mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
     files.part(4..6).wait_archived();
     files.wait_ended();
     assert_eq!((files.archived(), count(&mover, "begun", "ARCHIVE")), (2, 2));
 }
 
-/// Both MDTs restart while archives, removes and restores wait, two of the restores with somebody who reads. Archives and
-/// removes are forgotten there, restores are sent again.
+/// Both MDTs restart while archives, removes and restores are queued; two of the restores have a blocked
+/// reader. The MDTs forget the archives and removes, and redeliver the restores.
 #[test]
-fn what_waited_while_mdts_restarted_is_done_once() {
+fn requests_queued_during_an_mdt_restart_run_once() {
     let bed = TestbedSettings::new("mdt-restart").parameter("active_request_timeout=20").start();
-    let daemon = Daemon::start(&bed, &kept_alive(&bed));
+    let daemon = Daemon::start(&bed, &keepalive_settings(&bed));
     let _mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
     daemon.wait_mover("agent_1");
     let old = FileSet::create(&bed, 0..12);
@@ -161,7 +163,7 @@ fn what_waited_while_mdts_restarted_is_done_once() {
     daemon.wait_known(18);
     bed.lustre().restart_mdt(0);
     bed.lustre().restart_mdt(1);
-    bed.wait("the MDTs have them again, with all of their data", || {
+    bed.wait("the archives are resubmitted with their complete data", || {
         let entries = new.entries();
         let again = entries.iter().filter(|entry| entry.status == Status::Started).count();
         again >= 12 && entries.iter().all(|entry| entry.data == b"tag=a long one")
@@ -169,7 +171,11 @@ fn what_waited_while_mdts_restarted_is_done_once() {
     daemon.wait_known(18);
     daemon.lock(0);
     for (number, reader) in (0..2).zip(readers) {
-        assert_eq!(reader.finish_text(), Ok(format!("foo.{number}\n")), "who waits gets the data");
+        assert_eq!(
+            reader.finish_text(),
+            Ok(format!("foo.{number}\n")),
+            "the blocked reader must get the data"
+        );
     }
     restored.wait_restored();
     removed.wait_removed();
@@ -179,11 +185,12 @@ fn what_waited_while_mdts_restarted_is_done_once() {
     check_done_once(&new.entries());
 }
 
-/// They restart while requests run: the movers' ends come to nothing, and the work is asked for again.
+/// The MDTs restart while requests are running. They reject the movers' completions, and the daemon resubmits
+/// the requests.
 #[test]
-fn what_ran_while_mdts_restarted_is_done_in_the_end() {
+fn requests_running_during_an_mdt_restart_complete() {
     let bed = TestbedSettings::new("mdt-running").parameter("active_request_timeout=20").start();
-    let daemon = Daemon::start(&bed, &kept_alive(&bed));
+    let daemon = Daemon::start(&bed, &keepalive_settings(&bed));
     let gate = Gate::open_for_all(&bed, "1");
     let mover = MoverSettings::new(&bed, "agent_1", 1).behind(&gate).start(&bed);
     daemon.wait_mover("agent_1");
@@ -201,69 +208,73 @@ fn what_ran_while_mdts_restarted_is_done_in_the_end() {
     removed.remove(&Request::default());
     new.archive(&Request::archive(1));
     let begun = |action| count(&mover, "begun", action);
-    bed.wait("all have begun", || (begun("RESTORE"), begun("REMOVE"), begun("ARCHIVE")) == (4, 4, 12));
+    bed.wait("all requests have begun", || {
+        (begun("RESTORE"), begun("REMOVE"), begun("ARCHIVE")) == (4, 4, 12)
+    });
     bed.lustre().restart_mdt(0);
     bed.lustre().restart_mdt(1);
     gate.open();
-    assert_eq!(reader.finish_text(), Ok("foo.0\n".to_owned()), "who waits gets the data");
+    assert_eq!(reader.finish_text(), Ok("foo.0\n".to_owned()), "the blocked reader must get the data");
     restored.wait_restored();
     new.wait_archived();
     daemon.wait_known(0);
     check_done_once(&restored.entries());
     check_done_once(&new.entries());
-    // The copies went with the first attempt: the daemon ends the second without a mover, and no file is called archived
-    // that has no copy, which a release would destroy.
+    // The first attempt deleted the copies, so the daemon completes the resubmitted removes without a mover.
+    // No file may stay marked as archived without a copy, because releasing it would destroy its data.
     assert_eq!(mover.copies(), restored.len() + new.len());
     assert_eq!(count(&mover, "begun", "REMOVE"), removed.len());
     removed.wait_removed();
     check_done_once(&removed.entries());
 }
 
-/// An MDT that is away blocks each call on it; the others' requests flow, and its own are there when it is back.
+/// Calls to an unavailable MDT block. Requests for other MDTs continue, and the MDT's own requests complete
+/// when it returns.
 #[test]
-fn an_mdt_that_is_away_blocks_nothing_else() {
+fn unavailable_mdt_does_not_block_other_mdts() {
     let bed = TestbedSettings::new("mdt-away").parameter("active_request_timeout=2").start();
-    let daemon = Daemon::start(&bed, &kept_alive(&bed));
+    let daemon = Daemon::start(&bed, &keepalive_settings(&bed));
     let away = FileSet::create(&bed, 0..20);
     let odd: Vec<FileSet<'_>> = (0..20).filter(|n| n % 2 == 1).map(|n| away.part(n..n + 1)).collect();
     odd.iter().for_each(|file| file.archive(&Request::archive(1)));
     daemon.wait_known(10);
     let client = bed.lustre().client();
     client.command(&Control::StopMdt { index: 1 }, &[]).unwrap();
-    bed.wait("keepalives wait for the MDT", || client.status().unwrap().blocked_calls >= 2);
+    bed.wait("keepalives are blocked on the MDT", || client.status().unwrap().blocked_calls >= 2);
     let _mover = MoverSettings::new(&bed, "agent_1", 1).argument("--threads").argument("64").start(&bed);
     for number in [30, 32, 34] {
         let file = FileSet::create(&bed, number..number + 1);
         file.archive(&Request::archive(1));
         file.wait_archived();
     }
-    assert!(client.status().unwrap().mdts.iter().any(|mdt| !mdt.up), "it still is away");
+    assert!(client.status().unwrap().mdts.iter().any(|mdt| !mdt.up), "the MDT must still be down");
     client.command(&Control::StartMdt { index: 1 }, &[]).unwrap();
     odd.iter().for_each(FileSet::wait_archived);
     daemon.wait_known(0);
     odd.iter().for_each(|file| check_done_once(&file.entries()));
 }
 
-/// A daemon that stands still does not read the pipe; killed then, it has lost what the MDTs handed over.
-fn lose(bed: &Testbed, daemon: &mut Daemon<'_>, files: &FileSet<'_>) {
+/// Makes the daemon lose archive requests: pauses it, so that the requests stay in the kernel pipe, and then
+/// kills it.
+fn lose_in_crash(bed: &Testbed, daemon: &mut Daemon<'_>, files: &FileSet<'_>) {
     daemon.signal(Signal::STOP);
     files.archive(&Request { archive_id: Some(1), data: b"tag=a".to_vec() });
-    bed.wait("the MDTs have handed them over", || {
+    bed.wait("the MDTs have sent the requests", || {
         let entries = files.entries();
         entries.len() == files.len() && entries.iter().all(|entry| entry.status == Status::Started)
     });
     daemon.kill();
 }
 
-/// What dies between the pipe and the store is found when the daemon starts again.
+/// Requests that a crash lost before they reached the store are adopted when the daemon restarts.
 #[test]
-fn what_a_crash_loses_between_pipe_and_store_is_found() {
+fn requests_lost_before_the_store_are_adopted() {
     let bed = Testbed::start("mdt-gap");
-    let lists = asks_the_mdts(&bed, &["active_requests"]);
+    let lists = reconcile_command(&bed, &["active_requests"]);
     let mut daemon =
         Daemon::start(&bed, &Settings::new().line(lists).line("settle_ms 0").line("reconcile_adopt all"));
     let files = FileSet::create(&bed, 0..40);
-    lose(&bed, &mut daemon, &files);
+    lose_in_crash(&bed, &mut daemon, &files);
     let _mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
     daemon.start_again();
     files.wait_archived();
@@ -272,13 +283,14 @@ fn what_a_crash_loses_between_pipe_and_store_is_found() {
     daemon.wait_known(0);
 }
 
-/// The same from a file of `hsm/actions`, once SIGHUP has told of it; and nothing comes of a listing that is cut off.
+/// Lost requests are also adopted from a saved `hsm/actions` listing that is configured through SIGHUP. A
+/// truncated listing is ignored.
 #[test]
-fn a_listing_in_a_file_is_taken_up_if_it_is_whole() {
+fn saved_listing_is_adopted_only_if_complete() {
     let bed = Testbed::start("mdt-file");
     let mut daemon = Daemon::start(&bed, &Settings::new());
     let files = FileSet::create(&bed, 0..40);
-    lose(&bed, &mut daemon, &files);
+    lose_in_crash(&bed, &mut daemon, &files);
     let _mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
     daemon.start_again();
     daemon.wait_mover("agent_1");
@@ -289,9 +301,9 @@ fn a_listing_in_a_file_is_taken_up_if_it_is_whole() {
     std::fs::write(&path, &listing[..listing.len() - 40]).unwrap();
     bed.configure(&settings);
     daemon.signal(Signal::HUP);
-    bed.wait("the daemon says why not", || daemon.log().contains("cut off"));
+    bed.wait("the daemon logs that the listing is truncated", || daemon.log().contains("cut off"));
 
-    // A command that fails has printed nothing that counts.
+    // The output of a command that fails is ignored.
     let failing = bed.directory().join("failing.sh");
     write_program(
         &failing,
@@ -302,7 +314,7 @@ fn a_listing_in_a_file_is_taken_up_if_it_is_whole() {
         &Settings::new().line("reconcile_adopt all").line(format!("reconcile_command {}", failing.display())),
     );
     daemon.signal(Signal::HUP);
-    bed.wait("it ran", || daemon.log().matches("exit status: 255").count() > 0);
+    bed.wait("the failing command has run", || daemon.log().matches("exit status: 255").count() > 0);
     assert_eq!(files.archived(), 0);
 
     bed.configure(&settings);

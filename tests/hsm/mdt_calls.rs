@@ -1,6 +1,7 @@
-//! What the daemon asks of MDTs, each ioctl as it makes it, answered by the embedded Lustre and judged by its ledger.
+//! The ioctls that the daemon sends to MDTs, run against the embedded Lustre and checked in its ledger.
 //!
-//! The ioctls reach the embedded Lustre through its preloaded library, so each test runs itself again with that.
+//! The ioctls reach the embedded Lustre through its preloaded library, so each test reruns itself with that
+//! library.
 
 use std::collections::VecDeque;
 use std::process::Command;
@@ -18,11 +19,12 @@ use harness::ledger::Status;
 use harness::{Control, FSNAME, FileSet, Programs, RELEASED, Request, TestDirectory, Testbed, patience};
 use lustreapi_sys::Fid;
 
-const CHILD: &str = "COORDINATOOL_TEST_PRELOADED";
+const PRELOADED_VARIABLE: &str = "COORDINATOOL_TEST_PRELOADED";
 
-/// Runs the current test again with the embedded Lustre's library. Returns whether this is already there.
+/// Returns true if the embedded Lustre's library is preloaded. Otherwise reruns the current test with it and
+/// returns false.
 fn preloaded() -> bool {
-    if std::env::var_os(CHILD).is_some() {
+    if std::env::var_os(PRELOADED_VARIABLE).is_some() {
         return true;
     }
     let test = &harness::current_test_name();
@@ -31,40 +33,40 @@ fn preloaded() -> bool {
     let status = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", test, "--nocapture"])
         .env("LD_PRELOAD", library)
-        .env(CHILD, "1")
+        .env(PRELOADED_VARIABLE, "1")
         .status()
         .unwrap();
     assert!(status.success(), "{test} with the library preloaded: {status}");
     false
 }
 
-/// What the daemon has of Lustre: a copytool that is registered and the calls.
-struct Side {
+/// The daemon's Lustre side: a registered copytool and the threads that make the calls.
+struct LustreSide {
     calls: Calls,
     copytool: Copytool,
-    told: Receiver<FromLustre>,
+    messages: Receiver<FromLustre>,
     items: VecDeque<ActionItem>,
     answers: Vec<FromLustre>,
 }
 
-impl Side {
+impl LustreSide {
     fn start(bed: &Testbed) -> Self {
-        let (send, told) = channel();
+        let (send, messages) = channel();
         let tell: Tell = Arc::new(move |message| drop(send.send(message)));
         let mount = CurrentMount::new(Mount::open(bed.mount(0), None).unwrap());
         let calls = Calls::start(mount.clone(), Arc::clone(&tell)).unwrap();
         let copytool = Copytool::start(mount, Vec::new(), tell).unwrap();
-        Self { calls, copytool, told, items: VecDeque::new(), answers: Vec::new() }
+        Self { calls, copytool, messages, items: VecDeque::new(), answers: Vec::new() }
     }
 
     fn take(&mut self) {
-        match self.told.recv_timeout(patience()).expect("Lustre says something") {
+        match self.messages.recv_timeout(patience()).expect("a message arrives from Lustre") {
             FromLustre::List(bytes) => self.items.extend(list::read(&bytes, FSNAME)),
             other => self.answers.push(other),
         }
     }
 
-    /// The next request that an MDT hands over.
+    /// Returns the next request that an MDT sends.
     fn item(&mut self) -> ActionItem {
         loop {
             if let Some(item) = self.items.pop_front() {
@@ -89,7 +91,7 @@ impl Side {
     }
 
     fn kept_alive(&mut self, wanted: RequestKey) -> i32 {
-        let is = |told: &FromLustre| matches!(told, FromLustre::Answered(LustreAnswer::KeptAlive { key, .. }) if *key == wanted);
+        let is = |message: &FromLustre| matches!(message, FromLustre::Answered(LustreAnswer::KeptAlive { key, .. }) if *key == wanted);
         match self.answer(is) {
             FromLustre::Answered(LustreAnswer::KeptAlive { errno, .. }) => errno,
             other => panic!("{other:?}"),
@@ -98,7 +100,7 @@ impl Side {
 
     fn state(&mut self, key: RequestKey) -> Result<FileState, i32> {
         self.calls.ask(LustreCall::State { key, number: 0 });
-        let is = |told: &FromLustre| matches!(told, FromLustre::Answered(LustreAnswer::State { key: other, .. }) if *other == key);
+        let is = |message: &FromLustre| matches!(message, FromLustre::Answered(LustreAnswer::State { key: other, .. }) if *other == key);
         match self.answer(is) {
             FromLustre::Answered(LustreAnswer::State { state, .. }) => state,
             other => panic!("{other:?}"),
@@ -107,7 +109,7 @@ impl Side {
 
     fn request(&mut self, item: &ActionItem) -> i32 {
         self.calls.ask(LustreCall::Request { item: Box::new(item.clone()), number: 0 });
-        let is = |told: &FromLustre| matches!(told, FromLustre::Answered(LustreAnswer::Requested { key, .. }) if *key == item.key());
+        let is = |message: &FromLustre| matches!(message, FromLustre::Answered(LustreAnswer::Requested { key, .. }) if *key == item.key());
         match self.answer(is) {
             FromLustre::Answered(LustreAnswer::Requested { errno, .. }) => errno,
             other => panic!("{other:?}"),
@@ -120,7 +122,7 @@ impl Side {
     }
 
     fn ended(&mut self, wanted: RequestKey) -> i32 {
-        let is = |told: &FromLustre| matches!(told, FromLustre::Ended { key, .. } if *key == wanted);
+        let is = |message: &FromLustre| matches!(message, FromLustre::Ended { key, .. } if *key == wanted);
         match self.answer(is) {
             FromLustre::Ended { errno, .. } => errno,
             other => panic!("{other:?}"),
@@ -128,14 +130,15 @@ impl Side {
     }
 }
 
-/// A request for a file that nobody asked for.
-fn invented(cookie: u64, fid: Fid) -> ActionItem {
+/// Returns an archive request that was never submitted to an MDT.
+fn unsubmitted_request(cookie: u64, fid: Fid) -> ActionItem {
     ActionItem::new(Action::Archive, fid, cookie, 0)
 }
 
-/// MDTs have heard that their lists arrived: only then does the time count, and a restart forget them.
+/// Waits until the MDTs have marked all requests as started. Only then does the timeout run, and only then
+/// does an MDT restart forget them.
 fn wait_started(bed: &Testbed) {
-    bed.wait("all are started at their MDTs", || {
+    bed.wait("all requests are started on their MDTs", || {
         bed.lustre().ledger().iter().all(|entry| entry.status == Status::Started)
     });
 }
@@ -145,12 +148,12 @@ fn fid_of(files: &FileSet<'_>) -> Fid {
 }
 
 #[test]
-fn a_keepalive_tells_what_the_mdt_knows() {
+fn keepalive_reports_the_request_state_on_the_mdt() {
     if !preloaded() {
         return;
     }
     let bed = Testbed::start("calls-alive");
-    let mut side = Side::start(&bed);
+    let mut side = LustreSide::start(&bed);
     let files = FileSet::create(&bed, 0..2);
     files.archive(&Request::data("tag=a"));
     let first = side.item();
@@ -159,7 +162,7 @@ fn a_keepalive_tells_what_the_mdt_knows() {
     let unknown = RequestKey { cookie: first.cookie + 1000, ..first.key() };
     assert_eq!(side.keep_alive(unknown), libc::ENOENT);
 
-    // A user cancels: the cancel comes through the pipe, and the keepalive tells it as well.
+    // A user's cancel arrives through the pipe, and the keepalive also reports it.
     files.part(0..1).cancel();
     let cancel = side.item();
     assert_eq!((cancel.action, cancel.fid), (Action::Cancel, fid_of(&files.part(0..1))));
@@ -169,18 +172,19 @@ fn a_keepalive_tells_what_the_mdt_knows() {
 
     bed.lustre().set_parameter("hsm_control", "shutdown");
     assert_eq!(side.keep_alive(second.key()), libc::EAGAIN);
-    assert_eq!(side.request(&invented(7, second.fid)), libc::EAGAIN);
+    assert_eq!(side.request(&unsubmitted_request(7, second.fid)), libc::EAGAIN);
 }
 
-/// What shows no progress for `active_request_timeout` is cancelled by the MDT; a keepalive is progress.
+/// The MDT cancels a request that shows no progress for `active_request_timeout`. A keepalive counts as
+/// progress.
 #[test]
-fn a_keepalive_begins_the_timeout_anew() {
+fn keepalive_restarts_the_timeout() {
     if !preloaded() {
         return;
     }
     let bed =
         harness::TestbedSettings::new("calls-timeout").parameter("active_request_timeout=10000").start();
-    let mut side = Side::start(&bed);
+    let mut side = LustreSide::start(&bed);
     let files = FileSet::create(&bed, 0..2);
     files.archive(&Request::default());
     let kept = side.item();
@@ -193,19 +197,19 @@ fn a_keepalive_begins_the_timeout_anew() {
         let fid = item.fid.file_name();
         bed.lustre().ledger().into_iter().find(|entry| entry.fid == fid).unwrap().status
     };
-    bed.wait("the one without a keepalive is cancelled", || status(&left) == Status::Cancelled);
+    bed.wait("the request without a keepalive is cancelled", || status(&left) == Status::Cancelled);
     assert_eq!(status(&kept), Status::Started);
     assert_eq!(side.keep_alive(kept.key()), 0);
     assert_eq!(side.keep_alive(left.key()), libc::ENOENT);
 }
 
 #[test]
-fn asking_for_the_state_of_a_released_file_does_not_restore_it() {
+fn querying_the_state_of_a_released_file_does_not_restore_it() {
     if !preloaded() {
         return;
     }
     let bed = Testbed::start("calls-state");
-    let mut side = Side::start(&bed);
+    let mut side = LustreSide::start(&bed);
     let files = FileSet::create(&bed, 0..1);
     let key = RequestKey { cookie: 1, fid: fid_of(&files) };
     assert_eq!(side.state(key), Ok(FileState::default()));
@@ -218,17 +222,17 @@ fn asking_for_the_state_of_a_released_file_does_not_restore_it() {
     let key = RequestKey { cookie: 2, fid: fid_of(&files) };
     let state = side.state(key).unwrap();
     assert!(state.is_released() && state.archive_id == 3, "{state:?}");
-    assert_eq!(files.states()[0] & RELEASED, RELEASED, "it still is");
-    assert!(files.entries().is_empty(), "nothing was asked for: {:?}", files.entries());
+    assert_eq!(files.states()[0] & RELEASED, RELEASED, "the file must still be released");
+    assert!(files.entries().is_empty(), "no request may have been submitted: {:?}", files.entries());
 }
 
 #[test]
-fn a_request_that_the_mdt_forgot_is_asked_for_again_with_all_its_data() {
+fn forgotten_request_is_resubmitted_with_all_its_data() {
     if !preloaded() {
         return;
     }
     let bed = Testbed::start("calls-request");
-    let mut side = Side::start(&bed);
+    let mut side = LustreSide::start(&bed);
     let files = FileSet::create(&bed, 0..1);
     let data = "x".repeat(1000);
     files.archive(&Request { archive_id: Some(5), data: data.clone().into_bytes() });
@@ -242,21 +246,22 @@ fn a_request_that_the_mdt_forgot_is_asked_for_again_with_all_its_data() {
     assert_eq!((new.fid, new.archive_id, new.action), (old.fid, 5, Action::Archive));
     assert_eq!(&*new.data, data.as_bytes());
 
-    // What cannot be done is said, not lost.
+    // A resubmission that fails returns an error.
     let long = ActionItem { data: vec![b'x'; 5000].into(), ..old.clone() };
     assert_eq!(side.request(&long), libc::E2BIG);
     std::fs::remove_file(files.path(0)).unwrap();
     assert_eq!(side.request(&ActionItem { cookie: 9, ..old }), libc::ENOENT);
 }
 
-/// Each call waits while its MDT is down: it must not keep calls on others waiting, nor a question an end.
+/// Calls block while their MDT is down. They must not delay calls to other MDTs, and a blocked query must not
+/// delay a completion.
 #[test]
-fn an_mdt_that_is_away_holds_up_no_other() {
+fn unavailable_mdt_does_not_block_calls_to_others() {
     if !preloaded() {
         return;
     }
     let bed = Testbed::start("calls-away");
-    let mut side = Side::start(&bed);
+    let mut side = LustreSide::start(&bed);
     let files = FileSet::create(&bed, 0..12);
     files.archive(&Request::default());
     let items: Vec<ActionItem> = (0..12).map(|_| side.item()).collect();
@@ -264,7 +269,7 @@ fn an_mdt_that_is_away_holds_up_no_other() {
     let (away, here): (Vec<_>, Vec<_>) = items.iter().partition(|item| on_second.contains(&item.fid));
     assert_eq!((away.len(), here.len()), (6, 6));
     wait_started(&bed);
-    // Both sequences are known; one that is new would have to be asked for.
+    // Cache the MDT of both FID sequences now; an unknown sequence would need a lookup.
     assert_eq!((side.keep_alive(away[0].key()), side.keep_alive(here[0].key())), (0, 0));
     bed.lustre().client().command(&Control::StopMdt { index: 1 }, &[]).unwrap();
     for item in &away[..3] {
@@ -272,31 +277,33 @@ fn an_mdt_that_is_away_holds_up_no_other() {
     }
     side.calls.ask(LustreCall::State { key: away[3].key(), number: 0 });
     side.calls.end((*away[4]).clone(), libc::ECANCELED);
-    bed.wait("three calls wait for the MDT", || bed.lustre().client().status().unwrap().blocked_calls == 3);
+    bed.wait("three calls are blocked on the MDT", || {
+        bed.lustre().client().status().unwrap().blocked_calls == 3
+    });
     for item in &here {
         assert_eq!(side.keep_alive(item.key()), 0);
     }
     assert!(side.state(here[0].key()).is_ok());
     assert_eq!(side.end(here[1], libc::EIO), 0);
-    assert!(side.answers.is_empty(), "nothing of the MDT that is away: {:?}", side.answers);
-    // It has lost what it knew, and answers everything that waited.
+    assert!(side.answers.is_empty(), "the stopped MDT must not have answered: {:?}", side.answers);
+    // The restarted MDT has forgotten its requests, and answers all blocked calls.
     bed.lustre().client().command(&Control::StartMdt { index: 1 }, &[]).unwrap();
     for item in &away[..3] {
         assert_eq!(side.kept_alive(item.key()), libc::ENOENT);
     }
     assert_eq!(side.ended(away[4].key()), libc::ENOENT);
-    let is = |told: &FromLustre| matches!(told, FromLustre::Answered(LustreAnswer::State { .. }));
+    let is = |message: &FromLustre| matches!(message, FromLustre::Answered(LustreAnswer::State { .. }));
     assert!(matches!(side.answer(is), FromLustre::Answered(LustreAnswer::State { state: Ok(_), .. })));
 }
 
-/// The mount goes away and comes back: calls go to the new one.
+/// After an unmount and remount, calls use the new mount.
 #[test]
-fn calls_outlive_the_mount() {
+fn calls_survive_a_remount() {
     if !preloaded() {
         return;
     }
     let bed = Testbed::start("calls-mount");
-    let mut side = Side::start(&bed);
+    let mut side = LustreSide::start(&bed);
     let files = FileSet::create(&bed, 0..1);
     files.archive(&Request::default());
     let item = side.item();
@@ -304,7 +311,7 @@ fn calls_outlive_the_mount() {
     let uuid =
         bed.lustre().client().status().unwrap().clients.into_iter().find(|c| c.registered).unwrap().uuid;
     bed.lustre().client().command(&Control::Unmount { uuid }, &[]).unwrap();
-    bed.wait("it is registered again", || bed.lustre().agents() == bed.mdts());
+    bed.wait("the copytool is registered again", || bed.lustre().agents() == bed.mdts());
     assert_eq!(side.keep_alive(item.key()), 0);
     assert_eq!(side.end(&item, libc::EIO), 0);
     let entries = files.wait_ended();

@@ -1,5 +1,5 @@
-//! The subcommands of `coordinatool-client`, used as an administrator uses them, on an embedded Lustre with unmodified
-//! copytools. Judged by the MDTs' ledger and by what the commands print.
+//! The administrator commands of the command line, on the embedded Lustre with unmodified copytools. The
+//! tests check the MDTs' ledger and the commands' output.
 
 use std::io::{Read, Write};
 use std::path::Path;
@@ -8,7 +8,7 @@ use std::process::{Command, Output, Stdio};
 use harness::ledger::{Entry, Status};
 use harness::{Daemon, FileSet, Gate, MoverSettings, Request, Settings, Step, Testbed, Value};
 
-/// What a command came to.
+/// The exit code and output of a command.
 struct Run {
     code: i32,
     out: String,
@@ -24,7 +24,7 @@ impl Run {
 fn command(bed: &Testbed, arguments: &[&str]) -> Command {
     let mut command = Command::new(bed.programs().path("coordinatool-client"));
     command.args(arguments).env("COORDINATOOL_CONF", bed.configuration());
-    // Paths become FIDs through ioctls.
+    // The client needs the embedded Lustre's ioctls to convert paths to FIDs.
     command.env("LD_PRELOAD", bed.liblustreapi()).env_remove("COORDINATOOL_API_SOCKET").env("TZ", "UTC");
     command
 }
@@ -41,8 +41,8 @@ fn client(bed: &Testbed, arguments: &[&str]) -> Run {
     read(command(bed, arguments).stdin(Stdio::null()).output().unwrap())
 }
 
-/// One that must succeed.
-fn good(bed: &Testbed, arguments: &[&str]) -> String {
+/// Runs the client, asserts that it succeeds, and returns its stdout.
+fn client_ok(bed: &Testbed, arguments: &[&str]) -> String {
     let run = client(bed, arguments);
     assert_eq!(run.code, 0, "{arguments:?}: {}{}", run.out, run.err);
     run.out
@@ -56,9 +56,10 @@ fn mover(bed: &Testbed, id: &str, mount: usize) -> MoverSettings {
     MoverSettings::new(bed, id, mount).own_archive(bed)
 }
 
-/// What waits says what for, by path and by FID; when that comes, it goes, and then says how it ended.
+/// `explain` shows why a request is queued, given a path or a FID. After the request has completed, it shows
+/// the outcome.
 #[test]
-fn explain_says_what_a_file_waits_for_and_how_it_ended() {
+fn explain_shows_the_wait_reason_and_the_outcome() {
     let bed = Testbed::start("explain");
     let daemon = Daemon::start(&bed, &Settings::new());
     let files = FileSet::create(&bed, 1..3);
@@ -66,25 +67,25 @@ fn explain_says_what_a_file_waits_for_and_how_it_ended() {
     daemon.wait_known(2);
     let path = files.path(1);
     let fid = files.fids()[0].clone();
-    let said = good(&bed, &["explain", text(&path)]);
+    let said = client_ok(&bed, &["explain", text(&path)]);
     assert!(said.contains("ARCHIVE for archive 2") && said.contains("queued"), "{said}");
     assert!(said.contains("no connected mover serves archive 2"), "{said}");
-    assert_eq!(said.replace(text(&path), "").trim(), good(&bed, &["explain", &fid]).trim());
-    let status = good(&bed, &["status"]);
+    assert_eq!(said.replace(text(&path), "").trim(), client_ok(&bed, &["explain", &fid]).trim());
+    let status = client_ok(&bed, &["status"]);
     assert!(status.contains("CRITICAL") && status.contains("no connected mover serves it"), "{status}");
 
-    // A mover of another archive helps nobody.
+    // A mover for another archive id does not change the reason.
     let _other = mover(&bed, "other", 1).archives(&[1]).start(&bed);
     daemon.wait_mover("other");
-    assert!(good(&bed, &["explain", text(&path)]).contains("no connected mover serves archive 2"));
+    assert!(client_ok(&bed, &["explain", text(&path)]).contains("no connected mover serves archive 2"));
     let gate = Gate::closed_for_all(&bed, "two");
     let _two = mover(&bed, "two", 2).archives(&[2]).behind(&gate).start(&bed);
-    bed.wait("the mover runs it", || {
-        good(&bed, &["explain", text(&path)]).contains("mover two has been running it")
+    bed.wait("the mover is running the request", || {
+        client_ok(&bed, &["explain", text(&path)]).contains("mover two has been running it")
     });
     gate.open();
     files.wait_archived();
-    let after = bed.wait_for("it is forgotten", || {
+    let after = bed.wait_for("the request has left the daemon", || {
         let run = client(&bed, &["explain", text(&path)]);
         (run.code == 3).then_some(run.out)
     });
@@ -95,7 +96,7 @@ fn explain_says_what_a_file_waits_for_and_how_it_ended() {
     let history = client(&bed, &["history", text(&path), "--json"]).json();
     assert_eq!((&history[0]["outcome"], &history[0]["status"]), (&"done".into(), &0.into()), "{history}");
     assert_eq!(history[0]["mover"], "two");
-    let told = good(&bed, &["history", "--mover", "two"]);
+    let told = client_ok(&bed, &["history", "--mover", "two"]);
     assert!(
         told.contains(&fid) && told.contains("(2 of at most 10000 remembered, in memory, since "),
         "{told}"
@@ -103,9 +104,10 @@ fn explain_says_what_a_file_waits_for_and_how_it_ended() {
     assert_eq!(client(&bed, &["history", "--failed"]).code, 3);
 }
 
-/// Months are in files, which are read without the daemon, packed or not.
+/// Long-term history is kept in record files, which the client reads without the daemon, whether or not they
+/// are compressed.
 #[test]
-fn what_ended_is_read_back_from_the_record() {
+fn completed_requests_are_read_from_the_record() {
     let bed = Testbed::start("record");
     let record = bed.directory().join("record");
     let settings = Settings::new().line(format!("record_dir {}", record.display())).line("history_size 0");
@@ -133,15 +135,15 @@ fn what_ended_is_read_back_from_the_record() {
     assert_eq!(all.len(), 8, "{all:?}");
     let archives = ended(&["--action", "archive", "-A", "1"]);
     assert!(archives.len() == 4 && archives.iter().all(|end| end["data"]["text"] == "tag=a"), "{archives:?}");
-    let of_file = good(&bed, &["history", text(&files.path(1)), "--since", "1h", "--action", "archive"]);
+    let of_file = client_ok(&bed, &["history", text(&files.path(1)), "--since", "1h", "--action", "archive"]);
     assert!(of_file.contains(&files.fids()[1]) && of_file.contains("(1 of 1 recorded in "), "{of_file}");
     assert_eq!(client(&bed, &["history", "--since", "1h", "--failed"]).code, 3);
     assert_eq!(client(&bed, &["history", "--until", "1d"]).code, 3);
 }
 
-/// A policy engine asks how much an archive still takes.
+/// A policy engine queries how many more requests an archive can accept.
 #[test]
-fn room_is_what_an_archive_still_takes() {
+fn capacity_shows_how_many_requests_an_archive_accepts() {
     let bed = Testbed::start("room");
     let daemon = Daemon::start(&bed, &Settings::new());
     let room = |most: &str| {
@@ -165,14 +167,16 @@ fn room_is_what_an_archive_still_takes() {
     files.wait_archived();
 }
 
-/// It was ended while it waited: not a success, and with the error that leaves the file as it is.
-fn ended_waiting(entry: &Entry) -> bool {
-    entry.status == Status::Failed && entry.errno() == 114
+/// Returns whether the request was cancelled while queued: it failed with EALREADY, which leaves the file's
+/// state unchanged.
+fn was_cancelled_while_queued(entry: &Entry) -> bool {
+    entry.status == Status::Failed && i32::from(entry.errno()) == libc::EALREADY
 }
 
-/// `cancel` ends requests at the MDT: what waits at once, what runs through its mover.
+/// `cancel` completes queued requests on the MDT immediately, and cancels running requests through their
+/// mover.
 #[test]
-fn cancel_ends_what_waits_and_what_runs() {
+fn cancel_handles_queued_and_running_requests() {
     let bed = Testbed::start("cancel");
     let daemon = Daemon::start(&bed, &Settings::three_at_a_time());
     let gate = Gate::closed_for_all(&bed, "all");
@@ -180,11 +184,11 @@ fn cancel_ends_what_waits_and_what_runs() {
     daemon.wait_mover("m1");
     let files = FileSet::create(&bed, 1..9);
     files.archive(&Request::data("tag=a"));
-    bed.wait("three run", || {
+    bed.wait("three requests are running", || {
         daemon.status()["running_archive"] == 3 && daemon.status()["pending_archive"] == 5
     });
 
-    // Nobody can be asked: nothing is done.
+    // Without a terminal for the confirmation, nothing is cancelled.
     let asked = client(&bed, &["cancel", "--hint", "tag=a"]);
     assert_eq!(asked.code, 2, "{}", asked.err);
     assert!(
@@ -198,9 +202,9 @@ fn cancel_ends_what_waits_and_what_runs() {
     assert_eq!(client(&bed, &["cancel", "--hint", "tag=b", "-y"]).code, 3);
     assert_eq!(client(&bed, &["cancel", "-y"]).code, 2);
 
-    // By path.
+    // Cancel one request by path.
     let waiting: Vec<Value> =
-        serde_json::Deserializer::from_str(&good(&bed, &["requests", "--state", "queued", "--json"]))
+        serde_json::Deserializer::from_str(&client_ok(&bed, &["requests", "--state", "queued", "--json"]))
             .into_iter()
             .map(Result::unwrap)
             .collect();
@@ -212,71 +216,75 @@ fn cancel_ends_what_waits_and_what_runs() {
         .position(|known| known.trim_matches(['[', ']']) == fid.trim_matches(['[', ']']))
         .unwrap();
     let path = files.paths()[at].clone();
-    good(&bed, &["cancel", text(&path), "-y", "--wait"]);
+    client_ok(&bed, &["cancel", text(&path), "-y", "--wait"]);
     let of_file = || {
         files
             .entries()
             .into_iter()
             .find(|entry| entry.action == "ARCHIVE" && format!("[{}]", entry.fid) == fid)
     };
-    bed.wait("it is cancelled at the MDT", || of_file().is_some_and(|entry| ended_waiting(&entry)));
+    bed.wait("the request is cancelled on the MDT", || {
+        of_file().is_some_and(|entry| was_cancelled_while_queued(&entry))
+    });
 
-    // All that is left; the mover acknowledges what it runs.
+    // Cancel all remaining requests. The mover acknowledges the cancels of its running requests.
     let wait = command(&bed, &["cancel", "--all", "-y", "--wait"])
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .spawn();
     let mut wait = wait.unwrap();
-    bed.wait("nothing waits", || daemon.status()["pending_archive"].is_null());
+    bed.wait("no request is queued", || daemon.status()["pending_archive"].is_null());
     let told = |step: &Step| step.action == "CANCEL" && step.step == "ended";
-    bed.wait("the mover has acknowledged", || mover.journal().iter().filter(|step| told(step)).count() == 3);
+    bed.wait("the mover has acknowledged the cancels", || {
+        mover.journal().iter().filter(|step| told(step)).count() == 3
+    });
     gate.open();
     assert!(wait.wait().unwrap().success());
     daemon.wait_known(0);
     let ended = files.wait_ended();
     let archives: Vec<&Entry> = ended.iter().filter(|entry| entry.action == "ARCHIVE").collect();
     assert!(archives.iter().all(|entry| entry.accepted_ends == 1), "{archives:?}");
-    // What ran was ended by its mover, which acknowledges cancels.
-    assert_eq!(archives.iter().filter(|entry| ended_waiting(entry)).count(), 5, "{archives:?}");
+    // The running requests were completed by their mover with ECANCELED.
+    assert_eq!(archives.iter().filter(|entry| was_cancelled_while_queued(entry)).count(), 5, "{archives:?}");
     assert_eq!(archives.iter().filter(|entry| entry.errno() == 125).count(), 3, "{archives:?}");
-    assert!(good(&bed, &["history", "-n", "20"]).matches("cancelled").count() >= 5);
+    assert!(client_ok(&bed, &["history", "-n", "20"]).matches("cancelled").count() >= 5);
 }
 
-/// What failed is tried again, and what comes of it is waited for.
+/// `retry --wait` resubmits failed requests and waits for their outcome.
 #[test]
-fn retry_waits_for_what_comes_of_it() {
+fn retry_waits_for_the_outcome() {
     let bed = Testbed::start("retry");
     let daemon = Daemon::start(&bed, &Settings::new());
     let bad = mover(&bed, "bad", 1).argument("--fail").argument("5").start(&bed);
     daemon.wait_mover("bad");
     let files = FileSet::create(&bed, 1..4);
     files.archive(&Request::data("tag=a"));
-    bed.wait("all have failed", || daemon.status()["done_archive"].as_u64() >= Some(3));
+    bed.wait("all requests have failed", || daemon.status()["done_archive"].as_u64() >= Some(3));
     assert_eq!(client(&bed, &["retry", "--hint", "tag=b", "--wait"]).code, 3);
-    // It is the only mover: they fail again.
+    // The failing mover is the only one, so the requests fail again.
     let run = client(&bed, &["retry", "--all", "--wait", "--json"]);
     let report = run.json();
     assert_eq!((run.code, &report["selected"], &report["ended"]), (1, &3.into(), &0.into()), "{report}");
     assert_eq!(report["failed"][0]["failures"], 2, "{report}");
-    let page = good(&bed, &["movers", "--json"]);
+    let page = client_ok(&bed, &["movers", "--json"]);
     let movers: Value = serde_json::from_str(&page).unwrap();
     assert_eq!(movers[0]["errors"], serde_json::json!([{"errno": 5, "count": 6}]), "{page}");
     drop(bad);
     let _good = mover(&bed, "good", 2).start(&bed);
     daemon.wait_mover("good");
-    good(&bed, &["drain", "bad"]);
-    let said = good(&bed, &["retry", "--all", "--wait"]);
+    client_ok(&bed, &["drain", "bad"]);
+    let said = client_ok(&bed, &["retry", "--all", "--wait"]);
     assert!(said.contains("asked for 3 requests again") && said.contains("3 requests ended well"), "{said}");
     files.wait_archived();
     assert_eq!(client(&bed, &["dead-letters"]).code, 3);
 }
 
-/// A limit of an operator holds over a restart, and is shown.
+/// A limit set by an operator survives a restart and appears in the output.
 #[test]
 fn a_mover_is_limited_by_an_operator() {
     let bed = Testbed::start("limit");
     let mut daemon = Daemon::start(&bed, &Settings::new());
-    assert!(good(&bed, &["limit", "m1", "2"]).contains("at most 2 requests"));
+    assert!(client_ok(&bed, &["limit", "m1", "2"]).contains("at most 2 requests"));
     daemon.wait_stored();
     daemon.crash_and_restart();
     let gate = Gate::closed_for_all(&bed, "all");
@@ -284,28 +292,28 @@ fn a_mover_is_limited_by_an_operator() {
     daemon.wait_mover("m1");
     let files = FileSet::create(&bed, 1..6);
     files.archive(&Request::default());
-    bed.wait("two run", || {
+    bed.wait("two requests are running", || {
         daemon.status()["running_archive"] == 2 && daemon.status()["pending_archive"] == 3
     });
-    let said = good(&bed, &["explain", &waiting_fid(&bed)]);
+    let said = client_ok(&bed, &["explain", &waiting_fid(&bed)]);
     assert!(said.contains("the limit of mover m1") && said.contains("is reached with 2 running"), "{said}");
-    assert!(good(&bed, &["movers"]).contains("at most 2 requests"));
-    good(&bed, &["limit", "m1", "off"]);
-    bed.wait("all run", || daemon.status()["running_archive"] == 5);
+    assert!(client_ok(&bed, &["movers"]).contains("at most 2 requests"));
+    client_ok(&bed, &["limit", "m1", "off"]);
+    bed.wait("all requests are running", || daemon.status()["running_archive"] == 5);
     gate.open();
     files.wait_archived();
     assert_eq!(client(&bed, &["limit", "m1", "some"]).code, 2);
 }
 
-/// Somebody follows from a terminal, and sees the life of a request.
+/// The events command prints each stage of a request.
 #[test]
-fn events_follow_what_happens() {
+fn events_command_prints_request_events() {
     let bed = Testbed::start("events");
     let daemon = Daemon::start(&bed, &Settings::new());
     let _mover = mover(&bed, "m1", 1).start(&bed);
     daemon.wait_mover("m1");
-    // The alert says that it follows.
-    good(&bed, &["drain", "other"]);
+    // Raise an alert; its line shows that the client has subscribed.
+    client_ok(&bed, &["drain", "other"]);
     let mut child =
         command(&bed, &["events", "-n", "4"]).stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
     let mut out = std::io::BufReader::new(child.stdout.take().unwrap());
@@ -326,9 +334,9 @@ fn events_follow_what_happens() {
     assert!(child.wait().unwrap().success());
 }
 
-/// On a terminal the question is asked, and only a yes cancels.
+/// On a terminal, `cancel` prompts for confirmation and proceeds only after a yes.
 #[test]
-fn cancel_asks_on_a_terminal() {
+fn cancel_prompts_on_a_terminal() {
     let bed = Testbed::start("ask");
     let daemon = Daemon::start(&bed, &Settings::new());
     let files = FileSet::create(&bed, 1..3);
@@ -343,7 +351,7 @@ fn cancel_asks_on_a_terminal() {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
-            .expect("`script` of util-linux");
+            .expect("`script` (util-linux) is installed");
         let mut out = script.stdout.take().unwrap();
         let mut seen = Vec::new();
         while !seen.ends_with(b"[y/N] ") {
@@ -364,9 +372,9 @@ fn cancel_asks_on_a_terminal() {
     daemon.wait_known(0);
 }
 
-/// A drained mover finishes what it has and gets nothing new, also after a crash of the daemon.
+/// A drained mover finishes its running requests and gets no new ones, even after a crash of the daemon.
 #[test]
-fn a_drained_mover_gets_nothing_new() {
+fn drained_mover_gets_no_new_requests() {
     let bed = Testbed::start("drain");
     let mut daemon = Daemon::start(&bed, &Settings::three_at_a_time());
     let gate = Gate::closed_for_all(&bed, "all");
@@ -374,32 +382,32 @@ fn a_drained_mover_gets_nothing_new() {
     daemon.wait_mover("m1");
     let files = FileSet::create(&bed, 1..6);
     files.archive(&Request::default());
-    bed.wait("three run", || daemon.status()["running_archive"] == 3);
-    assert!(good(&bed, &["drain", "m1"]).contains("it still runs 3 requests"));
-    // A slip of the pen is told.
-    assert!(good(&bed, &["drain", "m9"]).contains("m9 is not known now"));
+    bed.wait("three requests are running", || daemon.status()["running_archive"] == 3);
+    assert!(client_ok(&bed, &["drain", "m1"]).contains("it still runs 3 requests"));
+    // The output points out an unknown mover id, which may be a typo.
+    assert!(client_ok(&bed, &["drain", "m9"]).contains("m9 is not known now"));
     let mut wait =
         command(&bed, &["drain", "m1", "--wait"]).stdin(Stdio::null()).stdout(Stdio::null()).spawn().unwrap();
     daemon.wait_stored();
     daemon.crash_and_restart();
     daemon.wait_mover("m1");
     gate.open();
-    // It waited for the daemon as well.
+    // `--wait` also waits through the daemon's restart.
     assert!(wait.wait().unwrap().success());
-    bed.wait("three copies", || one.copies() == 3);
+    bed.wait("the mover has made three copies", || one.copies() == 3);
     let movers = client(&bed, &["movers", "--json"]).json();
     assert_eq!(movers[0]["drained"], true, "{movers}");
-    assert!(good(&bed, &["movers"]).contains("drained"));
-    let said = good(&bed, &["explain", &waiting_fid(&bed)]);
+    assert!(client_ok(&bed, &["movers"]).contains("drained"));
+    let said = client_ok(&bed, &["explain", &waiting_fid(&bed)]);
     assert!(said.contains("drained") || said.contains("m1 is drained"), "{said}");
-    assert!(good(&bed, &["status"]).contains("undrain m1"));
-    good(&bed, &["undrain", "m1"]);
+    assert!(client_ok(&bed, &["status"]).contains("undrain m1"));
+    client_ok(&bed, &["undrain", "m1"]);
     files.wait_archived();
     assert_eq!(one.copies(), 5);
 }
 
 fn waiting_fid(bed: &Testbed) -> String {
-    let line = good(bed, &["requests", "--state", "queued", "--json", "-n", "1"]);
+    let line = client_ok(bed, &["requests", "--state", "queued", "--json", "-n", "1"]);
     let request: Value = serde_json::from_str(&line).unwrap();
     request["fid"].as_str().unwrap().to_owned()
 }
@@ -411,51 +419,55 @@ fn top_movers_and_requests_are_tables_and_json() {
     let files = FileSet::create(&bed, 1..5);
     files.archive(&Request { archive_id: Some(3), data: b"tag=a".to_vec() });
     daemon.wait_known(4);
-    let top = good(&bed, &["top"]);
+    let top = client_ok(&bed, &["top"]);
     let line = top.lines().find(|line| line.starts_with("ARCHIVE 3")).unwrap_or_else(|| panic!("{top}"));
     assert_eq!(line.split_whitespace().nth(2), Some("4"), "{top}");
     assert_eq!(client(&bed, &["top", "--json"]).json()["classes"][0]["waiting"], 4);
     assert_eq!(client(&bed, &["movers"]).code, 3);
-    let requests = good(&bed, &["requests", "-A", "3"]);
+    let requests = client_ok(&bed, &["requests", "-A", "3"]);
     assert_eq!(requests.lines().count(), 5, "{requests}");
     assert!(files.fids().iter().all(|fid| requests.contains(fid)), "{requests}");
     assert_eq!(client(&bed, &["requests", "-A", "4"]).code, 3);
     assert_eq!(client(&bed, &["status", "--json"]).json()["queued"]["archive"], 4);
 }
 
-/// What is wrong is said, with what to do.
+/// Each usage error names the problem and the fix.
 #[test]
-fn mistakes_are_explained() {
+fn usage_errors_are_explained() {
     let bed = Testbed::start("mistakes");
     let daemon = Daemon::start(&bed, &Settings::new());
-    let says = |arguments: &[&str], code: i32, text: &str| {
+    let assert_error = |arguments: &[&str], code: i32, text: &str| {
         let run = client(&bed, arguments);
         assert_eq!(run.code, code, "{arguments:?}: {}{}", run.out, run.err);
         assert!(run.err.contains(text), "{arguments:?}: {}", run.err);
     };
-    says(&["explain", "[0x200000401:0x1]"], 2, "FID");
-    says(&["explain", "/etc/passwd"], 1, "is not in a Lustre file system");
-    says(&["explain", "/no/such/file"], 1, "No such file");
-    says(&["release", "m9"], 1, "m9");
-    says(&["retry"], 2, "retry what?");
-    says(&["explain"], 2, "Usage");
-    says(&["status", "--socket", "/no/such.sock"], 1, "no coordinatool daemon listens on /no/such.sock");
-    says(&["status", "--fs", "nosuchfs"], 1, "no daemon of the file system `nosuchfs`");
-    says(&["-v", "status"], 1, "a subcommand comes first");
+    assert_error(&["explain", "[0x200000401:0x1]"], 2, "FID");
+    assert_error(&["explain", "/etc/passwd"], 1, "is not in a Lustre file system");
+    assert_error(&["explain", "/no/such/file"], 1, "No such file");
+    assert_error(&["release", "m9"], 1, "m9");
+    assert_error(&["retry"], 2, "retry what?");
+    assert_error(&["explain"], 2, "Usage");
+    assert_error(
+        &["status", "--socket", "/no/such.sock"],
+        1,
+        "no coordinatool daemon listens on /no/such.sock",
+    );
+    assert_error(&["status", "--fs", "nosuchfs"], 1, "no daemon of the file system `nosuchfs`");
+    assert_error(&["-v", "status"], 1, "a subcommand comes first");
     drop(daemon);
-    says(&["status"], 1, "no coordinatool daemon listens on");
+    assert_error(&["status"], 1, "no coordinatool daemon listens on");
 }
 
-/// What the daemon lost between the kernel's pipe and its store comes back from a listing.
+/// Requests that the daemon lost between the kernel pipe and its store are adopted from a listing.
 #[test]
-fn reconcile_takes_a_listing() {
+fn reconcile_adopts_requests_from_a_listing() {
     let bed = Testbed::start("reconcile");
     let mut daemon =
         Daemon::start_with(&bed, &Settings::new().line("reconcile_adopt all"), &["--store", "none"]);
     let files = FileSet::create(&bed, 1..7);
     files.archive(&Request::data("tag=a"));
     daemon.wait_known(6);
-    // It keeps nothing.
+    // With `--store none`, the restart loses all requests.
     daemon.crash_and_restart();
     let listing: String = (0..bed.mdts()).map(|mdt| bed.lustre().active_requests(mdt)).collect();
     let feed = |text: &str, more: &[&str]| {
@@ -469,7 +481,7 @@ fn reconcile_takes_a_listing() {
         let _ = child.stdin.take().unwrap().write_all(text.as_bytes());
         read(child.wait_with_output().unwrap())
     };
-    // Cut off: nothing comes of it.
+    // A truncated listing is rejected, and nothing is adopted.
     let cut = feed(&listing[..listing.rfind("archive#").unwrap()], &[]);
     assert_eq!(cut.code, 1, "{}{}", cut.out, cut.err);
     assert!(cut.err.contains("cut off"), "{}", cut.err);
@@ -489,11 +501,11 @@ fn reconcile_takes_a_listing() {
     files.check_each_done_once("ARCHIVE");
 }
 
-/// Nothing that was there for C is taken: an option of C's still is what it was, and help lists all.
+/// The help lists the subcommands and the C-compatible options, and the completion script is valid bash.
 #[test]
-fn help_lists_everything_and_completion_knows_it() {
+fn help_lists_all_commands_and_completion_is_valid() {
     let bed = Testbed::start("help");
-    let help = good(&bed, &["help"]);
+    let help = client_ok(&bed, &["help"]);
     for word in [
         "explain",
         "history",
@@ -509,11 +521,11 @@ fn help_lists_everything_and_completion_knows_it() {
     ] {
         assert!(help.contains(word), "{word}: {help}");
     }
-    let script = good(&bed, &["completion", "bash"]);
+    let script = client_ok(&bed, &["completion", "bash"]);
     let syntax = Command::new("bash").arg("-nc").arg(&script).output().unwrap();
     assert!(syntax.status.success(), "{}", String::from_utf8_lossy(&syntax.stderr));
     assert!(
-        good(&bed, &["cancel", "--help"]).contains("Exit codes")
-            || good(&bed, &["explain", "--help"]).contains("FID")
+        client_ok(&bed, &["cancel", "--help"]).contains("Exit codes")
+            || client_ok(&bed, &["explain", "--help"]).contains("FID")
     );
 }

@@ -1,4 +1,5 @@
-//! The registration at Lustre: it belongs to the client mount and not to the daemon, and MDTs forget it without a word.
+//! The copytool registration with Lustre. It belongs to the client mount, not to the daemon, and MDTs can
+//! drop it without notice.
 
 use std::process::Command;
 
@@ -8,88 +9,96 @@ fn agents_of(bed: &Testbed, archive: &str) -> usize {
     bed.lustre().parameter_text("hsm.agents").matches(&format!("archive_id={archive} ")).count()
 }
 
-fn served(bed: &Testbed, archive: u32, number: u32) {
+fn check_archive_works(bed: &Testbed, archive: u32, number: u32) {
     let files = FileSet::create(bed, number * 4..number * 4 + 4);
     files.archive(&Request::archive(archive));
     files.wait_archived();
 }
 
-/// An MDT keeps the archives of the first copytool of a mount, and says that the second one is registered: nothing would come
-/// for archive 2.
+/// An MDT keeps the archive ids of a mount's first copytool, yet reports success to a second one. Unless the
+/// daemon ends the stale registration, it gets no requests for archive 2.
 #[test]
-fn a_daemon_that_was_killed_leaves_none_of_its_archives() {
+fn stale_registration_of_a_killed_daemon_is_replaced() {
     let bed = TestbedSettings::new("registration-killed").released().start();
     let mut daemon = Daemon::start(&bed, &Settings::new().line("archive_id 1"));
     assert_eq!(agents_of(&bed, "1"), bed.mdts());
     daemon.kill();
-    assert_eq!(agents_of(&bed, "1"), bed.mdts(), "nobody has told the MDTs");
+    assert_eq!(agents_of(&bed, "1"), bed.mdts(), "the MDTs must still have the stale registration");
     bed.configure(&Settings::new().line("archive_id 2"));
     daemon.start_again();
-    bed.wait("registered for archive 2 only", || agents_of(&bed, "2") == bed.mdts());
+    bed.wait("the daemon is registered for archive 2 only", || agents_of(&bed, "2") == bed.mdts());
     let _mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
-    served(&bed, 2, 0);
+    check_archive_works(&bed, 2, 0);
 }
 
-/// `hsm_control=shutdown` makes an MDT forget its copytools, and `enabled` does not bring them back.
+/// `hsm_control=shutdown` makes an MDT drop its copytools, and `enabled` does not restore them.
 #[test]
-fn a_coordinator_that_was_stopped_gives_work_again() {
+fn daemon_registers_again_after_an_mdt_coordinator_restart() {
     let bed = Testbed::start("registration-shutdown");
     let daemon = Daemon::start(&bed, &Settings::new());
     let _mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
-    served(&bed, 1, 0);
+    check_archive_works(&bed, 1, 0);
     let control = |value: &str| {
         let mdt = format!("mdt.{}-MDT0001.hsm_control", harness::FSNAME);
         bed.lustre().client().set_param(&mdt, value).unwrap();
     };
     control("shutdown");
-    bed.wait("the daemon notices", || daemon.log().contains("the HSM coordinator of MDT 1 is stopped"));
-    assert_eq!(bed.lustre().agents(), 1, "the other MDT must not lose it");
+    bed.wait("the daemon logs that the MDT's coordinator is stopped", || {
+        daemon.log().contains("the HSM coordinator of MDT 1 is stopped")
+    });
+    assert_eq!(bed.lustre().agents(), 1, "the other MDT must keep the registration");
     let status = status_text(&bed);
     assert!(
         status.contains("CRITICAL") && status.contains("-P mdt.testfs0-MDT0001.hsm_control=enabled"),
         "{status}"
     );
     control("enabled");
-    bed.wait("both have it again", || bed.lustre().agents() == 2);
-    served(&bed, 1, 1);
+    bed.wait("the daemon is registered with both MDTs again", || bed.lustre().agents() == 2);
+    check_archive_works(&bed, 1, 1);
 }
 
-/// As above with a daemon that starts meanwhile: movers are served, and the rest comes later.
+/// The daemon starts while the MDTs' coordinators are stopped. It accepts movers, and registers once the
+/// coordinators are enabled.
 #[test]
-fn a_coordinator_that_is_stopped_is_waited_for() {
+fn daemon_waits_for_a_stopped_mdt_coordinator() {
     let bed = Testbed::start("registration-stopped");
     let control = |value: &str| bed.lustre().client().set_param("mdt.*.hsm_control", value).unwrap();
     control("shutdown");
     bed.configure(&Settings::new());
     let daemon = Daemon::start_without_waiting(&bed, &[]);
-    bed.wait("it waits", || daemon.log().contains("set mdt.*.hsm_control to enabled"));
+    bed.wait("the daemon logs that it waits for the MDTs' coordinators", || {
+        daemon.log().contains("set mdt.*.hsm_control to enabled")
+    });
     bed.wait("status has an alert", || status_text(&bed).contains("the daemon is not registered"));
     let _mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
     control("enabled");
-    served(&bed, 1, 0);
+    check_archive_works(&bed, 1, 0);
 }
 
-/// In the next version of Lustre, closing a root through which a copytool registered ends all registrations of the mount. A
-/// daemon that closes its own after it has registered again does that to itself, for ever.
+/// In the upcoming Lustre version, closing the root descriptor through which a copytool registered ends all
+/// registrations of that mount. A daemon that closed its old descriptor after registering again would
+/// unregister itself in an endless loop.
 #[test]
-fn a_copytool_that_leaves_takes_the_registration_along_once() {
+fn daemon_registers_again_once_after_another_copytool_exits() {
     for released in [true, false] {
         let settings = TestbedSettings::new(&format!("registration-stray-{released}"));
         let bed = if released { settings.released() } else { settings }.start();
         let daemon = Daemon::start(&bed, &Settings::new());
         let mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
         let mut stray = MoverSettings::new(&bed, "stray", 0).without_library().archives(&[9]).start(&bed);
-        bed.wait("it is registered", || has_registered(&bed, 2));
-        assert_eq!(bed.lustre().agents(), bed.mdts(), "the MDTs know one of each mount");
-        served(&bed, 1, 0);
+        bed.wait("the second copytool has registered", || has_registered(&bed, 2));
+        assert_eq!(bed.lustre().agents(), bed.mdts(), "each MDT must list one copytool per mount");
+        check_archive_works(&bed, 1, 0);
         stray.kill();
         if !released {
             let again = || daemon.log().matches("Registered lustre copytool again").count();
-            bed.wait("it registers again", || again() >= 1 && bed.lustre().agents() == bed.mdts());
-            served(&bed, 1, 1);
+            bed.wait("the daemon has registered again", || {
+                again() >= 1 && bed.lustre().agents() == bed.mdts()
+            });
+            check_archive_works(&bed, 1, 1);
             assert_eq!(again(), 1, "{}", daemon.log());
         }
-        served(&bed, 1, 2);
+        check_archive_works(&bed, 1, 2);
         drop(mover);
     }
 }
@@ -99,13 +108,13 @@ fn has_registered(bed: &Testbed, at_least: usize) -> bool {
     calls.iter().filter(|call| call.name == "CT_START" && call.result == 0).count() >= at_least
 }
 
-/// The alerts of the test bed's daemon, as `status` prints them.
+/// Returns the output of the status command, which includes the daemon's alerts.
 fn status_text(bed: &Testbed) -> String {
     String::from_utf8_lossy(&bed.client(&["status"], "").stdout).into_owned()
 }
 
-/// The coordinator is stopped and started again between two probes, so nothing shows that the registration is gone. MDT 1
-/// has no directory that could be probed, and the client's table of MDTs is larger than their number.
+/// The MDTs' coordinators restart between two probes, so no error reveals that the registration is gone. MDT
+/// 1 has no directory to probe, and the client's MDT table has more slots than there are MDTs.
 #[test]
 fn a_registration_that_was_dropped_silently_is_renewed() {
     let bed = TestbedSettings::new("registration-silent").released().start();
@@ -116,7 +125,7 @@ fn a_registration_that_was_dropped_silently_is_renewed() {
     }
     assert_eq!(bed.lustre().agents(), 0);
     bed.wait("the registration is renewed", || bed.lustre().agents() == 2);
-    served(&bed, 1, 0);
+    check_archive_works(&bed, 1, 0);
 }
 
 #[test]
@@ -130,10 +139,10 @@ fn a_listing_without_a_copytool_raises_an_alert_until_the_registration_is_renewe
     let status = status_text(&bed);
     assert!(status.contains("no copytool is registered at") || bed.lustre().agents() == 2, "{status}");
     bed.wait("the registration is renewed", || bed.lustre().agents() == 2);
-    bed.wait("the alert ends", || status_text(&bed).contains("nothing needs attention"));
+    bed.wait("the alert is cleared", || status_text(&bed).contains("nothing needs attention"));
 }
 
-/// A daemon on the test bed's mount number 2, with its own address and store.
+/// Starts a second daemon on the test bed's mount 2, with its own address and store.
 fn other_daemon(bed: &Testbed, lines: &str) -> Process {
     let directory = bed.directory().join("other");
     std::fs::create_dir_all(&directory).unwrap();
@@ -168,10 +177,10 @@ fn a_second_daemon_is_refused_and_both_name_the_other() {
     let status = status_text(&bed);
     assert!(status.contains(&format!("(pid {second_pid}) tried to serve")), "{status}");
     let _mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
-    served(&bed, 1, 0);
+    check_archive_works(&bed, 1, 0);
 }
 
-/// Sites run one C coordinatool for each archive.
+/// Some sites run one C coordinatool per archive id.
 #[test]
 fn daemons_for_different_archives_run_side_by_side() {
     let bed = Testbed::start("second-disjoint");
@@ -205,6 +214,6 @@ fn a_daemon_that_was_replaced_stops() {
     first.signal(rustix::process::Signal::CONT);
     assert_eq!(first.wait_end().code(), Some(1));
     assert!(first.log().contains(&format!("(pid {}) has taken over", second.id())), "{}", first.log());
-    assert_eq!(agents_of(&bed, "ANY"), 0, "the replaced daemon ends its registration");
+    assert_eq!(agents_of(&bed, "ANY"), 0, "the replaced daemon must end its registration");
     assert!(second.is_running());
 }

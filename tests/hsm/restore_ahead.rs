@@ -1,8 +1,9 @@
-//! Files that belong together come back when some of them are read. Real processes on the embedded Lustre.
+//! Restore-ahead: reading some files of a group restores the others. The tests use real processes on the
+//! embedded Lustre.
 
 use harness::{Daemon, FileSet, MoverSettings, RELEASED, Request, Settings, Testbed};
 
-/// The embedded Lustre is as full as the disk that it is on.
+/// Disables the fill limit, because the embedded Lustre reports the usage of the host's disk.
 fn settings(grouping: &str) -> Settings {
     Settings::new().line(format!("restore_ahead {grouping}")).line("restore_ahead_full 100")
 }
@@ -18,32 +19,36 @@ fn read(files: &FileSet<'_>, numbers: &[u32]) {
     numbers.iter().for_each(|number| files.part(*number..number + 1).restore(&Request::default()));
 }
 
-/// Waits until these files are back; no others may have been asked for.
+/// Waits until the `wanted` files are restored, and asserts that no other file was requested.
 fn wait_for_exactly(bed: &Testbed, files: &FileSet<'_>, wanted: &[usize]) {
-    bed.wait("they are back", || {
+    bed.wait("the expected files are restored", || {
         let states = files.states();
         wanted.iter().all(|number| states[*number] & RELEASED == 0)
     });
-    assert_eq!(files.entries().len(), files.len() + wanted.len(), "one archive of each, and these restores");
+    assert_eq!(
+        files.entries().len(),
+        files.len() + wanted.len(),
+        "expected one archive per file, plus the wanted restores"
+    );
 }
 
-/// Files with even numbers are in one directory, the others in another.
+/// Even-numbered files are in one directory, and odd-numbered files in another.
 #[test]
-fn a_directory_comes_back_at_its_pace() {
+fn directory_is_restored_ahead_at_the_configured_pace() {
     let bed = Testbed::start("ahead-directory");
     let _daemon = Daemon::start(&bed, &settings("directory").line("restore_ahead_requests 2"));
     let _mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
     let files = FileSet::create(&bed, 0..10);
     release(&files, "");
     assert!(bed.client(&["--lock"], "").status.success());
-    // Who passes data has asked for what is needed.
+    // A restore with request data is explicit and does not trigger restore-ahead.
     files.part(3..4).restore(&Request::data("job=7"));
     read(&files, &[1, 2, 4]);
     let ahead = || -> Vec<String> {
         let entries = files.entries().into_iter();
         entries.filter(|entry| entry.data.starts_with(b"ahead=1")).map(|entry| entry.fid).collect()
     };
-    bed.wait("the next two are requested", || ahead().len() >= 2);
+    bed.wait("the next two files are requested", || ahead().len() >= 2);
     assert_eq!(ahead(), [files.fids()[6].clone(), files.fids()[8].clone()]);
     assert!(bed.client(&["--unlock"], "").status.success());
     wait_for_exactly(&bed, &files, &[0, 1, 2, 3, 4, 6, 8]);
@@ -63,13 +68,14 @@ fn the_restore_command_does_not_count_as_a_read() {
         "",
     );
     assert!(output.status.success(), "{output:?}");
-    // Reads in the other directory come later, so file 4 would be requested before file 5 is back.
+    // The reads in the other directory come later, so a wrong request for file 4 would appear before file 5
+    // is restored.
     read(&files, &[1, 3]);
     wait_for_exactly(&bed, &files, &[0, 1, 2, 3, 5]);
 }
 
 #[test]
-fn what_was_archived_with_one_hint_comes_back_after_a_restart() {
+fn files_with_the_same_hint_are_restored_ahead_after_a_restart() {
     let bed = Testbed::start("ahead-hint");
     let index = bed.directory().join("hints");
     let settings = settings(&format!("hint tag {}", index.display()));
@@ -85,11 +91,11 @@ fn what_was_archived_with_one_hint_comes_back_after_a_restart() {
 }
 
 #[test]
-fn a_program_says_what_is_on_the_tape() {
+fn command_lists_the_files_to_restore_ahead() {
     let bed = Testbed::start("ahead-tape");
     let files = FileSet::create(&bed, 0..6);
     let program = bed.directory().join("tapes");
-    // The catalogue has a file that is deleted by now.
+    // The tape catalog includes a file that has since been deleted.
     let tape = format!("[0x200000402:0x999:0x0]\n{}", files.fids()[1..5].join("\n"));
     let script = format!("#!/bin/sh\ncase $* in\nset*) echo T1 ;;\n'files T1') echo '{tape}' ;;\nesac\n");
     harness::write_program(&program, &script);

@@ -1,5 +1,5 @@
-//! Restores that a locator places, with real processes on the embedded Lustre: a program, a web server, and a library that
-//! stands in for phobos. Judged by the order in which copytools get them.
+//! Placement of restores by a locator: a command, a web server or a mock Phobos library. The tests use real
+//! processes on the embedded Lustre and check the order in which copytools receive the restores.
 
 use std::fmt::Write as _;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -9,19 +9,19 @@ use std::process::Command;
 
 use harness::{Daemon, FileSet, Mover, MoverSettings, Request, Settings, Testbed, write_program};
 
-/// The numbers of the restored files in the order in which the copytool got them.
+/// Returns the file numbers in the order in which the copytool received their restores.
 fn restored(mover: &Mover<'_>, files: &FileSet<'_>) -> Vec<usize> {
     let fids = files.fids();
     let number = |fid: &str| {
         let same = |of: &String| of.trim_matches(['[', ']']) == fid.trim_matches(['[', ']']);
-        fids.iter().position(same).expect("a file of the test")
+        fids.iter().position(same).expect("the FID belongs to a test file")
     };
     let journal = mover.journal();
     let received = journal.iter().filter(|step| step.step == "received" && step.action == "RESTORE");
     received.map(|step| number(&step.fid)).collect()
 }
 
-/// How many answers of the locator the daemon's log tells of.
+/// Returns the number of located requests that the daemon has logged.
 fn located(daemon: &Daemon<'_>) -> usize {
     let log = daemon.log();
     let counts = log.lines().filter(|line| line.contains(" located "));
@@ -38,7 +38,7 @@ fn prepare<'bed>(bed: &'bed Testbed, daemon: &Daemon<'_>, count: u32) -> FileSet
     files
 }
 
-fn ask(daemon: &Daemon<'_>, files: &FileSet<'_>) {
+fn request_restores(daemon: &Daemon<'_>, files: &FileSet<'_>) {
     files.restore(&Request::default());
     daemon.wait_known(files.len() as u64);
 }
@@ -47,7 +47,8 @@ fn settings() -> Settings {
     Settings::new().line("max_restore 1").line("tape_wait_ms 0")
 }
 
-/// Reads where files lie from a table, as a site's script would.
+/// Writes a locator script that looks up files in a table, as a site's script would. Returns the paths of the
+/// script and the table.
 fn table_program(bed: &Testbed) -> (PathBuf, PathBuf) {
     let table = bed.directory().join("table");
     let program = bed.directory().join("locate");
@@ -67,7 +68,7 @@ fn write_table(table: &Path, files: &FileSet<'_>, place: impl Fn(usize) -> Strin
     std::fs::write(table, text).unwrap();
 }
 
-/// Two tapes, two movers: each gets one tape, from its begin to its end.
+/// With two tapes and two movers, each mover reads one tape from start to end.
 #[test]
 fn tapes_are_read_in_order_by_one_mover_each() {
     let bed = Testbed::start("tape-command");
@@ -77,26 +78,29 @@ fn tapes_are_read_in_order_by_one_mover_each() {
         .map(|number| MoverSettings::new(&bed, &format!("agent_{number}"), number + 1).start(&bed))
         .collect();
     let files = prepare(&bed, &daemon, 12);
-    // Even numbers on one tape, odd ones on the other, the last first.
+    // Even-numbered files are on one tape and odd-numbered files on the other, in reverse order.
     write_table(&table, &files, |number| format!("T{} - {}", number % 2, 100 - number));
-    ask(&daemon, &files);
+    request_restores(&daemon, &files);
     for number in 0..2 {
         daemon.wait_mover(&format!("agent_{number}"));
     }
-    bed.wait("all are located", || located(&daemon) >= 12);
+    bed.wait("all restores are located", || located(&daemon) >= 12);
     daemon.lock(0);
     files.wait_restored();
     let orders: Vec<Vec<usize>> = movers.iter().map(|mover| restored(mover, &files)).collect();
     for order in &orders {
         assert_eq!(order.len(), 6, "{orders:?}");
-        assert!(order.iter().all(|number| number % 2 == order[0] % 2), "one tape each: {orders:?}");
-        assert!(order.is_sorted_by(|a, b| a > b), "in the order of the tape: {orders:?}");
+        assert!(
+            order.iter().all(|number| number % 2 == order[0] % 2),
+            "each mover must read one tape: {orders:?}"
+        );
+        assert!(order.is_sorted_by(|a, b| a > b), "restores must be in tape order: {orders:?}");
     }
 }
 
-/// A program that hangs or fails does not keep restores from being done.
+/// A locator that hangs or fails does not block restores.
 #[test]
-fn a_locator_that_fails_keeps_nobody_waiting() {
+fn failing_locator_does_not_block_restores() {
     for (name, script) in [("hangs", "sleep 1000"), ("fails", "exit 1"), ("babbles", "echo what?")] {
         let bed = Testbed::start(&format!("tape-{name}"));
         let program = bed.directory().join("locate");
@@ -113,7 +117,7 @@ fn a_locator_that_fails_keeps_nobody_waiting() {
     }
 }
 
-/// Answers POSTs from a table until it is dropped.
+/// Starts a web server that answers locator requests from `table`, and returns its URL.
 fn serve(table: PathBuf) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/locate", listener.local_addr().unwrap());
@@ -150,9 +154,9 @@ fn serve(table: PathBuf) -> String {
     url
 }
 
-/// The host that a web server names gets the restore.
+/// A restore goes to the host that the web server returns.
 #[test]
-fn a_web_server_says_which_host() {
+fn http_locator_selects_the_host() {
     let bed = Testbed::start("tape-http");
     let table = bed.directory().join("table");
     let url = serve(table.clone());
@@ -173,7 +177,8 @@ fn a_web_server_says_which_host() {
     assert_eq!((sorted(&movers[0]), sorted(&movers[1])), (vec![0, 1, 2, 3, 4], vec![5]));
 }
 
-/// A library with the functions of `libphobos_store`: an object `HOST/...` is on that host, `crash/...` ends the process.
+/// Builds a mock `libphobos_store`. It locates an object named `HOST/...` on that host, and aborts the
+/// process for `crash/...`.
 fn build_phobos(bed: &Testbed, copies: bool) -> PathBuf {
     let source = bed.directory().join("phobos.c");
     let library = bed.directory().join("libphobos_store.so");
@@ -203,7 +208,7 @@ fn build_phobos(bed: &Testbed, copies: bool) -> PathBuf {
     );
     std::fs::write(&source, text).unwrap();
     let status = Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source).status();
-    assert!(status.expect("a C compiler is there").success());
+    assert!(status.expect("a C compiler is installed").success());
     library
 }
 
@@ -213,14 +218,15 @@ fn name_object(files: &FileSet<'_>, number: u32, oid: &str) {
         .expect("extended attributes work");
 }
 
-/// Phobos names the host, by the name that the object has there; both signatures of the library.
+/// Phobos returns the host for the file's object id. Both signatures of `phobos_locate` are tested.
 #[test]
-fn phobos_says_which_host() {
-    for (means, copies) in [("phobos", true), ("phobos-1.95", false)] {
+fn phobos_selects_the_host() {
+    for (locator_kind, copies) in [("phobos", true), ("phobos-1.95", false)] {
         let bed = Testbed::start("tape-phobos");
         let library = build_phobos(&bed, copies);
-        let settings =
-            settings().line(format!("locator {means} {}", library.display())).line("locator_xattr user.oid");
+        let settings = settings()
+            .line(format!("locator {locator_kind} {}", library.display()))
+            .line("locator_xattr user.oid");
         let daemon = Daemon::start(&bed, &settings);
         let movers: Vec<_> = (0..2)
             .map(|number| MoverSettings::new(&bed, &format!("agent_{number}"), number + 1).start(&bed))
@@ -240,10 +246,10 @@ fn phobos_says_which_host() {
     }
 }
 
-/// What crashes in the library is asked again after the grace; the daemon lives, and others go on. A restore for a mover
-/// that is not there waits for it.
+/// A lookup that crashes the library is retried after the grace period, while the daemon keeps serving other
+/// restores. A restore located on a disconnected mover waits for that mover.
 #[test]
-fn phobos_may_crash_and_hosts_may_be_away() {
+fn phobos_crashes_and_disconnected_hosts_are_tolerated() {
     let bed = Testbed::start("tape-crash");
     let library = build_phobos(&bed, true);
     let settings = settings()
@@ -261,8 +267,8 @@ fn phobos_may_crash_and_hosts_may_be_away() {
     daemon.lock(0);
     files.restore(&Request::default());
     files.part(2..3).wait_restored();
-    bed.wait("the one for the absent mover is shown there", || daemon.mover_status("agent_1").is_some());
-    assert_eq!(restored(&mover, &files), [2], "nobody else gets the others");
+    bed.wait("the status lists the disconnected mover", || daemon.mover_status("agent_1").is_some());
+    assert_eq!(restored(&mover, &files), [2], "the other two restores must not go to this mover");
     name_object(&files, 0, "agent_0/y");
     files.part(0..1).wait_restored();
     let other = MoverSettings::new(&bed, "agent_1", 2).start(&bed);
@@ -270,9 +276,9 @@ fn phobos_may_crash_and_hosts_may_be_away() {
     assert_eq!((restored(&mover, &files), restored(&other, &files)), (vec![2, 0], vec![1]));
 }
 
-/// Without the library restores go to any mover at once, and the log says why.
+/// If the library cannot be loaded, restores go to any mover immediately, and the log gives the reason.
 #[test]
-fn without_the_library_restores_are_placed_as_ever() {
+fn restores_use_default_placement_without_the_library() {
     let bed = Testbed::start("tape-none");
     let settings = settings().line("locator phobos /nonexistent/libphobos_store.so");
     let daemon = Daemon::start(&bed, &settings);

@@ -1,4 +1,5 @@
-//! Unmodified copytools whose library speaks TLS, against the embedded Lustre, beside movers that do not.
+//! Unmodified copytools that connect over TLS through the preload library, next to plaintext movers, on the
+//! embedded Lustre.
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +12,7 @@ use serde_json::json;
 const MOVER_1: usize = 1;
 const MOVER_2: usize = 2;
 
-/// An authority, and a certificate for the daemon at the test bed's address.
+/// Creates an authority and a daemon certificate for the test bed's address. Returns their directory.
 fn site(bed: &Testbed) -> PathBuf {
     let dir = bed.directory().join("tls");
     let authority = Authority::create(&dir, "lustre").unwrap();
@@ -22,7 +23,8 @@ fn site(bed: &Testbed) -> PathBuf {
     dir
 }
 
-/// The daemon's certificate. Movers and clients read the same file: they have their own in variables.
+/// Adds the daemon's certificate to the settings. Movers and clients read the same file and override it with
+/// environment variables.
 fn with_certificate(settings: Settings, dir: &Path) -> Settings {
     let at = |name: &str| dir.join(name).display().to_string();
     settings
@@ -32,7 +34,7 @@ fn with_certificate(settings: Settings, dir: &Path) -> Settings {
         .line(format!("tls_key {}", at("mgmt.key")))
 }
 
-/// A mover with a certificate of its own name.
+/// Returns settings for a mover with a certificate for its id.
 fn certified(bed: &Testbed, dir: &Path, id: &str, mount: usize) -> MoverSettings {
     let request = CertificateRequest::new(id, Role::Mover);
     let paths = Authority::open(dir).unwrap().issue(&request).unwrap();
@@ -41,8 +43,8 @@ fn certified(bed: &Testbed, dir: &Path, id: &str, mount: usize) -> MoverSettings
         .variable("COORDINATOOL_TLS_KEY", paths.key)
 }
 
-/// Archives, restores and removes.
-fn all_kinds(files: &FileSet<'_>, request: &Request) {
+/// Archives, restores and removes the files, and checks that each request succeeded once.
+fn check_all_actions(files: &FileSet<'_>, request: &Request) {
     files.archive(request);
     files.wait_archived();
     files.release();
@@ -56,7 +58,7 @@ fn all_kinds(files: &FileSet<'_>, request: &Request) {
     }
 }
 
-/// During a migration: movers with TLS, movers without, and a C mover, each served.
+/// During a migration, a TLS mover, a plaintext mover and a C mover are all served.
 #[test]
 fn movers_with_tls_and_without_work_side_by_side() {
     let bed = Testbed::start("tls-both");
@@ -67,7 +69,7 @@ fn movers_with_tls_and_without_work_side_by_side() {
     let plain = plain.variable("COORDINATOOL_TLS", "off").start(&bed);
     let mut c = daemon.connect();
     c.send(&json!({"command": "ehlo", "fsname": "testfs0", "id": "c_mover", "archive_ids": [3]}));
-    assert_eq!(c.receive(), json!({"command": "ehlo"}), "the bytes that C knows");
+    assert_eq!(c.receive(), json!({"command": "ehlo"}), "the reply must be C-compatible");
 
     let files = FileSet::create(&bed, 0..30);
     let first = files.part(0..20);
@@ -81,13 +83,15 @@ fn movers_with_tls_and_without_work_side_by_side() {
     files.wait_restored();
     files.wait_ended();
     files.check_contents();
-    bed.wait("TLS was spoken", || daemon.log().contains("has shown itself: certificate of agent_1"));
+    bed.wait("the daemon logs the mover's certificate", || {
+        daemon.log().contains("has shown itself: certificate of agent_1")
+    });
     assert!(!daemon.log().contains("certificate of agent_2"));
     daemon.stop();
 }
 
-/// The plain port is only for looking: what is done is done through TLS, also after the daemon crashed, and copytools that
-/// fork a child for each action are no different.
+/// The plain port is read-only, so all work goes through TLS. This also holds after a daemon crash, and for
+/// copytools that fork a child per action.
 #[test]
 fn a_pre_shared_key_is_enough() {
     let bed = Testbed::start("tls-psk");
@@ -104,17 +108,17 @@ fn a_pre_shared_key_is_enough() {
     let mut second = forking.start(&bed);
     let files = FileSet::create(&bed, 0..12);
     files.archive(&Request::default());
-    bed.wait("all movers work", || daemon.status()["running_archive"].as_u64() == Some(6));
+    bed.wait("both movers have running requests", || daemon.status()["running_archive"].as_u64() == Some(6));
     daemon.crash_and_restart();
-    // What ends while there is no daemon, and what is claimed again over a new connection.
+    // Some requests complete while the daemon is down; others are claimed over a new connection.
     gate.open();
     files.wait_archived();
     files.wait_ended();
     files.check_each_done_once("ARCHIVE");
-    all_kinds(&FileSet::create(&bed, 12..20), &Request::default());
+    check_all_actions(&FileSet::create(&bed, 12..20), &Request::default());
     assert!(first.is_running() && second.is_running());
 
-    // A mover without the key is told why, and goes on trying without filling its log.
+    // A mover without the key logs why it was refused, and keeps retrying without flooding its log.
     let refused = MoverSettings::new(&bed, "agent_3", 3).variable("COORDINATOOL_TLS", "off").start(&bed);
     bed.wait("the refusal is in both logs", || {
         refused
@@ -125,10 +129,10 @@ fn a_pre_shared_key_is_enough() {
     daemon.stop();
 }
 
-/// A certificate is good for one mover: the library is refused with another id, comes in when that is corrected, and what
-/// is wrong with a certificate is in the logs of both.
+/// A certificate is valid for one mover id. The daemon refuses another id and accepts the correct one. Both
+/// sides log certificate problems.
 #[test]
-fn a_mover_is_who_its_certificate_says() {
+fn mover_id_must_match_its_certificate() {
     let bed = Testbed::start("tls-ids");
     let dir = site(&bed);
     let mut daemon = Daemon::start(&bed, &with_certificate(Settings::new(), &dir));
@@ -141,7 +145,7 @@ fn a_mover_is_who_its_certificate_says() {
     assert!(daemon.mover_status("agent_2").is_none());
     drop(posing);
 
-    // A certificate that has ended: the copytool starts, is refused, and works when the file is renewed.
+    // With an expired certificate, the copytool starts and is refused. It works once the file is renewed.
     let day = std::time::Duration::from_secs(86_400);
     let old = CertificateRequest {
         from: std::time::SystemTime::now() - 3 * day,
@@ -166,7 +170,7 @@ fn a_mover_is_who_its_certificate_says() {
     daemon.stop();
 }
 
-/// What cannot work is said when the copytool starts, with the key that is wrong.
+/// An unusable TLS configuration fails the copytool's start with an error that names the setting.
 #[test]
 fn a_copytool_does_not_start_without_its_files() {
     let bed = Testbed::start("tls-files");

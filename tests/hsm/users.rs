@@ -1,5 +1,6 @@
-//! What users do with their own files on any node: `coordinatool-client restore` and its relatives, without a word to the daemon.
-//! Real processes on the embedded Lustre, as a user without rights where the tests run as root.
+//! The file commands (`ctool file restore` and the others), which users run on any client node without
+//! contacting the daemon. The tests use real processes on the embedded Lustre. If they run as root, the
+//! commands run as an unprivileged user.
 
 use std::fs::{self, File, Permissions};
 use std::os::fd::AsFd;
@@ -11,24 +12,24 @@ use harness::{Daemon, FileSet, MoverSettings, RELEASED, Request, Settings, Testb
 use lustreapi_sys::abi::{HPS_WAITING, HS_ARCHIVED, HS_EXISTS, HUA_NONE};
 use serde_json::Value;
 
-/// `HS_LOST`: the archive does not have the copy any more.
+/// The archive no longer has the file's copy.
 const HS_LOST: u64 = 0x40;
 
-/// Exit code, standard output, standard error.
-fn told(output: &Output) -> (i32, String, String) {
+/// Returns the exit code, stdout and stderr.
+fn decode(output: &Output) -> (i32, String, String) {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (output.status.code().unwrap_or(-1), text(&output.stdout), text(&output.stderr))
 }
 
 fn client(bed: &Testbed, arguments: &[&str], input: &str) -> (i32, String, String) {
-    told(&bed.run_as_user("coordinatool-client", arguments, input))
+    decode(&bed.run_as_user("coordinatool-client", arguments, input))
 }
 
 fn list(paths: &[PathBuf], end: &str) -> String {
     paths.iter().map(|path| format!("{}{end}", path.display())).collect()
 }
 
-/// Files of a user whose data is in the archive only.
+/// Creates released files that belong to the unprivileged user.
 fn released(bed: &Testbed, count: u32) -> FileSet<'_> {
     let files = FileSet::create(bed, 0..count);
     bed.give_to_user(&files.paths());
@@ -39,7 +40,7 @@ fn released(bed: &Testbed, count: u32) -> FileSet<'_> {
     files
 }
 
-/// More files than a request takes, on both MDTs.
+/// Restores more files than fit into one HSM request, on both MDTs.
 #[test]
 fn a_job_waits_for_its_input() {
     let bed = Testbed::start("users-restore");
@@ -53,7 +54,7 @@ fn a_job_waits_for_its_input() {
     assert!(errors.contains("of 120 files restored"), "{errors}");
     files.check_contents();
     assert!(files.states().iter().all(|state| state & RELEASED == 0));
-    // Again there is nothing to do, nor to wait for.
+    // A second run has nothing to request or to wait for.
     let (code, out, _) = client(&bed, &["restore", "-", "--json"], &list(&files.paths(), "\r\n"));
     let out: Value = serde_json::from_str(&out).unwrap();
     assert_eq!((code, &out["already"], &out["requested"]), (0, &120.into(), &0.into()));
@@ -61,7 +62,7 @@ fn a_job_waits_for_its_input() {
 }
 
 #[test]
-fn what_cannot_be_is_told_and_the_others_go_on() {
+fn errors_are_reported_per_file_and_other_files_continue() {
     let bed = Testbed::start("users-errors");
     let _daemon = Daemon::start(&bed, &Settings::new());
     let _mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
@@ -88,7 +89,7 @@ fn what_cannot_be_is_told_and_the_others_go_on() {
     files.part(3..4).wait_restored();
 }
 
-/// Users may ask for restores only, unless the MDTs' parameters say more.
+/// By default, MDTs allow users to request only restores.
 #[test]
 fn files_are_archived_released_and_removed() {
     let bed = Testbed::start("users-archive");
@@ -118,9 +119,10 @@ fn files_are_archived_released_and_removed() {
     files.wait_removed();
 }
 
-/// Nobody does the work: the time is over, and the requests stay. Then they are cancelled.
+/// No mover does the work, so the wait times out and the requests stay queued. Then the requests are
+/// cancelled.
 #[test]
-fn a_wait_ends_after_its_time_and_when_a_request_is_gone() {
+fn wait_ends_on_timeout_or_when_the_request_is_gone() {
     let bed = TestbedSettings::new("users-timeout").start();
     let daemon = Daemon::start(&bed, &Settings::new());
     let mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
@@ -132,12 +134,12 @@ fn a_wait_ends_after_its_time_and_when_a_request_is_gone() {
     assert_eq!(code, 124, "{out}{errors}");
     assert!(out.ends_with("3 still under way\n"), "{out}");
     daemon.wait_known(3);
-    // Whoever may ask the daemon is told why.
+    // A caller with access to the daemon also gets the reason for the delay.
     let (code, _, errors) = {
         let names: Vec<String> = files.paths().iter().map(|path| path.display().to_string()).collect();
         let mut arguments = vec!["wait", "--timeout", "1s"];
         arguments.extend(names.iter().map(String::as_str));
-        told(&bed.client_with_lustre(&arguments, ""))
+        decode(&bed.client_with_lustre(&arguments, ""))
     };
     assert!(code == 124 && errors.contains("waits: "), "{code}: {errors}");
     files.cancel();
@@ -145,7 +147,7 @@ fn a_wait_ends_after_its_time_and_when_a_request_is_gone() {
     assert_eq!((code, errors.matches("none was asked for, or it failed").count()), (1, 3), "{errors}");
 }
 
-/// An MDT's coordinator is disabled for a while.
+/// The MDTs' coordinators are stopped temporarily.
 #[test]
 fn a_stopped_coordinator_is_waited_for() {
     let bed = Testbed::start("users-disabled");
@@ -155,8 +157,8 @@ fn a_stopped_coordinator_is_waited_for() {
     let names = list(&files.paths(), "\n");
     bed.lustre().set_parameter("hsm_control", "shutdown");
     for mdt in 0..bed.mdts() {
-        let told = format!("the HSM coordinator of MDT {mdt} is stopped");
-        bed.wait("the daemon notices", || daemon.log().contains(&told));
+        let message = format!("the HSM coordinator of MDT {mdt} is stopped");
+        bed.wait("the daemon logs that the MDT's coordinator is stopped", || daemon.log().contains(&message));
     }
     let (code, _, errors) = client(&bed, &["restore", "-"], &names);
     assert_eq!((code, errors.matches("stopped or still starting").count()), (1, 4), "{errors}");
@@ -204,7 +206,7 @@ fn a_lost_copy_is_archived_again() {
         let before = files.states();
         let (code, _, errors) = client(&bed, &["archive", "-"], &present);
         assert!(code == 1 && errors.contains("user_request_mask"), "{errors}");
-        assert_eq!(files.states(), before, "a rejected request leaves the file clean");
+        assert_eq!(files.states(), before, "a rejected request must leave the file clean");
     }
     bed.lustre().set_parameter("hsm.user_request_mask", "ARCHIVE RESTORE");
     let (code, out, errors) = client(&bed, &["archive", "--wait", "-"], &present);
@@ -252,7 +254,7 @@ fn a_changed_data_version_needs_a_forced_archive() {
     assert_eq!(code, 124, "{out}{errors}");
 }
 
-/// The copytool is registered directly, so that only the command line can notice.
+/// The copytool bypasses the daemon, so only the command line can detect the truncation.
 #[test]
 fn a_truncated_restore_fails() {
     let bed = Testbed::start("users-truncated");
@@ -295,7 +297,7 @@ fn the_owner_restores_a_write_only_file() {
 }
 
 #[test]
-fn lists_of_people_and_other_programs_are_read() {
+fn file_lists_in_common_formats_are_read() {
     let bed = Testbed::start("users-lists");
     let _daemon = Daemon::start(&bed, &Settings::new());
     let _mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);

@@ -1,20 +1,20 @@
-//! Init for the cluster, with real managers, agents and processes.
+//! The cluster init feature (`cltab` entries run by level), with real managers, agents and processes.
 
 use std::collections::BTreeSet;
 use std::fs;
 
 use harness::ha::{Cluster, GroupShape, Shape};
 
-/// Lines of commands know their host so.
+/// Expands to the current host's name in a cltab command.
 const HOST: &str = "$OCF_RESKEY_CRM_meta_on_node";
 
-fn said(cluster: &Cluster, arguments: &[&str]) -> String {
+fn client_ok(cluster: &Cluster, arguments: &[&str]) -> String {
     let output = cluster.client(arguments);
     assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// What commands have written into `out`.
+/// Returns the lines that the cltab commands have written to the file `out`, joined by commas.
 fn out(cluster: &Cluster) -> String {
     fs::read_to_string(cluster.directory().join("out"))
         .unwrap_or_default()
@@ -33,13 +33,13 @@ fn shape(hosts: usize) -> Shape {
     Shape::hosts(hosts).set("detection_time", "5s").set("monitor_interval", "1s").set("agent_grace", "30s")
 }
 
-/// Puts the groups of these files into the configuration.
+/// Imports the groups from a cltab and a hactl file into the configuration.
 fn import(cluster: &mut Cluster, cltab: &str, hactl: &str) {
     let directory = cluster.directory().display().to_string();
     let [table, control] = ["cltab", "hactl"].map(|name| format!("{directory}/{name}"));
     fs::write(&table, cltab.replace("OUT", &format!(">>{directory}/out")).replace("HOST", HOST)).unwrap();
     fs::write(&control, hactl).unwrap();
-    let imported = said(cluster, &["import", &table, &control, "--hosts", "h[0-2]"]);
+    let imported = client_ok(cluster, &["import", &table, &control, "--hosts", "h[0-2]"]);
     cluster.reshape(|shape| shape.more = imported.split_once("resource_groups:\n").unwrap().1.to_owned());
 }
 
@@ -62,10 +62,10 @@ idle:i1:start:wait:echo idle OUT
     cluster.start_manager();
     wait_out(&cluster, "plan h0, stop h0, plan h1, wait h1, respawn");
     cluster.wait_phase(&["web"], "running");
-    let status = said(&cluster, &["status"]);
+    let status = client_ok(&cluster, &["status"]);
     assert!(status.contains("test fails on h0: `echo") && status.contains("`: no disk here"), "{status}");
     assert_eq!(
-        said(&cluster, &["hastat"]),
+        client_ok(&cluster, &["hastat"]),
         "{\n  web => { h1 => { level => \"start\", state => \"DONE\" } },\n}\n"
     );
 
@@ -76,23 +76,23 @@ idle:i1:start:wait:echo idle OUT
     wait_out(&cluster, "int, once");
 
     import(&mut cluster, &CLTAB.replace("echo once", "echo changed"), "web 2\n");
-    said(&cluster, &["reload", "-y"]);
+    client_ok(&cluster, &["reload", "-y"]);
     wait_out(&cluster, "changed");
 
-    said(&cluster, &["leave", "h1"]);
+    client_ok(&cluster, &["leave", "h1"]);
     wait_out(&cluster, "stop h1, plan h0, stop h0, plan h2, wait h2, changed");
-    said(&cluster, &["activate", "h1"]);
+    client_ok(&cluster, &["activate", "h1"]);
     cluster.shut_down("h2");
     wait_out(&cluster, "stop h2, plan h1, wait h1, changed");
 
     import(&mut cluster, "idle:i1:start:wait:true", "");
-    said(&cluster, &["reload", "-y"]);
+    client_ok(&cluster, &["reload", "-y"]);
     wait_out(&cluster, "stop h1");
-    assert_eq!((said(&cluster, &["hastat"]), cluster.fenced()), ("{}\n".to_owned(), vec![]));
+    assert_eq!((client_ok(&cluster, &["hastat"]), cluster.fenced()), ("{}\n".to_owned(), vec![]));
 }
 
 #[test]
-fn processes_are_respawned_and_ended_as_init_does() {
+fn processes_are_respawned_and_terminated_like_under_init() {
     let mut cluster = Cluster::new(shape(1));
     let cltab = "\
 g:daemon:start:wait:setsid sleep 1000 & echo $! OUT.daemon
@@ -105,36 +105,38 @@ g:end:stop:wait:kill -0 $(cat DIR/out.daemon) && echo stop $(date +%s) OUT
     import(&mut cluster, &cltab.replace("DIR", directory.to_str().unwrap()), "g start");
     cluster.start_agents();
     cluster.start_manager();
-    let status = cluster.wait("it is told", |status| {
+    let status = cluster.wait("both failing entries are reported as degraded", |status| {
         ["dies", "check"].map(|name| status.seen(name, "h0")) == ["degraded"; 2]
     });
     assert!(
         status.runs_on("g", "h0")
-            && said(&cluster, &["status"]).contains("respawning too rapidly (exit status: 3)")
+            && client_ok(&cluster, &["status"]).contains("respawning too rapidly (exit status: 3)")
     );
-    assert!(said(&cluster, &["hastat"]).contains("FAILED"));
+    assert!(client_ok(&cluster, &["hastat"]).contains("FAILED"));
     let read = |name: &str| fs::read_to_string(directory.join(format!("out.{name}"))).unwrap();
-    let of =
+    let proc_file =
         |name, file| fs::read_to_string(format!("/proc/{}/{file}", read(name).trim())).unwrap_or_default();
     assert!(read("dies").lines().count() >= 7);
-    assert!(status.has_alert("h0", "no cgroups") || of("daemon", "cgroup") != of("deaf", "cgroup"));
+    assert!(
+        status.has_alert("h0", "no cgroups") || proc_file("daemon", "cgroup") != proc_file("deaf", "cgroup")
+    );
 
-    said(&cluster, &["stop", "g"]);
+    client_ok(&cluster, &["stop", "g"]);
     let written = out(&cluster);
-    let (what, at): (Vec<_>, Vec<u64>) = written
+    let (events, at): (Vec<_>, Vec<u64>) = written
         .split(", ")
         .filter_map(|line| line.split_once(' '))
-        .map(|(what, at)| (what, at.parse::<u64>().unwrap()))
+        .map(|(events, at)| (events, at.parse::<u64>().unwrap()))
         .unzip();
-    assert_eq!(what, ["INT", "TERM", "stop"], "the daemon lives until the level stop");
+    assert_eq!(events, ["INT", "TERM", "stop"], "the daemonized process must live until the `stop` level");
     assert!(at[1] - at[0] >= 4 && at[2] - at[1] >= 9, "{written}");
-    cluster.wait_until("nothing is left", |_| {
-        of("daemon", "cmdline").is_empty() && of("deaf", "cmdline").is_empty()
+    cluster.wait_until("all processes have exited", |_| {
+        proc_file("daemon", "cmdline").is_empty() && proc_file("deaf", "cmdline").is_empty()
     });
 }
 
 #[test]
-fn one_dead_host_among_a_hundred_holds_up_nothing() {
+fn one_dead_host_among_a_hundred_blocks_no_group() {
     let groups = (0..10).map(|number| GroupShape::new(&format!("g{number}"), "any", &[]));
     let slow = shape(100)
         .set("heartbeat_interval", "1s")
@@ -145,7 +147,7 @@ fn one_dead_host_among_a_hundred_holds_up_nothing() {
     cluster.host_names().iter().skip(1).for_each(|host| cluster.start_agent(host));
     cluster.start_manager();
     let places = |cluster: &Cluster| {
-        let status = cluster.wait("all run", |status| {
+        let status = cluster.wait("all groups are running", |status| {
             status
                 .groups
                 .iter()

@@ -1,5 +1,4 @@
-# Archive, release, restore and remove, with lfs and with coordinatool-client.
-# shellcheck shell=bash disable=SC2154 # The variables are set in lib.sh.
+# Archive, release, restore and remove, with lfs and with ctool.
 
 scenario_round_trip() {
 	start_daemon

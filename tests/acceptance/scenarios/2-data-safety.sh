@@ -48,7 +48,7 @@ scenario_mover_without_its_archive() {
 	client restore --timeout "${timeout_s}s" "${files[@]}"
 	check_content "${files[@]}"
 	never_prints 'DATA LOST' client status
-	# The faulty mover must have been given a restore, or the scenario has shown nothing.
+	# Check that the faulty mover received a restore; otherwise the scenario proves nothing.
 	prints 'No such file' journal "${mover_unit[2]}"
 }
 

@@ -82,7 +82,7 @@ scenario_keepalives() {
 	start_daemon "request_timeout_sec 12"
 	start_mover 1
 	queue_archives
-	# The passing of the MDTs' timeout is the event under test.
+	# Wait longer than the MDTs' request timeout; only keepalives can keep the requests active.
 	sleep 20
 	equal "$(lfs hsm_action "${files[@]}" | grep -c 'ARCHIVE running')" ${#files[@]}
 	finish_archives

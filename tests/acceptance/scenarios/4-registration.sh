@@ -32,7 +32,7 @@ scenario_quick_coordinator_restart() {
 scenario_other_copytool_exits() {
 	start_daemon
 	start_mover 1
-	# Whether it ends its registration or is killed, it takes the registration of the whole mount along.
+	# Whether this copytool unregisters or is killed, the registration of the whole mount is dropped.
 	exits_with 124 timeout 5 lhsmtool_posix --hsm-root "$archive" --archive 2 "$mount"
 	archives_work
 }

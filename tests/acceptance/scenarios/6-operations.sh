@@ -1,5 +1,4 @@
-# The commands of an administrator, and the daemon's records and metrics.
-# shellcheck shell=bash disable=SC2154 # The variables are set in lib.sh.
+# Administrator commands, and the daemon's request record and metrics.
 
 scenario_cancel() {
 	start_daemon

@@ -12,7 +12,7 @@ scenario_observer() {
 	on "$server" "systemctl start coordinatool-observer"
 	capacity=$(on "$server" "lctl get_param -n 'osd-*.${mdts[0]}.kbytestotal'")
 	eventually prints "^lustre_capacity_kilobytes\{.*${mdts[0]}.* $capacity\$" metrics_of "$server"
-	# These need lnetctl to work under the restrictions of the unit, and a file in debugfs.
+	# These metrics need a file in debugfs, and need lnetctl to work under the unit's restrictions.
 	eventually prints '^lustre_send_count_total\{' metrics_of "$server"
 	eventually prints '^lustre_lnet_mem_used [1-9]' metrics_of "$server"
 	never_prints $'\e' on "$server" "journalctl --all --output cat --since @$started_at --unit coordinatool-observer"

@@ -29,7 +29,7 @@ macro_rules! reference {
 mod names;
 
 #[test]
-fn the_compiled_names_are_those_of_the_list() {
+fn compiled_names_match_the_list() {
     let listed: Vec<&str> = include_str!("../../data/rust-names.txt").lines().collect();
     for (number, (listed, compiled)) in (1..).zip(listed.iter().zip(names::COMPILED)) {
         assert_eq!(listed, compiled, "line {number} of rust-names.txt differs from names.rs");

@@ -1,4 +1,4 @@
-//! TLS, roles and the socket of the local administrator, with real processes.
+//! TLS, roles and the local administrator socket, tested with real processes.
 
 mod attacks;
 mod roles;

@@ -1,4 +1,4 @@
-//! What each role may do, over each way in.
+//! The permissions of each role over TLS, the plain port and the local socket.
 
 use std::process::Command;
 
@@ -22,12 +22,12 @@ fn queue() -> String {
     format!(r#"{{"command": "queue", "hsm_action_items": [{}]}}"#, item(20, 1, 1, ""))
 }
 
-/// What may be done: status, ehlo as `id`, lock, queue.
-fn may(mut peer: Peer, id: &str) -> [bool; 4] {
+/// Returns whether the peer may use each of these commands: status, ehlo as `id`, lock and queue.
+fn permissions(mut peer: Peer, id: &str) -> [bool; 4] {
     [STATUS.to_owned(), ehlo(id), LOCK.to_owned(), queue()].map(|message| {
         let answer = peer.ask(&message).unwrap();
         let command: Value = serde_json::from_str(&message).unwrap();
-        // A client can tell which of its messages was refused.
+        // The reply names the command, so a client can tell which message was refused.
         assert_eq!(answer["command"], command["command"], "{answer}");
         let refused = answer["status"].as_i64() == Some(if answer["command"] == "queue" { -1 } else { 1 });
         assert_eq!(refused, answer.get("error").is_some(), "{answer}");
@@ -49,13 +49,13 @@ fn certificates_and_keys_have_roles() {
             "m1",
             [true, true, false, false],
         ),
-        ("mover, another's id", site.certificate("m2", Role::Mover), "m0", [true, false, false, false]),
+        ("mover, another mover's id", site.certificate("m2", Role::Mover), "m0", [true, false, false, false]),
         ("admin", site.certificate("root", Role::Admin), "m3", [true, true, true, true]),
         ("server", site.certificate("mgmt2", Role::Server), "m4", [true, true, true, true]),
         ("read-only", site.certificate("guest", Role::ReadOnly), "guest", [true, false, false, false]),
-        ("by its name", foreign("boss"), "m5", [true, true, true, true]),
+        ("role assigned by name", foreign("boss"), "m5", [true, true, true, true]),
         (
-            "a manager's, by its name",
+            "manager certificate, role assigned by name",
             site.certificate("mgs2", Role::Manager),
             "x",
             [true, false, false, false],
@@ -63,37 +63,37 @@ fn certificates_and_keys_have_roles() {
         ("mover's key", site.key("psk"), "m6", [true, true, false, false]),
         ("admin's key", site.key("admin.psk"), "m7", [true, true, true, true]),
     ];
-    for (what, credentials, id, want) in table {
-        let peer = Peer::connect(port, &credentials).unwrap_or_else(|error| panic!("{what}: {error}"));
-        assert_eq!(may(peer, id), want, "{what}");
+    for (case, credentials, id, want) in table {
+        let peer = Peer::connect(port, &credentials).unwrap_or_else(|error| panic!("{case}: {error}"));
+        assert_eq!(permissions(peer, id), want, "{case}");
     }
     daemon.wait_for_log("ehlo as \"m0\" refused: the certificate is for another id (certificate of m2)");
-    // A C mover on the plain port beside all this.
+    // A C mover can use the plain port at the same time.
     let mut plain = daemon.peer();
     assert_eq!(plain.ask_text(&ehlo("c0")), EHLO);
     assert_eq!(plain.ask_text(UNLOCK), r#"{"command": "lock"}"#);
 
-    // None gets in that has no role, and it learns why as far as TLS can say.
-    for (what, credentials) in [
+    // A certificate without a permitted role is rejected, with as much detail as a TLS alert can carry.
+    for (case, credentials) in [
         ("manager", site.certificate("mgs", Role::Manager)),
         ("agent", site.certificate("oss1", Role::Agent)),
         ("no role", foreign("nobody")),
         ("barred", site.certificate("stolen", Role::Admin)),
     ] {
         let error = status(port, &credentials).unwrap_err();
-        assert!(error.contains("the server does not accept our certificate"), "{what}: {error}");
+        assert!(error.contains("the server does not accept our certificate"), "{case}: {error}");
     }
-    // The first is logged with its reason; the others only counted, for ten seconds.
+    // The first rejection is logged with its reason. Further ones are only counted for ten seconds.
     let line = daemon.wait_for_log("refused: the certificate of mgs is for the role manager");
     assert!(line.contains("WARN TLS: 127.0.0.1:"), "{line}");
 }
 
 #[test]
-fn ids_are_free_when_they_are_not_bound() {
+fn any_id_is_allowed_with_bind_ids_off() {
     let site = Site::new();
     let daemon = site.daemon("bind_ids off\n");
     let peer = Peer::connect(tls_port(&daemon), &site.certificate("m2", Role::Mover)).unwrap();
-    assert_eq!(may(peer, "m0"), [true, true, false, false]);
+    assert_eq!(permissions(peer, "m0"), [true, true, false, false]);
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn the_plain_port_is_limited_or_closed() {
     let daemon = setup.start();
     assert!(!daemon.log().contains("Listening on 127.0.0.1"), "{}", daemon.log());
     assert!(status(tls_port(&daemon), &site.key("psk")).is_ok());
-    // The local administrator goes on as before.
+    // The local administrator socket still works.
     let client = |args: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_coordinatool-client"));
         command.env_clear().args(["-c", "/dev/null", "-H"]).arg(&socket).args(args).output().unwrap()
@@ -131,11 +131,11 @@ fn the_plain_port_is_limited_or_closed() {
     let mut daemon = daemon;
     daemon.signal(Signal::TERM);
     assert!(daemon.wait().success());
-    assert!(!socket.exists(), "the socket goes with the daemon");
+    assert!(!socket.exists(), "the daemon must remove its socket on exit");
 }
 
 #[test]
-fn what_is_configured_wrong_is_said_with_its_place() {
+fn configuration_errors_name_their_file_and_line() {
     let site = Site::new();
     let end = |conf: String| {
         let (code, said) = harness::standalone::Daemon::run_to_end(&harness::standalone::Setup::conf(&conf));
@@ -161,11 +161,11 @@ fn what_is_configured_wrong_is_said_with_its_place() {
     let said = end(site.conf(""));
     assert!(said.contains("psk: others may use this key (mode 0640); chmod 600 "), "{said}");
     let secret = std::fs::read_to_string(site.path("psk")).unwrap();
-    assert!(!said.contains(secret.lines().last().unwrap()), "no key in logs");
+    assert!(!said.contains(secret.lines().last().unwrap()), "the key must not appear in the log");
 }
 
 #[test]
-fn a_reload_takes_effect_on_those_who_are_in() {
+fn reload_applies_to_established_connections() {
     let site = Site::new();
     let daemon = site.daemon("");
     let port = tls_port(&daemon);
@@ -177,7 +177,7 @@ fn a_reload_takes_effect_on_those_who_are_in() {
     assert_eq!(keyed.ask(&ehlo("m1")).unwrap()["command"], "ehlo");
     assert_eq!(plain.ask_text(LOCK), r#"{"command": "lock"}"#);
 
-    // The key is replaced, a certificate is barred, the plain port is limited.
+    // Replace the key, bar a certificate and restrict the plain port.
     std::fs::remove_file(site.path("psk")).unwrap();
     let old = site.path("admin.psk");
     coordinatool_tls::mover::psk::create(&site.path("psk")).unwrap();
@@ -190,10 +190,10 @@ fn a_reload_takes_effect_on_those_who_are_in() {
     daemon.wait_for_log("m0 has the role none: closing");
     assert!(plain.ask_text(UNLOCK).contains("not permitted for the role read_only"));
     assert!(status(port, &credentials).is_err());
-    assert!(status(port, &site.key("psk")).is_ok(), "the new key");
-    assert!(status(port, &Credentials::Key(old)).is_ok(), "the other one stays");
+    assert!(status(port, &site.key("psk")).is_ok(), "the new key must be accepted");
+    assert!(status(port, &Credentials::Key(old)).is_ok(), "the administrator key must still be accepted");
 
-    // Something that is no good changes nothing.
+    // A reload that fails keeps the previous settings.
     std::fs::remove_file(site.path("psk")).unwrap();
     daemon.signal(Signal::HUP);
     daemon.wait_for_log("TLS: roles, certificates and keys stay as they were: ");
@@ -201,18 +201,18 @@ fn a_reload_takes_effect_on_those_who_are_in() {
 }
 
 #[test]
-fn renewed_files_are_used_without_being_told() {
+fn renewed_certificates_are_used_without_a_reload() {
     let site = Site::new();
     let daemon = site.daemon("");
     let port = tls_port(&daemon);
     let before = site.certificate("m0", Role::Mover);
     let mut inside = Peer::connect(port, &before).unwrap();
     assert!(inside.ask(STATUS).is_ok());
-    // Another authority, and everything that it has signed.
+    // Switch to another authority and the certificates that it signed.
     let other = super::site::foreign();
     let theirs = other.certificate("m0", Role::Mover);
     assert!(status(port, &theirs).is_err());
-    // In the middle of it the old files stay in use.
+    // The old files stay in use while the new set is incomplete.
     std::fs::copy(other.path("mgmt.key"), site.path("mgmt.key")).unwrap();
     assert!(status(port, &before).is_ok());
     daemon.wait_for_log("TLS: changed, but not in use: ");
@@ -220,13 +220,13 @@ fn renewed_files_are_used_without_being_told() {
     std::fs::copy(other.path("ca.crt"), site.path("ca.crt")).unwrap();
     assert!(status(port, &theirs).is_ok(), "{}", daemon.log());
     daemon.wait_for_log("certificates and keys were read again");
-    assert!(status(port, &before).is_err(), "signed by the old authority");
-    assert!(inside.ask(STATUS).is_ok(), "who is in stays in");
+    assert!(status(port, &before).is_err(), "a certificate from the old authority must be rejected");
+    assert!(inside.ask(STATUS).is_ok(), "an established connection must stay open");
 }
 
-/// The C client's commands through the command line, over TLS.
+/// Runs the C-compatible client commands over TLS.
 #[test]
-fn the_command_line_speaks_tls() {
+fn command_line_connects_over_tls() {
     let site = Site::new();
     let daemon = site.daemon("");
     let port = tls_port(&daemon).to_string();
@@ -256,17 +256,22 @@ fn the_command_line_speaks_tls() {
     assert_eq!(client(&guest, &["--unlock"]), (Some(0), refused.to_owned(), String::new()));
     assert_eq!(client(&site.key("admin.psk"), &["--unlock"]).1, "ok\n");
 
-    // It ends at once when the two do not trust each other, and says why.
+    // If either side does not trust the other, the client exits immediately and prints the reason.
     let foreign = super::site::foreign();
-    for (what, credentials, want) in [
-        ("a stranger", foreign.certificate("root", Role::Admin), "the server's certificate: "),
+    for (case, credentials, want) in [
+        (
+            "a certificate from another authority",
+            foreign.certificate("root", Role::Admin),
+            "the server's certificate: ",
+        ),
         ("an agent", site.certificate("oss1", Role::Agent), "does not accept our certificate or key"),
-        ("a key of nobody", foreign.key("psk"), "does not know our pre-shared key"),
+        ("an unknown key", foreign.key("psk"), "does not know our pre-shared key"),
     ] {
         let (code, out, said) = client(&credentials, &[]);
-        assert!(code == Some(1) && out.is_empty() && said.contains(want), "{what}: {said}");
+        assert!(code == Some(1) && out.is_empty() && said.contains(want), "{case}: {said}");
     }
-    // The plain port: it may be restarting, so the client tries again, and says what it thinks.
+    // On the plain port the handshake fails as if the daemon were restarting, so the client retries and then
+    // suggests the likely cause.
     let (code, _, said) = client(&admin, &["-p", &daemon.port().to_string(), "--timeout", "1"]);
     assert!(code == Some(1) && said.contains("is this its port for TLS?"), "{said}");
     daemon.wait_for_log("speaks TLS to the plain port");

@@ -43,7 +43,7 @@ impl Site {
         Credentials::Certificate { authority, certificate, key }
     }
 
-    /// A certificate of a role.
+    /// Issues a certificate with the given role.
     pub fn certificate(&self, name: &str, role: Role) -> Credentials {
         self.issue(Request::new(name, role))
     }
@@ -52,7 +52,8 @@ impl Site {
         Credentials::Key(self.path(name))
     }
 
-    /// The daemon's configuration: certificates and keys, and more lines.
+    /// Returns a daemon configuration that uses this site's certificates and keys, followed by the lines in
+    /// `more`.
     pub fn conf(&self, more: &str) -> String {
         let at = |name: &str| self.path(name).display().to_string();
         format!(
@@ -70,27 +71,27 @@ impl Site {
     }
 }
 
-/// The port for TLS.
+/// Returns the TLS port from the daemon's log.
 pub fn tls_port(daemon: &Daemon) -> u16 {
     let line = daemon.wait_for_log("Listening for TLS on ");
     line.rsplit(':').next().unwrap().trim().parse().unwrap()
 }
 
-/// A peer with TLS.
+/// A client connected over TLS.
 pub struct Peer {
     pub stream: Stream,
     decoder: Decoder,
 }
 
 impl Peer {
-    /// Shakes hands; the error is what the peer is told.
+    /// Connects and completes the handshake. The error is the message that a client would print.
     pub fn connect(port: u16, credentials: &Credentials) -> Result<Self, String> {
         let config = Arc::new(credentials.load().unwrap());
         let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
         stream.set_nodelay(true).unwrap();
         let name = server_name("127.0.0.1").unwrap();
         let stream = Stream::tls(stream, config, name, PATIENCE)
-            .map_err(|error| distrust(&error).unwrap_or_else(|| format!("no TLS error: {error}")))?;
+            .map_err(|error| distrust(&error).unwrap_or_else(|| format!("not a TLS error: {error}")))?;
         Ok(Self { stream, decoder: Decoder::new(Limits::default()) })
     }
 
@@ -98,7 +99,7 @@ impl Peer {
         self.stream.write_all(text.as_bytes()).map_err(|error| error.to_string())
     }
 
-    /// The next answer; an error when the connection ends.
+    /// Returns the next reply, or an error if the connection closes.
     pub fn receive(&mut self) -> Result<Value, String> {
         let mut buffer = [0; 65536];
         loop {
@@ -119,17 +120,17 @@ impl Peer {
     }
 }
 
-/// Connects and asks for the status: what the daemon, or TLS, says to that.
+/// Connects and queries the status. Returns the reply or the TLS error.
 pub fn status(port: u16, credentials: &Credentials) -> Result<Value, String> {
     Peer::connect(port, credentials)?.ask(r#"{"command": "status"}"#)
 }
 
-/// Another authority's directory.
+/// Creates an unrelated site with its own authority.
 pub fn foreign() -> Site {
     Site::new()
 }
 
-/// A certificate of this site's authority without any URI of ours.
+/// Issues a certificate from this site's authority that has no coordinatool role URI.
 pub fn without_role(site: &Site, file: &str, names: &[String]) -> Credentials {
     let key = rcgen::KeyPair::from_pem(&std::fs::read_to_string(site.path("ca.key")).unwrap()).unwrap();
     let authority = std::fs::read_to_string(site.path("ca.crt")).unwrap();

@@ -1,4 +1,4 @@
-//! Movers that come while the daemon still reads what redis holds.
+//! Movers that connect while the daemon is still recovering its requests from redis.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use harness::{Daemon, Peer, Redis, Settings, Testbed, json};
 
-use super::{item, queue, serve_all, small_bed, start_alone};
+use super::{item, queue, serve_all, small_bed, start_without_lustre};
 
-/// Stands between the daemon and redis. While it is slow the answers to `HSCAN` come byte by byte.
+/// A proxy between the daemon and redis. While `slow` is set, it forwards the replies to `HSCAN` byte by
+/// byte.
 struct SlowRedis {
     address: SocketAddr,
     slow: Arc<AtomicBool>,
@@ -54,7 +55,7 @@ impl SlowRedis {
     }
 }
 
-/// Copies until one side ends, each byte on its own as long as `slowly` says so.
+/// Forwards bytes until one side closes, one byte at a time while `slowly` returns true.
 fn copy(mut from: TcpStream, mut to: TcpStream, mut slowly: impl FnMut(&[u8]) -> bool) {
     let mut buffer = [0; 4096];
     'copy: while let Ok(count @ 1..) = from.read(&mut buffer) {
@@ -75,7 +76,7 @@ fn copy(mut from: TcpStream, mut to: TcpStream, mut slowly: impl FnMut(&[u8]) ->
     let _ = (from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both));
 }
 
-/// Starts the daemon with a redis that is slow from the beginning; returns when it listens.
+/// Starts the daemon behind a slow proxy, and returns once the daemon listens.
 fn start_behind_slow<'bed>(bed: &'bed Testbed, redis: &Redis<'_>) -> (Daemon<'bed>, SlowRedis) {
     let proxy = SlowRedis::start(redis);
     proxy.slow.store(true, Ordering::SeqCst);
@@ -83,15 +84,15 @@ fn start_behind_slow<'bed>(bed: &'bed Testbed, redis: &Redis<'_>) -> (Daemon<'be
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     bed.configure(&Settings::new().line("settle_ms 100"));
     let daemon = Daemon::start_without_waiting(bed, &arguments);
-    bed.wait("it listens", || Peer::connect(bed.address()).is_ok());
+    bed.wait("the daemon listens", || Peer::connect(bed.address()).is_ok());
     (daemon, proxy)
 }
 
 #[test]
-fn movers_are_taken_in_before_redis_was_read() {
+fn movers_are_accepted_during_recovery() {
     let bed = small_bed("redis-early");
     let redis = Redis::start(&bed);
-    let first = start_alone(&bed, &redis, &Settings::new());
+    let first = start_without_lustre(&bed, &redis, &Settings::new());
     queue(&first, 0..10);
     let mut mover = first.connect();
     mover.ehlo("mover1");
@@ -102,7 +103,8 @@ fn movers_are_taken_in_before_redis_was_read() {
 
     let (mut daemon, proxy) = start_behind_slow(&bed, &redis);
 
-    // The mover still has one of its two; another asks for all; somebody queues one that is known and one that is not.
+    // One mover claims and completes one of its two requests. Another mover asks for all work. A client
+    // queues one duplicate and one new request.
     let mut mover = daemon.connect();
     let claims = json!({"command": "ehlo", "id": "mover1", "hai_list": [work[0]]});
     assert_eq!(mover.ask(&claims), json!({"command": "ehlo"}));
@@ -112,11 +114,17 @@ fn movers_are_taken_in_before_redis_was_read() {
     eager.ask_for_work(100);
     let mut user = daemon.connect();
     user.send(&json!({"command": "queue", "hsm_action_items": [item(20, 3, ""), item(20, 50, "")]}));
-    bed.wait("only these and who asks are connected", || daemon.status()["clients_connected"] == 4);
+    bed.wait("only the three peers and the status client are connected", || {
+        daemon.status()["clients_connected"] == 4
+    });
     assert_eq!(daemon.status()["recovering"], 0);
     assert!(daemon.is_running());
     for peer in [&mut mover, &mut eager, &mut user] {
-        assert_eq!(peer.receive_within(Duration::from_millis(50)), None, "nothing before all is known");
+        assert_eq!(
+            peer.receive_within(Duration::from_millis(50)),
+            None,
+            "no reply may arrive before recovery is complete"
+        );
     }
 
     proxy.slow.store(false, Ordering::SeqCst);
@@ -137,22 +145,24 @@ fn movers_are_taken_in_before_redis_was_read() {
     let done = work[0]["hai_cookie"].as_u64().unwrap();
     let mut want: Vec<u64> = (1000..1010).filter(|&cookie| cookie != done).collect();
     want.push(1050);
-    assert_eq!(given, want, "each once, and not what mover1 went on with");
+    assert_eq!(given, want, "each request must be dispatched once, except the one that mover1 completed");
     assert!(daemon.status()["recovering"].is_null());
     daemon.stop();
 }
 
-/// A clean stop that is asked for too early waits until all was read, and loses nothing.
+/// A SIGTERM during recovery takes effect after recovery, and no request is lost.
 #[test]
-fn a_stop_while_redis_is_read_loses_nothing() {
+fn stop_during_recovery_loses_no_request() {
     let bed = small_bed("redis-early-stop");
     let redis = Redis::start(&bed);
-    let first = start_alone(&bed, &redis, &Settings::new());
+    let first = start_without_lustre(&bed, &redis, &Settings::new());
     queue(&first, 0..10);
     drop(first);
     let (mut daemon, proxy) = start_behind_slow(&bed, &redis);
     daemon.signal(harness::Signal::TERM);
-    bed.wait("it was told", || daemon.log().contains("exiting when the store was read"));
+    bed.wait("the daemon has received the signal", || {
+        daemon.log().contains("exiting when the store was read")
+    });
     proxy.slow.store(false, Ordering::SeqCst);
     assert!(daemon.wait_end().success());
     daemon.start_again();

@@ -17,20 +17,20 @@ fn start<'bed>(bed: &'bed Testbed, redis: &Redis<'_>, settings: &Settings) -> Da
     Daemon::start_with(bed, settings, &arguments.each_ref().map(String::as_str))
 }
 
-/// Starts it without Lustre.
-fn start_alone<'bed>(bed: &'bed Testbed, redis: &Redis<'_>, settings: &Settings) -> Daemon<'bed> {
+/// Starts the daemon with this redis and without Lustre.
+fn start_without_lustre<'bed>(bed: &'bed Testbed, redis: &Redis<'_>, settings: &Settings) -> Daemon<'bed> {
     let mut arguments: Vec<String> = redis.arguments().into();
     arguments.extend(["--lustre", "none", "--fsname", "testfs0"].map(str::to_owned));
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     Daemon::start_with(bed, settings, &arguments)
 }
 
-/// A test bed for daemons without Lustre.
+/// Returns a test bed with one mount, for daemons without Lustre.
 fn small_bed(name: &str) -> Testbed {
     harness::TestbedSettings::new(name).mounts(1).start()
 }
 
-/// An item as peers send it.
+/// Returns a request item in the mover protocol's format.
 fn item(action: u32, number: u64, data: &str) -> Value {
     let fid = json!({"f_seq": 8589935617_u64, "f_oid": number, "f_ver": 0});
     json!({
@@ -39,14 +39,14 @@ fn item(action: u32, number: u64, data: &str) -> Value {
     })
 }
 
-/// Queues archives with these numbers; returns the answer.
+/// Queues an archive request for each number, and returns the reply.
 fn queue(daemon: &Daemon<'_>, numbers: impl IntoIterator<Item = u64>) -> Value {
     let items: Vec<Value> = numbers.into_iter().map(|number| item(20, number, "")).collect();
     daemon.connect().ask(&json!({"command": "queue", "hsm_action_items": items}))
 }
 
-/// Takes requests as a mover that has room for `count`, and ends each at once, until there were so many; their cookies in
-/// the order in which they were given out.
+/// Acts as a mover that receives and immediately completes `count` requests. Returns their cookies in
+/// dispatch order.
 fn serve_all(daemon: &Daemon<'_>, id: &str, count: usize) -> Vec<u64> {
     let mut mover = daemon.connect();
     mover.ehlo(id);
@@ -63,7 +63,7 @@ fn serve_all(daemon: &Daemon<'_>, id: &str, count: usize) -> Vec<u64> {
             continue;
         };
         for item in list {
-            cookies.push(item["hai_cookie"].as_i64().expect("a cookie") as u64);
+            cookies.push(item["hai_cookie"].as_i64().expect("the item has a cookie") as u64);
             mover.done(item, 0);
             unanswered += 1;
         }

@@ -1,4 +1,4 @@
-//! Redis goes away, and comes back as it was, emptied, or older.
+//! Redis outages, after which redis comes back unchanged, empty or with older data.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -7,32 +7,32 @@ use std::time::Duration;
 use coordinatool_hsm_store::redis::spill::SpillFile;
 use harness::{Random, Redis, Settings, Signal, json, patience};
 
-use super::{c_reader, item, queue, serve_all, small_bed, start_alone};
+use super::{c_reader, item, queue, serve_all, small_bed, start_without_lustre};
 
 #[test]
-fn requests_keep_flowing_while_redis_is_away() {
+fn requests_are_served_during_a_redis_outage() {
     let bed = small_bed("redis-away");
     let mut redis = Redis::start(&bed);
-    let daemon = start_alone(&bed, &redis, &Settings::new());
+    let daemon = start_without_lustre(&bed, &redis, &Settings::new());
     queue(&daemon, 0..10);
     redis.kill();
-    assert_eq!(queue(&daemon, 10..20)["enqueued"], 10, "acknowledged from the spill");
+    assert_eq!(queue(&daemon, 10..20)["enqueued"], 10, "QUEUE must be acknowledged from the spill files");
     assert_eq!(serve_all(&daemon, "mover1", 5).len(), 5);
     assert_eq!(queue(&daemon, 20..30)["enqueued"], 10);
     redis.start_again();
-    bed.wait("redis has everything", || redis.requests().len() == 25);
+    bed.wait("redis has all requests", || redis.requests().len() == 25);
     assert_eq!(c_reader::read(&redis).len(), 25);
     daemon.wait_known(25);
     queue(&daemon, [100]);
-    assert_eq!(redis.requests().len(), 26, "and is written to again");
+    assert_eq!(redis.requests().len(), 26, "new requests must be written to redis again");
     assert!(!bed.directory().join("state/redis-spill/spill-00000001").exists());
 }
 
 #[test]
-fn what_redis_missed_survives_a_crash_of_the_daemon() {
+fn spilled_changes_survive_a_daemon_crash() {
     let bed = small_bed("redis-spill-crash");
     let mut redis = Redis::start(&bed);
-    let mut daemon = start_alone(&bed, &redis, &Settings::new().line("settle_ms 100"));
+    let mut daemon = start_without_lustre(&bed, &redis, &Settings::new().line("settle_ms 100"));
     queue(&daemon, 0..10);
     redis.kill();
     queue(&daemon, 10..20);
@@ -48,24 +48,29 @@ fn what_redis_missed_survives_a_crash_of_the_daemon() {
     assert_eq!(c_reader::read(&redis).len(), 8);
     assert_eq!(redis.assigned().into_values().collect::<Vec<_>>(), ["mover2"]);
     let rest = serve_all(&daemon, "mover1", 7);
-    assert_eq!(rest, [1013, 1014, 1015, 1016, 1017, 1018, 1019], "in order, without what mover2 has");
+    assert_eq!(
+        rest,
+        [1013, 1014, 1015, 1016, 1017, 1018, 1019],
+        "requests must be in order, except the one that mover2 is running"
+    );
     let mut mover = daemon.connect();
     mover.ask(&json!({"command": "ehlo", "id": "mover2", "hai_list": [work]}));
     mover.done(&work, 0);
     daemon.wait_known(0);
 }
 
-/// Its memory is full when the daemon starts: what an earlier run could not give it is known all the same.
+/// Redis is out of memory when the daemon starts. Requests that an earlier run could not write to redis are
+/// still recovered.
 #[test]
-fn a_start_with_a_full_redis_goes_on_beside_it() {
+fn daemon_restarts_with_a_full_redis_and_spills() {
     let bed = small_bed("redis-full-start");
     let redis = Redis::start(&bed);
     let limit = |bytes: &str| redis.ask::<()>(&["CONFIG", "SET", "maxmemory", bytes]);
     redis.ask::<()>(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
-    let mut daemon = start_alone(&bed, &redis, &Settings::new().line("settle_ms 100"));
+    let mut daemon = start_without_lustre(&bed, &redis, &Settings::new().line("settle_ms 100"));
     queue(&daemon, 0..10);
     limit("1");
-    assert_eq!(queue(&daemon, 10..20)["enqueued"], 10, "acknowledged from the spill");
+    assert_eq!(queue(&daemon, 10..20)["enqueued"], 10, "QUEUE must be acknowledged from the spill files");
     assert_eq!(serve_all(&daemon, "mover1", 3), [1000, 1001, 1002]);
     let mut mover = daemon.connect();
     mover.ehlo("mover2");
@@ -75,15 +80,19 @@ fn a_start_with_a_full_redis_goes_on_beside_it() {
         daemon.kill();
         daemon.start_again();
         daemon.wait_known(17);
-        assert!(daemon.mover_status("mover2").is_some(), "who has what is known");
+        assert!(daemon.mover_status("mover2").is_some(), "the assignment must be recovered");
         assert!(bed.directory().join("state/redis-spill/spill-00000001").exists());
-        bed.wait("it says so", || daemon.log().contains("command not allowed"));
+        bed.wait("the daemon logs the redis error", || daemon.log().contains("command not allowed"));
     }
-    assert_eq!(serve_all(&daemon, "mover1", 3), [1004, 1005, 1006], "in order, without what mover2 has");
+    assert_eq!(
+        serve_all(&daemon, "mover1", 3),
+        [1004, 1005, 1006],
+        "requests must be in order, except the one that mover2 is running"
+    );
     assert_eq!(queue(&daemon, 30..33)["enqueued"], 3);
-    assert_eq!(redis.requests().len(), 10, "redis has taken nothing");
+    assert_eq!(redis.requests().len(), 10, "the full redis must not have accepted any change");
     limit("0");
-    bed.wait("redis has everything", || redis.requests().len() == 17);
+    bed.wait("redis has all requests", || redis.requests().len() == 17);
     assert_eq!(c_reader::read(&redis).len(), 17);
     assert_eq!(redis.assigned().into_values().collect::<Vec<_>>(), ["mover2"]);
     mover = daemon.connect();
@@ -94,19 +103,19 @@ fn a_start_with_a_full_redis_goes_on_beside_it() {
     assert_eq!(serve_all(&daemon, "mover1", 16).len(), 16);
 }
 
-/// The same with nothing left over, and with a redis that never was ours.
+/// Redis is out of memory at a start without spill files, including the first start with this redis.
 #[test]
-fn a_first_start_with_a_full_redis_goes_on_beside_it() {
+fn first_start_with_a_full_redis_spills() {
     let bed = small_bed("redis-full-first");
     let redis = Redis::start(&bed);
     redis.ask::<()>(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
     let limit = |bytes: &str| redis.ask::<()>(&["CONFIG", "SET", "maxmemory", bytes]);
     limit("1");
-    let mut daemon = start_alone(&bed, &redis, &Settings::new().line("settle_ms 100"));
+    let mut daemon = start_without_lustre(&bed, &redis, &Settings::new().line("settle_ms 100"));
     assert_eq!(queue(&daemon, 0..5)["enqueued"], 5);
     limit("0");
-    bed.wait("redis has everything", || redis.requests().len() == 5);
-    bed.wait("and says whose it is", || redis.hash("coordinatool_rs_meta").contains_key("stamp"));
+    bed.wait("redis has all requests", || redis.requests().len() == 5);
+    bed.wait("redis has the daemon's stamp", || redis.hash("coordinatool_rs_meta").contains_key("stamp"));
     daemon.stop();
     limit("1");
     daemon.start_again();
@@ -122,7 +131,7 @@ fn a_first_start_with_a_full_redis_goes_on_beside_it() {
 fn a_clean_stop_without_redis_loses_nothing() {
     let bed = small_bed("redis-spill-stop");
     let mut redis = Redis::start(&bed);
-    let mut daemon = start_alone(&bed, &redis, &Settings::new().line("settle_ms 100"));
+    let mut daemon = start_without_lustre(&bed, &redis, &Settings::new().line("settle_ms 100"));
     redis.kill();
     queue(&daemon, 0..10);
     daemon.stop();
@@ -131,7 +140,8 @@ fn a_clean_stop_without_redis_loses_nothing() {
     assert_eq!(serve_all(&daemon, "mover1", 10).len(), 10);
 }
 
-/// A request that C cannot read, one that runs, and others.
+/// Queues 3000 requests and dispatches one, then adds a request that the C version cannot read. Returns the
+/// mover.
 fn fill(daemon: &harness::Daemon<'_>) -> harness::Peer {
     queue(daemon, 0..3000);
     let mut mover = daemon.connect();
@@ -145,101 +155,104 @@ fn fill(daemon: &harness::Daemon<'_>) -> harness::Peer {
 }
 
 #[test]
-fn a_redis_that_was_emptied_is_written_anew() {
+fn emptied_redis_is_rewritten() {
     let bed = small_bed("redis-emptied");
     let mut redis = Redis::start(&bed);
-    let mut daemon = start_alone(&bed, &redis, &Settings::new().line("settle_ms 100"));
+    let mut daemon = start_without_lustre(&bed, &redis, &Settings::new().line("settle_ms 100"));
     let _mover = fill(&daemon);
     let before = c_reader::read(&redis);
     let odd = redis.hash("coordinatool_rs_requests");
     assert_eq!((before.len(), odd.len()), (3000, 1));
 
-    // While we are connected: the next change shows it.
+    // Empty redis while the daemon is connected. The next write detects the loss.
     redis.ask::<()>(&["FLUSHALL"]);
     queue(&daemon, [4000]);
-    bed.wait("redis has everything again", || redis.requests().len() == 3001);
-    bed.wait("the other hashes too", || {
+    bed.wait("redis has all requests again", || redis.requests().len() == 3001);
+    bed.wait("the other hashes are rewritten too", || {
         redis.hash("coordinatool_rs_requests") == odd && redis.assigned().len() == 1
     });
     let now = c_reader::read(&redis);
     assert!(before.iter().all(|(field, request)| now.get(field) == Some(request)));
 
-    // While it is away, with its disk.
+    // Delete the data files while redis is down.
     redis.kill();
     redis.forget();
     queue(&daemon, [4001]);
     redis.start_again();
-    bed.wait("redis has everything again", || redis.requests().len() == 3002);
-    bed.wait("and nothing else", || redis.keys().iter().all(|key| !key.contains("_new_")));
+    bed.wait("redis has all requests again", || redis.requests().len() == 3002);
+    bed.wait("the temporary keys are gone", || redis.keys().iter().all(|key| !key.contains("_new_")));
     assert_eq!(redis.hash("coordinatool_rs_meta")["fsname"], "testfs0");
     daemon.restart();
     daemon.wait_known(3003);
 }
 
 #[test]
-fn a_redis_that_comes_back_older_is_written_anew() {
+fn redis_with_older_data_is_rewritten() {
     let bed = small_bed("redis-older");
     let mut redis = Redis::start(&bed);
-    let daemon = start_alone(&bed, &redis, &Settings::new());
+    let daemon = start_without_lustre(&bed, &redis, &Settings::new());
     queue(&daemon, 0..20);
     redis.kill();
     let backup = redis.backup();
     redis.start_again();
-    // These end, and others come, which an older redis does not know.
+    // Complete some requests and queue others. The backup has none of these changes.
     assert_eq!(serve_all(&daemon, "mover1", 15).len(), 15);
     queue(&daemon, 30..40);
-    bed.wait("redis has it", || redis.requests().len() == 15);
+    bed.wait("redis has the changes", || redis.requests().len() == 15);
     let want = c_reader::read(&redis);
     redis.kill();
     redis.restore(&backup);
     redis.start_again();
     assert_eq!(redis.requests().len(), 20);
-    bed.wait("redis has what is true", || redis.requests().len() == 15);
+    bed.wait("redis has the current requests again", || redis.requests().len() == 15);
     assert_eq!(c_reader::read(&redis), want);
 }
 
 #[test]
-fn a_redis_that_does_not_answer_is_as_good_as_away() {
+fn unresponsive_redis_counts_as_an_outage() {
     let bed = small_bed("redis-hangs");
     let mut redis = Redis::start(&bed);
-    let daemon = start_alone(&bed, &redis, &Settings::new());
+    let daemon = start_without_lustre(&bed, &redis, &Settings::new());
     redis.signal(Signal::STOP);
     assert_eq!(queue(&daemon, 0..10)["enqueued"], 10);
     redis.signal(Signal::CONT);
-    bed.wait("redis has everything", || redis.requests().len() == 10);
+    bed.wait("redis has all requests", || redis.requests().len() == 10);
     assert_eq!(serve_all(&daemon, "mover1", 10).len(), 10);
-    bed.wait("redis has everything", || redis.requests().is_empty());
+    bed.wait("the completed requests are removed from redis", || redis.requests().is_empty());
 }
 
-/// The second one is started by mistake, or by whoever thought that the first one was gone.
+/// A second daemon is started by mistake, or because the first one was believed to be dead.
 #[test]
-fn a_second_daemon_takes_the_keys_and_the_first_one_leaves_them_alone() {
+fn first_daemon_stops_writing_after_a_second_takes_the_keys() {
     let bed = small_bed("redis-second");
     let other_bed = small_bed("redis-second-other");
     let redis = Redis::start(&bed);
-    let first = start_alone(&bed, &redis, &Settings::new());
+    let first = start_without_lustre(&bed, &redis, &Settings::new());
     queue(&first, 0..5);
-    let second = start_alone(&other_bed, &redis, &Settings::new().line("settle_ms 100"));
+    let second = start_without_lustre(&other_bed, &redis, &Settings::new().line("settle_ms 100"));
     second.wait_known(5);
-    assert_eq!(queue(&first, 10..12)["enqueued"], 2, "acknowledged: it is in the spill");
-    bed.wait("the first one notices", || first.log().contains("another coordinatool uses the keys"));
+    assert_eq!(queue(&first, 10..12)["enqueued"], 2, "QUEUE must be acknowledged from the spill files");
+    bed.wait("the first daemon logs the takeover", || {
+        first.log().contains("another coordinatool uses the keys")
+    });
     queue(&second, 20..23);
-    other_bed.wait("what the second one knows is in redis", || {
+    other_bed.wait("the second daemon's requests are in redis", || {
         let found = c_reader::read(&redis);
         found.values().filter(|request| request.cookie >= 1020).count() == 3
     });
     assert_eq!(serve_all(&second, "mover1", 8).len(), 8);
-    other_bed.wait("and nothing else", || redis.requests().is_empty());
+    other_bed.wait("redis has no requests from the first daemon", || redis.requests().is_empty());
 }
 
-/// Daemon and redis are killed at any moment while requests come in. Whatever was acknowledged is given out once in the end.
+/// The daemon and redis are killed at random moments while requests arrive. Every acknowledged request is
+/// eventually dispatched exactly once.
 #[test]
-fn nothing_that_was_acknowledged_is_lost_whoever_is_killed_when() {
+fn random_kills_lose_no_acknowledged_request() {
     let seed = harness::seed("COORDINATOOL_REDIS_SEED");
     let mut random = Random::new(seed);
     let bed = small_bed("redis-kills");
     let mut redis = Redis::start(&bed);
-    let mut daemon = start_alone(&bed, &redis, &Settings::new().line("settle_ms 100"));
+    let mut daemon = start_without_lustre(&bed, &redis, &Settings::new().line("settle_ms 100"));
     let next = AtomicU64::new(0);
     let mut acknowledged = BTreeSet::new();
     for _ in 0..8 {
@@ -259,11 +272,11 @@ fn nothing_that_was_acknowledged_is_lost_whoever_is_killed_when() {
                         let first = next.fetch_add(5, Ordering::Relaxed);
                         let items: Vec<_> = (first..first + 5).map(|number| item(20, number, "")).collect();
                         let queue = json!({"command": "queue", "hsm_action_items": items});
-                        let said = peer.send_bytes(queue.to_string().as_bytes()).is_ok()
+                        let was_acknowledged = peer.send_bytes(queue.to_string().as_bytes()).is_ok()
                             && peer
                                 .receive_within(Duration::from_secs(10))
                                 .is_some_and(|r| r["enqueued"] == 5);
-                        if !said {
+                        if !was_acknowledged {
                             break;
                         }
                         let _ = sent.send(first..first + 5);
@@ -273,9 +286,11 @@ fn nothing_that_was_acknowledged_is_lost_whoever_is_killed_when() {
                     }
                 }
             });
-            // So many acknowledgements, then somebody dies, at whatever they are just doing.
+            // After a random number of acknowledgements, kill the victim in the middle of its work.
             for _ in 0..after {
-                acknowledged.extend(received.recv_timeout(patience()).expect("queueing goes on"));
+                acknowledged.extend(
+                    received.recv_timeout(patience()).expect("the daemon keeps acknowledging requests"),
+                );
             }
             if victim != 0 {
                 redis.kill();
@@ -294,13 +309,13 @@ fn nothing_that_was_acknowledged_is_lost_whoever_is_killed_when() {
         acknowledged.extend(received.try_iter().flatten());
     }
     let known = || harness::known(&daemon.status());
-    bed.wait("all is in redis", || redis.requests().len() as u64 == known());
+    bed.wait("redis has all requests", || redis.requests().len() as u64 == known());
     let mut given = serve_all(&daemon, "mover1", usize::try_from(known()).unwrap());
     given.sort_unstable();
     let once: BTreeSet<u64> = given.iter().map(|cookie| cookie - 1000).collect();
-    assert_eq!(once.len(), given.len(), "each once");
+    assert_eq!(once.len(), given.len(), "each request must be dispatched once");
     let lost: Vec<_> = acknowledged.difference(&once).collect();
-    assert!(lost.is_empty(), "acknowledged, and lost (COORDINATOOL_REDIS_SEED={seed}): {lost:?}");
+    assert!(lost.is_empty(), "acknowledged requests were lost (COORDINATOOL_REDIS_SEED={seed}): {lost:?}");
     bed.wait("redis is empty", || redis.requests().is_empty() && redis.assigned().is_empty());
 }
 
@@ -316,7 +331,7 @@ fn a_full_disk_while_redis_is_away_refuses_queues_and_loses_nothing() {
         return harness::skip(name, "needs to mount a small tmpfs");
     }
     let mut redis = Redis::start(&bed);
-    let daemon = start_alone(&bed, &redis, &Settings::new());
+    let daemon = start_without_lustre(&bed, &redis, &Settings::new());
     redis.kill();
     let mut acknowledged = Vec::new();
     let refused = bed.wait_for("the disk is full", || {
@@ -329,19 +344,19 @@ fn a_full_disk_while_redis_is_away_refuses_queues_and_loses_nothing() {
         Some(answer)
     });
     assert_eq!((&refused["status"], &refused["error"]), (&json!(-28), &json!("No space left on device")));
-    assert!(acknowledged.len() >= 500, "some were taken before");
-    // Meanwhile work goes on.
+    assert!(acknowledged.len() >= 500, "some requests must be accepted before the disk is full");
+    // Movers are still served while the disk is full.
     assert_eq!(serve_all(&daemon, "mover1", 10).len(), 10);
     redis.start_again();
-    bed.wait("queues are taken again", || queue(&daemon, [1_000_000])["status"].is_null());
+    bed.wait("QUEUE is accepted again", || queue(&daemon, [1_000_000])["status"].is_null());
     let known = || harness::known(&daemon.status());
-    bed.wait("redis has everything", || redis.requests().len() as u64 == known());
+    bed.wait("redis has all requests", || redis.requests().len() as u64 == known());
     let given: BTreeSet<u64> =
         serve_all(&daemon, "mover1", usize::try_from(known()).unwrap()).into_iter().collect();
     assert!(acknowledged[10..].iter().all(|number| given.contains(&(1000 + number))));
 }
 
-/// Whether the files that wait beside redis hold all requests.
+/// Returns whether the spill files contain a complete snapshot of all requests.
 fn snapshot_is_complete(spill: &std::path::Path) -> bool {
     let file = |path: std::path::PathBuf| {
         let number = path.file_name()?.to_str()?.strip_prefix("spill-")?;
@@ -353,36 +368,36 @@ fn snapshot_is_complete(spill: &std::path::Path) -> bool {
 }
 
 #[test]
-fn writing_it_anew_starts_over_when_it_is_interrupted() {
+fn interrupted_rewrite_starts_over() {
     let bed = small_bed("redis-interrupted");
     let mut redis = Redis::start(&bed);
-    let mut daemon = start_alone(&bed, &redis, &Settings::new().line("settle_ms 100"));
+    let mut daemon = start_without_lustre(&bed, &redis, &Settings::new().line("settle_ms 100"));
     let _mover = fill(&daemon);
     let want = c_reader::read(&redis);
     for round in 0..2 {
         redis.ask::<()>(&["FLUSHALL"]);
-        bed.wait("it is noticed", || {
+        bed.wait("the daemon detects the loss", || {
             daemon.log().matches("it lost what it had").count() > round
                 || daemon.log().matches("written anew").count() > round
         });
         redis.kill();
         redis.start_again();
-        bed.wait("redis has everything again", || redis.requests().len() == want.len());
-        bed.wait("in one piece", || redis.hash("coordinatool_rs_requests").len() == 1);
+        bed.wait("redis has all requests again", || redis.requests().len() == want.len());
+        bed.wait("the extension hash is rewritten too", || redis.hash("coordinatool_rs_requests").len() == 1);
         assert_eq!(c_reader::read(&redis), want);
     }
-    // And where the daemon dies with a snapshot in its spill, the next one goes on with it.
+    // If the daemon dies with a snapshot in its spill files, the next daemon continues from that snapshot.
     redis.kill();
     redis.forget();
     queue(&daemon, [9000]);
     let done = |daemon: &harness::Daemon<'_>| daemon.log().matches("has all requests again").count();
-    // The rounds may have left the same words.
+    // The earlier rounds may already have logged this message.
     let noticed = || daemon.log().matches("without what it had confirmed").count();
     let before = (done(&daemon), noticed());
     redis.start_again();
-    bed.wait("it is noticed", || noticed() > before.1);
+    bed.wait("the daemon detects the loss", || noticed() > before.1);
     redis.kill();
-    bed.wait("the snapshot is complete, or even replayed", || {
+    bed.wait("the snapshot is complete or already replayed", || {
         snapshot_is_complete(&bed.directory().join("state/redis-spill")) || done(&daemon) > before.0
     });
     daemon.kill();
@@ -392,35 +407,37 @@ fn writing_it_anew_starts_over_when_it_is_interrupted() {
     assert_eq!(c_reader::read(&redis).len(), want.len() + 1);
 }
 
-/// A node that was cut off from redis died; the coordinator went on elsewhere, and comes back now.
+/// A node dies while it is cut off from redis. The daemon runs on another node for a while, and then returns
+/// to the first.
 #[test]
-fn what_waits_beside_a_redis_that_others_have_used_since_is_merged() {
+fn spill_is_merged_with_a_redis_that_another_daemon_used() {
     let bed = small_bed("redis-merge");
     let other_bed = small_bed("redis-merge-other");
     let mut redis = Redis::start(&bed);
-    let mut first = start_alone(&bed, &redis, &Settings::new().line("settle_ms 100"));
+    let mut first = start_without_lustre(&bed, &redis, &Settings::new().line("settle_ms 100"));
     queue(&first, 0..10);
     redis.kill();
     queue(&first, 10..15);
     assert_eq!(serve_all(&first, "mover1", 3), [1000, 1001, 1002]);
     first.kill();
     redis.start_again();
-    let mut second = start_alone(&other_bed, &redis, &Settings::new().line("settle_ms 100"));
+    let mut second = start_without_lustre(&other_bed, &redis, &Settings::new().line("settle_ms 100"));
     queue(&second, 20..23);
     second.wait_known(13);
     second.stop();
     first.start_again();
     assert!(first.log().contains("merged with what it holds"));
-    // 3 to 9 from before, 10 to 14 from the spill, 20 to 22 of the other one; what had ended stays so.
+    // Requests 3 to 9 are from before the outage, 10 to 14 from the spill files, and 20 to 22 from the other
+    // daemon. Completed requests stay completed.
     assert_eq!(serve_all(&first, "mover1", 15).len(), 15);
     bed.wait("redis is empty", || redis.requests().is_empty());
 }
 
 #[test]
-fn what_waits_beside_a_redis_that_was_emptied_is_served_and_the_loss_is_told() {
+fn spill_is_served_and_loss_is_logged_if_redis_was_emptied() {
     let bed = small_bed("redis-emptied-start");
     let mut redis = Redis::start(&bed);
-    let mut daemon = start_alone(&bed, &redis, &Settings::new().line("settle_ms 100"));
+    let mut daemon = start_without_lustre(&bed, &redis, &Settings::new().line("settle_ms 100"));
     queue(&daemon, 0..10);
     redis.kill();
     queue(&daemon, 10..15);

@@ -1,4 +1,4 @@
-//! Row 09 of the original's suite, as it is there: redis is restarted.
+//! Row 09 of the C version's integration suite, which restarts redis.
 
 use harness::{FileSet, Gate, MoverSettings, Redis, Request, Settings, Testbed};
 
@@ -6,7 +6,8 @@ use super::start;
 
 const MOVER: usize = 1;
 
-/// 09: redis is restarted during transfers, and here it is also away while they end.
+/// Redis is restarted during transfers. Unlike in the original test, it is also down while transfers
+/// complete.
 #[test]
 fn row_09_redis_restart_while_busy() {
     let bed = Testbed::start("redis09");
@@ -17,14 +18,18 @@ fn row_09_redis_restart_while_busy() {
     let files = FileSet::create(&bed, 0..100);
     files.archive(&Request::default());
     daemon.wait_known(100);
-    bed.wait("three run", || mover.journal().iter().filter(|step| step.step == "begun").count() == 3);
+    bed.wait("three requests are running", || {
+        mover.journal().iter().filter(|step| step.step == "begun").count() == 3
+    });
 
     redis.kill();
     gate.open();
-    bed.wait("half of it ends without redis", || files.archived() >= 50);
+    bed.wait("half of the files are archived while redis is down", || files.archived() >= 50);
     redis.start_again();
     files.wait_archived();
     files.wait_ended();
     files.check_each_done_once("ARCHIVE");
-    bed.wait("redis knows that all has ended", || redis.requests().is_empty() && redis.assigned().is_empty());
+    bed.wait("the completed requests are removed from redis", || {
+        redis.requests().is_empty() && redis.assigned().is_empty()
+    });
 }

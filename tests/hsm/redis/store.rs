@@ -1,4 +1,4 @@
-//! The store itself against a redis that fails at any byte, with starts in between, and a model of what it must know.
+//! Model-based test of the redis store, with faults at arbitrary bytes and restarts in between.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
@@ -12,20 +12,20 @@ use coordinatool_hsm_store::{Snapshot, Store};
 use harness::{Random, Redis, patience, poll};
 use lustreapi_sys::Fid;
 
-use super::faulty::{FaultyWay, Plan};
+use super::faulty::{FaultyProxy, Plan};
 use super::small_bed;
 
-/// Requests there may be.
+/// The number of distinct requests in the model.
 const REQUESTS: u64 = 8;
 
-/// What is to be known.
+/// The expected content of the store.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Known {
+struct Model {
     requests: BTreeMap<RequestKey, (ActionItem, Option<String>)>,
     notes: BTreeMap<String, String>,
 }
 
-impl Known {
+impl Model {
     fn apply(&mut self, op: &StoreOp) {
         match op {
             StoreOp::Put(item) => {
@@ -45,12 +45,13 @@ impl Known {
     }
 }
 
-/// A request in one of its shapes: in the usual place, under another data FID, or where C does not look.
+/// Returns a request whose `shape` selects where it is stored: under the usual field, under another data FID,
+/// or in the hash that the C version does not read.
 fn item(number: u64, shape: u64, random: &mut Random) -> ActionItem {
     let fid = Fid::new(0x2_0000_0401, number as u32, 0);
     let dfid =
         if shape.is_multiple_of(3) { fid } else { Fid::new(0x2_0000_0500, (10 * number + shape) as u32, 0) };
-    // Some are long, so that one sync has several transactions.
+    // Some requests are long, so that one sync needs several transactions.
     let long = if random.chance(20) { 60_000 } else { 4 };
     let data: Vec<u8> = if shape == 2 { b"\xff".to_vec() } else { vec![b'x'; random.below(long) as usize] };
     ActionItem {
@@ -69,8 +70,8 @@ fn item(number: u64, shape: u64, random: &mut Random) -> ActionItem {
     }
 }
 
-/// The next change that a coordinator may make.
-fn next_op(known: &Known, random: &mut Random) -> StoreOp {
+/// Returns a random operation that the daemon could perform in the state `known`.
+fn next_op(known: &Model, random: &mut Random) -> StoreOp {
     let number = random.below(REQUESTS);
     let put = item(number, random.below(7), random);
     let key = put.key();
@@ -89,56 +90,56 @@ fn next_op(known: &Known, random: &mut Random) -> StoreOp {
     }
 }
 
-/// A store, and what it was told.
+/// A store under test, with the operations that it was given.
 struct Run<'bed> {
     redis: &'bed Redis<'bed>,
-    way: FaultyWay,
+    proxy: FaultyProxy,
     spill: PathBuf,
     store: Option<RedisStore>,
     runs: u64,
-    /// What is known after each group of changes, the first one after none; and the groups.
-    states: Vec<Known>,
+    /// `states[n]` is the expected content after the first `n` entries of `groups`.
+    states: Vec<Model>,
     groups: Vec<Vec<StoreOp>>,
-    /// Groups that were reported durable, and those that were given to the store.
+    /// The number of groups that were reported as durable; `appended` counts those passed to the store.
     durable: usize,
     appended: usize,
-    /// Syncs under way: how many groups are durable after each.
+    /// For each sync in progress, the number of groups that are durable once it completes.
     begun: VecDeque<usize>,
     random: Random,
-    what: String,
+    label: String,
 }
 
 impl<'bed> Run<'bed> {
     fn new(redis: &'bed Redis<'bed>, spill: PathBuf, seed: u64) -> Self {
         let mut run = Self {
             redis,
-            way: FaultyWay::start(redis),
+            proxy: FaultyProxy::start(redis),
             spill,
             store: None,
             runs: 0,
-            states: vec![Known::default()],
+            states: vec![Model::default()],
             groups: Vec::new(),
             durable: 0,
             appended: 0,
             begun: VecDeque::new(),
             random: Random::new(seed),
-            what: format!("seed {seed}"),
+            label: format!("seed {seed}"),
         };
         run.start();
         run
     }
 
     fn store(&mut self) -> &mut RedisStore {
-        self.store.as_mut().expect("it was started")
+        self.store.as_mut().expect("the store is started")
     }
 
-    fn known(&self) -> Known {
+    fn known(&self) -> Model {
         self.states.last().cloned().unwrap_or_default()
     }
 
-    /// Starts the store and checks that it knows what it must.
+    /// Starts the store and checks the recovered content against the model.
     fn start(&mut self) {
-        let address = self.way.address();
+        let address = self.proxy.address();
         let host = address.ip().to_string();
         let port = address.port();
         let found = poll(patience(), || {
@@ -148,10 +149,10 @@ impl<'bed> Run<'bed> {
             let fsname = "lus".to_owned();
             let options = Options { server, namespace, fsname, run: self.runs };
             let mut store = RedisStore::open(options, &self.spill).unwrap().ok()?;
-            let mut found = Known::default();
+            let mut found = Model::default();
             let mut take = |item: ActionItem, mover| {
                 let twice = found.requests.insert(item.key(), (item, mover));
-                assert_eq!(twice, None, "a request that is found twice");
+                assert_eq!(twice, None, "a request was recovered twice");
             };
             let recovery = store.recover(&mut take).ok()?;
             assert_eq!(recovery.quarantined, Vec::<String>::new());
@@ -159,7 +160,7 @@ impl<'bed> Run<'bed> {
             self.store = Some(store);
             Some(found)
         });
-        let found = found.unwrap_or_else(|| panic!("{}: it does not start", self.what));
+        let found = found.unwrap_or_else(|| panic!("{}: the store does not start", self.label));
         self.check(&found);
         self.states = vec![found];
         self.groups.clear();
@@ -167,33 +168,34 @@ impl<'bed> Run<'bed> {
         self.begun.clear();
     }
 
-    /// Each thing is as it was when that was durable, or as it became later.
-    fn check(&self, found: &Known) {
-        let may = &self.states[self.durable..];
-        let what = &self.what;
+    /// Asserts that each recovered request and note matches the last durable state or a later one.
+    fn check(&self, found: &Model) {
+        let allowed = &self.states[self.durable..];
+        let label = &self.label;
         for number in 0..REQUESTS {
             let key = item(number, 0, &mut Random::new(0)).key();
             let items: Vec<_> =
-                may.iter().map(|known| known.requests.get(&key).map(|(item, _)| item)).collect();
-            let movers: Vec<_> = may.iter().map(|known| known.requests.get(&key).map(|(_, of)| of)).collect();
+                allowed.iter().map(|known| known.requests.get(&key).map(|(item, _)| item)).collect();
+            let movers: Vec<_> =
+                allowed.iter().map(|known| known.requests.get(&key).map(|(_, of)| of)).collect();
             let at = found.requests.get(&key);
             let got = at.map(|(item, _)| item);
-            assert!(items.contains(&got), "{what}: request {number} is {got:?}, and may be one of {items:?}");
+            assert!(items.contains(&got), "{label}: request {number} is {got:?}, expected one of {items:?}");
             let changed = items.iter().any(|other| *other != items[0]);
             let none = changed && at.is_some_and(|(_, mover)| mover.is_none());
             let mover = at.map(|(_, mover)| mover);
             let some_mover = changed && mover.is_some_and(|mover| movers.contains(&Some(mover)));
             let fits = none || some_mover || movers.contains(&mover);
-            assert!(fits, "{what}: request {number} is with {mover:?}, and may be with one of {movers:?}");
+            assert!(fits, "{label}: request {number} is assigned to {mover:?}, expected one of {movers:?}");
         }
         for name in (0..3).map(|name| format!("note/{name}")) {
-            let may: Vec<_> = may.iter().map(|known| known.notes.get(&name)).collect();
+            let allowed: Vec<_> = allowed.iter().map(|known| known.notes.get(&name)).collect();
             let got = found.notes.get(&name);
-            assert!(may.contains(&got), "{what}: note {name} is {got:?}, and may be one of {may:?}");
+            assert!(allowed.contains(&got), "{label}: note {name} is {got:?}, expected one of {allowed:?}");
         }
     }
 
-    /// A group of changes.
+    /// Generates a group of operations, and appends it unless earlier groups still have to be appended again.
     fn change(&mut self) {
         let mut known = self.known();
         let mut group = Vec::new();
@@ -218,7 +220,7 @@ impl<'bed> Run<'bed> {
         }
     }
 
-    /// Begins a sync, if there is something to be synced.
+    /// Begins a sync if some appended groups are not covered by one.
     fn begin(&mut self) {
         if self.begun.back().copied().unwrap_or(self.durable) < self.appended {
             self.begun.push_back(self.appended);
@@ -227,17 +229,17 @@ impl<'bed> Run<'bed> {
         }
     }
 
-    fn go_on(&mut self) {
+    fn poll_sync(&mut self) {
         let done = self.store().go_on();
         self.done(done);
     }
 
-    /// For those who look at a failure.
-    fn note(&self, what: &str) {
+    /// Prints a trace line for debugging a failure.
+    fn note(&self, label: &str) {
         let health = self.store.as_ref().and_then(|store| store.health().trouble);
         println!(
-            "{} {what}: durable {} of {} ({} given) {health:?}",
-            self.what,
+            "{} {label}: durable {} of {} ({} appended) {health:?}",
+            self.label,
             self.durable,
             self.groups.len(),
             self.appended
@@ -248,7 +250,7 @@ impl<'bed> Run<'bed> {
         match done {
             Ok(done) => {
                 for _ in 0..done {
-                    self.durable = self.begun.pop_front().expect("no more than was begun");
+                    self.durable = self.begun.pop_front().expect("no more syncs complete than were begun");
                 }
             }
             Err(_) => {
@@ -258,7 +260,7 @@ impl<'bed> Run<'bed> {
         }
     }
 
-    /// Does what the store wants between changes.
+    /// Runs the store's periodic maintenance, and writes a snapshot if the store requests one.
     fn tend(&mut self) {
         self.store().tend();
         let Some(number) = self.store().wants_snapshot() else { return };
@@ -266,12 +268,12 @@ impl<'bed> Run<'bed> {
         let all: Vec<_> = self.known().requests.into_values().collect();
         let (first, rest) = all.split_at(self.random.below(all.len() as u64 + 1) as usize);
         for (requests, last) in [(first, false), (rest, true)] {
-            // It may fail: then it is asked for again.
+            // If the snapshot fails, the store requests another.
             let _ = self.store().snapshot(&Snapshot { number, requests: requests.to_vec(), last });
         }
     }
 
-    /// Waits for what is under way.
+    /// Waits until all syncs in progress have completed.
     fn settle(&mut self) {
         loop {
             self.begin();
@@ -280,38 +282,38 @@ impl<'bed> Run<'bed> {
                 [rustix::event::PollFd::from_borrowed_fd(under_way.descriptor, rustix::event::PollFlags::IN)];
             let wait = Duration::from_millis(100).try_into().unwrap();
             rustix::event::poll(&mut waiting, Some(&wait)).unwrap();
-            self.go_on();
+            self.poll_sync();
         }
     }
 
-    /// Something goes wrong, or is mended.
+    /// Injects a random fault, or clears the server's faults.
     fn fault(&mut self) {
         let near = if self.random.chance(50) { 300 } else { 20_000 };
         let bytes = self.random.below(near) as usize;
         let fault = self.random.below(9);
         self.note(&format!("fault {fault} {bytes}"));
         match fault {
-            0 | 1 => self.way.plan().asked = Some(bytes),
-            2 | 3 => self.way.plan().answered = Some((bytes / 4, Vec::new())),
+            0 | 1 => self.proxy.plan().cut_commands = Some(bytes),
+            2 | 3 => self.proxy.plan().cut_replies = Some((bytes / 4, Vec::new())),
             4 => {
-                let nonsense: [&[u8]; 5] =
+                let garbage: [&[u8]; 5] =
                     [b"\r\n", b"$99999999999\r\n", b"*1\r\n%", b"-ERR no\r\n*-1\r\n", b"+OK\r\n:1\r\n*0\r\n"];
-                let nonsense = nonsense[self.random.below(5) as usize].to_vec();
-                self.way.plan().answered = Some((bytes / 4, nonsense));
+                let garbage = garbage[self.random.below(5) as usize].to_vec();
+                self.proxy.plan().cut_replies = Some((bytes / 4, garbage));
             }
-            5 => self.way.plan().trickles = self.random.chance(50),
+            5 => self.proxy.plan().trickles = self.random.chance(50),
             6 => self.redis.ask::<()>(&["CONFIG", "SET", "maxmemory", "1"]),
             7 => self.redis.ask::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]),
-            _ => self.mend_server(),
+            _ => self.clear_server_faults(),
         }
     }
 
-    fn mend_server(&self) {
+    fn clear_server_faults(&self) {
         self.redis.ask::<()>(&["CONFIG", "SET", "maxmemory", "0"]);
         self.redis.ask::<()>(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
     }
 
-    /// There is no room on the disk for another file, or there is again.
+    /// Makes the creation of spill files work or fail, to simulate a full disk.
     fn disk(&self, works: bool) {
         let away = self.spill.with_extension("away");
         let (from, to) = if works { (&away, &self.spill) } else { (&self.spill, &away) };
@@ -320,16 +322,16 @@ impl<'bed> Run<'bed> {
         }
     }
 
-    fn mend(&mut self) {
+    fn clear_faults(&mut self) {
         self.disk(true);
-        self.mend_server();
-        *self.way.plan() = Plan::default();
+        self.clear_server_faults();
+        *self.proxy.plan() = Plan::default();
     }
 
-    /// Nothing fails any more: redis gets everything.
+    /// Clears all faults, and waits until redis has all changes.
     fn heal(&mut self) {
         self.note("heal");
-        self.mend();
+        self.clear_faults();
         let healed = poll(patience(), || {
             self.append();
             self.settle();
@@ -338,34 +340,34 @@ impl<'bed> Run<'bed> {
             all.then_some(())
         });
         let health = self.store().health();
-        assert!(healed.is_some(), "{}: {health:?}", self.what);
+        assert!(healed.is_some(), "{}: {health:?}", self.label);
     }
 
-    /// The process dies.
+    /// Simulates a crash of the process.
     fn die(&mut self) {
         self.note("dies");
         self.store = None;
-        self.mend();
-        self.way.wait_empty();
+        self.clear_faults();
+        self.proxy.wait_empty();
     }
 
-    /// What is in redis is what is known, and nothing more.
+    /// Asserts that redis has exactly as many requests and assignments as the model.
     fn check_redis(&self) {
         let fields = |hash: &str| self.redis.ask::<usize>(&["HLEN", &format!("coordinatool_{hash}")]);
         let known = self.known();
         let movers = known.requests.values().filter(|(_, mover)| mover.is_some()).count();
-        assert_eq!(fields("requests") + fields("rs_requests"), known.requests.len(), "{}", self.what);
-        assert_eq!(self.redis.assigned().len() + fields("rs_assigned"), movers, "{}", self.what);
+        assert_eq!(fields("requests") + fields("rs_requests"), known.requests.len(), "{}", self.label);
+        assert_eq!(self.redis.assigned().len() + fields("rs_assigned"), movers, "{}", self.label);
     }
 
-    /// Changes and faults, and a start after them.
+    /// Runs random changes and faults, followed by a restart.
     fn round(&mut self, round: u64) {
         for _ in 0..4 + self.random.below(24) {
             self.note("step");
             match self.random.below(12) {
                 0..4 => self.change(),
                 4..7 => self.begin(),
-                7 | 8 => self.go_on(),
+                7 | 8 => self.poll_sync(),
                 9 => self.tend(),
                 10 => self.fault(),
                 _ => {
@@ -375,9 +377,9 @@ impl<'bed> Run<'bed> {
             }
         }
         match self.random.below(4) {
-            // Redis forgets everything, at some moment: it is given all of it again.
+            // Redis loses all data, and the store must rewrite it.
             0 => {
-                self.mend_server();
+                self.clear_server_faults();
                 self.redis.ask::<()>(&["FLUSHALL"]);
                 self.note("flushed");
                 self.change();
@@ -386,7 +388,7 @@ impl<'bed> Run<'bed> {
             1 | 2 => self.heal(),
             _ => {}
         }
-        self.what = format!("{}, {round}", self.what.split(',').next().unwrap_or_default());
+        self.label = format!("{}, {round}", self.label.split(',').next().unwrap_or_default());
         let whole = self.durable == self.groups.len();
         self.die();
         self.start();
@@ -396,9 +398,9 @@ impl<'bed> Run<'bed> {
     }
 }
 
-/// Nothing that was reported durable is forgotten, and nothing comes back.
+/// No durable change is lost, and no removed request reappears.
 #[test]
-fn the_store_keeps_its_word_whatever_happens_on_the_way() {
+fn durable_changes_survive_random_faults() {
     let bed = small_bed("redis-store");
     let redis = Redis::start_with(&bed, 6379, &[]);
     let seed = harness::seed("COORDINATOOL_REDIS_SEED");
@@ -409,9 +411,9 @@ fn the_store_keeps_its_word_whatever_happens_on_the_way() {
     }
 }
 
-/// What a daemon sent before it was killed can come after the next one has read everything.
+/// A transaction from a killed daemon can reach redis after the next daemon has read the data.
 #[test]
-fn a_transaction_that_comes_late_leaves_nothing() {
+fn late_transaction_of_a_killed_daemon_is_undone() {
     let bed = small_bed("redis-late");
     let redis = Redis::start_with(&bed, 6379, &[]);
     let mut run = Run::new(&redis, bed.directory().join("spill"), 1);
@@ -445,12 +447,12 @@ fn a_transaction_that_comes_late_leaves_nothing() {
         }
         store.health().trouble.is_none().then_some(())
     });
-    assert!(healed.is_some() && redis.requests().len() == 2, "what is known is there again");
+    assert!(healed.is_some() && redis.requests().len() == 2, "the store must rewrite the recovered requests");
 }
 
-/// As when redis refused to take it away from one place, and then put it elsewhere.
+/// A request can be stored twice if redis rejected its removal from one place and then stored it in another.
 #[test]
-fn a_request_in_two_places_ends_in_both() {
+fn request_stored_twice_is_removed_from_both_places() {
     let bed = small_bed("redis-twice");
     let redis = Redis::start_with(&bed, 6379, &[]);
     let random = &mut Random::new(1);
@@ -471,6 +473,6 @@ fn a_request_in_two_places_ends_in_both() {
         store.sync().unwrap();
         let left: [usize; 2] =
             [harness::REQUESTS, "coordinatool_rs_requests"].map(|hash| redis.ask(&["HLEN", hash]));
-        assert_eq!(left, [0, 0], "{first} and {second}");
+        assert_eq!(left, [0, 0], "shapes {first} and {second}");
     }
 }

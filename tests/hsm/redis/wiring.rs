@@ -1,13 +1,13 @@
-//! Which store is used, and for which file system.
+//! Selection and configuration of the store, and separation of file systems in one redis.
 
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 
 use harness::{Daemon, Redis, Settings, Testbed, Value, json};
 
-use super::{queue, serve_all, small_bed, start_alone};
+use super::{queue, serve_all, small_bed, start_without_lustre};
 
-/// Runs a daemon that is expected to end by itself; its exit code and what it said.
+/// Runs a daemon that is expected to exit. Returns its exit code and stderr.
 fn fails(bed: &Testbed, settings: &Settings, arguments: &[&str]) -> (Option<i32>, String) {
     bed.configure(settings);
     let output = Command::new(bed.programs().path("coordinatool"))
@@ -33,7 +33,7 @@ fn file_systems_do_not_mix() {
     let bed = small_bed("redis-two");
     let other = small_bed("redis-two-other");
     let redis = Redis::start(&bed);
-    let first = start_alone(&bed, &redis, &Settings::new());
+    let first = start_without_lustre(&bed, &redis, &Settings::new());
     queue(&first, 0..3);
     let host = redis.host();
     let (code, said) = fails(&other, &Settings::new(), &["--fsname", "scratch", "--redis-host", &host]);
@@ -49,7 +49,7 @@ fn file_systems_do_not_mix() {
 }
 
 #[test]
-fn a_redis_that_is_configured_and_not_there_is_an_error() {
+fn configured_but_unreachable_redis_is_an_error() {
     let bed = small_bed("redis-missing");
     let host = bed.address().ip().to_string();
     let settings = Settings::new().line(format!("redis_host {host}"));
@@ -67,7 +67,7 @@ fn a_redis_that_is_configured_and_not_there_is_an_error() {
 fn a_password_and_a_unix_socket_are_used() {
     let bed = small_bed("redis-password");
     let redis = Redis::start_with(&bed, 6379, &["--appendonly", "yes"]);
-    // As docs/hsm/redis.md has it.
+    // The ACL that docs/hsm/redis.md recommends.
     let rights = "+@hash +@transaction +exists +rename +del +unlink +ping +info +config|get";
     let mut acl = vec!["ACL", "SETUSER", "coordinatool", "on", ">top secret", "~coordinatool_*"];
     acl.extend(rights.split(' '));
@@ -96,9 +96,9 @@ fn a_password_and_a_unix_socket_are_used() {
     assert_eq!(redis.requests().len(), 3);
     daemon.restart();
     daemon.wait_known(3);
-    // All that is ever done there is permitted: writing it anew as well.
+    // The ACL also permits a complete rewrite of redis.
     redis.ask::<()>(&["FLUSHALL"]);
-    bed.wait("it is written anew", || redis.requests().len() == 3);
+    bed.wait("redis is rewritten", || redis.requests().len() == 3);
     assert!(!daemon.log().contains("top secret") && !daemon.log().contains("cannot be looked at"));
 
     std::fs::write(&password, "wrong\n").unwrap();
@@ -120,36 +120,36 @@ fn requests_of_the_embedded_store_move_to_redis() {
     daemon.stop();
 
     let redis = Redis::start(&bed);
-    let mut daemon = start_alone(&bed, &redis, &Settings::new());
+    let mut daemon = start_without_lustre(&bed, &redis, &Settings::new());
     daemon.wait_known(20);
     assert_eq!((redis.requests().len(), redis.assigned().len()), (20, 1));
     daemon.crash_and_restart();
     daemon.wait_known(20);
     daemon.stop();
-    // Not there any more.
+    // The requests have left the embedded store.
     let embedded = start_with(&bed, &Settings::new(), &["--fsname", "testfs0"]);
     embedded.wait_known(0);
     assert!(embedded.log().contains("an earlier run kept requests in redis at"));
 }
 
 #[test]
-fn settings_that_lose_what_is_stored_are_warned_of() {
+fn unsafe_redis_settings_cause_warnings() {
     let bed = small_bed("redis-warns");
     let options = ["--appendonly", "no", "--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru"];
     let redis = Redis::start_with(&bed, 6379, &options);
-    let daemon = start_alone(&bed, &redis, &Settings::new());
-    bed.wait("it warns", || {
+    let daemon = start_without_lustre(&bed, &redis, &Settings::new());
+    bed.wait("the daemon logs both warnings", || {
         let log = daemon.log();
         log.contains("`appendonly` is off") && log.contains("`maxmemory-policy` is `allkeys-lru`")
     });
 }
 
 #[test]
-fn an_operator_sees_how_the_store_is() {
+fn status_reports_the_store_health() {
     let bed = small_bed("redis-status");
     let mut redis = Redis::start_with(&bed, 6379, &["--appendonly", "no"]);
     redis.set(harness::REQUESTS, "bad", b"");
-    let daemon = start_alone(&bed, &redis, &Settings::new());
+    let daemon = start_without_lustre(&bed, &redis, &Settings::new());
     let mut odd = super::item(22, 1, "");
     odd["hal_archive_id"] = json!(0);
     daemon.connect().ask(&json!({"command": "queue", "hsm_action_items": [odd]}));
@@ -158,7 +158,7 @@ fn an_operator_sees_how_the_store_is() {
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         text.parse::<Value>().unwrap_or_else(|error| panic!("{error}: {output:?}"))["store"].clone()
     };
-    bed.wait("the status tells", || {
+    bed.wait("the status reports the store's condition", || {
         let store = status();
         store["not_for_c"] == 1
             && store["set_aside"] == 1
@@ -167,7 +167,7 @@ fn an_operator_sees_how_the_store_is() {
     });
     redis.kill();
     queue(&daemon, [2]);
-    bed.wait("it tells of the outage", || {
+    bed.wait("the status reports the outage", || {
         let store = status();
         store["trouble"].as_str().is_some_and(|text| text.contains("redis at")) && store["spilled_bytes"] != 0
     });
@@ -178,14 +178,14 @@ fn an_operator_sees_how_the_store_is() {
         "{text}"
     );
     redis.start_again();
-    bed.wait("and of its end", || status()["trouble"].is_null());
+    bed.wait("the status reports that the outage is over", || status()["trouble"].is_null());
 }
 
-/// Nothing is said about redis: it is used if it is there.
+/// Without a redis setting, the daemon uses redis only if one is running.
 #[test]
-fn without_a_word_about_redis_and_without_one_the_embedded_store_is_used() {
+fn embedded_store_is_the_default_if_no_redis_is_running() {
     let bed = small_bed("redis-unset");
-    // Nobody listens at the port of a socket that is bound and does not listen.
+    // A socket that is bound but not listening reserves a port that refuses connections.
     let reserved =
         rustix::net::socket(rustix::net::AddressFamily::INET, rustix::net::SocketType::STREAM, None).unwrap();
     rustix::net::bind(&reserved, &std::net::SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
@@ -197,13 +197,13 @@ fn without_a_word_about_redis_and_without_one_the_embedded_store_is_used() {
     command.args(["-v", "--lustre", "none", "--fsname", "testfs0", "--config"]).arg(bed.configuration());
     command.env_remove("COORDINATOOL_REDIS_HOST");
     let mut process = harness::Process::spawn("daemon", command, &bed.log_path("daemon"));
-    bed.wait("it serves", || process.log().contains("Starting main loop"));
+    bed.wait("the daemon has started", || process.log().contains("Starting main loop"));
     let warning = format!("no redis at localhost:{port}");
     assert!(process.log().contains(&warning), "{}", process.log());
     assert!(process.log().contains("requests are kept in the embedded store"));
     process.terminate(harness::patience());
 
-    // Once an earlier run has kept requests there, they are not forgotten so easily.
+    // If an earlier run stored requests in redis, the daemon refuses to start without it.
     let spill = bed.directory().join("state/redis-spill");
     std::fs::create_dir_all(&spill).unwrap();
     std::fs::write(spill.join("used"), "redis at localhost\n").unwrap();

@@ -1,11 +1,11 @@
-//! Rows 40, 41 and 42: archive ids are kept.
+//! Rows 40, 41 and 42: archive ids are preserved.
 
 use harness::{Daemon, FileSet, MoverSettings, Request, Settings, Testbed};
 
 use super::store::{restart_forgetful, start, start_forgetful};
 use super::{MOVER_1, requeue_active_requests, steps};
 
-/// 40: with all three kinds of requests.
+/// The archive id reaches the mover for all three actions.
 #[test]
 fn row_40_archive_id() {
     let bed = Testbed::start("40");
@@ -26,10 +26,10 @@ fn row_40_archive_id() {
     for action in ["ARCHIVE", "RESTORE", "REMOVE"] {
         assert_eq!(steps(&mover.journal(), "begun", action)[0].archive_id, 2, "{action}");
     }
-    assert_eq!(mover.copies(), 0, "the copy was removed");
+    assert_eq!(mover.copies(), 0, "the copy must be removed");
 }
 
-/// 41: they survive a restart with a store.
+/// Archive ids survive a restart with a store.
 #[test]
 fn row_41_archive_id_and_restart() {
     let bed = Testbed::start("41");
@@ -40,7 +40,7 @@ fn row_41_archive_id_and_restart() {
     check_ids(&bed, &ones, &twos);
 }
 
-/// 42: they come back from what the MDTs list.
+/// Archive ids are recovered from the MDTs' `active_requests`.
 #[test]
 fn row_42_archive_id_from_active_requests() {
     let bed = Testbed::start("42");

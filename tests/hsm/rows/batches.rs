@@ -1,5 +1,5 @@
-//! Rows 50, 51 and 52: archives with the same data are batched on slots, in time slices. The original's slices of 10 and
-//! 20 s are shorter here, and nothing is timed: orders and states are asserted.
+//! Rows 50, 51 and 52: archives with the same data are batched on slots, in time slices. The slices are
+//! shorter than the original's 10 and 20 s, and the tests assert order and state instead of timing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,11 +8,11 @@ use harness::{Daemon, FileSet, Gate, Mover, MoverSettings, Request, Settings, St
 
 use super::steps;
 
-/// The five tags of the original's rows.
+/// The five tags that the original rows use.
 const TAGS: [&str; 5] =
     ["tag=n0", "ignored,tag=n1", "tag=n2,ignored", "tag=n2,different", "tag=n1,different"];
 
-/// More than the idle slices below: whatever can expire has expired then.
+/// Longer than the idle slices in these tests, so every idle slot has expired by then.
 const LONGER_THAN_IDLE: Duration = Duration::from_millis(2500);
 
 fn begun_tags(movers: &[Mover<'_>]) -> BTreeSet<String> {
@@ -24,15 +24,15 @@ fn begun_tags(movers: &[Mover<'_>]) -> BTreeSet<String> {
         .collect()
 }
 
-/// The most tags that ran on a mover at the same time.
-fn most_tags_at_once(journal: &[Step]) -> usize {
+/// Returns the highest number of tags that ran concurrently on a mover.
+fn max_concurrent_tags(journal: &[Step]) -> usize {
     let mut running: BTreeMap<String, usize> = BTreeMap::new();
     let mut most = 0;
     for step in journal.iter().filter(|step| step.action == "ARCHIVE") {
         match step.step.as_str() {
             "begun" => *running.entry(step.text()).or_default() += 1,
             "ended" => {
-                let count = running.get_mut(&step.text()).expect("what ends has begun");
+                let count = running.get_mut(&step.text()).expect("a completed request has begun");
                 *count -= 1;
                 if *count == 0 {
                     running.remove(&step.text());
@@ -45,14 +45,14 @@ fn most_tags_at_once(journal: &[Step]) -> usize {
     most
 }
 
-/// 50: two movers with one slot each.
+/// Two movers with one slot each.
 #[test]
 fn row_50_batches() {
     let bed = Testbed::start("50");
     two_slots(&bed, &Settings::new().line("batch_archives_slices_sec 1 600"), &[0, 1]);
 }
 
-/// 51: one mover with two slots.
+/// One mover with two slots.
 #[test]
 fn row_51_batches_with_two_slots() {
     let bed = Testbed::start("51");
@@ -86,7 +86,7 @@ fn two_slots(bed: &Testbed, settings: &Settings, numbers: &[usize]) {
     }
     bed.wait("the first two tags have begun", || begun_tags(&movers).len() >= 2);
 
-    // Three more wait, however long the slots are held.
+    // Three more tags stay queued for as long as the slots are busy.
     for (part, tag) in parts.iter().zip(TAGS).skip(2) {
         part.archive(&Request::data(tag));
     }
@@ -96,19 +96,19 @@ fn two_slots(bed: &Testbed, settings: &Settings, numbers: &[usize]) {
     assert_eq!(begun_tags(&movers), BTreeSet::from([TAGS[0].to_owned(), TAGS[1].to_owned()]));
     assert_eq!(files.archived(), 0);
 
-    // The first tag's only request ends: once its slot has expired one more tag gets it, and only one.
+    // The first tag's only request completes. Once its slot has expired, exactly one more tag gets the slot.
     gate.open_for(TAGS[0]);
     parts[0].wait_archived();
     bed.wait("another tag has begun", || begun_tags(&movers).len() >= 3);
     std::thread::sleep(LONGER_THAN_IDLE);
     all_wait_for_work();
-    assert_eq!(begun_tags(&movers).len(), 3, "exactly one more tag");
+    assert_eq!(begun_tags(&movers).len(), 3, "exactly one more tag must have begun");
     let third = begun_tags(&movers)
         .into_iter()
         .find(|tag| TAGS[2..].contains(&tag.as_str()))
-        .expect("one of the others");
+        .expect("one of the queued tags has begun");
 
-    // More of the second tag goes to the slot that it still holds.
+    // More requests of the second tag go to the slot that it still holds.
     let more = files.part(510..520);
     more.archive(&Request::data(TAGS[1]));
     daemon.wait_known(50);
@@ -117,23 +117,23 @@ fn two_slots(bed: &Testbed, settings: &Settings, numbers: &[usize]) {
     more.wait_archived();
     assert!(begun_tags(&movers).contains(&third));
 
-    // In the end everything is done, never more tags at a time than slots.
+    // Eventually all requests complete, and no mover runs more tags at a time than it has slots.
     for tag in &TAGS[2..] {
         gate.open_for(tag);
     }
     let all = files.part(100..520);
     let asked: Vec<u32> = [100..101, 200..210, 300..310, 400..410, 500..520].into_iter().flatten().collect();
-    bed.wait("all archives are made", || all.archived() == asked.len());
+    bed.wait("all files are archived", || all.archived() == asked.len());
     for mover in &movers {
-        assert!(most_tags_at_once(&mover.journal()) <= 2 / movers.len(), "{}", mover.id());
+        assert!(max_concurrent_tags(&mover.journal()) <= 2 / movers.len(), "{}", mover.id());
     }
     daemon.wait_known(0);
 }
 
-/// 50 again: a tag with more work than fits into the longest slice gives its slot up to another one that waits, and gets
-/// it back later.
+/// A tag with more work than fits into the maximum slice yields its slot to a waiting tag, and gets it back
+/// later.
 #[test]
-fn row_50_a_full_slice_ends() {
+fn row_50_slot_is_yielded_after_the_maximum_slice() {
     let bed = Testbed::start("50m");
     let settings = Settings::new().line("max_archive 1").line("batch_archives_slices_sec 1 2");
     let daemon = Daemon::start(&bed, &settings);
@@ -148,16 +148,17 @@ fn row_50_a_full_slice_ends() {
     files.wait_archived();
     let journal = mover.journal();
     let order: Vec<String> = steps(&journal, "begun", "ARCHIVE").iter().map(|step| step.text()).collect();
-    let place = order.iter().position(|tag| tag == "tag=short").expect("it was begun");
+    let place = order.iter().position(|tag| tag == "tag=short").expect("the short tag has begun");
     assert!(
         place > 0 && place < order.len() - 1,
-        "the short tag had its turn in between, not at place {place}"
+        "the short tag must run between two slices of the long tag, but ran at position {place}"
     );
-    assert_eq!(most_tags_at_once(&journal), 1);
+    assert_eq!(max_concurrent_tags(&journal), 1);
 }
 
-/// 52, which the original leaves out because it does not work there: batches together with host mappings. A tag holds a
-/// slot on one of its hosts, other tags keep out of it, and no host idles while a tag that is mapped to it waits.
+/// Batches combined with host mappings. The C suite skips this row because it fails there. A tag holds a slot
+/// on one of its hosts, other tags do not use that slot, and no host is idle while a tag mapped to it is
+/// queued.
 #[test]
 fn row_52_batches_on_hosts() {
     let bed = Testbed::start("52");
@@ -182,7 +183,7 @@ fn row_52_batches_on_hosts() {
         files.part(number * 10..number * 10 + 10).archive(&Request::data(tag));
     }
     bed.wait("each host has begun one tag", || (0..5).all(|number| tags_of(number).len() == 1));
-    // One more tag of hosts 1 and 2: it waits, though others come first nowhere.
+    // Further tags for hosts whose slots are busy must wait.
     files.part(50..60).archive(&Request::data("tag=n1,third"));
     files.part(60..70).archive(&Request::data("tag=n0,second"));
     daemon.wait_known(70);
@@ -202,6 +203,6 @@ fn row_52_batches_on_hosts() {
     assert!(pair(1, 2).iter().all(|tag| tag.contains("tag=n1")) && pair(1, 2).len() == 3);
     assert!(pair(3, 4).iter().all(|tag| tag.contains("tag=n2")) && pair(3, 4).len() == 2);
     for mover in &movers {
-        assert_eq!(most_tags_at_once(&mover.journal()), 1, "one slot on {}", mover.id());
+        assert_eq!(max_concurrent_tags(&mover.journal()), 1, "{} must run one tag at a time", mover.id());
     }
 }

@@ -7,9 +7,9 @@ use harness::{Daemon, FileSet, Gate, MoverSettings, Request, Settings, Testbed};
 
 use super::{MOVER_1, MOVER_2, steps};
 
-/// 14: of ten archives three run on a mover that does not stop for cancels, three on a mover that has gone, four wait. All
-/// are cancelled: the first mover finishes its three and is told of the three cancels, nothing else is processed, and
-/// no active request is left on the MDTs.
+/// Ten archives are cancelled: three run on a mover that does not abort transfers, three are on a stopped
+/// mover, and four are queued. The first mover receives three cancels and finishes its three copies. No other
+/// request runs, and the MDTs have no active request left.
 #[test]
 fn row_14_cancel() {
     let bed = Testbed::start("14");
@@ -34,13 +34,14 @@ fn row_14_cancel() {
     });
     daemon.wait_known(10);
     second.stop();
-    // Each MDT sends its cancels in its own time: who has acknowledged those of one would get the archives of the other.
+    // Each MDT sends its cancels independently. Without the lock, a mover that acknowledged one MDT's cancels
+    // would get the other MDT's archives.
     daemon.lock(1);
     files.cancel();
-    bed.wait("the first mover was told of three cancels", || {
+    bed.wait("the first mover has received three cancels", || {
         steps(&first.journal(), "received", "CANCEL").len() == 3
     });
-    bed.wait("nothing is left to give to it", || harness::known(&daemon.status()) <= 3);
+    bed.wait("only the first mover's requests are left", || harness::known(&daemon.status()) <= 3);
     daemon.lock(0);
     gate.open();
     bed.wait("no active request is left", || bed.lustre().no_active_requests());
@@ -51,8 +52,12 @@ fn row_14_cancel() {
     let cancelled: BTreeSet<&str> =
         steps(&journal, "received", "CANCEL").iter().map(|s| s.fid.as_str()).collect();
     let begun: BTreeSet<&str> = steps(&journal, "begun", "ARCHIVE").iter().map(|s| s.fid.as_str()).collect();
-    assert_eq!((begun.len(), &cancelled), (3, &begun), "three cancels, for what it ran");
-    assert_eq!(first.copies(), 3, "nothing else was processed");
+    assert_eq!(
+        (begun.len(), &cancelled),
+        (3, &begun),
+        "the mover must receive cancels for exactly its three running requests"
+    );
+    assert_eq!(first.copies(), 3, "no other request may run");
     assert_eq!(second.copies(), 0);
     for entry in files.wait_ended() {
         if entry.action == "ARCHIVE" {

@@ -1,4 +1,4 @@
-//! Rows 30, 31 and 32: what the user passed with a request reaches the copytool.
+//! Rows 30, 31 and 32: the user's request data reaches the copytool.
 
 use harness::{FileSet, Mover, MoverSettings, Request, Settings, Testbed};
 
@@ -14,7 +14,7 @@ fn check_data(mover: &Mover<'_>, action: &str, count: usize, data: &str) {
     }
 }
 
-/// 30: with all three kinds of requests.
+/// The data reaches the copytool for all three actions.
 #[test]
 fn row_30_data() {
     let bed = Testbed::start("30");
@@ -35,10 +35,10 @@ fn row_30_data() {
     for action in ["ARCHIVE", "RESTORE", "REMOVE"] {
         check_data(&mover, action, 1, "some data");
     }
-    assert_eq!(mover.copies(), 0, "the copy was removed");
+    assert_eq!(mover.copies(), 0, "the copy must be removed");
 }
 
-/// 31: it survives a restart with a store, all of it.
+/// The complete data survives a restart with a store.
 #[test]
 fn row_31_data_and_restart() {
     let bed = Testbed::start("31");
@@ -54,7 +54,7 @@ fn row_31_data_and_restart() {
     check_data(&mover, "ARCHIVE", 100, "some data");
 }
 
-/// 32: without a store, what the MDT lists is all that is left: five bytes.
+/// Without a store, only the five bytes that the MDT lists survive a restart.
 #[test]
 fn row_32_data_from_active_requests() {
     let bed = Testbed::start("32");
@@ -72,9 +72,9 @@ fn row_32_data_from_active_requests() {
     check_data(&mover, "ARCHIVE", 100, "da ta");
 }
 
-/// 32 with a store: the full data is known, and the five bytes do not replace it.
+/// With a store, the five bytes from the MDT's listing do not replace the complete data.
 #[test]
-fn row_32_five_bytes_do_not_replace_what_is_known() {
+fn row_32_truncated_data_does_not_replace_stored_data() {
     let bed = Testbed::start("32s");
     let mut daemon = start(&bed, &Settings::three_at_a_time());
     let files = FileSet::create(&bed, 0..10);

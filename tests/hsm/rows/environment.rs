@@ -6,8 +6,8 @@ use harness::{Daemon, FileSet, MoverSettings, Request, Settings, Testbed};
 
 use super::MOVER_1;
 
-/// 00: the environment is sane: every mount shows the same files, the coordinators are enabled and nobody is registered.
-/// Both MDTs hand out the same cookies, as real ones do when they started in the same second.
+/// Every mount shows the same files, the MDTs' coordinators are enabled, and no copytool is registered. Both
+/// MDTs issue the same cookies, as real MDTs do if they start in the same second.
 #[test]
 fn row_00_the_environment_is_sane() {
     let bed = Testbed::start("00");
@@ -27,15 +27,15 @@ fn row_00_the_environment_is_sane() {
     assert_eq!(
         (entries.len(), cookies.len()),
         (4, 2),
-        "two requests on each MDT, with the same cookies: {entries:?}"
+        "expected two requests on each MDT, with the same cookies: {entries:?}"
     );
 }
 
-/// 08: an empty redis host means that there is no redis.
+/// An empty redis host disables redis.
 #[test]
 fn row_08_no_redis() {
     let bed = Testbed::start("08");
-    // The test bed gives `COORDINATOOL_REDIS_HOST=` to every daemon; the file says otherwise, and the variable wins.
+    // The test bed sets `COORDINATOOL_REDIS_HOST=` for every daemon, and the variable overrides the file.
     let _daemon = Daemon::start(&bed, &Settings::three_at_a_time().line("redis_host 127.0.0.1"));
     let _mover = MoverSettings::new(&bed, "agent_1", MOVER_1).start(&bed);
     let files = FileSet::create(&bed, 1..6);

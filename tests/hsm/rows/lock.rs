@@ -4,8 +4,8 @@ use harness::{Daemon, FileSet, Gate, MoverSettings, Request, Settings, Testbed};
 
 use super::{MOVER_1, steps};
 
-/// 12: under a lock only what runs is finished; after unlocking the next three are handed out; lock-and-quit waits for
-/// those and then stops the server, exactly six archives having been made.
+/// A locked daemon only lets running requests finish. After the unlock, it dispatches the next three.
+/// Lock-and-quit waits for these and then exits, so exactly six files are archived.
 #[test]
 fn row_12_lock_and_quit() {
     let bed = Testbed::start("12");
@@ -21,7 +21,7 @@ fn row_12_lock_and_quit() {
     let output = bed.client(&["--lock"], "");
     assert_eq!((output.status.code(), String::from_utf8_lossy(&output.stdout).as_ref()), (Some(0), "ok\n"));
     gate.open();
-    bed.wait("three archives are made", || files.archived() == 3);
+    bed.wait("three files are archived", || files.archived() == 3);
     daemon.wait_known(7);
     daemon.wait_mover("agent_1");
     assert_eq!((files.archived(), steps(&mover.journal(), "received", "ARCHIVE").len()), (3, 3));
@@ -30,15 +30,15 @@ fn row_12_lock_and_quit() {
     assert!(bed.client(&["--unlock"], "").status.success());
     bed.wait("three more archives have begun", || begun(6));
     assert!(bed.client(&["--lock-quit"], "").status.success());
-    assert_eq!(daemon.status()["locked"], 2, "it is still running, because requests are");
+    assert_eq!(daemon.status()["locked"], 2, "the daemon must keep running while requests are running");
     assert!(daemon.is_running());
 
     gate.open();
     let status = daemon.wait_end();
-    assert!(status.success(), "the server stops cleanly, not with {status}");
-    assert_eq!((files.archived(), mover.copies()), (6, 6), "exactly six archives");
+    assert!(status.success(), "the daemon must exit cleanly, but exited with {status}");
+    assert_eq!((files.archived(), mover.copies()), (6, 6), "exactly six files must be archived");
 
-    // What was still queued is there when it starts again.
+    // The queued requests are recovered at the next start.
     daemon.start_again();
     files.wait_archived();
     files.wait_ended();

@@ -1,6 +1,7 @@
-//! The rows of the original's integration suite (`tests/run_tests.sh` of coordinatool C 0.4), with the same behaviour
-//! asserted, on an embedded Lustre with two MDTs and with the embedded store. `rows_redis` runs those in which the store
-//! matters with redis. Judged by the MDTs' ledger, the copytools' journals and the files.
+//! The numbered tests ("rows") of the C version's integration suite (`tests/run_tests.sh` in 0.4), with the
+//! same assertions. They run on an embedded Lustre with two MDTs and use the embedded store; `rows_redis`
+//! repeats the store-dependent rows with redis. The tests check the MDTs' ledger, the copytools' journals and
+//! the files.
 
 mod archive_ids;
 mod batches;

@@ -1,4 +1,4 @@
-//! Rows 07, 10, 11, 13 and 15: which mover gets what.
+//! Rows 07, 10, 11, 13 and 15: placement of requests on movers.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use harness::{Daemon, FileSet, Gate, Mover, MoverSettings, Request, Settings, Te
 
 use super::{MOVER_1, MOVER_2, steps};
 
-/// The mappings of the original's rows 10, 11 and 13.
+/// The host mappings of the original rows 10, 11 and 13.
 fn mappings() -> Settings {
     Settings::new()
         .line("client_grace_ms 1000")
@@ -38,12 +38,12 @@ fn start<'bed>(
     movers
 }
 
-/// The distinct data of what a mover has begun to archive.
+/// Returns the distinct request data of the archives that a mover has begun.
 fn tags(mover: &Mover<'_>) -> BTreeSet<String> {
     steps(&mover.journal(), "begun", "ARCHIVE").iter().map(|step| step.text()).collect()
 }
 
-/// 07: a mover of archives 2 and 3 gets nothing of archive 1, one of archive 1 does.
+/// A mover for archives 2 and 3 gets no requests for archive 1; a mover for archive 1 does.
 #[test]
 fn row_07_movers_get_their_archives_only() {
     let bed = Testbed::start("07");
@@ -53,12 +53,12 @@ fn row_07_movers_get_their_archives_only() {
     let files = FileSet::create(&bed, 1..6);
     files.archive(&Request::default());
     daemon.wait_known(5);
-    // A request that it may have passes the others by.
+    // A request for archive 3 overtakes the queued requests for archive 1.
     let other = FileSet::create(&bed, 6..7);
     other.archive(&Request::archive(3));
     other.wait_archived();
     daemon.wait_mover("agent_1");
-    assert_eq!(files.states(), [1; 5], "they exist, and that is all");
+    assert_eq!(files.states(), [1; 5], "the files must have only the `exists` flag");
 
     let _second = MoverSettings::new(&bed, "agent_2", MOVER_2).archives(&[1]).start(&bed);
     files.wait_archived();
@@ -67,7 +67,7 @@ fn row_07_movers_get_their_archives_only() {
     assert_eq!(steps(&first.journal(), "received", "ARCHIVE").len(), 1);
 }
 
-/// 10: `archive_on_hosts` sends tagged archives to their hosts.
+/// `archive_on_hosts` sends tagged archives to their hosts.
 #[test]
 fn row_10_archive_on_hosts() {
     let bed = Testbed::start("10");
@@ -85,8 +85,9 @@ fn row_10_archive_on_hosts() {
     assert_eq!(movers[3].copies(), 20);
 }
 
-/// 11: of three busy movers one stops and one is restarted: the work of the first moves to the other host of its mapping
-/// after the grace, that of the second stays, and what is mapped to a host that never came is held.
+/// Of three busy movers, one stops and one restarts. After the grace period, the stopped mover's requests
+/// move to the other host of its mapping. The restarted mover keeps its requests. Requests mapped to a host
+/// that never connected stay queued.
 #[test]
 fn row_11_restarts_with_pending_work() {
     let bed = Testbed::start("11");
@@ -101,7 +102,7 @@ fn row_11_restarts_with_pending_work() {
     moved.archive(&Request::data("ignored,tag=n1"));
     kept.archive(&Request::data("tag=n2,ignored"));
     daemon.wait_known(60);
-    bed.wait("both mappings with movers have begun", || {
+    bed.wait("the requests of both mappings with movers have begun", || {
         steps(&movers[2].journal(), "begun", "ARCHIVE").len() == 20
             && movers[..2]
                 .iter()
@@ -119,14 +120,15 @@ fn row_11_restarts_with_pending_work() {
     kept.wait_ended();
     moved.check_each_done_once("ARCHIVE");
     kept.check_each_done_once("ARCHIVE");
-    assert_eq!(held.archived(), 0, "held until agent_0 comes");
+    assert_eq!(held.archived(), 0, "the requests must stay queued until agent_0 connects");
     daemon.wait_known(20);
     assert_eq!(movers[0].copies(), 0);
     assert_eq!(movers[1].copies(), 20);
     assert_eq!(movers[2].copies(), 20);
 }
 
-/// 13: `archive_on_hosts_ch` with 0 keeps the value and always gives it to the same host, present or not.
+/// `archive_on_hosts_ch` with 0 keeps the value and always maps it to the same host, whether or not that host
+/// is connected.
 #[test]
 fn row_13_archive_on_hosts_ch() {
     let bed = Testbed::start("13");
@@ -139,7 +141,7 @@ fn row_13_archive_on_hosts_ch() {
     movers[0].restart();
     files.part(20..60).wait_archived();
     daemon.wait_known(20);
-    assert_eq!(files.part(0..20).archived(), 0, "the first value is agent_0's, which is not there");
+    assert_eq!(files.part(0..20).archived(), 0, "the first value maps to agent_0, which is not connected");
     assert_eq!(tags(&movers[0]), BTreeSet::from(["grouping=test1".to_owned()]));
     assert_eq!(tags(&movers[1]), BTreeSet::from(["grouping=test2".to_owned()]));
 
@@ -151,8 +153,8 @@ fn row_13_archive_on_hosts_ch() {
     assert_eq!(late[0].copies(), 20);
 }
 
-/// 15: `archive_on_hosts_ch` with 10 replaces the value by its hash modulo 10, in what the mover sees, and chooses the
-/// host by the hash of that.
+/// `archive_on_hosts_ch` with 10 replaces the value that the mover sees by its hash modulo 10, and selects
+/// the host by the hash of the new value.
 #[test]
 fn row_15_archive_on_hosts_ch_rewrites_the_value() {
     let bed = Testbed::start("15");
@@ -168,7 +170,8 @@ fn row_15_archive_on_hosts_ch_rewrites_the_value() {
     files.wait_archived();
     files.wait_ended();
     files.check_each_done_once("ARCHIVE");
-    // djb2: test0, test1, test2 are 7, 8, 9 modulo 10, and those are 1, 2, 0 modulo 3.
+    // With djb2, test0, test1 and test2 hash to 7, 8 and 9 modulo 10, which in turn hash to 1, 2 and 0 modulo
+    // 3.
     for (host, value) in [(1, 7), (2, 8), (0, 9)] {
         assert_eq!(tags(&movers[host]), BTreeSet::from([format!("grouping={value}")]), "agent_{host}");
         assert_eq!(movers[host].copies(), 20);

@@ -23,14 +23,14 @@ fn report_path(bed: &Testbed, name: &str) -> PathBuf {
     bed.mount(0).join(".reporting").join(name)
 }
 
-/// How many lines of a report contain a word.
+/// Returns the number of lines in a report that contain `word`.
 fn count(bed: &Testbed, name: &str, word: &str) -> usize {
     let text = std::fs::read_to_string(report_path(bed, name)).unwrap_or_default();
     text.lines().filter(|line| line.contains(word)).count()
 }
 
-/// 60: what is new and what was sent where is reported; the file stays while requests with its name are there, and goes
-/// when the last one has ended.
+/// A report lists new requests and the mover that each was sent to. The file exists while requests with its
+/// name remain, and is removed when the last one completes.
 #[test]
 fn row_60_reporting() {
     let bed = Testbed::start("60");
@@ -58,21 +58,24 @@ fn row_60_reporting() {
     gate_2.open();
     late.wait_archived();
     bed.wait("the second report is removed", || !report_path(&bed, "report01").exists());
-    assert!(report_path(&bed, "report00").exists(), "agent_1 is still at work");
+    assert!(
+        report_path(&bed, "report00").exists(),
+        "the report must exist while agent_1 is running its requests"
+    );
 
     gate_1.open();
     early.wait_archived();
     bed.wait("the first report is removed", || !report_path(&bed, "report00").exists());
 }
 
-/// 61: row 01 with reporting.
+/// Row 01 with reporting enabled.
 #[test]
 fn row_61_normal_requests_with_reporting() {
     let bed = Testbed::start("61");
     normal_requests(&bed, &settings(), &Request::data("cr=report01"));
 }
 
-/// 62: a name may be used again while its report is there, and each goes in the end.
+/// A report name may be reused while its file exists. Every report is eventually removed.
 #[test]
 fn row_62_names_are_used_again() {
     let bed = Testbed::start("62");
@@ -93,7 +96,8 @@ fn row_62_names_are_used_again() {
     });
 }
 
-/// 63: while restores wait their progress is reported again and again; in the end each is reported as done.
+/// The queue position of waiting restores is reported periodically, and each restore is finally reported as
+/// done.
 #[test]
 fn row_63_progress_of_restores() {
     let bed = Testbed::start("63");
@@ -108,12 +112,12 @@ fn row_63_progress_of_restores() {
     gate.close();
     files.release();
     files.restore(&Request::data("foo,cr=report00,bar"));
-    bed.wait("three are sent, and more lines of progress than requests", || {
+    bed.wait("three restores are sent, and progress is reported repeatedly", || {
         count(&bed, "report00", "sent") == 3 && count(&bed, "report00", "progress") > 10
     });
     assert_eq!((count(&bed, "report00", "new"), count(&bed, "report00", "sent")), (10, 3));
 
-    // Held open it can be read after it was removed.
+    // Keep the report open, so that it can be read after its removal.
     let mut report = File::open(report_path(&bed, "report00")).unwrap();
     gate.open();
     files.wait_restored();
@@ -131,10 +135,10 @@ fn row_63_progress_of_restores() {
             ["done", _, status] => assert_eq!(status, "0"),
             ["progress", _, queue, place] => {
                 assert!(["agent_1", "global_queue"].contains(&queue), "{line}");
-                let (position, total) = place.split_once('/').expect("a position of a total");
+                let (position, total) = place.split_once('/').expect("the field has the form POSITION/TOTAL");
                 assert!(position.parse::<u32>().unwrap() <= total.parse::<u32>().unwrap(), "{line}");
             }
-            _ => panic!("a line that the original does not write: {line}"),
+            _ => panic!("the C version does not write such a line: {line}"),
         }
     }
 }

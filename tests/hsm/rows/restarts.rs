@@ -1,11 +1,11 @@
-//! Rows 02 and 03: the server is restarted while requests are queued and no mover is there.
+//! Rows 02 and 03: the daemon restarts while requests are queued and no mover is connected.
 
 use harness::{FileSet, MoverSettings, Request, Settings, Testbed};
 
 use super::store::{restart_forgetful, start, start_forgetful};
 use super::{MOVER_1, requeue_active_requests};
 
-/// 02: without a store the server forgets its queue; what the MDTs list as active requests is queued again.
+/// Without a store, the daemon loses its queue. The MDTs' active requests are then queued again.
 #[test]
 fn row_02_server_restart_and_active_requests() {
     let bed = Testbed::start("02");
@@ -18,7 +18,7 @@ fn row_02_server_restart_and_active_requests() {
     daemon.wait_known(0);
     requeue_active_requests(&bed);
     daemon.wait_known(100);
-    // Once more: they are known by now.
+    // Queuing them a second time adds no duplicates.
     requeue_active_requests(&bed);
     daemon.wait_known(100);
 
@@ -28,7 +28,7 @@ fn row_02_server_restart_and_active_requests() {
     files.check_each_done_once("ARCHIVE");
 }
 
-/// 03: with a store the queue survives, here both a clean stop and a crash.
+/// With a store, the queue survives both a clean stop and a crash.
 #[test]
 fn row_03_server_restart_with_queued_requests() {
     let bed = Testbed::start("03");

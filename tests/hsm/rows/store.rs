@@ -1,4 +1,4 @@
-//! The rows with the embedded store, or with none.
+//! Starts daemons for the rows, with the embedded store or without a store.
 
 use harness::{Daemon, Settings, Testbed};
 
@@ -7,12 +7,12 @@ pub fn start<'bed>(bed: &'bed Testbed, settings: &Settings) -> Daemon<'bed> {
     Daemon::start(bed, settings)
 }
 
-/// Starts one that will have forgotten everything after [`restart_forgetful`].
+/// Starts a daemon that loses its queue in [`restart_forgetful`].
 pub fn start_forgetful(bed: &Testbed, settings: Settings) -> Daemon<'_> {
     Daemon::start(bed, &settings.line("store none"))
 }
 
-/// Restarts it.
+/// Restarts a daemon from [`start_forgetful`], with an empty queue.
 pub fn restart_forgetful(daemon: &mut Daemon<'_>) {
     daemon.restart();
 }

@@ -1,4 +1,4 @@
-//! Rows 01, 04, 05, 06 and 09: what happens to transfers.
+//! Rows 01, 04, 05, 06 and 09: transfers, with and without restarts of the daemon and movers.
 
 use std::collections::BTreeSet;
 
@@ -7,14 +7,14 @@ use harness::{Daemon, FileSet, Gate, Mover, MoverSettings, Request, Settings, Te
 use super::store::start;
 use super::{MOVER_1, MOVER_2, steps};
 
-/// 01: a hundred files are archived, restored and removed over two movers; the archive is empty in the end.
+/// Two movers archive, restore and remove a hundred files, leaving the archive empty.
 #[test]
 fn row_01_normal_requests() {
     let bed = Testbed::start("01");
     normal_requests(&bed, &Settings::three_at_a_time(), &Request::default());
 }
 
-/// Row 01, and with reporting row 61.
+/// The body of row 01, and of row 61 with reporting enabled.
 pub fn normal_requests(bed: &Testbed, settings: &Settings, request: &Request) {
     let mut daemon = start(bed, settings);
     let first = MoverSettings::new(bed, "agent_1", MOVER_1).start(bed);
@@ -34,28 +34,28 @@ pub fn normal_requests(bed: &Testbed, settings: &Settings, request: &Request) {
     files.remove(request);
     files.wait_removed();
     files.wait_ended();
-    assert_eq!(copies(&bed.directory().join("archive")), 0, "the archive is empty");
+    assert_eq!(copies(&bed.directory().join("archive")), 0, "the archive must be empty");
 
     for action in ["ARCHIVE", "RESTORE", "REMOVE"] {
         files.check_each_done_once(action);
         let begun =
             steps(&first.journal(), "begun", action).len() + steps(&second.journal(), "begun", action).len();
-        assert_eq!(begun, 100, "each {action} was begun once");
+        assert_eq!(begun, 100, "each {action} must begin once");
     }
     daemon.wait_known(0);
     daemon.stop();
 }
 
-/// 04: the server is restarted while two movers process data; everything is archived, nothing twice, and movers and
-/// server are still alive. Here the transfers even end while there is no server, so that each `done` meets a dead socket.
+/// The daemon restarts while two movers are copying. Every file is archived once, and all processes survive.
+/// The running transfers complete while the daemon is down, so each `done` is written to a closed socket.
 #[test]
 fn row_04_server_restart_while_busy() {
     let bed = Testbed::start("04");
     server_restart_while_busy(&bed, |daemon| daemon.stop());
 }
 
-/// 09: the original restarts redis during transfers. With the embedded store the store dies with the server: here it is
-/// killed, and still everything is archived.
+/// The original row restarts redis during transfers. The embedded store is part of the daemon, so this test
+/// kills the daemon. Every file is still archived.
 #[test]
 fn row_09_server_crash_while_busy() {
     let bed = Testbed::start("09");
@@ -77,16 +77,16 @@ fn server_restart_while_busy(bed: &Testbed, end: impl Fn(&mut Daemon<'_>)) {
 
     end(&mut daemon);
     gate.open();
-    bed.wait("the running archives have ended without a server", || files.archived() == 6);
+    bed.wait("the running archives have completed while the daemon is down", || files.archived() == 6);
     daemon.start_again();
 
     files.wait_archived();
     files.wait_ended();
     files.check_each_done_once("ARCHIVE");
     for mover in &mut movers {
-        assert!(mover.is_running(), "{} is still alive", mover.id());
+        assert!(mover.is_running(), "mover {} must still be running", mover.id());
     }
-    assert!(daemon.is_running(), "the server is still alive");
+    assert!(daemon.is_running(), "the daemon must still be running");
     let begun: Vec<String> = movers
         .iter()
         .flat_map(|mover| mover.journal())
@@ -96,12 +96,12 @@ fn server_restart_while_busy(bed: &Testbed, end: impl Fn(&mut Daemon<'_>)) {
     assert_eq!(
         (begun.len(), begun.iter().collect::<BTreeSet<_>>().len()),
         (100, 100),
-        "nothing was begun twice"
+        "no request may begin twice"
     );
     daemon.wait_known(0);
 }
 
-/// 05: a mover is restarted, with the same id, while it processes data; everything is archived.
+/// A mover restarts with the same id while it is copying. Every file is archived.
 #[test]
 fn row_05_mover_restart_while_busy() {
     let bed = Testbed::start("05");
@@ -120,8 +120,8 @@ fn row_05_mover_restart_while_busy() {
     daemon.wait_known(0);
 }
 
-/// 06: a mover is stopped while it processes data, and after the grace the other one finishes everything. The original
-/// skips this row because it loses requests now and then.
+/// A mover is stopped while it is copying. After the grace period, the other mover completes all requests.
+/// The C suite skips this row because the C version sometimes loses requests in it.
 #[test]
 fn row_06_mover_stopped_while_busy() {
     let bed = Testbed::start("06");
@@ -130,7 +130,7 @@ fn row_06_mover_stopped_while_busy() {
     });
 }
 
-/// 06 with a mover that is killed.
+/// Row 06 with a mover that is killed.
 #[test]
 fn row_06_mover_killed_while_busy() {
     let bed = Testbed::start("06k");
@@ -148,13 +148,22 @@ fn mover_gone_while_busy(bed: &Testbed, end: impl Fn(&mut Mover<'_>)) {
         steps(&first.journal(), "begun", "ARCHIVE").len() == 3
     });
     let second = MoverSettings::new(bed, "agent_2", MOVER_2).start(bed);
-    bed.wait("the second mover is at work", || !steps(&second.journal(), "ended", "ARCHIVE").is_empty());
+    bed.wait("the second mover has completed an archive", || {
+        !steps(&second.journal(), "ended", "ARCHIVE").is_empty()
+    });
 
     end(&mut first);
     files.wait_archived();
     files.wait_ended();
     files.check_each_done_once("ARCHIVE");
-    assert_eq!(steps(&second.journal(), "begun", "ARCHIVE").len(), 100, "the second mover did all of it");
-    assert!(steps(&first.journal(), "ended", "ARCHIVE").is_empty(), "the first mover ended nothing");
+    assert_eq!(
+        steps(&second.journal(), "begun", "ARCHIVE").len(),
+        100,
+        "the second mover must run all requests"
+    );
+    assert!(
+        steps(&first.journal(), "ended", "ARCHIVE").is_empty(),
+        "the first mover must not complete any request"
+    );
     daemon.wait_known(0);
 }

@@ -1,5 +1,4 @@
-//! The rows of the original's integration suite in which the store matters, with a real redis server: those of `rows`,
-//! word by word.
+//! Runs the store-dependent tests of `rows` unchanged against a real redis server.
 #![allow(clippy::duplicate_mod, reason = "the same tests are compiled once for each store")]
 
 #[path = "../rows/archive_ids.rs"]

@@ -1,16 +1,16 @@
-//! The rows with redis.
+//! Starts daemons for the rows, with redis as the store.
 
 use std::ops::{Deref, DerefMut};
 
 use harness::{Daemon, Redis, Settings, Testbed};
 
 /// A daemon and its redis.
-pub struct Served<'bed> {
+pub struct DaemonWithRedis<'bed> {
     daemon: Daemon<'bed>,
     redis: Redis<'bed>,
 }
 
-impl<'bed> Deref for Served<'bed> {
+impl<'bed> Deref for DaemonWithRedis<'bed> {
     type Target = Daemon<'bed>;
 
     fn deref(&self) -> &Daemon<'bed> {
@@ -18,31 +18,32 @@ impl<'bed> Deref for Served<'bed> {
     }
 }
 
-impl<'bed> DerefMut for Served<'bed> {
+impl<'bed> DerefMut for DaemonWithRedis<'bed> {
     fn deref_mut(&mut self) -> &mut Daemon<'bed> {
         &mut self.daemon
     }
 }
 
-/// Starts both. What nobody ran before a crash is given out soon after it: the movers here come back at once.
-pub fn start<'bed>(bed: &'bed Testbed, settings: &Settings) -> Served<'bed> {
+/// Starts redis and the daemon. The settle period after a crash is short, because the movers in these tests
+/// reconnect immediately.
+pub fn start<'bed>(bed: &'bed Testbed, settings: &Settings) -> DaemonWithRedis<'bed> {
     let redis = Redis::start(bed);
     let arguments = redis.arguments();
     let settings = settings.clone().line("settle_ms 200");
     let daemon = Daemon::start_with(bed, &settings, &arguments.each_ref().map(String::as_str));
-    Served { daemon, redis }
+    DaemonWithRedis { daemon, redis }
 }
 
-/// The same.
-pub fn start_forgetful(bed: &Testbed, settings: Settings) -> Served<'_> {
+/// Same as [`start`]; [`restart_forgetful`] clears redis.
+pub fn start_forgetful(bed: &Testbed, settings: Settings) -> DaemonWithRedis<'_> {
     start(bed, &settings)
 }
 
-/// Restarts the daemon with a redis that holds nothing, as the original's suite clears it.
-pub fn restart_forgetful(served: &mut Served<'_>) {
-    served.daemon.stop();
-    served.redis.kill();
-    served.redis.forget();
-    served.redis.start_again();
-    served.daemon.start_again();
+/// Restarts the daemon with an empty redis, as the C suite does.
+pub fn restart_forgetful(daemon_with_redis: &mut DaemonWithRedis<'_>) {
+    daemon_with_redis.daemon.stop();
+    daemon_with_redis.redis.kill();
+    daemon_with_redis.redis.forget();
+    daemon_with_redis.redis.start_again();
+    daemon_with_redis.daemon.start_again();
 }

@@ -1,4 +1,4 @@
-//! Very many peers.
+//! Very large numbers of connections, and descriptor exhaustion.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -8,9 +8,9 @@ use std::time::Duration;
 use harness::standalone::{Daemon, PATIENCE, Setup, client, item_of};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use super::witness::{MIB, Witness, forget_peak, peak, resident, ticks};
+use super::witness::{MIB, Witness, peak, reset_peak, resident, ticks};
 
-const CROWD: usize = 10_000;
+const MAX_CONNECTIONS: usize = 10_000;
 
 fn warnings(daemon: &Daemon) -> usize {
     daemon.log().lines().filter(|line| line.contains("WARN") || line.contains("ERROR")).count()
@@ -20,23 +20,25 @@ fn connect(daemon: &Daemon) -> TcpStream {
     TcpStream::connect(("127.0.0.1", daemon.port())).unwrap()
 }
 
-/// As many as can be opened here, up to [`CROWD`].
+/// Returns the number of connections that the descriptor limit allows, at most [`MAX_CONNECTIONS`].
 fn crowd_size() -> usize {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum }).unwrap();
-    let most = limit.maximum.map_or(CROWD, |files| usize::try_from(files).unwrap().saturating_sub(500));
+    let most =
+        limit.maximum.map_or(MAX_CONNECTIONS, |files| usize::try_from(files).unwrap().saturating_sub(500));
     assert!(most >= 1000, "`ulimit -Hn` is below 1500");
-    CROWD.min(most)
+    MAX_CONNECTIONS.min(most)
 }
 
-/// 10,000 connections, every other one a mover that waits for work. C spins from 1024 on.
+/// Opens 10,000 connections, half of them movers that wait for work. The C server spins from 1024 connections
+/// on.
 #[test]
-fn ten_thousand_connections_disturb_nobody() {
+fn ten_thousand_connections_do_not_affect_other_peers() {
     let size = crowd_size();
     let daemon = Setup::default().start();
     let witness = Witness::start(&daemon);
     let before = resident(&daemon);
-    forget_peak(&daemon);
+    reset_peak(&daemon);
     let mut crowd = Vec::new();
     for number in 0..size {
         let mut stream = connect(&daemon);
@@ -49,32 +51,32 @@ fn ten_thousand_connections_disturb_nobody() {
         crowd.push(stream);
     }
     let connected = |status: &serde_json::Value| status["clients_connected"].as_u64().unwrap() as usize;
-    daemon.wait_for_status("all are there", |status| connected(status) >= size + 3);
-    witness.served(&daemon, "among 10,000");
-    // Each of the movers gets one of these.
+    daemon.wait_for_status("all peers are connected", |status| connected(status) >= size + 3);
+    witness.assert_served(&daemon, "with 10,000 connections");
+    // Queue as many requests as there are movers.
     let mut peer = daemon.peer();
     let work: Vec<_> = (1..=size as u32 / 2).map(|n| item_of(20, n, n.into(), 5, "")).collect();
     peer.ask_text(&format!(r#"{{"command": "queue", "hsm_action_items": [{}]}}"#, work.join(", ")));
-    daemon.wait_for_status("all work is given", |status| {
+    daemon.wait_for_status("all requests are dispatched", |status| {
         status["running_archive"].as_u64().unwrap_or(0) >= size as u64 / 2
     });
-    witness.served(&daemon, "while 10,000 work");
+    witness.assert_served(&daemon, "with 10,000 connections and running requests");
     let grown = peak(&daemon).saturating_sub(before);
-    assert!(grown < 160 * MIB, "{} MiB for {size}", grown / MIB);
+    assert!(grown < 160 * MIB, "memory grew by {} MiB for {size} connections", grown / MIB);
     drop(crowd);
-    daemon.wait_for_status("all are gone", |status| connected(status) <= 6);
-    witness.served(&daemon, "after 10,000");
+    daemon.wait_for_status("all peers are disconnected", |status| connected(status) <= 6);
+    witness.assert_served(&daemon, "after 10,000 connections");
     witness.end();
     assert!(warnings(&daemon) < 20, "{}", daemon.log());
 }
 
-/// Connections as fast as they can be made, closed at once, reset, or after some nonsense.
+/// Opens connections as fast as possible, and closes them immediately, resets them, or sends garbage first.
 #[test]
-fn floods_of_connections_disturb_nobody_and_do_not_fill_the_log() {
+fn connection_floods_do_not_affect_other_peers_or_fill_the_log() {
     let daemon = Setup::default().start();
     let witness = Witness::start(&daemon);
     let before = resident(&daemon);
-    forget_peak(&daemon);
+    reset_peak(&daemon);
     std::thread::scope(|scope| {
         for kind in 0..3 {
             let daemon = &daemon;
@@ -89,10 +91,10 @@ fn floods_of_connections_disturb_nobody_and_do_not_fill_the_log() {
                 }
             });
         }
-        witness.served(&daemon, "during a flood");
+        witness.assert_served(&daemon, "during a flood");
     });
-    witness.served(&daemon, "after a flood");
-    // Nonsense within the protocol, too.
+    witness.assert_served(&daemon, "after a flood");
+    // Then flood the daemon with well-formed commands that have invalid items.
     let bad = r#"{"command": "queue", "hsm_action_items": [1, {}, {"hai_action": 99}]}"#.repeat(3000);
     let mut peer = daemon.peer();
     let mut reader = peer.stream.try_clone().unwrap();
@@ -101,36 +103,38 @@ fn floods_of_connections_disturb_nobody_and_do_not_fill_the_log() {
         peer.send(&bad);
         peer.half_close();
     });
-    witness.served(&daemon, "after nonsense");
+    witness.assert_served(&daemon, "after invalid commands");
     witness.end();
     let grown = peak(&daemon).saturating_sub(before);
-    assert!(grown < 32 * MIB, "{} MiB", grown / MIB);
+    assert!(grown < 32 * MIB, "memory grew by {} MiB", grown / MIB);
     let lines = warnings(&daemon);
-    assert!((3..150).contains(&lines), "{lines} lines");
-    // Whatever was open for them is closed.
+    assert!((3..150).contains(&lines), "{lines} warnings were logged");
+    // The daemon closes all descriptors of the flood.
     let files = || std::fs::read_dir(format!("/proc/{}/fd", daemon.pid().as_raw_nonzero())).unwrap().count();
-    daemon.wait_for_status("their files are closed", |_| files() < 40);
+    daemon.wait_for_status("the flood's descriptors are closed", |_| files() < 40);
 }
 
-/// At the limit of open files requests are still stored, the log stays short and the CPU idle; with room again, all is as
-/// before.
+/// At the descriptor limit, requests are still stored and the log stays short. New connections are accepted
+/// once descriptors are free.
 #[test]
-fn at_the_limit_of_open_files_work_goes_on() {
+fn requests_are_served_at_the_descriptor_limit() {
     let shell = Some("ulimit -n 320".to_owned());
     let daemon = Setup { shell, stored: true, ..Setup::default() }.start();
     let witness = Witness::start(&daemon);
     let crowd: Vec<TcpStream> = (0..600).map(|_| connect(&daemon)).collect();
     daemon.wait_for_log("refused: ");
-    witness.served(&daemon, "at the limit");
+    witness.assert_served(&daemon, "at the limit");
     drop(crowd);
-    daemon.wait_for_status("room again", |status| status["clients_connected"].as_u64().unwrap() <= 5);
+    daemon.wait_for_status("the excess connections are closed", |status| {
+        status["clients_connected"].as_u64().unwrap() <= 5
+    });
     let _late = daemon.mover("late");
     assert!(client(&daemon.status(), "late").is_some());
     witness.end();
     assert!(warnings(&daemon) < 10, "{}", daemon.log());
 }
 
-/// With no descriptor left for them, clients of the API wait; neither the log nor the CPU shows it much.
+/// API clients wait while no descriptor is free, without flooding the log or spinning the CPU.
 #[test]
 fn the_api_waits_for_descriptors() {
     let shell = Some("ulimit -n 40".to_owned());
@@ -144,14 +148,15 @@ fn the_api_waits_for_descriptors() {
         client.write_all(b"GET /api/v1/hsm/status HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").unwrap();
     }
     daemon.wait_for_log("the API cannot accept a client");
-    witness.served(&daemon, "without descriptors");
+    witness.assert_served(&daemon, "without descriptors");
     witness.end();
-    // A second of waiting costs next to none of it. (Only a spin would fail this, however busy the machine is.)
+    // Waiting for a second uses almost no CPU time. Only a busy loop fails this check, however loaded the
+    // machine is.
     let before = ticks(&daemon);
     std::thread::sleep(Duration::from_secs(1));
-    assert!(ticks(&daemon) - before < 60, "{} ticks", ticks(&daemon) - before);
+    assert!(ticks(&daemon) - before < 60, "the daemon used {} CPU ticks", ticks(&daemon) - before);
     let lines = daemon.log().matches("the API cannot accept a client").count();
-    assert!(lines <= 3, "{lines} lines");
+    assert!(lines <= 3, "the error was logged {lines} times");
     drop(crowd);
     for client in &mut clients {
         let mut answer = [0; 12];

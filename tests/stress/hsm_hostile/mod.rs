@@ -1,7 +1,8 @@
-//! Peers that mean harm, or behave as if they did. During each attack and after it the others are served as before, memory
-//! stays within a stated bound, and the process stays up.
+//! Stress tests with malicious or broken peers. During and after each attack, other peers are still served,
+//! memory stays within a stated bound, and the daemon keeps running.
 //!
-//! `tests/daemon/hostile.rs` has what single peers may do and what they are answered, `tests/daemon/tls` the same behind TLS.
+//! `tests/daemon/hostile.rs` tests the replies to single misbehaving peers, and `tests/daemon/tls` does the
+//! same over TLS.
 
 mod api;
 mod crowds;

@@ -1,10 +1,10 @@
-//! Movers that take what is not theirs, or never stop.
+//! Movers that claim or complete other movers' requests, or flood the daemon with commands.
 
 use harness::Peer;
 use harness::standalone::{Daemon, EHLO, Setup, item, item_of, oids};
 use serde_json::Value;
 
-use super::witness::{MIB, Witness, forget_peak, peak, resident};
+use super::witness::{MIB, Witness, peak, reset_peak, resident};
 
 fn done(cookie: u64, oid: u32) -> String {
     format!(
@@ -16,8 +16,8 @@ fn count(status: &Value, key: &str) -> u64 {
     status[key].as_u64().unwrap_or(0)
 }
 
-/// Sends all of it while the answers are read and thrown away.
-fn pour(peer: &mut Peer, text: &str) {
+/// Sends `text` while another thread reads and discards the replies.
+fn send_flood(peer: &mut Peer, text: &str) {
     let mut reader = peer.stream.try_clone().unwrap();
     std::thread::scope(|scope| {
         scope.spawn(move || drop(std::io::copy(&mut reader, &mut std::io::sink())));
@@ -26,7 +26,7 @@ fn pour(peer: &mut Peer, text: &str) {
     });
 }
 
-fn running(daemon: &Daemon, count_of: u32) -> Peer {
+fn mover_with_running_requests(daemon: &Daemon, count_of: u32) -> Peer {
     let items: Vec<_> = (1..=count_of).map(|n| item(20, n, n.into(), "")).collect();
     daemon.peer().queue(&items);
     let mut victim = daemon.mover("victim");
@@ -34,29 +34,30 @@ fn running(daemon: &Daemon, count_of: u32) -> Peer {
     victim
 }
 
-/// C: `done` from anybody ends anybody's work, and its counter becomes 4294967295 (peer 27).
+/// In the C server, any peer's `done` completes any mover's request, and a counter wraps to 4294967295 (peer
+/// 27).
 #[test]
-fn nobody_ends_or_takes_the_work_of_a_mover_that_lives() {
+fn other_peers_cannot_complete_or_claim_a_live_movers_requests() {
     let daemon = Setup::stored().start();
-    let mut victim = running(&daemon, 20);
+    let mut victim = mover_with_running_requests(&daemon, 20);
     let claim: Vec<_> = (1..=20).map(|n| item(20, n, n.into(), "")).collect();
     let claim = claim.join(", ");
 
-    // Under its id, with its work.
+    // A peer claims the requests under the owner's id.
     let mut thief = daemon.peer();
     let reply = thief.ask_text(&format!(r#"{{"command": "ehlo", "id": "victim", "hai_list": [{claim}]}}"#));
     assert!(reply.contains(r#""status": 17"#), "{reply}");
-    // Under an id of its own.
+    // Another peer claims them under its own id.
     let mut other = daemon.peer();
     assert_eq!(
         other.ask_text(&format!(r#"{{"command": "ehlo", "id": "thief", "hai_list": [{claim}]}}"#)),
         EHLO
     );
-    // Without any.
-    let mut nobody = daemon.peer();
-    for peer in [&mut thief, &mut other, &mut nobody] {
+    // A third peer sends no `ehlo`.
+    let mut unidentified = daemon.peer();
+    for peer in [&mut thief, &mut other, &mut unidentified] {
         for n in 1..=20 {
-            // Success, as C answers for what it does not know.
+            // The reply is a success, like the C server's reply for an unknown request.
             assert_eq!(peer.ask_text(&done(n.into(), n)), r#"{"command": "done"}"#);
         }
     }
@@ -67,63 +68,64 @@ fn nobody_ends_or_takes_the_work_of_a_mover_that_lives() {
     }
     let status = daemon.status();
     assert_eq!((count(&status, "running_archive"), count(&status, "done_archive")), (0, 20), "{status}");
-    // Nobody gets any of it again.
+    // None of the requests is dispatched again.
     assert_eq!(daemon.peer().queue(&[item(20, 99, 99, "")]), r#"{"command": "queue", "enqueued": 1}"#);
     assert_eq!(oids(&other.work("")), [99]);
 }
 
-/// What was ended once may be ended a thousand times.
+/// Repeated or invalid `done` commands have no effect.
 #[test]
-fn ends_of_what_is_not_running_change_nothing() {
+fn invalid_completions_have_no_effect() {
     let daemon = Setup::default().start();
-    let mut victim = running(&daemon, 3);
+    let mut victim = mover_with_running_requests(&daemon, 3);
     let witness = Witness::start(&daemon);
     victim.end(1, 1, 0);
     let before = resident(&daemon);
-    forget_peak(&daemon);
-    // Ended, never known, another file's cookie, a cookie cut to 32 bits with its sign.
+    reset_peak(&daemon);
+    // A completed request, an unknown request, another file's cookie, a sign-extended cookie, and a cookie
+    // that matches only in its low 32 bits.
     let odd = [done(1, 1), done(77_777, 5), done(2, 3), done(u64::MAX, 2), done(1 << 40 | 2, 2)].concat();
-    pour(&mut daemon.mover("odd"), &odd.repeat(2000));
-    pour(&mut daemon.peer(), &odd.repeat(2000));
-    // The owner itself.
-    pour(&mut victim, &[done(1, 1), done(77_777, 5), done(2, 3)].concat().repeat(2000));
-    witness.served(&daemon, "after 26000 ends of nothing");
+    send_flood(&mut daemon.mover("odd"), &odd.repeat(2000));
+    send_flood(&mut daemon.peer(), &odd.repeat(2000));
+    // The owner sends invalid completions too.
+    send_flood(&mut victim, &[done(1, 1), done(77_777, 5), done(2, 3)].concat().repeat(2000));
+    witness.assert_served(&daemon, "after 26000 invalid completions");
     witness.end();
     let status =
-        daemon.wait_for_status("the owner is away", |status| count(status, "clients_connected") == 1);
+        daemon.wait_for_status("the owner is disconnected", |status| count(status, "clients_connected") == 1);
     assert_eq!(count(&status, "running_archive") + count(&status, "pending_archive"), 2, "{status}");
     let grown = peak(&daemon).saturating_sub(before);
-    assert!(grown < 16 * MIB, "{} MiB", grown / MIB);
+    assert!(grown < 16 * MIB, "memory grew by {} MiB", grown / MIB);
     let lines = daemon.log().lines().filter(|line| line.contains("WARN") || line.contains("ERROR")).count();
     assert!(lines < 100, "{lines} lines of warnings");
 }
 
-/// Ids that nobody comes back with, as many and as long as may be.
+/// Many movers with long ids connect once and never return.
 #[test]
-fn ids_without_end_cost_little() {
+fn abandoned_mover_ids_use_bounded_memory() {
     let daemon = Setup::conf("client_grace_ms 600000\n").start();
     let long = "x".repeat(1 << 20);
     let mut peer = daemon.peer();
     peer.send(&format!(r#"{{"command": "ehlo", "id": "{long}"}}"#));
     let refused = peer.recv();
-    assert!(refused.is_none_or(|reply| reply != EHLO), "an id of a megabyte");
+    assert!(refused.is_none_or(|reply| reply != EHLO), "an id of one megabyte must be refused");
     let before = resident(&daemon);
-    forget_peak(&daemon);
+    reset_peak(&daemon);
     for number in 0..5000 {
         let mut peer = daemon.peer();
         let id = format!("{number}-{}", "y".repeat(900));
         let ehlo = format!(r#"{{"command": "ehlo", "id": "{id}"}}"#);
         assert_eq!(peer.ask_text(&ehlo), EHLO);
     }
-    // From here on, since each of its looks at the status shows them all.
+    // Start the witness only after measuring, because each of its status replies lists all the ids.
     let grown = peak(&daemon).saturating_sub(before);
-    assert!(grown < 24 * MIB, "{} MiB", grown / MIB);
+    assert!(grown < 24 * MIB, "memory grew by {} MiB", grown / MIB);
     Witness::start(&daemon).end();
 }
 
-/// `recv` after `recv`, of every size, of a mover that has all it can get.
+/// A mover floods the daemon with `recv` commands of all buffer sizes that allow no work.
 #[test]
-fn asking_for_work_without_end_changes_nothing() {
+fn recv_flood_has_no_effect() {
     let daemon = Setup::default().start();
     let witness = Witness::start(&daemon);
     let items: Vec<_> = (1..=50).map(|n| item_of(20, n, n.into(), 5, &"d".repeat(3000))).collect();
@@ -136,13 +138,13 @@ fn asking_for_work_without_end_changes_nothing() {
         .concat();
     let mut mover = daemon.peer();
     assert_eq!(mover.ask_text(r#"{"command": "ehlo", "id": "greedy", "archive_ids": [5]}"#), EHLO);
-    pour(&mut mover, &odd.repeat(2000));
-    pour(&mut daemon.peer(), &odd.repeat(2000));
-    witness.served(&daemon, "after 24000 recv");
-    // Nothing was given: each allows no archive, or has no room for one.
+    send_flood(&mut mover, &odd.repeat(2000));
+    send_flood(&mut daemon.peer(), &odd.repeat(2000));
+    witness.assert_served(&daemon, "after 24000 recv commands");
+    // No request was dispatched, because none of the commands allowed an archive.
     let mut late = daemon.peer();
     assert_eq!(late.ask_text(r#"{"command": "ehlo", "id": "late", "archive_ids": [5]}"#), EHLO);
-    // Larger than its buffer: it waits for one with room, and the mover for what is small.
+    // Requests larger than the mover's buffer stay queued, and the mover still gets a small one.
     late.send(r#"{"command": "recv", "max_bytes": 1000}"#);
     daemon.peer().queue(&[item_of(20, 60, 60, 5, "small")]);
     let small: Value = serde_json::from_str(&late.recv().unwrap()).unwrap();

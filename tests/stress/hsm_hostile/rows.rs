@@ -1,4 +1,4 @@
-//! What kills, aborts or hangs the C server, row by row.
+//! Each known input that kills, aborts or hangs the C server.
 
 use std::io::Write;
 use std::net::Shutdown;
@@ -10,15 +10,15 @@ use super::witness::{MIB, STATUS, attack};
 
 const VERBOSE: &str = r#"{"command": "status", "verbose": 6}"#;
 
-/// Sends without caring whether it is taken: the daemon may have closed.
-fn throw(peer: &mut Peer, bytes: &[u8]) {
+/// Sends bytes and ignores errors, because the daemon may have closed the connection.
+fn send_ignoring_errors(peer: &mut Peer, bytes: &[u8]) {
     let _ = peer.stream.write_all(bytes);
 }
 
-fn holding(daemon: &Daemon, texts: &[&str]) -> Vec<Peer> {
+fn peers_that_sent(daemon: &Daemon, texts: &[&str]) -> Vec<Peer> {
     let peers = texts.iter().map(|text| {
         let mut peer = daemon.peer();
-        throw(&mut peer, text.as_bytes());
+        send_ignoring_errors(&mut peer, text.as_bytes());
         peer
     });
     peers.collect()
@@ -35,7 +35,7 @@ fn fill(daemon: &Daemon, count: u32) {
 
 /// C: "SIGPIPE kills the server".
 #[test]
-fn what_kills_c_by_sigpipe() {
+fn daemon_survives_inputs_that_kill_c_with_sigpipe() {
     let daemon = Setup::default().start();
     fill(&daemon, 20_000);
     attack(
@@ -43,30 +43,32 @@ fn what_kills_c_by_sigpipe() {
         &[
             ("pipelined requests, then closed", 8 * MIB, &|daemon| {
                 for _ in 0..50 {
-                    throw(&mut daemon.peer(), STATUS.repeat(500).as_bytes());
+                    send_ignoring_errors(&mut daemon.peer(), STATUS.repeat(500).as_bytes());
                 }
                 Vec::new()
             }),
             ("verbose status, half read, then reset", 16 * MIB, &|daemon| {
                 for _ in 0..20 {
                     let mut peer = daemon.peer();
-                    throw(&mut peer, VERBOSE.repeat(3).as_bytes());
-                    // A reset, not an end: the daemon's next write fails at once.
+                    send_ignoring_errors(&mut peer, VERBOSE.repeat(3).as_bytes());
+                    // Reset the connection instead of closing it, so that the daemon's next write fails
+                    // immediately.
                     socket2::SockRef::from(&peer.stream).set_linger(Some(std::time::Duration::ZERO)).unwrap();
                 }
                 Vec::new()
             }),
-            ("verbose status that is not read, of peers that stay", 16 * MIB, &|daemon| {
-                holding(daemon, &[VERBOSE.repeat(60).as_str(); 20])
+            ("unread verbose status on open connections", 16 * MIB, &|daemon| {
+                peers_that_sent(daemon, &[VERBOSE.repeat(60).as_str(); 20])
             }),
         ],
     );
 }
 
-/// C: "SIGABRT" and "SIGSEGV". (A mover that reconnects while a cancel is pending is in `tests/hsm/defects.rs`, another
-/// `hal_version` among the unit tests of `lustre::list`, name servers among those of `server::names`.)
+/// The C server dies of "SIGABRT" or "SIGSEGV". Other such cases are tested elsewhere: a reconnect with a
+/// pending cancel in `tests/hsm/defects.rs`, an unknown `hal_version` in the unit tests of the action list
+/// parser, and name server failures in those of the daemon's name lookup.
 #[test]
-fn what_aborts_c() {
+fn daemon_survives_inputs_that_abort_c() {
     let daemon = Setup::default().start();
     fill(&daemon, 20_000);
     let ehlo = |ids: &str| format!(r#"{{"command": "ehlo", "id": "odd", "archive_ids": [{ids}]}}"#);
@@ -79,7 +81,7 @@ fn what_aborts_c() {
                 assert!(reply.starts_with(r#"{"command": "queue""#), "{reply}");
                 vec![peer]
             }),
-            ("archive ids that are none in ehlo", 4 * MIB, &|daemon| {
+            ("invalid archive ids in ehlo", 4 * MIB, &|daemon| {
                 ["0", "-1", "4294967296", "\"x\"", "null", "[]", "1e9", "1, 0"]
                     .map(|ids| {
                         let mut peer = daemon.peer();
@@ -89,9 +91,9 @@ fn what_aborts_c() {
                     })
                     .into()
             }),
-            ("more archive ids than there can be", 4 * MIB, &|daemon| {
+            ("too many archive ids", 4 * MIB, &|daemon| {
                 let mut peer = daemon.peer();
-                throw(&mut peer, ehlo(&["1"; 5000].join(", ")).as_bytes());
+                send_ignoring_errors(&mut peer, ehlo(&["1"; 5000].join(", ")).as_bytes());
                 assert_eq!(peer.recv(), None);
                 Vec::new()
             }),
@@ -101,60 +103,66 @@ fn what_aborts_c() {
                 peer.work(r#", "max_archive": 1"#);
                 vec![peer]
             }),
-            ("verbose status of a long queue, by many, some of whom leave", 16 * MIB, &|daemon| {
-                let mut peers = holding(daemon, &[VERBOSE; 40]);
-                peers.truncate(20);
-                peers.retain_mut(|peer| peer.recv().unwrap().len() > 1 << 20);
-                assert_eq!(peers.len(), 20);
-                peers
-            }),
+            (
+                "verbose status of a long queue for many peers, half of which disconnect",
+                16 * MIB,
+                &|daemon| {
+                    let mut peers = peers_that_sent(daemon, &[VERBOSE; 40]);
+                    peers.truncate(20);
+                    peers.retain_mut(|peer| peer.recv().unwrap().len() > 1 << 20);
+                    assert_eq!(peers.len(), 20);
+                    peers
+                },
+            ),
         ],
     );
 }
 
 /// C: "all other clients hang while connected".
 #[test]
-fn what_hangs_c() {
+fn daemon_survives_inputs_that_hang_c() {
     let daemon = Setup::default().start();
     attack(
         &daemon,
         &[
-            ("half an object", 4 * MIB, &|daemon| holding(daemon, &[r#"{"command": "sta"#; 20])),
+            ("half an object", 4 * MIB, &|daemon| peers_that_sent(daemon, &[r#"{"command": "sta"#; 20])),
             ("white space", 4 * MIB, &|daemon| {
-                holding(daemon, &[" ", "\n", "\t\r\n ", &" ".repeat(1 << 16)])
+                peers_that_sent(daemon, &[" ", "\n", "\t\r\n ", &" ".repeat(1 << 16)])
             }),
-            ("a newline behind a message", 4 * MIB, &|daemon| {
+            ("a newline after a message", 4 * MIB, &|daemon| {
                 let mut peer = daemon.peer();
                 assert!(peer.ask_text(&format!("{STATUS}\n")).starts_with(r#"{"command": "status""#));
                 vec![peer]
             }),
-            ("no object", 4 * MIB, &|daemon| holding(daemon, &["3", "\"x\"", "nul", "[1, 2", "-"])),
+            ("JSON that is not an object", 4 * MIB, &|daemon| {
+                peers_that_sent(daemon, &["3", "\"x\"", "nul", "[1, 2", "-"])
+            }),
             ("a peer that has closed its sending half", 4 * MIB, &|daemon| {
-                let peers = holding(daemon, &[r#"{"command": "qu"#; 5]);
+                let peers = peers_that_sent(daemon, &[r#"{"command": "qu"#; 5]);
                 peers.iter().for_each(|peer| peer.stream.shutdown(Shutdown::Write).unwrap());
                 peers
             }),
             ("a slow writer", 4 * MIB, &|daemon| {
                 let mut peer = daemon.peer();
                 for byte in STATUS.bytes().take(STATUS.len() - 1) {
-                    throw(&mut peer, &[byte]);
+                    send_ignoring_errors(&mut peer, &[byte]);
                 }
                 vec![peer]
             }),
-            ("midway in a message of 100 MB", 100 * MIB, &|daemon| {
+            ("an incomplete message of 60 MB", 100 * MIB, &|daemon| {
                 let mut peer = daemon.peer();
-                throw(&mut peer, br#"{"command": "queue", "junk": ""#);
+                send_ignoring_errors(&mut peer, br#"{"command": "queue", "junk": ""#);
                 let junk = "x".repeat(1 << 20);
-                (0..60).for_each(|_| throw(&mut peer, junk.as_bytes()));
+                (0..60).for_each(|_| send_ignoring_errors(&mut peer, junk.as_bytes()));
                 vec![peer]
             }),
             ("replies that are not read", 8 * MIB, &|daemon| {
                 let texts = STATUS.repeat(2000);
                 let peers = (0..10).map(|_| daemon.peer());
                 let peers = peers.map(|mut peer| {
-                    // As many as it takes: the daemon stops reading at some point.
+                    // Send as much as the socket accepts; the daemon eventually stops reading.
                     peer.stream.set_nonblocking(true).unwrap();
-                    throw(&mut peer, texts.as_bytes());
+                    send_ignoring_errors(&mut peer, texts.as_bytes());
                     peer
                 });
                 peers.collect()
@@ -163,9 +171,9 @@ fn what_hangs_c() {
     );
 }
 
-/// C: "hang + 2 GB memory", and what C survives.
+/// Inputs that cause "hang + 2 GB memory" in the C server, and malformed inputs that it survives.
 #[test]
-fn what_costs_c_memory_or_nothing() {
+fn daemon_survives_huge_and_malformed_messages() {
     let daemon = Setup::default().start();
     let wrong = [
         r#"{"command": "queue", "hsm_action_items": {"a": 1}}"#,
@@ -183,7 +191,7 @@ fn what_costs_c_memory_or_nothing() {
     attack(
         &daemon,
         &[
-            // 30 MB of text. C needs 20 bytes for each of it.
+            // 30 MB of text. The C server needs 20 bytes of memory per input byte.
             ("a long array of numbers for requests", 50 * MIB, &|daemon| {
                 let numbers = "1,".repeat(15 << 20);
                 let mut peer = daemon.peer();
@@ -201,13 +209,13 @@ fn what_costs_c_memory_or_nothing() {
             }),
             ("deep nesting", 4 * MIB, &|daemon| {
                 let mut peer = daemon.peer();
-                throw(&mut peer, format!(r#"{{"a": {}"#, "[".repeat(1_000_000)).as_bytes());
+                send_ignoring_errors(&mut peer, format!(r#"{{"a": {}"#, "[".repeat(1_000_000)).as_bytes());
                 assert_eq!(peer.recv(), None);
                 Vec::new()
             }),
-            ("wrong types and wild numbers", 4 * MIB, &|daemon| holding(daemon, &wrong)),
-            ("broken texts", 4 * MIB, &|daemon| {
-                holding(
+            ("wrong types and extreme numbers", 4 * MIB, &|daemon| peers_that_sent(daemon, &wrong)),
+            ("malformed JSON", 4 * MIB, &|daemon| {
+                peers_that_sent(
                     daemon,
                     &["{\"command\" \"status\"}", "{,}", "{\"a\": 01}", "{\"a\": \"\u{1}\"}", "\u{0}"],
                 )
@@ -215,10 +223,10 @@ fn what_costs_c_memory_or_nothing() {
             ("noise", 4 * MIB, &|daemon| {
                 let noise: Vec<u8> =
                     (0..1u32 << 20).map(|i| (i.wrapping_mul(2_654_435_761) >> 11) as u8).collect();
-                noise.chunks(1 << 14).for_each(|part| throw(&mut daemon.peer(), part));
+                noise.chunks(1 << 14).for_each(|part| send_ignoring_errors(&mut daemon.peer(), part));
                 Vec::new()
             }),
-            ("1000 peers that say nothing", 16 * MIB, &|daemon| (0..1000).map(|_| daemon.peer()).collect()),
+            ("1000 idle peers", 16 * MIB, &|daemon| (0..1000).map(|_| daemon.peer()).collect()),
         ],
     );
 }

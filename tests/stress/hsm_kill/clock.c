@@ -1,4 +1,7 @@
-/* A wall clock that is off by as many seconds as a file says: LD_PRELOAD for tests. The other clocks are as they are. */
+/*
+ * LD_PRELOAD library that shifts the wall clock by the number of seconds stored in the file that
+ * COORDINATOOL_TEST_CLOCK names. Other clocks are unchanged.
+ */
 #define _GNU_SOURCE
 #include <fcntl.h>
 #include <stdint.h>

@@ -1,4 +1,4 @@
-//! The same busy run while something else goes wrong: no room, no redis, another time, an MDT that restarts.
+//! The kill test's workload with other faults: a full disk, redis failures, clock jumps and MDT restarts.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -10,12 +10,12 @@ use harness::{Peer, Testbed, TestbedSettings, Value, json};
 
 use super::judge::{ENOENT, judge};
 use super::marks::Marks;
-use super::operator::NO_ROOM;
+use super::operator::STORE_FULL_STATUS;
 use super::run::{Run, Store};
 use super::tally::Tally;
 
-/// Steps of copytools in which much happens: some five requests.
-const SOME: usize = 20;
+/// The number of copytool steps to run between faults, about five requests.
+const STEPS_PER_PHASE: usize = 20;
 
 fn bed(name: &str) -> Testbed {
     TestbedSettings::new(name).start()
@@ -23,16 +23,16 @@ fn bed(name: &str) -> Testbed {
 
 fn start<'bed>(bed: &'bed Testbed, store: Store) -> Run<'bed> {
     let mut run = Run::start(bed, store, harness::seed("COORDINATOOL_KILL_SEED"));
-    run.go_on(SOME);
+    run.run_steps(STEPS_PER_PHASE);
     run
 }
 
-/// Queues large requests that no mover takes until there is no room for more.
+/// Queues large requests for an archive without a mover until the store is full.
 fn fill(bed: &Testbed, next: &mut u64) {
     let mut peer = Peer::connect(bed.address()).unwrap();
     let data = "x".repeat(200_000);
-    let mut some = false;
-    bed.wait("large requests are taken, and then refused", || {
+    let mut accepted_any = false;
+    bed.wait("large requests are accepted and then refused", || {
         let item = |number: u64| {
             let fid = json!({"f_seq": 0x2_0000_0499_u64, "f_oid": number, "f_ver": 0});
             json!({
@@ -43,26 +43,28 @@ fn fill(bed: &Testbed, next: &mut u64) {
         let items: Vec<Value> = (*next..*next + 20).map(item).collect();
         *next += 20;
         let answer = peer.ask(&json!({"command": "queue", "hsm_action_items": items}));
-        assert!(answer["status"].is_null() || answer["status"] == NO_ROOM, "{answer}");
-        some |= answer["status"].is_null();
-        some && answer["status"] == NO_ROOM
+        assert!(answer["status"].is_null() || answer["status"] == STORE_FULL_STATUS, "{answer}");
+        accepted_any |= answer["status"].is_null();
+        accepted_any && answer["status"] == STORE_FULL_STATUS
     });
 }
 
-/// Whether the status says that the store is full.
+/// Returns whether the status reports a full store.
 fn is_full(bed: &Testbed) -> bool {
     let output = bed.client(&["status", "--json"], "");
     let status: Value = serde_json::from_slice(&output.stdout).expect("the status is JSON");
-    status["store"]["full"].as_bool().expect("a flag")
+    status["store"]["full"].as_bool().expect("`store.full` is a boolean")
 }
 
-/// These end, which makes room. A daemon that was started since has asked their MDT and dropped them.
+/// Cancels the requests from [`fill`] to free space. A daemon that restarted since may already have dropped
+/// them, because the MDT does not have them.
 fn cancel_fillers(bed: &Testbed) {
     let output = bed.client(&["cancel", "--archive", "99", "-y"], "");
     assert!(matches!(output.status.code(), Some(0 | 3)), "{output:?}");
 }
 
-/// The disk of the embedded store fills up, the daemon goes on or dies like that, and there is room again.
+/// The embedded store's disk fills up. The daemon keeps running or crashes in that state, and then space is
+/// freed.
 #[test]
 fn a_full_disk_of_the_embedded_store_refuses_and_loses_nothing() {
     let bed = bed("kill-full");
@@ -74,27 +76,27 @@ fn a_full_disk_of_the_embedded_store_refuses_and_loses_nothing() {
         let name = "a_full_disk_of_the_embedded_store_refuses_and_loses_nothing";
         return harness::skip(name, "needs to mount a small tmpfs");
     }
-    // Nobody asks the MDT what it knows of those.
+    // Disable keepalives, which would drop the filler requests because the MDT does not have them.
     let settings = Store::Embedded.settings(&bed).line("request_timeout_sec 0");
     let mut run = Run::start_with(&bed, Store::Embedded, harness::seed("COORDINATOOL_KILL_SEED"), settings);
-    run.go_on(SOME);
+    run.run_steps(STEPS_PER_PHASE);
     let mut next = 1;
     let mut seen_full = 0;
     for round in 0..5 {
         fill(&bed, &mut next);
         match round {
             0 => {
-                run.go_on(SOME);
+                run.run_steps(STEPS_PER_PHASE);
                 cancel_fillers(&bed);
             }
-            // It comes up without room, knows everything, and serves it.
+            // The daemon starts on a full disk, recovers all requests and serves them.
             1..4 => {
                 run.crash(|_| {});
                 seen_full += usize::from(is_full(&bed));
-                run.go_on(SOME);
+                run.run_steps(STEPS_PER_PHASE);
                 cancel_fillers(&bed);
             }
-            // An administrator makes room before it starts again.
+            // An administrator enlarges the disk before the daemon restarts.
             _ => run.crash(|_| {
                 let mut more = Command::new("mount");
                 let more = more.args(["-o", "remount,size=64m"]).arg(&state).status().unwrap();
@@ -102,15 +104,16 @@ fn a_full_disk_of_the_embedded_store_refuses_and_loses_nothing() {
             }),
         }
         let before = run.operator.acknowledged().len();
-        run.go_on_until("queues are taken again", |run| run.operator.acknowledged().len() > before);
-        run.go_on(SOME);
+        run.run_until("QUEUE is accepted again", |run| run.operator.acknowledged().len() > before);
+        run.run_steps(STEPS_PER_PHASE);
     }
     cancel_fillers(&bed);
     assert!(seen_full > 0, "no daemon started on a full disk, or the status does not show it");
     run.finish(judge);
 }
 
-/// A redis that refuses to write is as good as away: changes wait in files, also those of a daemon that dies meanwhile.
+/// A redis that rejects writes counts as an outage. Changes go to the spill files and survive a crash of the
+/// daemon.
 #[test]
 fn a_redis_without_memory_loses_nothing() {
     let bed = bed("kill-oom");
@@ -122,20 +125,24 @@ fn a_redis_without_memory_loses_nothing() {
     };
     for crash in [false, true] {
         limit(&mut run, "1");
-        run.go_on(2 * SOME);
-        assert!(run.daemon.log().contains("OOM"), "the daemon says why: {}", run.daemon.log());
+        run.run_steps(2 * STEPS_PER_PHASE);
+        assert!(
+            run.daemon.log().contains("OOM"),
+            "the daemon must log the redis error: {}",
+            run.daemon.log()
+        );
         if crash {
-            // It starts with what waits beside redis, and goes on there.
+            // The daemon restarts from its spill files and keeps writing to them.
             run.crash(|_| {});
-            run.go_on(SOME);
+            run.run_steps(STEPS_PER_PHASE);
         }
         limit(&mut run, "0");
-        run.go_on(SOME);
+        run.run_steps(STEPS_PER_PHASE);
     }
     run.finish(judge);
 }
 
-/// It answers late, or not for longer than a server counts as there.
+/// Redis replies late, in the last case later than the daemon's timeout.
 #[test]
 fn a_slow_redis_loses_nothing() {
     let bed = bed("kill-slow");
@@ -143,7 +150,7 @@ fn a_slow_redis_loses_nothing() {
     for pause in ["200", "1000", "7000"] {
         for crash in [false, true] {
             run.redis.as_ref().unwrap().ask::<()>(&["CLIENT", "PAUSE", pause, "ALL"]);
-            run.go_on(SOME);
+            run.run_steps(STEPS_PER_PHASE);
             if crash && pause != "7000" {
                 run.crash(|_| {});
             }
@@ -152,7 +159,8 @@ fn a_slow_redis_loses_nothing() {
     run.finish(judge);
 }
 
-/// It is away for a while, and when it comes back it has forgotten everything; so has it when the daemon dies after that.
+/// Redis is down for a while and comes back empty. In the second round, the daemon also crashes after
+/// rewriting it.
 #[test]
 fn a_redis_that_comes_back_empty_loses_nothing() {
     let bed = bed("kill-empty");
@@ -161,64 +169,65 @@ fn a_redis_that_comes_back_empty_loses_nothing() {
         let redis = run.redis.as_mut().unwrap();
         redis.kill();
         redis.forget();
-        run.go_on(3 * SOME);
+        run.run_steps(3 * STEPS_PER_PHASE);
         run.redis.as_mut().unwrap().start_again();
         let count = |run: &Run<'_>| run.daemon.log().matches("has all requests again").count();
         let before = count(&run);
-        run.go_on_until("it is written anew", |run| count(run) > before);
+        run.run_until("redis is rewritten", |run| count(run) > before);
         if crash {
             run.crash(|_| {});
         }
-        run.go_on(SOME);
+        run.run_steps(STEPS_PER_PHASE);
     }
     run.finish(judge);
 }
 
-/// Both MDTs restart, one after the other: archives and removes are forgotten there, restores are sent again.
+/// Both MDTs restart in turn. They forget archives and removes, and redeliver restores.
 #[test]
 fn mdts_that_restart_lose_nothing() {
     let bed = TestbedSettings::new("kill-mdt").parameter("active_request_timeout=20").start();
     let mut run = start(&bed, Store::Embedded);
     for mdt in [0, 1] {
         bed.lustre().restart_mdt(mdt);
-        run.go_on(SOME);
+        run.run_steps(STEPS_PER_PHASE);
     }
     run.finish(judge_after_restart);
 }
 
-/// As [`judge`], but what an MDT had before its restart ends there when its time is over, and what a mover did for that did
-/// not count.
+/// Like [`judge`], but for runs with MDT restarts. Requests from before a restart time out on the MDT, and a
+/// mover's work on them does not count.
 fn judge_after_restart(entries: &[Entry], marks: &Marks, _: &mut Tally) -> Vec<String> {
-    let mut wrong: Vec<String> = marks.wrong_so_far().to_vec();
-    wrong.extend(marks.running().map(|(mover, key)| format!("{mover} still has {key:?}")));
+    let mut violations: Vec<String> = marks.violations().to_vec();
+    violations.extend(marks.running().map(|(mover, key)| format!("{mover} is still running {key:?}")));
     let mut done: BTreeMap<(&str, &str), usize> = BTreeMap::new();
     for entry in entries {
-        let well = match entry.action.as_str() {
-            // The copy went with the attempt that did not count.
+        let succeeded = match entry.action.as_str() {
+            // An earlier attempt, whose completion the MDT rejected, may have deleted the copy.
             "REMOVE" => entry.status == Status::Succeeded || entry.errno() == ENOENT,
             _ => entry.status == Status::Succeeded,
         };
-        *done.entry((&entry.fid, &entry.action)).or_default() += usize::from(well);
+        *done.entry((&entry.fid, &entry.action)).or_default() += usize::from(succeeded);
         if entry.accepted_ends > 1 {
-            wrong.push(format!("ended {} times: {entry:?}", entry.accepted_ends));
+            violations.push(format!("completed {} times: {entry:?}", entry.accepted_ends));
         }
     }
     let not_once = done.iter().filter(|(_, count)| **count != 1);
-    wrong.extend(not_once.map(|((fid, action), count)| format!("{action} of {fid}: done {count} times")));
-    wrong
+    violations
+        .extend(not_once.map(|((fid, action), count)| format!("{action} of {fid}: succeeded {count} times")));
+    violations
 }
 
-/// The wall clock goes forward by years and back again, for daemon and movers; also while the daemon is dead. Time that
-/// passes is what counts.
+/// The wall clock of the daemon and movers jumps forward and backward by years, also while the daemon is
+/// down. Only monotonic time may affect their behavior.
 #[test]
-fn clocks_that_jump_change_nothing() {
+fn wall_clock_jumps_have_no_effect() {
     const YEAR: i64 = 365 * 86_400;
     let mut bed = bed("kill-clock");
     let library = bed.directory().join("clock.so");
     let clock = bed.directory().join("clock");
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stress/hsm_kill/clock.c");
     let made = Command::new("cc").args(["-shared", "-fPIC", "-O1", "-o"]).arg(&library).arg(source).status();
-    assert!(made.is_ok_and(|status| status.success()), "{source} can be compiled");
+    assert!(made.is_ok_and(|status| status.success()), "cannot compile {source}");
     let set = |seconds: i64| {
         let file = File::options().write(true).create(true).truncate(false).open(&clock).unwrap();
         file.write_all_at(&seconds.to_ne_bytes(), 0).unwrap();
@@ -228,10 +237,13 @@ fn clocks_that_jump_change_nothing() {
     let mut run = start(&bed, Store::Embedded);
     for (jump, year) in [(30 * YEAR, "205"), (-20 * YEAR, "200"), (3600, ""), (-3600, "")] {
         set(jump);
-        run.go_on(SOME);
-        assert!(run.daemon.log().contains(&format!("\n{year}")), "the daemon sees another time");
+        run.run_steps(STEPS_PER_PHASE);
+        assert!(
+            run.daemon.log().contains(&format!("\n{year}")),
+            "the daemon's log must show the shifted time"
+        );
         run.crash(|_| set(jump / 2));
-        run.go_on(SOME);
+        run.run_steps(STEPS_PER_PHASE);
     }
     run.finish(judge);
 }

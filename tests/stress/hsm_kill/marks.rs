@@ -1,7 +1,9 @@
-//! What movers did, by lines that they added to one file: the order of lines is the order of what happened.
+//! The journal that all movers append their steps ("marks") to. The order of its lines is the order of the
+//! events.
 //!
-//! A copytool adds `received` when it takes up an action, `begun` when its begin has succeeded, and `ending` before its end
-//! is called; nothing of the file is touched after that. The test adds `killed` while all processes of the mover stand still.
+//! A copytool writes `received` when it accepts an action, `begun` after beginning it successfully, and
+//! `ending` before it reports the completion; it does not touch the file after that. The test writes `killed`
+//! while all processes of the mover are stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -10,28 +12,28 @@ use std::path::{Path, PathBuf};
 
 use harness::{Value, json};
 
-/// A request: cookie, FID without brackets, action in words.
+/// Identifies a request by its cookie, its FID without brackets, and its action name.
 pub type Key = (u64, String, String);
 
-/// How far a mover is with a request.
+/// A mover's progress on a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Received,
     Begun,
 }
 
-/// Adds lines.
+/// Appends marks to the journal.
 #[derive(Debug, Clone)]
 pub struct Marker(PathBuf);
 
 impl Marker {
-    /// A step of a mover.
+    /// Records a mover's step on a request.
     pub fn add(&self, step: &str, mover: &str, key: &Key) {
         let (cookie, fid, action) = key;
         self.line(&json!({"step": step, "mover": mover, "action": action, "fid": fid, "cookie": cookie}));
     }
 
-    /// The mover stands still and will be killed.
+    /// Records that the mover is stopped and is about to be killed.
     pub fn killed(&self, mover: &str) {
         self.line(&json!({"step": "killed", "mover": mover}));
     }
@@ -42,16 +44,16 @@ impl Marker {
     }
 }
 
-/// All that was read so far, and what was wrong with it.
+/// The state derived from the marks read so far, and the violations found in them.
 #[derive(Debug)]
 pub struct Marks {
     path: PathBuf,
     offset: u64,
     rest: Vec<u8>,
-    /// Most of each action that a mover may have at the same time.
+    /// The maximum number of concurrent requests on one mover, per action.
     limits: BTreeMap<&'static str, usize>,
     open: BTreeMap<(String, Key), Stage>,
-    /// Runs that touch nothing any more, and whose end the MDT may not have heard.
+    /// Attempts that have finished their work, but whose completion may not have reached the MDT.
     ending: BTreeSet<(String, Key)>,
     /// How often a request was begun.
     begun: BTreeMap<Key, usize>,
@@ -59,12 +61,12 @@ pub struct Marks {
     interrupted: BTreeSet<Key>,
     lines: usize,
     by_copytools: usize,
-    most: usize,
-    wrong: Vec<String>,
+    max_concurrent: usize,
+    violations: Vec<String>,
 }
 
 impl Marks {
-    /// Of this file.
+    /// Creates a reader for the journal at `path`.
     pub fn new(path: &Path, limits: &[(&'static str, usize)]) -> Self {
         Self {
             path: path.to_owned(),
@@ -78,22 +80,22 @@ impl Marks {
             interrupted: BTreeSet::new(),
             lines: 0,
             by_copytools: 0,
-            most: 0,
-            wrong: Vec::new(),
+            max_concurrent: 0,
+            violations: Vec::new(),
         }
     }
 
-    /// Adds lines to the same file.
+    /// Returns a writer for the same journal.
     pub fn marker(&self) -> Marker {
         Marker(self.path.clone())
     }
 
-    /// Reads what was added.
+    /// Reads the marks that were appended since the last call.
     pub fn read(&mut self) {
         let Ok(mut file) = File::open(&self.path) else { return };
-        file.seek(SeekFrom::Start(self.offset)).expect("the file of marks");
+        file.seek(SeekFrom::Start(self.offset)).expect("the journal is seekable");
         let mut new = Vec::new();
-        file.read_to_end(&mut new).expect("the file of marks");
+        file.read_to_end(&mut new).expect("the journal can be read");
         self.offset += new.len() as u64;
         self.rest.extend_from_slice(&new);
         let whole = self.rest.iter().rposition(|&byte| byte == b'\n').map_or(0, |end| end + 1);
@@ -111,45 +113,49 @@ impl Marks {
         let step = text("step");
         let mover = text("mover");
         if step == "killed" {
-            let gone: Vec<_> = self.open.keys().filter(|(of, _)| *of == mover).cloned().collect();
+            let gone: Vec<_> = self.open.keys().filter(|(owner, _)| *owner == mover).cloned().collect();
             for run in gone {
                 self.open.remove(&run);
                 self.interrupted.insert(run.1);
             }
-            let unheard = self.ending.iter().filter(|(of, _)| *of == mover).map(|(_, key)| key.clone());
-            self.interrupted.extend(unheard);
-            self.ending.retain(|(of, _)| *of != mover);
+            let unreported =
+                self.ending.iter().filter(|(owner, _)| *owner == mover).map(|(_, key)| key.clone());
+            self.interrupted.extend(unreported);
+            self.ending.retain(|(owner, _)| *owner != mover);
             return;
         }
-        let key = (mark["cookie"].as_u64().expect("a cookie"), text("fid"), text("action"));
+        let key = (mark["cookie"].as_u64().expect("the mark has a cookie"), text("fid"), text("action"));
         let run = (mover.clone(), key.clone());
         match step.as_str() {
             "received" => {
                 self.received.insert(key.clone());
                 if self.open.insert(run, Stage::Received).is_some() {
-                    self.wrong(format!("{mover} has {key:?} twice"));
+                    self.add_violation(format!("{mover} received {key:?} twice"));
                 }
-                let same =
-                    self.open.keys().filter(|(of, (_, _, action))| *of == mover && *action == key.2).count();
-                self.most = self.most.max(same);
+                let same = self
+                    .open
+                    .keys()
+                    .filter(|(owner, (_, _, action))| *owner == mover && *action == key.2)
+                    .count();
+                self.max_concurrent = self.max_concurrent.max(same);
                 if self.limits.get(key.2.as_str()).is_some_and(|&limit| same > limit) {
-                    self.wrong(format!("{mover} has {same} of {}", key.2));
+                    self.add_violation(format!("{mover} exceeds its limit with {same} {} requests", key.2));
                 }
             }
             "begun" => {
-                let others = |(of, other): &(String, Key)| *of != mover && *other == key;
+                let others = |(owner, other): &(String, Key)| *owner != mover && *other == key;
                 let also: Vec<_> =
                     self.open.iter().filter(|(run, stage)| others(run) && **stage == Stage::Begun).collect();
                 if !also.is_empty() {
-                    let text = format!("{key:?} begins on {mover} while {also:?}");
-                    self.wrong(text);
+                    let text = format!("{key:?} begins on {mover} while it runs elsewhere: {also:?}");
+                    self.add_violation(text);
                 }
                 self.open.insert(run, Stage::Begun);
                 *self.begun.entry(key).or_default() += 1;
             }
             "ending" | "dropped" => {
                 self.open.remove(&run);
-                // The mover that is spoken by hand cannot be killed in between.
+                // The mock C mover, whose marks have no pid, cannot be killed while it completes a request.
                 if step == "ending" && !mark["pid"].is_null() {
                     self.ending.insert(run);
                 }
@@ -157,45 +163,45 @@ impl Marks {
             "ended" => {
                 self.ending.remove(&run);
             }
-            other => self.wrong(format!("a mark {other:?}")),
+            other => self.add_violation(format!("unknown step {other:?}")),
         }
     }
 
-    fn wrong(&mut self, what: String) {
-        self.wrong.push(format!("mark {}: {what}", self.lines));
+    fn add_violation(&mut self, text: String) {
+        self.violations.push(format!("mark {}: {text}", self.lines));
     }
 
-    /// How many things copytools have done: their lines have a process id.
-    pub fn done_by_copytools(&self) -> usize {
+    /// Returns the number of steps by real copytools, whose marks have a process id.
+    pub fn copytool_steps(&self) -> usize {
         self.by_copytools
     }
 
-    /// The most requests of one action that one mover had at the same time.
-    pub fn most_at_once(&self) -> usize {
-        self.most
+    /// Returns the highest number of concurrent requests of one action on one mover.
+    pub fn max_concurrent(&self) -> usize {
+        self.max_concurrent
     }
 
-    /// What must not have happened.
-    pub fn wrong_so_far(&self) -> &[String] {
-        &self.wrong
+    /// Returns the violations found so far.
+    pub fn violations(&self) -> &[String] {
+        &self.violations
     }
 
-    /// Requests that run, with the mover of each.
+    /// Returns the running requests with their movers.
     pub fn running(&self) -> impl Iterator<Item = (&str, &Key)> {
         self.open.keys().map(|(mover, key)| (mover.as_str(), key))
     }
 
-    /// Whether some mover was ever given it.
+    /// Returns whether any mover has received the request.
     pub fn was_received(&self, key: &Key) -> bool {
         self.received.contains(key)
     }
 
-    /// How often it was begun.
+    /// Returns how often the request was begun.
     pub fn times_begun(&self, key: &Key) -> usize {
         self.begun.get(key).copied().unwrap_or(0)
     }
 
-    /// Whether a mover was killed while it had it.
+    /// Returns whether a mover was killed while it held the request or was completing it.
     pub fn was_interrupted(&self, key: &Key) -> bool {
         self.interrupted.contains(key)
     }

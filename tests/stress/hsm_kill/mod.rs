@@ -1,10 +1,11 @@
-//! Daemon, movers and redis are killed at random moments of a busy run; judged by the MDTs' ledgers and by what movers noted.
+//! Kills the daemon, movers and redis at random moments under load, and checks the MDTs' ledgers and the
+//! movers' journal.
 //!
-//! `COORDINATOOL_KILLS` is the number of kills for each store (30), `COORDINATOOL_KILL_SEED` where random choices come
-//! from, `COORDINATOOL_KILL_LOG` a file to which each kill is added.
+//! `COORDINATOOL_KILLS` sets the number of kills per store (default 30), and `COORDINATOOL_KILL_SEED` the
+//! random seed. `COORDINATOOL_KILL_LOG` names a file to which each kill is appended.
 
+mod c_mover;
 mod faults;
-mod hand;
 mod judge;
 mod marks;
 mod operator;
@@ -18,27 +19,27 @@ use std::io::Write as _;
 use run::Store;
 use tally::Tally;
 
-/// Most kills of one system; then a new one is built.
-const ROUND: usize = 30;
+/// A new test bed is built after this many kills.
+const KILLS_PER_ROUND: usize = 30;
 
 fn kill_at_random(store: Store) -> Tally {
     let seed = harness::seed("COORDINATOOL_KILL_SEED");
-    let kills: usize =
-        std::env::var("COORDINATOOL_KILLS").map_or(ROUND, |text| text.parse().expect("a number"));
+    let kills: usize = std::env::var("COORDINATOOL_KILLS")
+        .map_or(KILLS_PER_ROUND, |text| text.parse().expect("COORDINATOOL_KILLS is a number"));
     let mut tally = Tally::default();
-    for round in 0..kills.div_ceil(ROUND) {
+    for round in 0..kills.div_ceil(KILLS_PER_ROUND) {
         let seed = seed + round as u64;
         println!("{store:?}: COORDINATOOL_KILL_SEED={seed}");
         log(&format!("{store:?}: seed {seed}"));
-        tally.add(&run::round(store, seed, ROUND.min(kills - round * ROUND)));
+        tally.add(&run::round(store, seed, KILLS_PER_ROUND.min(kills - round * KILLS_PER_ROUND)));
     }
     println!("{store:?}\n{tally}");
-    log(&format!("{store:?}, {kills} kills and more:\n{tally}"));
-    assert!(tally.has_hit_all(store == Store::Redis), "no kill hit what it should: {tally}");
+    log(&format!("{store:?}, at least {kills} kills:\n{tally}"));
+    assert!(tally.has_hit_all(store == Store::Redis), "the kills did not cover all request states: {tally}");
     tally
 }
 
-/// Adds a line to the file that the environment names, if it does.
+/// Appends a line to `COORDINATOOL_KILL_LOG`, if that variable is set.
 fn log(text: &str) {
     let Some(path) = std::env::var_os("COORDINATOOL_KILL_LOG") else { return };
     let mut file = File::options().append(true).create(true).open(path).expect("the log can be opened");
@@ -46,19 +47,20 @@ fn log(text: &str) {
 }
 
 #[test]
-fn whoever_is_killed_nothing_is_lost_of_the_embedded_store() {
+fn random_kills_lose_nothing_with_the_embedded_store() {
     kill_at_random(Store::Embedded);
 }
 
 #[test]
-fn whoever_is_killed_nothing_is_lost_with_redis() {
+fn random_kills_lose_nothing_with_redis() {
     kill_at_random(Store::Redis);
 }
 
-/// A daemon without a store forgets what is queued and what was acknowledged. The MDTs do not: once movers have claimed what
-/// they run, the rest is read from there, and each request still ends once.
+/// Without a store, a killed daemon loses its queued and acknowledged requests, but the MDTs still have them.
+/// After movers have claimed their running requests, the daemon adopts the rest from the MDTs, and each
+/// request still completes once.
 #[test]
-fn without_a_store_what_a_kill_forgets_is_read_from_the_mdts() {
+fn without_a_store_lost_requests_are_adopted_from_the_mdts() {
     let tally = kill_at_random(Store::None);
-    assert!(tally.forgotten > 0, "an acknowledgement is worth nothing without a store: {tally}");
+    assert!(tally.forgotten > 0, "without a store, a kill must lose some acknowledged requests: {tally}");
 }

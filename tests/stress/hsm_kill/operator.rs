@@ -1,5 +1,6 @@
-//! Who pipes `active_requests` of the MDTs to `coordinatool-client -Q`: each request until it was acknowledged once, and
-//! never again after that. What is lost after its acknowledgement therefore never ends.
+//! A simulated operator that queues the MDTs' `active_requests`, like `coordinatool-client -Q`. It queues
+//! each request until the daemon acknowledges it once. A request that the daemon loses after acknowledging it
+//! therefore never completes.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -14,24 +15,23 @@ use harness::{Client, Peer, Random, patience};
 
 use super::marks::Key;
 
-/// Most requests in one message.
-const BATCH: u64 = 8;
+/// The maximum number of requests in one message.
+const MAX_BATCH_REQUESTS: u64 = 8;
 
-/// The answer when the store is full: -ENOSPC.
-pub const NO_ROOM: i64 = -28;
+/// The QUEUE status when the store is full.
+pub const STORE_FULL_STATUS: i64 = -(libc::ENOSPC as i64);
 
-/// Runs until it is dropped.
+/// Queues requests on a thread until it is dropped.
 #[derive(Debug)]
 pub struct Operator {
     acknowledged: Arc<Mutex<BTreeSet<Key>>>,
-    /// Nothing is queued for now.
+    /// Whether queuing is paused.
     hold: Arc<AtomicBool>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Operator {
-    /// Starts queueing.
     pub fn start(client: Client, address: SocketAddr, seed: u64) -> Self {
         let acknowledged = Arc::new(Mutex::new(BTreeSet::new()));
         let stop = Arc::new(AtomicBool::new(false));
@@ -42,7 +42,7 @@ impl Operator {
         let thread = std::thread::spawn(move || {
             let mut random = Random::new(seed);
             while !stopped.load(Ordering::Relaxed) {
-                // The daemon is killed as it goes.
+                // Errors are expected, because the daemon is killed at random.
                 let _ = queue_some(&client, address, &mut random, &known, &held, &stopped);
                 std::thread::sleep(Duration::from_millis(2));
             }
@@ -50,19 +50,19 @@ impl Operator {
         Self { acknowledged, hold, stop, thread: Some(thread) }
     }
 
-    /// Queues nothing from now on, or goes on.
+    /// Pauses or resumes queuing.
     pub fn hold(&self, hold: bool) {
         self.hold.store(hold, Ordering::SeqCst);
     }
 
-    /// Whether nothing is queued for now.
+    /// Returns whether queuing is paused.
     pub fn is_held(&self) -> bool {
         self.hold.load(Ordering::SeqCst)
     }
 
-    /// What the daemon has acknowledged so far.
+    /// Returns the requests that the daemon has acknowledged so far.
     pub fn acknowledged(&self) -> BTreeSet<Key> {
-        self.acknowledged.lock().expect("the operator goes on").clone()
+        self.acknowledged.lock().expect("the operator thread has not panicked").clone()
     }
 }
 
@@ -70,12 +70,15 @@ impl Drop for Operator {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
-            assert!(thread.join().is_ok() || std::thread::panicking(), "the operator was answered nonsense");
+            assert!(
+                thread.join().is_ok() || std::thread::panicking(),
+                "the operator received an invalid reply"
+            );
         }
     }
 }
 
-/// Queues over one connection until it fails; `None` then.
+/// Queues requests over one connection. Returns `None` if the connection fails.
 fn queue_some(
     client: &Client,
     address: SocketAddr,
@@ -87,7 +90,7 @@ fn queue_some(
     let mut peer = Peer::connect(address).ok()?;
     while !stop.load(Ordering::Relaxed) {
         let text = client.get_param("mdt.*.hsm.active_requests").ok()?;
-        let most = 1 + random.below(BATCH);
+        let batch_size = 1 + random.below(MAX_BATCH_REQUESTS);
         let mut keys = Vec::new();
         let mut message = Vec::new();
         let mut writer = QueueWriter::begin(Some("testfs0"), &mut message);
@@ -99,13 +102,14 @@ fn queue_some(
                 item.fid.to_string().trim_matches(['[', ']']).to_owned(),
                 item.action.name().to_owned(),
             );
-            if keys.len() as u64 == most || acknowledged.lock().ok()?.contains(&key) {
+            if keys.len() as u64 == batch_size || acknowledged.lock().ok()?.contains(&key) {
                 continue;
             }
             writer.item(&item, &mut message);
             keys.push(key);
         }
-        // The connection is to the daemon that is there now: what it was killed for comes after this.
+        // Check `hold` after connecting. A later kill closes this connection, so the message cannot reach the
+        // next daemon.
         if keys.is_empty() || hold.load(Ordering::SeqCst) {
             std::thread::sleep(Duration::from_millis(5));
             continue;
@@ -113,7 +117,7 @@ fn queue_some(
         writer.end(&mut message);
         peer.send_bytes(&message).ok()?;
         let answer = peer.receive_within(patience())?;
-        if answer["status"] == NO_ROOM {
+        if answer["status"] == STORE_FULL_STATUS {
             std::thread::sleep(Duration::from_millis(20));
             continue;
         }

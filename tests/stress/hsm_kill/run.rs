@@ -1,4 +1,4 @@
-//! A busy system, whose parts are killed at random moments.
+//! Runs a system under load and kills its processes at random moments.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -6,23 +6,23 @@ use std::time::{Duration, Instant};
 use harness::ledger::Entry;
 use harness::{Daemon, Mover, MoverSettings, Random, Redis, Settings, Testbed, TestbedSettings, Value, poll};
 
-use super::hand::{HandMover, Place};
+use super::c_mover::{CMover, MoverConfig};
 use super::judge::{judge, key};
 use super::marks::{Key, Marks};
 use super::operator::Operator;
 use super::tally::{Moment, Tally};
 use super::users::Users;
 
-/// Most requests of each kind on a mover.
-const MOST: usize = 3;
-/// Files in use at the same time: more than movers can take.
-const FILES: u32 = 60;
-/// Longest time between two kills.
-const GAP: Duration = Duration::from_millis(2500);
-/// The mover that is spoken by hand.
-const HAND: &str = "hand";
+/// The maximum number of concurrent requests per action on a mover.
+const MAX_REQUESTS_PER_ACTION: usize = 3;
+/// The number of files in use at a time, which is more than the movers can process at once.
+const FILES_IN_USE: u32 = 60;
+/// The maximum time between two kills.
+const MAX_KILL_INTERVAL: Duration = Duration::from_millis(2500);
+/// The id of the mock C mover.
+const C_MOVER_ID: &str = "c_mover";
 
-/// Where requests are kept.
+/// The daemon's store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Store {
     Embedded,
@@ -39,19 +39,20 @@ impl Store {
         }
     }
 
-    /// What the daemon and movers are told.
+    /// Returns the configuration for the daemon and movers.
     pub fn settings(self, bed: &Testbed) -> Settings {
         let settings = Settings::new()
-            .line(format!("max_archive {MOST}"))
-            .line(format!("max_restore {MOST}"))
-            .line(format!("max_remove {MOST}"))
+            .line(format!("max_archive {MAX_REQUESTS_PER_ACTION}"))
+            .line(format!("max_restore {MAX_REQUESTS_PER_ACTION}"))
+            .line(format!("max_remove {MAX_REQUESTS_PER_ACTION}"))
             .line("client_grace_ms 12000")
-            // The MDTs are asked every three seconds what they still know.
+            // With this timeout, the daemon checks its requests with the MDTs every three seconds.
             .line("request_timeout_sec 12");
         if self != Store::None {
             return settings.line("settle_ms 500");
         }
-        // Nothing else remembers: what a new daemon does not know is read from the MDTs once movers are back.
+        // Without a store, a restarted daemon adopts its requests from the MDTs after the movers have
+        // reconnected.
         let lustre_sim = bed.programs().path("lustre-sim");
         let mount = bed.mount(0).display();
         settings.line("settle_ms 6000").line("reconcile_interval_sec 10").line("reconcile_adopt all").line(
@@ -63,61 +64,60 @@ impl Store {
     }
 }
 
-/// Says what is wrong in the end.
+/// A checker that returns the violations found at the end of a run.
 pub type Judge = fn(&[Entry], &Marks, &mut Tally) -> Vec<String>;
 
-/// Who is killed at a time.
+/// The processes to kill together.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Victims {
     daemon: bool,
     redis: bool,
-    /// Index of a mover; the one after the last is spoken by hand.
+    /// An index into `Run::movers`; the index after the last means the mock C mover.
     mover: Option<usize>,
 }
 
-/// A busy system.
+/// A system under load.
 pub struct Run<'bed> {
     bed: &'bed Testbed,
     store: Store,
     random: Random,
     marks: Marks,
     users: Users<'bed>,
-    /// Who queues what the MDTs list.
     pub operator: Operator,
-    /// The server, with [`Store::Redis`].
+    /// The redis server, with [`Store::Redis`].
     pub redis: Option<Redis<'bed>>,
-    /// The daemon.
     pub daemon: Daemon<'bed>,
     movers: Vec<Mover<'bed>>,
-    hand: HandMover,
-    /// Movers that are down, and for how many kills they stay so.
+    c_mover: CMover,
+    /// The index of each mover that is down, and the number of further kills for which it stays down.
     down: Vec<(usize, u64)>,
     tally: Tally,
     kills: usize,
 }
 
-/// So many kills from this seed, and more until they have hit what they should.
+/// Performs `kills` random kills, and more (up to ten times as many) until they have covered all request
+/// states.
 pub fn round(store: Store, seed: u64, kills: usize) -> Tally {
     let bed = TestbedSettings::new(&format!("kill-{}", store.name())).start();
     let mut run = Run::start(&bed, store, seed);
     while run.kills < kills || run.kills < 10 * kills && !run.tally.has_hit_all(store == Store::Redis) {
-        run.be_busy();
-        run.kill_somebody();
+        run.run_random_steps();
+        run.kill_random_victims();
     }
     run.finish(judge)
 }
 
 fn lustre_client(bed: &Testbed, mount: usize) -> harness::Client {
-    harness::Client::of(bed.mount(mount)).expect("an embedded Lustre")
+    harness::Client::of(bed.mount(mount)).expect("the mount is an embedded Lustre")
 }
 
 impl<'bed> Run<'bed> {
-    /// Starts everything.
+    /// Starts the daemon, movers, operator and users.
     pub fn start(bed: &'bed Testbed, store: Store, seed: u64) -> Self {
         Self::start_with(bed, store, seed, store.settings(bed))
     }
 
-    /// The same with other settings.
+    /// Like [`Self::start`], with custom settings.
     pub fn start_with(bed: &'bed Testbed, store: Store, seed: u64, settings: Settings) -> Self {
         let mut random = Random::new(seed);
         let redis = (store == Store::Redis).then(|| Redis::start(bed));
@@ -125,7 +125,7 @@ impl<'bed> Run<'bed> {
         arguments.extend(redis.iter().flat_map(Redis::arguments));
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
         let daemon = Daemon::start_with(bed, &settings, &arguments);
-        let limits = ["ARCHIVE", "RESTORE", "REMOVE"].map(|action| (action, MOST));
+        let limits = ["ARCHIVE", "RESTORE", "REMOVE"].map(|action| (action, MAX_REQUESTS_PER_ACTION));
         let path = bed.directory().join("marks");
         let marks = Marks::new(&path, &limits);
         let mover = |id: &str, mount| {
@@ -134,17 +134,17 @@ impl<'bed> Run<'bed> {
         };
         let movers =
             vec![mover("threads", 1).start(bed), mover("forks", 2).argument("--fork-per-action").start(bed)];
-        let place = Place {
-            id: HAND.to_owned(),
+        let config = MoverConfig {
+            id: C_MOVER_ID.to_owned(),
             address: bed.address(),
             client: lustre_client(bed, 3),
             archive: movers[0].archive().to_owned(),
             marker: marks.marker(),
-            most: MOST as i64,
+            max_per_action: MAX_REQUESTS_PER_ACTION as i64,
         };
-        let hand = HandMover::start(place, random.below(u64::MAX));
+        let c_mover = CMover::start(config, random.below(u64::MAX));
         let operator = Operator::start(lustre_client(bed, 0), bed.address(), random.below(u64::MAX));
-        let users = Users::start(bed, FILES, random.below(u64::MAX));
+        let users = Users::start(bed, FILES_IN_USE, random.below(u64::MAX));
         let down = Vec::new();
         let tally = Tally::default();
         Self {
@@ -157,60 +157,60 @@ impl<'bed> Run<'bed> {
             redis,
             daemon,
             movers,
-            hand,
+            c_mover,
             down,
             tally,
             kills: 0,
         }
     }
 
-    /// Goes on for some time: until copytools have done some random number of things.
-    pub fn be_busy(&mut self) {
-        let most = if self.random.chance(25) { 4 } else { 60 };
-        let until = self.marks.done_by_copytools() + self.random.below(most) as usize;
-        let deadline = Instant::now() + GAP;
-        while self.marks.done_by_copytools() < until && Instant::now() < deadline {
+    /// Runs the workload for a random number of copytool steps.
+    pub fn run_random_steps(&mut self) {
+        let max_steps = if self.random.chance(25) { 4 } else { 60 };
+        let until = self.marks.copytool_steps() + self.random.below(max_steps) as usize;
+        let deadline = Instant::now() + MAX_KILL_INTERVAL;
+        while self.marks.copytool_steps() < until && Instant::now() < deadline {
             self.step(&[]);
         }
-        // Not always just after one of those things.
+        // Add a random delay, so that kills do not always directly follow a step.
         std::thread::sleep(Duration::from_micros(self.random.below(20_000)));
     }
 
-    /// Goes on until copytools have done so many more things.
+    /// Runs the workload for this many more copytool steps.
     ///
     /// # Panics
-    /// When they do not.
-    pub fn go_on(&mut self, things: usize) {
-        let until = self.marks.done_by_copytools() + things;
+    /// If the copytools make no progress.
+    pub fn run_steps(&mut self, steps: usize) {
+        let until = self.marks.copytool_steps() + steps;
         let deadline = Instant::now() + harness::patience();
-        while self.marks.done_by_copytools() < until {
+        while self.marks.copytool_steps() < until {
             self.step(&[]);
             if Instant::now() > deadline {
-                self.bed.fail("nothing is done any more");
+                self.bed.fail("the copytools make no progress");
             }
         }
     }
 
-    /// Goes on until `condition` holds.
+    /// Runs the workload until `condition` holds.
     ///
     /// # Panics
-    /// When it does not in time.
-    pub fn go_on_until(&mut self, what: &str, mut condition: impl FnMut(&mut Self) -> bool) {
+    /// On timeout.
+    pub fn run_until(&mut self, what: &str, mut condition: impl FnMut(&mut Self) -> bool) {
         let deadline = Instant::now() + harness::patience();
         while !condition(self) {
             self.step(&[]);
             if Instant::now() > deadline {
-                self.bed.fail(&format!("waited in vain: {what}"));
+                self.bed.fail(&format!("timed out waiting until {what}"));
             }
         }
     }
 
-    /// Kills the daemon and starts it again; it knows what it acknowledged.
+    /// Kills and restarts the daemon, and checks that it has recovered the acknowledged requests.
     pub fn crash(&mut self, meanwhile: impl FnOnce(&mut Self)) {
         let before = self.kill(Victims { daemon: true, ..Victims::default() });
         meanwhile(self);
         self.start_daemon();
-        self.look_for(&before);
+        self.check_recovered(&before);
     }
 
     fn step(&mut self, ledger: &[Entry]) {
@@ -222,9 +222,9 @@ impl<'bed> Run<'bed> {
         std::thread::sleep(Duration::from_millis(5));
     }
 
-    /// Whether the daemon knows all movers that are not down.
+    /// Returns whether all movers that are not down are connected to the daemon.
     fn movers_are_back(&self) -> bool {
-        let names = self.movers.iter().map(Mover::id).chain([HAND]).enumerate();
+        let names = self.movers.iter().map(Mover::id).chain([C_MOVER_ID]).enumerate();
         let mut up = names.filter(|(index, _)| self.down.iter().all(|(down, _)| down != index));
         let Some(status) = self.bed.status() else { return false };
         let clients = status["clients"].as_array().map_or(&[][..], Vec::as_slice);
@@ -240,25 +240,25 @@ impl<'bed> Run<'bed> {
         match self.random.below(100) {
             0..25 => victims.daemon = true,
             25..50 if redis => victims.redis = true,
-            25..80 => victims.mover = Some(self.a_mover()),
+            25..80 => victims.mover = Some(self.random_mover()),
             80..90 => {
                 victims.daemon = true;
-                victims.mover = Some(self.a_mover());
+                victims.mover = Some(self.random_mover());
             }
             _ => {
                 victims.daemon = true;
                 victims.redis = redis;
-                victims.mover = self.random.chance(30).then(|| self.a_mover());
+                victims.mover = self.random.chance(30).then(|| self.random_mover());
             }
         }
         victims
     }
 
-    fn a_mover(&mut self) -> usize {
+    fn random_mover(&mut self) -> usize {
         self.random.below(self.movers.len() as u64 + 1) as usize
     }
 
-    fn kill_somebody(&mut self) {
+    fn kill_random_victims(&mut self) {
         let mut victims = self.choose();
         victims.mover = victims.mover.filter(|mover| self.down.iter().all(|(down, _)| down != mover));
         if victims == Victims::default() {
@@ -270,21 +270,21 @@ impl<'bed> Run<'bed> {
             self.down.push((mover, stay));
         }
         if victims.redis && !victims.daemon && self.random.chance(60) {
-            // It is away for a while.
-            self.be_busy();
+            // Keep redis down for a while.
+            self.run_random_steps();
         }
         if let Some(redis) = self.redis.as_mut().filter(|_| victims.redis) {
             redis.start_again();
         }
         if victims.daemon {
             while self.random.chance(25) {
-                // And once more before it has come up.
+                // Kill the daemon again during its startup.
                 self.daemon.start_unready();
                 std::thread::sleep(Duration::from_millis(self.random.below(150)));
                 self.kill(Victims { daemon: true, ..Victims::default() });
             }
             self.start_daemon();
-            self.look_for(&before);
+            self.check_recovered(&before);
         }
         let back: Vec<usize> =
             self.down.iter().filter(|(_, stay)| *stay == 0).map(|(mover, _)| *mover).collect();
@@ -296,27 +296,30 @@ impl<'bed> Run<'bed> {
     fn revive(&mut self, mover: usize) {
         match self.movers.get_mut(mover) {
             Some(mover) => mover.start_again(),
-            None => self.hand.start_again(),
+            None => self.c_mover.start_again(),
         }
     }
 
-    /// Starts the daemon. Lustre may not have noticed yet that the one before is gone.
+    /// Starts the daemon and waits until it is registered. Lustre may not have noticed the previous daemon's
+    /// death yet.
     fn start_daemon(&mut self) {
         self.daemon.start_unready();
         let bed = self.bed;
         let daemon = &mut self.daemon;
         bed.wait("the daemon is ready", || {
-            assert!(daemon.is_running(), "the daemon ended: {}", daemon.log());
+            assert!(daemon.is_running(), "the daemon exited: {}", daemon.log());
             bed.is_serving() && bed.lustre().agents() == bed.mdts()
         });
     }
 
-    /// Stops them, looks at what they were doing, and kills them. Returns what was acknowledged and has not ended.
+    /// Stops the victims, records the state of the requests, and kills the victims. Returns the acknowledged
+    /// requests that have not completed.
     fn kill(&mut self, victims: Victims) -> BTreeSet<Key> {
         let Victims { daemon, redis, mover } = victims;
         if daemon {
             self.daemon.freeze();
-            // Without a store nothing tells a new daemon what movers run before they are back.
+            // Without a store, the next daemon cannot know which requests are running until the movers have
+            // reconnected.
             self.operator.hold(self.store == Store::None);
         }
         if let Some(redis) = self.redis.as_mut().filter(|_| redis) {
@@ -324,7 +327,7 @@ impl<'bed> Run<'bed> {
         }
         match mover.map(|index| self.movers.get_mut(index)) {
             Some(Some(mover)) => mover.freeze(),
-            Some(None) => self.hand.freeze(),
+            Some(None) => self.c_mover.freeze(),
             None => {}
         }
         let acknowledged = self.operator.acknowledged();
@@ -342,7 +345,7 @@ impl<'bed> Run<'bed> {
         };
         let mut killed = Vec::new();
         if let Some(index) = mover {
-            let id = self.movers.get(index).map_or(HAND, |mover| mover.id()).to_owned();
+            let id = self.movers.get(index).map_or(C_MOVER_ID, |mover| mover.id()).to_owned();
             let running = self.marks.running().filter(|(of, _)| *of == id).count();
             let name = if index < self.movers.len() { "mover" } else { "C mover" };
             killed.push((name, Moment { running, ..moment }));
@@ -351,7 +354,7 @@ impl<'bed> Run<'bed> {
                     self.marks.marker().killed(&id);
                     mover.kill_all();
                 }
-                None => self.hand.kill(),
+                None => self.c_mover.kill(),
             }
         }
         if let Some(store) = self.redis.as_mut().filter(|_| redis) {
@@ -362,12 +365,12 @@ impl<'bed> Run<'bed> {
             self.daemon.kill();
             killed.push(("daemon", moment));
         }
-        for (who, moment) in killed {
+        for (victim, moment) in killed {
             self.kills += 1;
-            self.tally.killed(who, moment);
+            self.tally.killed(victim, moment);
             let Moment { queued, running, unsent } = moment;
             super::log(&format!(
-                "{} {}: {who}: {queued} queued, {running} running, {unsent} acknowledged and unsent",
+                "{} {}: {victim}: {queued} queued, {running} running, {unsent} acknowledged and unsent",
                 self.store.name(),
                 self.kills
             ));
@@ -375,8 +378,8 @@ impl<'bed> Run<'bed> {
         unended
     }
 
-    /// Whether the new daemon knows what the one before acknowledged.
-    fn look_for(&mut self, before: &BTreeSet<Key>) {
+    /// Checks that the restarted daemon has the requests that its predecessor acknowledged.
+    fn check_recovered(&mut self, before: &BTreeSet<Key>) {
         let bed = self.bed;
         let lost = || {
             let known = known_requests(bed);
@@ -389,15 +392,15 @@ impl<'bed> Run<'bed> {
             self.tally.forgotten += lost().len();
             return;
         }
-        // A request that moves on while they are listed may be missed once.
+        // A listing may miss a request that changes state meanwhile, so retry.
         if poll(Duration::from_secs(10), || lost().is_empty().then_some(())).is_none() {
-            self.bed.fail(&format!("acknowledged, and unknown to the new daemon: {:?}", lost()));
+            self.bed.fail(&format!("the restarted daemon lost acknowledged requests: {:?}", lost()));
         }
     }
 
-    /// Everything ends, and is judged.
+    /// Lets all requests complete, and runs the checker.
     pub fn finish(mut self, judge: Judge) -> Tally {
-        // One may stay away until its work is given to others.
+        // One mover may stay down, so that its requests must be dispatched to others.
         let last = self.random.chance(30).then(|| self.down.pop()).flatten();
         for (mover, _) in std::mem::take(&mut self.down) {
             self.revive(mover);
@@ -407,11 +410,15 @@ impl<'bed> Run<'bed> {
         loop {
             let ledger = self.bed.lustre().ledger();
             self.step(&ledger);
-            if self.users.are_content() && ledger.iter().all(Entry::has_ended) {
+            if self.users.are_finished() && ledger.iter().all(Entry::has_ended) {
                 break;
             }
             if Instant::now() > deadline {
-                let text = format!("these are not served: {}\n{}", self.users.wishes(), self.what_is_open());
+                let text = format!(
+                    "these files are still waiting: {}\n{}",
+                    self.users.pending_actions(),
+                    self.describe_open_requests()
+                );
                 self.bed.fail(&text);
             }
         }
@@ -425,14 +432,15 @@ impl<'bed> Run<'bed> {
         self.marks.read();
         self.tally.files = self.users.finished();
         self.tally.strays = self.bed.lustre().strays().len();
-        let wrong = judge(&self.bed.lustre().ledger(), &self.marks, &mut self.tally);
-        if !wrong.is_empty() {
-            self.bed.fail(&format!("{} things went wrong:\n{}", wrong.len(), wrong.join("\n")));
+        let violations = judge(&self.bed.lustre().ledger(), &self.marks, &mut self.tally);
+        if !violations.is_empty() {
+            // The test runner never retries a failure that contains this marker.
+            self.bed.fail(&format!("safety violation: {}", violations.join("\n")));
         }
         self.tally
     }
 
-    fn what_is_open(&self) -> String {
+    fn describe_open_requests(&self) -> String {
         let acknowledged = self.operator.acknowledged();
         let open = self.bed.lustre().ledger().into_iter().filter(|entry| !entry.has_ended());
         let lines = open.map(|entry| {
@@ -445,9 +453,9 @@ impl<'bed> Run<'bed> {
     }
 }
 
-/// All requests that the daemon knows.
+/// Returns all requests that the daemon has.
 fn known_requests(bed: &Testbed) -> BTreeSet<Key> {
-    // 3: there is none.
+    // Exit code 3 means that there are no requests.
     let output = bed.wait_for("the daemon's API answers", || {
         Some(bed.client(&["requests", "--json", "--limit", "100000"], ""))
             .filter(|o| matches!(o.status.code(), Some(0 | 3)))
@@ -458,7 +466,11 @@ fn known_requests(bed: &Testbed) -> BTreeSet<Key> {
     requests
         .map(|request| {
             let cookie = u64::from_str_radix(text(&request["cookie"]).trim_start_matches("0x"), 16);
-            (cookie.expect("a cookie"), text(&request["fid"]), text(&request["action"]).to_uppercase())
+            (
+                cookie.expect("the cookie is hexadecimal"),
+                text(&request["fid"]),
+                text(&request["action"]).to_uppercase(),
+            )
         })
         .collect()
 }

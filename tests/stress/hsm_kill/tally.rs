@@ -1,30 +1,29 @@
-//! What kills hit.
+//! Statistics on the request states that the kills covered.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::AddAssign;
 
-/// What was going on when somebody was killed.
+/// The number of requests in each state at the moment of a kill.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Moment {
-    /// Requests that the MDTs had handed over and no mover had.
+    /// Requests that the MDTs had sent and that were not running on a mover.
     pub queued: usize,
-    /// Requests that a mover had: the killed one, or any if it was no mover.
+    /// Requests running on the killed mover, or on any mover if the victim was not a mover.
     pub running: usize,
-    /// Requests that were acknowledged and had never been given to a mover.
+    /// Acknowledged requests that had never been dispatched.
     pub unsent: usize,
 }
 
-/// How many kills hit what.
+/// The number of kills, in total and by the request states that they covered.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Hits {
-    /// All kills.
     pub kills: usize,
-    /// Those with something queued.
+    /// Kills with queued requests.
     pub queued: usize,
-    /// Those with something running.
+    /// Kills with running requests.
     pub running: usize,
-    /// Those with something acknowledged and unsent.
+    /// Kills with acknowledged requests that had not been dispatched.
     pub unsent: usize,
 }
 
@@ -37,51 +36,52 @@ impl AddAssign<Moment> for Hits {
     }
 }
 
-/// Over a run.
+/// The statistics of a run.
 #[derive(Debug, Default)]
 pub struct Tally {
-    /// By who was killed.
+    /// Kills by kind of victim.
     pub hits: BTreeMap<&'static str, Hits>,
-    /// Requests that the MDTs had in all.
+    /// The total number of requests on the MDTs.
     pub requests: usize,
     /// Files that were archived, restored and removed.
     pub files: usize,
     /// Requests begun more than once.
     pub begun_again: usize,
-    /// Requests that ended with an error, since a mover was killed at an unlucky moment.
-    pub unlucky: usize,
-    /// Acknowledged requests that a new daemon did not know.
+    /// Requests that failed because their mover was killed at a critical moment.
+    pub failed_by_kill: usize,
+    /// Acknowledged requests that a restarted daemon had lost.
     pub forgotten: usize,
-    /// Ends that the MDTs refused.
+    /// Completions that the MDTs rejected.
     pub strays: usize,
-    /// Most requests of one action that a mover had at the same time.
-    pub most_at_once: usize,
+    /// The highest number of concurrent requests of one action on a mover.
+    pub max_concurrent: usize,
 }
 
 impl Tally {
-    /// Somebody was killed.
-    pub fn killed(&mut self, who: &'static str, moment: Moment) {
-        *self.hits.entry(who).or_default() += moment;
+    /// Records a kill.
+    pub fn killed(&mut self, victim: &'static str, moment: Moment) {
+        *self.hits.entry(victim).or_default() += moment;
     }
 
-    /// Of those with this name.
-    pub fn hits(&self, who: &str) -> Hits {
-        self.hits.get(who).copied().unwrap_or_default()
+    /// Returns the kills of one kind of victim.
+    pub fn hits(&self, victim: &str) -> Hits {
+        self.hits.get(victim).copied().unwrap_or_default()
     }
 
-    /// Whether a mover was killed at work, and daemon and redis with requests in each state.
+    /// Returns whether a mover was killed with running requests, and the daemon and redis with requests in
+    /// each state.
     pub fn has_hit_all(&self, with_redis: bool) -> bool {
-        let hit = |who| {
-            let hits = self.hits(who);
+        let hit = |victim| {
+            let hits = self.hits(victim);
             hits.queued > 0 && hits.running > 0 && hits.unsent > 0
         };
         hit("daemon") && (!with_redis || hit("redis")) && self.hits("mover").running > 0
     }
 
-    /// Adds another run's.
+    /// Adds the statistics of another run.
     pub fn add(&mut self, other: &Tally) {
-        for (who, hits) in &other.hits {
-            let sum = self.hits.entry(who).or_default();
+        for (victim, hits) in &other.hits {
+            let sum = self.hits.entry(victim).or_default();
             sum.kills += hits.kills;
             sum.queued += hits.queued;
             sum.running += hits.running;
@@ -90,10 +90,10 @@ impl Tally {
         self.requests += other.requests;
         self.files += other.files;
         self.begun_again += other.begun_again;
-        self.unlucky += other.unlucky;
+        self.failed_by_kill += other.failed_by_kill;
         self.forgotten += other.forgotten;
         self.strays += other.strays;
-        self.most_at_once = self.most_at_once.max(other.most_at_once);
+        self.max_concurrent = self.max_concurrent.max(other.max_concurrent);
     }
 }
 
@@ -104,20 +104,21 @@ impl fmt::Display for Tally {
             "{:<8} {:>6} {:>10} {:>10} {:>22}",
             "killed", "times", "hit queued", "running", "acknowledged, unsent"
         )?;
-        for (who, hits) in &self.hits {
+        for (victim, hits) in &self.hits {
             let Hits { kills, queued, running, unsent } = hits;
-            writeln!(f, "{who:<8} {kills:>6} {queued:>10} {running:>10} {unsent:>22}")?;
+            writeln!(f, "{victim:<8} {kills:>6} {queued:>10} {running:>10} {unsent:>22}")?;
         }
         writeln!(
             f,
-            "{} files, {} requests: {} begun more than once, {} ended with an error and were done all the same, {} refused \
-             ends, at most {} of an action on a mover, {} acknowledged ones unknown to a new daemon",
+            "{} files, {} requests: {} begun more than once, {} failed because of a kill, {} \
+                 completions rejected, at most {} concurrent requests per action on a mover, {} \
+                 acknowledged requests lost by a restarted daemon",
             self.files,
             self.requests,
             self.begun_again,
-            self.unlucky,
+            self.failed_by_kill,
             self.strays,
-            self.most_at_once,
+            self.max_concurrent,
             self.forgotten
         )
     }

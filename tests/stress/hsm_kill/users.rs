@@ -1,4 +1,5 @@
-//! Users who archive, release, restore and remove, file after file, so that there always is more to do than movers can.
+//! Simulated users that archive, release, restore and remove one file after another, so that there is always
+//! more work than the movers can do.
 
 use std::fs;
 use std::path::PathBuf;
@@ -6,20 +7,20 @@ use std::path::PathBuf;
 use harness::ledger::{Entry, Status};
 use harness::{ARCHIVED, Ask, EXISTS, FileSet, RELEASED, Random, Request, Testbed};
 
-/// What a file's user waits for.
+/// The state that a file's user is waiting for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Wish {
+enum Goal {
     Archived,
     Restored,
     Removed,
 }
 
 #[derive(Debug)]
-struct Owned {
+struct UserFile {
     number: u32,
     path: PathBuf,
     fid: String,
-    wish: Wish,
+    goal: Goal,
 }
 
 /// All users.
@@ -27,14 +28,14 @@ struct Owned {
 pub struct Users<'bed> {
     bed: &'bed Testbed,
     random: Random,
-    files: Vec<Owned>,
+    files: Vec<UserFile>,
     next: u32,
     busy: bool,
     finished: usize,
 }
 
 impl<'bed> Users<'bed> {
-    /// So many files at a time.
+    /// Starts the workload with `files` files in use at a time.
     pub fn start(bed: &'bed Testbed, files: u32, seed: u64) -> Self {
         let mut users =
             Self { bed, random: Random::new(seed), files: Vec::new(), next: 0, busy: true, finished: 0 };
@@ -49,9 +50,9 @@ impl<'bed> Users<'bed> {
         let set = FileSet::create(self.bed, self.next..self.next + count);
         let numbers = self.next..self.next + count;
         for ((number, path), fid) in numbers.zip(set.paths()).zip(set.fids()) {
-            self.files.push(Owned { number, path, fid, wish: Wish::Archived });
+            self.files.push(UserFile { number, path, fid, goal: Goal::Archived });
         }
-        // Three bytes of data: `active_requests` shows them all.
+        // Use three bytes of data, which `active_requests` shows without truncation.
         set.archive(&Request {
             archive_id: Some(1),
             data: format!("t={}", self.random.below(3)).into_bytes(),
@@ -59,32 +60,32 @@ impl<'bed> Users<'bed> {
         self.next += count;
     }
 
-    /// No new files from now on.
+    /// Stops creating new files.
     pub fn wind_down(&mut self) {
         self.busy = false;
     }
 
-    /// Whether all have got what they wanted.
-    pub fn are_content(&self) -> bool {
+    /// Returns whether all files have been archived, restored and removed.
+    pub fn are_finished(&self) -> bool {
         self.files.is_empty()
     }
 
-    /// Files that were archived, restored and removed.
+    /// Returns the number of files that were archived, restored and removed.
     pub fn finished(&self) -> usize {
         self.finished
     }
 
-    /// What is still wanted.
-    pub fn wishes(&self) -> String {
-        let wishes: Vec<String> = self
+    /// Lists the unfinished files and the action that each is waiting for.
+    pub fn pending_actions(&self) -> String {
+        let pending_actions: Vec<String> = self
             .files
             .iter()
-            .map(|file| format!("{} of {} ({})", file.fid, file.number, wish(file.wish)))
+            .map(|file| format!("{} (file {}, {})", file.fid, file.number, action_name(file.goal)))
             .collect();
-        wishes.join(", ")
+        pending_actions.join(", ")
     }
 
-    /// Looks at all files, and asks for what is next. `ledger` is recent or empty.
+    /// Checks all files and submits the next request for each. `ledger` is a recent ledger, or empty.
     pub fn step(&mut self, ledger: &[Entry]) {
         let paths: Vec<PathBuf> = self.files.iter().map(|file| file.path.clone()).collect();
         let states = self.bed.lustre().hsm_states(&paths);
@@ -94,27 +95,27 @@ impl<'bed> Users<'bed> {
         let mut gone = Vec::new();
         for (index, (file, state)) in self.files.iter_mut().zip(states).enumerate() {
             let has = |flag| state.flags & flag != 0;
-            match file.wish {
-                Wish::Archived if has(ARCHIVED) => {
-                    file.wish = Wish::Restored;
+            match file.goal {
+                Goal::Archived if has(ARCHIVED) => {
+                    file.goal = Goal::Restored;
                     restore.push(file.path.clone());
                 }
-                Wish::Restored if !has(RELEASED) => {
+                Goal::Restored if !has(RELEASED) => {
                     let found = fs::read_to_string(&file.path).expect("a file can be read");
                     assert_eq!(
                         found,
                         format!("foo.{}\n", file.number),
-                        "{} was restored",
+                        "{} has the wrong content after its restore",
                         file.path.display()
                     );
-                    file.wish = Wish::Removed;
+                    file.goal = Goal::Removed;
                     remove.push(file.path.clone());
                 }
-                // The mover was killed while the MDT took its end, and its volatile file went with it: that has failed, and
-                // users ask again.
-                Wish::Restored if failed(ledger, &file.fid, "RESTORE") => again.push(file.path.clone()),
-                // A mover that was killed after it had deleted the copy leaves nothing for the next one.
-                Wish::Removed if !has(EXISTS) || failed(ledger, &file.fid, "REMOVE") => gone.push(index),
+                // A restore fails if its mover is killed while the MDT processes the completion, because the
+                // volatile file is deleted with the process. The user then requests it again.
+                Goal::Restored if failed(ledger, &file.fid, "RESTORE") => again.push(file.path.clone()),
+                // The REMOVE fails if an earlier mover was killed after it had deleted the copy.
+                Goal::Removed if !has(EXISTS) || failed(ledger, &file.fid, "REMOVE") => gone.push(index),
                 _ => {}
             }
         }
@@ -133,16 +134,16 @@ impl<'bed> Users<'bed> {
     }
 }
 
-/// Whether the last request of this kind has failed.
+/// Returns whether the file's latest request with this action has failed.
 fn failed(ledger: &[Entry], fid: &str, action: &str) -> bool {
     let last = ledger.iter().rev().find(|entry| entry.fid == fid && entry.action == action);
     last.is_some_and(|entry| entry.status == Status::Failed)
 }
 
-fn wish(wish: Wish) -> &'static str {
-    match wish {
-        Wish::Archived => "archive",
-        Wish::Restored => "restore",
-        Wish::Removed => "remove",
+fn action_name(goal: Goal) -> &'static str {
+    match goal {
+        Goal::Archived => "archive",
+        Goal::Restored => "restore",
+        Goal::Removed => "remove",
     }
 }

@@ -1,4 +1,4 @@
-//! Start, stop and restart of the daemon, judged by what peers get afterwards.
+//! Start, stop and restart of the daemon, checked through the replies that peers get afterwards.
 
 use harness::standalone::{Daemon, EHLO, Setup, client, item, oids};
 use rustix::process::{Resource, Rlimit, Signal, prlimit};
@@ -6,7 +6,7 @@ use rustix::process::{Resource, Rlimit, Signal, prlimit};
 const ENQUEUED_1: &str = r#"{"command": "queue", "enqueued": 1}"#;
 
 #[test]
-fn what_cannot_start_says_why_and_exits_with_1() {
+fn startup_failure_prints_the_cause_and_exits_with_1() {
     let failing = |conf: &str, args: &[&str]| {
         let args = args.iter().map(|arg| (*arg).to_owned()).collect();
         Daemon::run_to_end(&Setup { conf: conf.to_owned(), args, ..Setup::default() })
@@ -26,7 +26,7 @@ fn what_cannot_start_says_why_and_exits_with_1() {
 }
 
 #[test]
-fn signals_stop_it_cleanly() {
+fn signals_stop_the_daemon_cleanly() {
     for signal in [Signal::TERM, Signal::INT, Signal::QUIT] {
         let mut daemon = Setup::stored().start();
         let mut mover = daemon.mover("m0");
@@ -40,9 +40,10 @@ fn signals_stop_it_cleanly() {
     }
 }
 
-/// C: SIGTERM erases the assignments, so that running requests are given to another mover (4.9 h).
+/// The C server erases the assignments on SIGTERM, so running requests are dispatched to another mover (4.9
+/// h).
 #[test]
-fn a_clean_restart_keeps_the_queue_in_order_and_who_runs_what() {
+fn clean_restart_keeps_queue_order_and_assignments() {
     let daemon = Setup::stored().start();
     let items: Vec<_> = (1..=50).map(|n| item(20, n, u64::from(n), "")).collect();
     assert_eq!(daemon.peer().queue(&items), r#"{"command": "queue", "enqueued": 50}"#);
@@ -52,10 +53,10 @@ fn a_clean_restart_keeps_the_queue_in_order_and_who_runs_what() {
     let status = daemon.status();
     assert_eq!((&status["running_archive"], &status["pending_archive"]), (&2.into(), &48.into()), "{status}");
     assert_eq!(client(&status, "m0").unwrap()["status"], "disconnected");
-    // Another mover gets only what is nobody's.
+    // Another mover gets only unassigned requests.
     let mut m1 = daemon.mover("m1");
     assert_eq!(oids(&m1.work(r#", "max_archive": 3"#)), [3, 4, 5]);
-    // The first one claims what it has.
+    // The first mover reconnects and claims its running request.
     let mut m0 = daemon.peer();
     let claim = format!(r#"{{"command": "ehlo", "id": "m0", "hai_list": [{}]}}"#, item(20, 1, 1, ""));
     assert_eq!(m0.ask_text(&claim), EHLO);
@@ -64,9 +65,10 @@ fn a_clean_restart_keeps_the_queue_in_order_and_who_runs_what() {
     assert_eq!(status["done_archive"], 1, "{status}");
 }
 
-/// C acknowledges QUEUE before redis has it: after kill -9 at once, 0 of 1000 requests are left, 23046 of 100000.
+/// The C server acknowledges QUEUE before redis has the requests. After an immediate kill -9, 0 of 1000
+/// requests were left, and 23046 of 100000.
 #[test]
-fn what_was_acknowledged_survives_kill_9() {
+fn acknowledged_requests_survive_kill_9() {
     let mut daemon = Setup::stored().start();
     let mut next = 1u32;
     for round in 1..=3u32 {
@@ -89,23 +91,23 @@ fn what_was_acknowledged_survives_kill_9() {
 }
 
 #[test]
-fn without_a_store_a_restart_forgets() {
+fn restart_without_a_store_loses_the_queue() {
     let daemon = Setup::default().start();
     assert_eq!(daemon.peer().queue(&[item(20, 1, 1, "")]), ENQUEUED_1);
     let daemon = daemon.restart(Signal::TERM);
     assert_eq!(daemon.status()["pending_archive"], serde_json::Value::Null);
 }
 
-/// A full disk stands for one in which no file may grow.
+/// A file size limit simulates the full disk.
 #[test]
-fn a_full_disk_refuses_queue_with_28_and_takes_it_again_when_there_is_room() {
+fn full_disk_rejects_queue_with_enospc_until_space_is_free() {
     let shell = Some("trap '' XFSZ".to_owned());
     let daemon = Setup { shell, ..Setup::stored() }.start();
     let mut peer = daemon.peer();
     assert_eq!(peer.queue(&[item(20, 1, 1, "")]), ENQUEUED_1);
     let limit = Rlimit { current: Some(4096), maximum: None };
     prlimit(Some(daemon.pid()), Resource::Fsize, limit).unwrap();
-    // What is left of the segment may still be filled.
+    // The rest of the current journal segment may still be filled.
     let data = "d".repeat(3000);
     let mut acknowledged = 1;
     let mut n = 2;
@@ -117,17 +119,17 @@ fn a_full_disk_refuses_queue_with_28_and_takes_it_again_when_there_is_room() {
             break reply;
         }
         acknowledged += 500;
-        assert!(n < 100_000, "the disk is never full");
+        assert!(n < 100_000, "the daemon never reported a full disk");
     };
     assert_eq!(refused, r#"{"command": "queue", "status": -28, "error": "No space left on device"}"#);
     let again = peer.queue(&[item(20, 200_000, 200_000, "")]);
     assert_eq!(again, r#"{"command": "queue", "status": -28, "error": "No space left on device"}"#);
-    // Movers are served meanwhile.
+    // Movers are still served while the disk is full.
     let mut mover = daemon.mover("m0");
     assert_eq!(oids(&mover.work(r#", "max_archive": 1"#)), [1]);
     mover.end(1, 1, 0);
-    let room = Rlimit { current: None, maximum: None };
-    prlimit(Some(daemon.pid()), Resource::Fsize, room).unwrap();
+    let unlimited = Rlimit { current: None, maximum: None };
+    prlimit(Some(daemon.pid()), Resource::Fsize, unlimited).unwrap();
     daemon.wait_for_log("stored again");
     let end = std::time::Instant::now() + harness::standalone::PATIENCE;
     while peer.queue(&[item(20, 200_001, 200_001, "")]) != ENQUEUED_1 {
@@ -135,12 +137,12 @@ fn a_full_disk_refuses_queue_with_28_and_takes_it_again_when_there_is_room() {
     }
     let daemon = daemon.restart(Signal::KILL);
     let pending = daemon.status()["pending_archive"].as_u64().unwrap();
-    // All that was acknowledged, without the one that is done.
-    assert!(pending >= acknowledged, "{pending} of {acknowledged}");
+    // Every acknowledged request is still queued, except the one that completed.
+    assert!(pending >= acknowledged, "{pending} requests are queued, but {acknowledged} were acknowledged");
 }
 
 #[test]
-fn lock_and_quit_ends_it_when_nothing_runs() {
+fn lock_and_quit_exits_after_running_requests_complete() {
     let mut daemon = Setup::stored().start();
     assert_eq!(
         daemon.peer().queue(&[item(20, 1, 1, ""), item(20, 2, 2, "")]),
@@ -155,7 +157,7 @@ fn lock_and_quit_ends_it_when_nothing_runs() {
 }
 
 #[test]
-fn hangup_loads_the_configuration_again() {
+fn sighup_reloads_the_configuration() {
     let daemon = Setup::conf("client_grace_ms 600000\n").start();
     let conf = daemon.dir().join("coordinatool.conf");
     std::fs::write(&conf, "client_grace_ms oops\n").unwrap();
@@ -164,13 +166,13 @@ fn hangup_loads_the_configuration_again() {
     std::fs::write(&conf, "client_grace_ms 100\nport 1\n").unwrap();
     daemon.signal(Signal::HUP);
     daemon.wait_for_log("configuration loaded again");
-    // The new grace counts.
+    // The new grace period is in effect.
     let mover = daemon.mover("m0");
     drop(mover);
     daemon.wait_for_status("forgotten", |status| client(status, "m0").is_none());
 }
 
-/// C writes no newline after `cancel`, and nothing at all for `reporting_hint cr=`.
+/// The C server writes no newline after `cancel`, and writes no report at all for `reporting_hint cr=`.
 #[test]
 fn reporting_files_are_written() {
     let dir = tempfile::tempdir().unwrap();
@@ -196,7 +198,7 @@ fn reporting_files_are_written() {
 }
 
 #[test]
-fn the_service_manager_is_told() {
+fn systemd_is_notified() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("notify");
     let socket = std::os::unix::net::UnixDatagram::bind(&path).unwrap();
@@ -208,7 +210,7 @@ fn the_service_manager_is_told() {
     };
     let env = [("NOTIFY_SOCKET", path.to_str().unwrap()), ("WATCHDOG_USEC", "20000")];
     let env = env.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
-    // The service manager names the process that is to answer.
+    // systemd sets `WATCHDOG_PID` to the process that must send the watchdog notifications.
     let shell = Some("export WATCHDOG_PID=$$".to_owned());
     let mut daemon = Setup { env, shell, ..Setup::default() }.start();
     let first = next();

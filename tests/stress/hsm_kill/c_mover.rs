@@ -1,6 +1,7 @@
-//! A mover that speaks the C protocol by hand: it knows no leases, and claims what it has in its `hai_list`.
+//! A mock mover that implements the C protocol directly: it uses no leases, and claims its running requests
+//! in `hai_list`.
 //!
-//! It archives and removes; the ends go to the MDT as any copytool's do.
+//! It handles archives and removes, and reports their completion to the MDT like any copytool.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -20,119 +21,117 @@ use lustreapi_sys::ioctl::{HSM_COPY_END, HSM_COPY_START};
 
 use super::marks::{Key, Marker};
 
-/// What it is told.
+/// The state that the test has requested for the mover thread.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Order {
+enum Mode {
     Work,
-    StandStill,
+    Paused,
     Dead,
     End,
 }
 
-/// A request it has.
+/// A request that the mover holds.
 #[derive(Debug)]
 struct Work {
     item: Value,
     key: Key,
     due: Instant,
-    /// What the MDT said to its end; `None` before that.
+    /// The status after completing the request on the MDT, or `None` before that.
     ended: Option<i32>,
-    /// On the present connection.
-    told: bool,
+    /// Whether `done` was sent on the current connection.
+    done_sent: bool,
 }
 
 #[derive(Debug)]
 struct State {
-    order: Order,
-    /// Its connection is closed since it was told so.
+    mode: Mode,
+    /// Whether the thread has closed its connection since it was killed.
     gone: bool,
     works: Vec<Work>,
 }
 
-/// Where it works.
+/// The mover's configuration.
 #[derive(Debug, Clone)]
-pub struct Place {
-    /// Its id.
+pub struct MoverConfig {
     pub id: String,
-    /// The daemon.
+    /// The daemon's address.
     pub address: SocketAddr,
-    /// Its client mount.
+    /// The mover's Lustre client mount.
     pub client: Client,
-    /// The copies.
+    /// The directory that holds the copies.
     pub archive: PathBuf,
-    /// What it does is noted there.
+    /// The journal in which the mover records its steps.
     pub marker: Marker,
-    /// Most of each kind at the same time.
-    pub most: i64,
+    /// The maximum number of concurrent requests per action.
+    pub max_per_action: i64,
 }
 
-/// The mover, on a thread.
+/// A handle to the mover's thread.
 #[derive(Debug)]
-pub struct HandMover {
+pub struct CMover {
     id: String,
     marker: Marker,
     state: Arc<Mutex<State>>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl HandMover {
-    /// Starts it.
-    pub fn start(place: Place, seed: u64) -> Self {
-        let state = Arc::new(Mutex::new(State { order: Order::Work, gone: false, works: Vec::new() }));
-        let id = place.id.clone();
-        let marker = place.marker.clone();
+impl CMover {
+    pub fn start(config: MoverConfig, seed: u64) -> Self {
+        let state = Arc::new(Mutex::new(State { mode: Mode::Work, gone: false, works: Vec::new() }));
+        let id = config.id.clone();
+        let marker = config.marker.clone();
         let shared = Arc::clone(&state);
-        let thread = std::thread::spawn(move || Hand::new(place, seed, shared).run());
+        let thread = std::thread::spawn(move || Worker::new(config, seed, shared).run());
         Self { id, marker, state, thread: Some(thread) }
     }
 
-    fn order(&self, order: Order) -> MutexGuard<'_, State> {
-        let mut state = self.state.lock().expect("the mover goes on");
-        state.order = order;
+    fn mode(&self, mode: Mode) -> MutexGuard<'_, State> {
+        let mut state = self.state.lock().expect("the mover thread has not panicked");
+        state.mode = mode;
         state
     }
 
-    /// It does nothing any more, as a process that was stopped.
+    /// Pauses the mover, like SIGSTOP.
     pub fn freeze(&self) {
-        drop(self.order(Order::StandStill));
+        drop(self.mode(Mode::Paused));
     }
 
-    /// It is gone, with all that it had.
+    /// Simulates a kill: drops all requests and closes the connection.
     pub fn kill(&self) {
-        let mut state = self.order(Order::Dead);
+        let mut state = self.mode(Mode::Dead);
         self.marker.killed(&self.id);
         state.works.clear();
         state.gone = false;
         drop(state);
-        let gone = || self.state.lock().expect("the mover goes on").gone.then_some(());
+        let gone = || self.state.lock().expect("the mover thread has not panicked").gone.then_some(());
         poll(patience(), gone).expect("a killed mover closes its connection");
     }
 
-    /// It starts anew.
+    /// Restarts the mover after a kill.
     pub fn start_again(&self) {
-        drop(self.order(Order::Work));
+        drop(self.mode(Mode::Work));
     }
 }
 
-impl Drop for HandMover {
+impl Drop for CMover {
     fn drop(&mut self) {
         if let Ok(mut state) = self.state.lock() {
-            state.order = Order::End;
+            state.mode = Mode::End;
         }
         if let Some(thread) = self.thread.take() {
-            assert!(thread.join().is_ok() || std::thread::panicking(), "the C mover could not go on");
+            assert!(thread.join().is_ok() || std::thread::panicking(), "the C mover thread panicked");
         }
     }
 }
 
-/// One connection.
+/// A connection to the daemon.
 #[derive(Debug)]
-struct Line {
+struct Connection {
     stream: TcpStream,
     decoder: Decoder,
 }
 
-impl Line {
+impl Connection {
     fn connect(address: SocketAddr) -> Option<Self> {
         let stream = TcpStream::connect_timeout(&address, Duration::from_secs(1)).ok()?;
         stream.set_nodelay(true).ok()?;
@@ -144,7 +143,7 @@ impl Line {
         self.stream.write_all(message.to_string().as_bytes()).ok()
     }
 
-    /// What came, perhaps nothing; `None` at the connection's end.
+    /// Returns the messages that have arrived, or `None` if the connection has closed.
     fn receive(&mut self) -> Option<Vec<Value>> {
         let mut buffer = [0; 65536];
         match self.stream.read(&mut buffer) {
@@ -158,65 +157,66 @@ impl Line {
             Err(_) => return None,
         }
         let mut messages = Vec::new();
-        while let Some(object) = self.decoder.next_object().expect("the daemon speaks the protocol") {
-            messages.push(serde_json::from_slice(object).expect("an object"));
+        while let Some(object) = self.decoder.next_object().expect("the daemon sends well-formed messages") {
+            messages.push(serde_json::from_slice(object).expect("the message is a JSON object"));
         }
         Some(messages)
     }
 }
 
 #[derive(Debug)]
-struct Hand {
-    place: Place,
+struct Worker {
+    config: MoverConfig,
     random: Random,
     root: File,
     state: Arc<Mutex<State>>,
-    line: Option<Line>,
-    /// Answered `ehlo`.
-    known: bool,
+    connection: Option<Connection>,
+    /// Whether the daemon has accepted `ehlo` on this connection.
+    ehlo_accepted: bool,
     inbox: Vec<Value>,
-    /// Dones that are not answered yet.
-    told: VecDeque<Key>,
+    /// Requests whose `done` has not been answered yet.
+    unanswered: VecDeque<Key>,
 }
 
-impl Hand {
-    fn new(place: Place, seed: u64, state: Arc<Mutex<State>>) -> Self {
-        let root = File::open(place.client.root()).expect("the mount is there");
+impl Worker {
+    fn new(config: MoverConfig, seed: u64, state: Arc<Mutex<State>>) -> Self {
+        let root = File::open(config.client.root()).expect("the mount can be opened");
         Self {
-            place,
+            config,
             random: Random::new(seed),
             root,
             state,
-            line: None,
-            known: false,
+            connection: None,
+            ehlo_accepted: false,
             inbox: Vec::new(),
-            told: VecDeque::new(),
+            unanswered: VecDeque::new(),
         }
     }
 
     fn run(mut self) {
         let shared = Arc::clone(&self.state);
         loop {
-            let mut state = shared.lock().expect("nobody panics with it");
-            match state.order {
-                Order::End => return,
-                Order::Work => {
+            let mut state = shared.lock().expect("the state lock is not poisoned");
+            match state.mode {
+                Mode::End => return,
+                Mode::Work => {
                     if !self.step(&mut state) {
-                        self.hang_up(&mut state);
+                        self.disconnect(&mut state);
                     }
                 }
-                Order::StandStill => {}
-                Order::Dead => {
-                    self.hang_up(&mut state);
+                Mode::Paused => {}
+                Mode::Dead => {
+                    self.disconnect(&mut state);
                     state.gone = true;
                 }
             }
             drop(state);
-            // The connection is read without the lock; what it says counts only once it is held again.
-            match self.line.as_mut().map(Line::receive) {
+            // Read the connection without holding the lock. The messages are processed in the next step,
+            // under the lock.
+            match self.connection.as_mut().map(Connection::receive) {
                 Some(Some(messages)) => self.inbox.extend(messages),
                 Some(None) => {
-                    // Noticed at the next step.
+                    // The next step treats `Null` as a closed connection.
                     self.inbox.push(Value::Null);
                     std::thread::sleep(Duration::from_millis(5));
                 }
@@ -225,23 +225,24 @@ impl Hand {
         }
     }
 
-    fn hang_up(&mut self, state: &mut State) {
-        self.line = None;
-        self.known = false;
+    fn disconnect(&mut self, state: &mut State) {
+        self.connection = None;
+        self.ehlo_accepted = false;
         self.inbox.clear();
-        self.told.clear();
+        self.unanswered.clear();
         for work in &mut state.works {
-            work.told = false;
+            work.done_sent = false;
         }
     }
 
-    /// Does what there is to do; `false` if the connection is no good.
+    /// Connects if necessary, processes messages and completes due work. Returns false if the connection has
+    /// failed.
     fn step(&mut self, state: &mut State) -> bool {
-        if self.line.is_none() {
-            self.line = Line::connect(self.place.address);
+        if self.connection.is_none() {
+            self.connection = Connection::connect(self.config.address);
             let held: Vec<&Value> = state.works.iter().map(|work| &work.item).collect();
-            let ehlo = json!({"command": "ehlo", "fsname": "testfs0", "id": self.place.id, "archive_ids": [1], "hai_list": held});
-            if self.line.as_mut().and_then(|line| line.send(&ehlo)).is_none() {
+            let ehlo = json!({"command": "ehlo", "fsname": "testfs0", "id": self.config.id, "archive_ids": [1], "hai_list": held});
+            if self.connection.as_mut().and_then(|connection| connection.send(&ehlo)).is_none() {
                 return false;
             }
         }
@@ -254,19 +255,19 @@ impl Hand {
             let work = &mut state.works[index];
             if work.ended.is_none() && work.due <= Instant::now() {
                 self.end(&mut state.works[index]);
-                // The rest another time, so that a kill may come in between.
+                // Complete one request per step, so that a kill can happen between two.
                 return true;
             }
         }
-        let Some(line) = self.line.as_mut().filter(|_| self.known) else { return true };
+        let Some(connection) = self.connection.as_mut().filter(|_| self.ehlo_accepted) else { return true };
         for work in &mut state.works {
-            if let Some(status) = work.ended.filter(|_| !work.told) {
-                work.told = true;
-                self.told.push_back(work.key.clone());
+            if let Some(status) = work.ended.filter(|_| !work.done_sent) {
+                work.done_sent = true;
+                self.unanswered.push_back(work.key.clone());
                 // C packs the cookie as an int.
                 let cookie = work.key.0 as i32;
                 let done = json!({"command": "done", "hai_cookie": cookie, "hai_dfid": work.item["hai_dfid"], "status": status});
-                if line.send(&done).is_none() {
+                if connection.send(&done).is_none() {
                     return false;
                 }
             }
@@ -275,17 +276,17 @@ impl Hand {
     }
 
     fn ask_for_work(&mut self) -> bool {
-        let most = self.place.most;
+        let max_per_action = self.config.max_per_action;
         let recv = json!({
-            "command": "recv", "max_archive": most, "max_restore": 0, "max_remove": most, "max_bytes": 1 << 20,
+            "command": "recv", "max_archive": max_per_action, "max_restore": 0, "max_remove": max_per_action, "max_bytes": 1 << 20,
         });
-        self.line.as_mut().is_some_and(|line| line.send(&recv).is_some())
+        self.connection.as_mut().is_some_and(|connection| connection.send(&recv).is_some())
     }
 
     fn take(&mut self, state: &mut State, message: &Value) -> bool {
         match message["command"].as_str() {
             Some("ehlo") if message["status"].is_null() => {
-                self.known = true;
+                self.ehlo_accepted = true;
                 self.ask_for_work()
             }
             Some("recv") if message["status"].is_null() => {
@@ -295,12 +296,12 @@ impl Hand {
                 self.ask_for_work()
             }
             Some("done") if message["status"].is_null() => {
-                // Answers come in the order of the dones.
-                let key = self.told.pop_front().expect("an answer belongs to a done");
+                // Replies arrive in the order of the `done` commands.
+                let key = self.unanswered.pop_front().expect("each reply matches a `done` command");
                 state.works.retain(|work| work.key != key);
                 true
             }
-            // The connection has ended, or the id is still taken by the one before.
+            // The connection has closed, or the previous connection still holds the id.
             _ => false,
         }
     }
@@ -309,39 +310,39 @@ impl Hand {
         let action = match item["hai_action"].as_u64().and_then(|number| u32::try_from(number).ok()) {
             Some(HSMA_ARCHIVE) => "ARCHIVE",
             Some(HSMA_REMOVE) => "REMOVE",
-            other => panic!("a C mover was given {other:?}"),
+            other => panic!("the C mover received the unexpected action {other:?}"),
         };
-        let cookie = item["hai_cookie"].as_u64().expect("a cookie");
+        let cookie = item["hai_cookie"].as_u64().expect("the item has a cookie");
         let key = (cookie, fid(item).to_string().trim_matches(['[', ']']).to_owned(), action.to_owned());
-        self.place.marker.add("received", &self.place.id, &key);
+        self.config.marker.add("received", &self.config.id, &key);
         let ended = match self.ioctl(HSM_COPY_START, item, 0, 0) {
             Ok(_) => {
-                self.place.marker.add("begun", &self.place.id, &key);
+                self.config.marker.add("begun", &self.config.id, &key);
                 None
             }
             Err(errno) => {
-                self.place.marker.add("dropped", &self.place.id, &key);
+                self.config.marker.add("dropped", &self.config.id, &key);
                 Some(errno)
             }
         };
         let due = Instant::now() + Duration::from_millis(50 + self.random.below(200));
-        state.works.push(Work { item: item.clone(), key, due, ended, told: false });
+        state.works.push(Work { item: item.clone(), key, due, ended, done_sent: false });
     }
 
-    /// Carries it out and ends it at the MDT.
+    /// Performs the action and reports its completion to the MDT.
     fn end(&mut self, work: &mut Work) {
         let name = fid(&work.item).file_name();
-        let copy = self.place.archive.join(&name);
+        let copy = self.config.archive.join(&name);
         let result = if work.key.2 == "ARCHIVE" {
             let version = self.ioctl(HSM_COPY_START, &work.item, 0, 0);
-            let temporary = self.place.archive.join(format!("{name}_tmp"));
-            let copied = fs::copy(self.place.client.root().join(".lustre/fid").join(&name), &temporary)
+            let temporary = self.config.archive.join(format!("{name}_tmp"));
+            let copied = fs::copy(self.config.client.root().join(".lustre/fid").join(&name), &temporary)
                 .and_then(|_| fs::rename(&temporary, &copy));
             copied.map_err(|error| errno(&error)).and(version)
         } else {
             fs::remove_file(&copy).map(|()| 0).map_err(|error| errno(&error))
         };
-        self.place.marker.add("ending", &self.place.id, &work.key);
+        self.config.marker.add("ending", &self.config.id, &work.key);
         let (version, status) = match result {
             Ok(version) => (version, 0),
             Err(errno) => (0, errno),
@@ -350,9 +351,9 @@ impl Hand {
         work.ended = Some(answer.err().unwrap_or(status));
     }
 
-    /// One of the two calls with a `hsm_copy`; returns its data version, or an errno.
+    /// Calls `HSM_COPY_START` or `HSM_COPY_END` with an `hsm_copy`. Returns the data version or an errno.
     fn ioctl(&self, number: u64, item: &Value, version: u64, status: i32) -> Result<u64, i32> {
-        let action = item["hai_action"].as_u64().expect("an action") as u32;
+        let action = item["hai_action"].as_u64().expect("the item has an action") as u32;
         let fid = fid(item);
         let mut body = Vec::with_capacity(88);
         body.extend_from_slice(&version.to_ne_bytes());
@@ -368,22 +369,22 @@ impl Hand {
         }
         body.extend_from_slice(&0u64.to_ne_bytes());
         body.extend_from_slice(&u64::MAX.to_ne_bytes());
-        body.extend_from_slice(&item["hai_cookie"].as_u64().expect("a cookie").to_ne_bytes());
+        body.extend_from_slice(&item["hai_cookie"].as_u64().expect("the item has a cookie").to_ne_bytes());
         body.extend_from_slice(&0u64.to_ne_bytes());
-        match self.place.client.ioctl("hsm_copy", number, &body, self.root.as_fd()) {
+        match self.config.client.ioctl("hsm_copy", number, &body, self.root.as_fd()) {
             Ok((_, answer)) => {
                 Ok(answer.get(..8).map_or(0, |v| u64::from_ne_bytes(v.try_into().expect("8 bytes"))))
             }
-            Err(error) => Err(error.errno().unwrap_or(5)),
+            Err(error) => Err(error.errno().unwrap_or(libc::EIO)),
         }
     }
 }
 
 fn fid(item: &Value) -> Fid {
-    let part = |name: &str| item["hai_fid"][name].as_i64().expect("a FID");
+    let part = |name: &str| item["hai_fid"][name].as_i64().expect("the item has a FID");
     Fid::new(part("f_seq") as u64, part("f_oid") as u32, part("f_ver") as u32)
 }
 
 fn errno(error: &std::io::Error) -> i32 {
-    error.raw_os_error().unwrap_or(5)
+    error.raw_os_error().unwrap_or(libc::EIO)
 }

@@ -1,17 +1,18 @@
-//! What administrators must see without looking for it: lost data, and requests that wait where no daemon knows of them. The
-//! whole system on the embedded Lustre.
+//! Conditions that must be reported to administrators unprompted: lost data, and requests that wait on an MDT
+//! without reaching the daemon. The tests run the whole system on the embedded Lustre.
 
 use harness::{Daemon, FileSet, MoverSettings, Request, Settings, Testbed};
 
-/// What a subcommand prints.
-fn says(bed: &Testbed, arguments: &[&str]) -> String {
+/// Runs the client and returns its stdout followed by its stderr.
+fn client_output(bed: &Testbed, arguments: &[&str]) -> String {
     let output = bed.client(arguments, "");
     String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
 }
 
-/// A copy that is missing is lost data. It is told until somebody says that he knows, whatever happens to the daemon.
+/// A missing copy means lost data. The alert persists, even across daemon restarts, until an operator
+/// acknowledges it.
 #[test]
-fn a_missing_copy_is_the_worst_alert_there_is() {
+fn missing_copy_raises_the_first_alert_until_acknowledged() {
     let bed = Testbed::start("seen-missing");
     let mut daemon = Daemon::start(&bed, &Settings::new().line("archive_id 1"));
     let mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
@@ -23,21 +24,23 @@ fn a_missing_copy_is_the_worst_alert_there_is() {
     std::fs::remove_dir_all(mover.archive()).unwrap();
     std::fs::create_dir(mover.archive()).unwrap();
     files.part(0..2).restore(&Request::default());
-    bed.wait("it is told", || says(&bed, &["status"]).contains("no copy of 2 released files"));
+    bed.wait("the status reports the missing copies", || {
+        client_output(&bed, &["status"]).contains("no copy of 2 released files")
+    });
     let name = |number| files.path(number).file_name().unwrap().to_str().unwrap().to_owned();
     daemon.restart();
-    let status = says(&bed, &["status"]);
+    let status = client_output(&bed, &["status"]);
     let first = status.lines().nth(1).unwrap();
     assert!(first.contains("DATA LOST") && first.contains(&name(0)) && first.contains(&name(1)), "{status}");
     assert!(daemon.log().contains("DATA LOST"));
-    let letters = says(&bed, &["dead-letters"]);
+    let letters = client_output(&bed, &["dead-letters"]);
     assert!(letters.contains("NO COPY"), "{letters}");
-    says(&bed, &["forget", "--action", "restore"]);
-    assert!(!says(&bed, &["status"]).contains("DATA LOST"));
+    client_output(&bed, &["forget", "--action", "restore"]);
+    assert!(!client_output(&bed, &["status"]).contains("DATA LOST"));
 }
 
 #[test]
-fn a_mover_without_its_archive_fails_no_restore_and_is_taken_out() {
+fn mover_without_its_archive_is_quarantined_and_fails_no_restore() {
     let bed = Testbed::start("seen-unmounted");
     let daemon = Daemon::start(&bed, &Settings::new().line("archive_id 1"));
     let _good = MoverSettings::new(&bed, "good", 1).start(&bed);
@@ -53,7 +56,9 @@ fn a_mover_without_its_archive_fails_no_restore_and_is_taken_out() {
     files.check_contents();
     files.wait_ended();
     files.check_each_done_once("RESTORE");
-    bed.wait("the quarantine is reported", || says(&bed, &["status"]).contains("mover bad is in quarantine"));
+    bed.wait("the quarantine is reported", || {
+        client_output(&bed, &["status"]).contains("mover bad is in quarantine")
+    });
     assert!(!daemon.log().contains("DATA LOST"));
 }
 
@@ -71,7 +76,7 @@ fn a_truncated_copy_is_not_restored_until_its_size_is_accepted() {
     let truncate = |path| std::fs::File::options().write(true).open(path).unwrap().set_len(100).unwrap();
     truncate(std::fs::read_dir(mover.archive()).unwrap().next().unwrap().unwrap().path());
     files.restore(&Request::default());
-    bed.wait("the loss is reported", || says(&bed, &["status"]).contains("DATA LOST"));
+    bed.wait("the loss is reported", || client_output(&bed, &["status"]).contains("DATA LOST"));
     files.wait_ended();
     assert_ne!(files.states()[0] & harness::RELEASED, 0);
     assert_eq!(std::fs::metadata(files.path(0)).unwrap().len(), 5000);
@@ -81,12 +86,12 @@ fn a_truncated_copy_is_not_restored_until_its_size_is_accepted() {
     files.restore(&Request::default());
     bed.wait("the file is restored", || files.states()[0] & harness::RELEASED == 0);
     assert_eq!(std::fs::read(files.path(0)).unwrap(), [7; 100]);
-    bed.wait("the alert is cleared", || !says(&bed, &["status"]).contains("DATA LOST"));
+    bed.wait("the alert is cleared", || !client_output(&bed, &["status"]).contains("DATA LOST"));
 }
 
-/// A file that is gone needs no copy.
+/// A deleted file needs no copy.
 #[test]
-fn a_restore_of_a_file_that_is_gone_is_no_loss() {
+fn failed_restore_of_a_deleted_file_is_not_data_loss() {
     let bed = Testbed::start("seen-gone");
     let daemon = Daemon::start(&bed, &Settings::new().line("archive_id 1"));
     let mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
@@ -103,13 +108,15 @@ fn a_restore_of_a_file_that_is_gone_is_no_loss() {
     std::fs::remove_file(files.path(0)).unwrap();
     daemon.lock(0);
     daemon.wait_known(0);
-    bed.wait("nothing is kept of it", || says(&bed, &["dead-letters"]).contains("no failed request"));
+    bed.wait("no failed request is kept", || {
+        client_output(&bed, &["dead-letters"]).contains("no failed request")
+    });
     assert!(!daemon.log().contains("DATA LOST"));
 }
 
-/// One copytool for each archive on a host, as with Lustre alone: both take the host's name for their id.
+/// A host runs one copytool per archive, as with plain Lustre. Both use the host name as their id.
 #[test]
-fn a_copytool_that_is_refused_is_named() {
+fn mover_refused_for_a_duplicate_id_is_reported() {
     let bed = Testbed::start("seen-refused");
     let daemon = Daemon::start(&bed, &Settings::new());
     let _first = MoverSettings::new(&bed, "host1", 1).archives(&[1]).start(&bed);
@@ -117,26 +124,26 @@ fn a_copytool_that_is_refused_is_named() {
     let _second = MoverSettings::new(&bed, "host1", 2).archives(&[2]).start(&bed);
     let files = FileSet::create(&bed, 0..1);
     files.archive(&Request::archive(2));
-    let told = |text: String| {
+    let is_reported = |text: String| {
         text.contains("another one has its id, host1") && text.contains("COORDINATOOL_CLIENT_ID")
     };
-    bed.wait("status says so", || told(says(&bed, &["status"])));
-    let why = says(&bed, &["explain", &files.fids()[0]]);
-    assert!(told(why.clone()), "{why}");
+    bed.wait("the status reports the duplicate id", || is_reported(client_output(&bed, &["status"])));
+    let why = client_output(&bed, &["explain", &files.fids()[0]]);
+    assert!(is_reported(why.clone()), "{why}");
 }
 
-/// "I archive a file and nothing happens."
+/// Covers the user complaint "I archive a file and nothing happens."
 #[test]
-fn what_waits_at_its_mdt_is_explained() {
+fn request_waiting_on_its_mdt_is_explained() {
     let bed = Testbed::start("seen-waiting");
     let daemon = Daemon::start(&bed, &Settings::new().line("archive_id 1"));
     let files = FileSet::create(&bed, 0..3);
     bed.lustre().set_parameter("hsm_control", "disabled");
     files.part(0..1).archive(&Request::archive(1));
     let fids = files.fids();
-    let why = says(&bed, &["explain", &fids[0]]);
+    let why = client_output(&bed, &["explain", &fids[0]]);
     assert!(why.contains("ARCHIVE waits at its MDT") && why.contains("max_requests are in use"), "{why}");
-    assert!(says(&bed, &["explain", &fids[1]]).contains("no request is here"));
+    assert!(client_output(&bed, &["explain", &fids[1]]).contains("no request is here"));
     let exit_code = |arguments: &[&str]| bed.client(arguments, "").status.code();
     assert_eq!(exit_code(&["explain", &fids[0]]), Some(0));
     assert_eq!(exit_code(&["explain", "--json", &fids[0]]), Some(0));
@@ -145,29 +152,30 @@ fn what_waits_at_its_mdt_is_explained() {
     let lists =
         ["hsm_control", "hsm.max_requests", "hsm.actions"].map(|name| bed.lustre().parameter_text(name));
     bed.client(&["reconcile", "-"], &lists.join("\n"));
-    let why = says(&bed, &["explain", &fids[0]]);
+    let why = client_output(&bed, &["explain", &fids[0]]);
     assert!(why.contains("the HSM coordinator of testfs0-MDT0000 is disabled"), "{why}");
-    let status = says(&bed, &["status"]);
+    let status = client_output(&bed, &["status"]);
     assert!(status.contains("is disabled") && status.contains("1 request not handed over"), "{status}");
     assert!(status.contains("STILL THERE") && status.contains("MDT0000  ARCHIVE  1"), "{status}");
-    let top = says(&bed, &["top"]);
+    let top = client_output(&bed, &["top"]);
     assert!(top.contains("MDT0000  ARCHIVE  1") && top.contains("is disabled"), "{top}");
 
-    // All that the MDT hands out at a time is under way.
+    // The MDT has reached its `max_requests` limit.
     bed.lustre().set_parameter("hsm.max_requests", "1");
     bed.lustre().set_parameter("hsm_control", "enabled");
     daemon.wait_known(1);
-    assert!(!says(&bed, &["status"]).contains("not handed over"));
+    assert!(!client_output(&bed, &["status"]).contains("not handed over"));
     files.part(2..3).archive(&Request::archive(1));
     let lists = ["hsm_control", "hsm.max_requests"].map(|name| bed.lustre().parameter_text(name));
     bed.client(&["reconcile", "-"], &lists.join("\n"));
-    let why = says(&bed, &["explain", &fids[2]]);
+    let why = client_output(&bed, &["explain", &fids[2]]);
     assert!(why.contains("all 1 requests that testfs0-MDT0000 hands out at a time are under way"), "{why}");
 }
 
-/// A full archive must not fail the queue in front of it: it is paused, restores go on, and nothing has to be asked for again.
+/// A full archive must not fail its whole queue. It is paused, restores continue, and no request has to be
+/// resubmitted.
 #[test]
-fn a_full_archive_is_paused_and_told() {
+fn full_archive_is_paused_and_reported() {
     let bed = Testbed::start("seen-full");
     let settings = Settings::new().line("max_archive 1").line("dead_letters 5").line("retry_backoff_ms 50");
     let mut daemon = Daemon::start(&bed, &settings);
@@ -182,28 +190,31 @@ fn a_full_archive_is_paused_and_told() {
     let mut full = MoverSettings::new(&bed, "agent_1", 1).argument("--fail").argument("28").start(&bed);
     daemon.wait_mover("agent_1");
     files.part(1..20).archive(&Request::archive(1));
-    let told = || {
-        let status = says(&bed, &["status"]);
-        let is_told = status.contains("archive 1 has taken nothing from agent_1 for")
+    let is_reported = || {
+        let status = client_output(&bed, &["status"]);
+        let is_paused = status.contains("archive 1 has taken nothing from agent_1 for")
             && status.contains("No space left on device");
-        (is_told && status.contains("19 ARCHIVE requests in its queue")).then_some(status)
+        (is_paused && status.contains("19 ARCHIVE requests in its queue")).then_some(status)
     };
-    let status = bed.wait_for("status says so", told);
+    let status = bed.wait_for("the status reports the paused archive", is_reported);
     assert!(status.contains("CRITICAL") && status.contains("coordinatool-client resume 1"), "{status}");
-    let why = says(&bed, &["explain", &files.fids()[9]]);
+    let why = client_output(&bed, &["explain", &files.fids()[9]]);
     assert!(why.contains("waits: archive 1 has taken nothing"), "{why}");
-    let top = says(&bed, &["top"]);
+    let top = client_output(&bed, &["top"]);
     assert!(top.contains("paused: ENOSPC"), "{top}");
-    assert_eq!(says(&bed, &["dead-letters"]).matches("given up").count(), 0);
+    assert_eq!(client_output(&bed, &["dead-letters"]).matches("given up").count(), 0);
     daemon.restart();
-    assert!(says(&bed, &["status"]).contains("archive 1 has taken nothing"), "it lasts over a restart");
+    assert!(
+        client_output(&bed, &["status"]).contains("archive 1 has taken nothing"),
+        "the pause must survive a restart"
+    );
 
     full.stop();
-    let _mended = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
+    let _repaired = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
     daemon.wait_mover("agent_1");
-    // The mover that comes back is tried; if that was the old one's last word, an operator helps.
+    // The daemon tries the archive again on the reconnected mover, so no operator has to resume it.
     files.wait_archived();
-    assert!(!says(&bed, &["status"]).contains("has taken nothing"));
-    let refused = says(&bed, &["resume", "1"]);
+    assert!(!client_output(&bed, &["status"]).contains("has taken nothing"));
+    let refused = client_output(&bed, &["resume", "1"]);
     assert!(refused.contains("archive 1 is not paused"), "{refused}");
 }
