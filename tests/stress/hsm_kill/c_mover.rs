@@ -298,6 +298,7 @@ impl Worker {
             Some("done") if message["status"].is_null() => {
                 // Replies arrive in the order of the `done` commands.
                 let key = self.unanswered.pop_front().expect("each reply matches a `done` command");
+                self.config.marker.add("acknowledged", &self.config.id, &key);
                 state.works.retain(|work| work.key != key);
                 true
             }

@@ -59,6 +59,10 @@ pub struct Marks {
     begun: BTreeMap<Key, usize>,
     received: BTreeSet<Key>,
     interrupted: BTreeSet<Key>,
+    /// Requests that the mock C mover has completed on the MDT and holds until the daemon answers `done`.
+    unacknowledged: BTreeSet<(String, Key)>,
+    /// Requests that were in `unacknowledged` when their mover was killed.
+    killed_unacknowledged: BTreeSet<Key>,
     lines: usize,
     by_copytools: usize,
     max_concurrent: usize,
@@ -78,6 +82,8 @@ impl Marks {
             begun: BTreeMap::new(),
             received: BTreeSet::new(),
             interrupted: BTreeSet::new(),
+            unacknowledged: BTreeSet::new(),
+            killed_unacknowledged: BTreeSet::new(),
             lines: 0,
             by_copytools: 0,
             max_concurrent: 0,
@@ -122,6 +128,9 @@ impl Marks {
                 self.ending.iter().filter(|(owner, _)| *owner == mover).map(|(_, key)| key.clone());
             self.interrupted.extend(unreported);
             self.ending.retain(|(owner, _)| *owner != mover);
+            let held = self.unacknowledged.iter().filter(|(owner, _)| *owner == mover);
+            self.killed_unacknowledged.extend(held.map(|(_, key)| key.clone()));
+            self.unacknowledged.retain(|(owner, _)| *owner != mover);
             return;
         }
         let key = (mark["cookie"].as_u64().expect("the mark has a cookie"), text("fid"), text("action"));
@@ -153,12 +162,20 @@ impl Marks {
                 self.open.insert(run, Stage::Begun);
                 *self.begun.entry(key).or_default() += 1;
             }
-            "ending" | "dropped" => {
+            "ending" => {
                 self.open.remove(&run);
-                // The mock C mover, whose marks have no pid, cannot be killed while it completes a request.
-                if step == "ending" && !mark["pid"].is_null() {
+                // The mock C mover, whose marks have no pid, cannot be killed during its call to the MDT.
+                if mark["pid"].is_null() {
+                    self.unacknowledged.insert(run);
+                } else {
                     self.ending.insert(run);
                 }
+            }
+            "dropped" => {
+                self.open.remove(&run);
+            }
+            "acknowledged" => {
+                self.unacknowledged.remove(&run);
             }
             "ended" => {
                 self.ending.remove(&run);
@@ -201,8 +218,14 @@ impl Marks {
         self.begun.get(key).copied().unwrap_or(0)
     }
 
-    /// Returns whether a mover was killed while it held the request or was completing it.
+    /// Returns whether a mover was killed while it ran the request or reported its completion to the MDT.
     pub fn was_interrupted(&self, key: &Key) -> bool {
         self.interrupted.contains(key)
+    }
+
+    /// Returns whether a mover was killed while it still held the request, so that the daemon may not have
+    /// learned of its completion.
+    pub fn was_held_at_a_kill(&self, key: &Key) -> bool {
+        self.was_interrupted(key) || self.killed_unacknowledged.contains(key)
     }
 }
