@@ -144,7 +144,7 @@ start_mover() { # 1|2 [ARCHIVE_DIRECTORY]: mover1 runs on the first mount, mover
 	drop_in "${mover_unit[$1]}" "COORDINATOOL_CONF=$work/daemon.conf" "COORDINATOOL_CLIENT_ID=mover$1" \
 		"COPYTOOL=lhsmtool_posix --hsm-root ${2:-$archive} --archive 1"
 	systemctl restart "${mover_unit[$1]}"
-	eventually prints "^mover$1 +(waiting|working|busy|running)" client movers
+	eventually prints "^mover$1 +(waiting|working|busy|running)" client mover list
 }
 
 main_pid() { systemctl show --property MainPID --value "$1"; }
@@ -158,9 +158,9 @@ crash() { # UNIT: kills it, and waits until systemd has started it again
 }
 
 journal() { journalctl --quiet --output cat --since "@$started_at" --unit "$1"; }
-client() { COORDINATOOL_CONF=$work/daemon.conf coordinatool-client "$@"; }
-is_healthy() { prints 'nothing needs attention' client status; }
-holds_requests() { equal "$(client requests | grep -c '\[0x')" "$1"; }
+client() { COORDINATOOL_CONF=$work/daemon.conf ctool "$@"; }
+is_healthy() { prints '^no alerts$' client hsm status; }
+holds_requests() { equal "$(client request list | grep -c '\[0x')" "$1"; }
 as_user() { setpriv --reuid $USER_ID --regid $USER_ID --clear-groups "$@"; }
 
 # --- Files. Their content follows from their name, so that a restore can be checked.
@@ -209,7 +209,7 @@ check_content() { # FILE...: reading a released file restores it
 completed() { # ACTION FILE...: the names of these files, in the order in which that action completed for them
 	local file script=""
 	for file in "${@:2}"; do script+="s|.*\[$(fid_of "$file")\].* $1 .*|$file|p;"; done
-	client history --limit 1000 | tac | sed -n "$script" | xargs
+	client request history --limit 1000 | tac | sed -n "$script" | xargs
 }
 
 completed_in_order() { equal "$(completed "$@")" "${*:2}"; }
@@ -241,7 +241,7 @@ end_scenario() {
 	trap - ERR
 	if ((status != 0 && status != SKIPPED)); then
 		journal 'coordinatool*' >"$work/journal"
-		[[ ! -S $work/daemon.sock ]] || client status
+		[[ ! -S $work/daemon.sock ]] || client hsm status
 		journal 'coordinatool@*' | tail -n 8
 	fi
 	stop_units

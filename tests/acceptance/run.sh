@@ -1,6 +1,6 @@
 #!/bin/bash
 # Runs user-level scenarios against a mounted Lustre, through the installed programs and systemd units.
-# Use a TEST file system: the scenarios stop HSM coordinators and change MDT parameters. See docs/acceptance.md.
+# Use a TEST file system: the scenarios stop HSM coordinators and change MDT parameters. See docs/dev/acceptance.md.
 #
 #   tests/acceptance/run.sh --mount DIR --second-mount DIR --server HOST... [OPTION...] [SCENARIO...]
 #
@@ -48,7 +48,7 @@ done
 [[ $mount && $second_mount && ${#servers[@]} != 0 ]] || usage_error "--mount, --second-mount and --server are required"
 [[ $timeout_s =~ ^[1-9][0-9]*$ ]] || usage_error "--timeout needs a number of seconds"
 ((EUID == 0)) || usage_error "must run as root"
-for program in coordinatool coordinatool-client lhsmtool_posix lfs curl setpriv; do
+for program in coordinatool ctool lhsmtool_posix lfs curl setpriv; do
 	command -v $program >/dev/null || usage_error "$program is not installed"
 done
 

@@ -149,7 +149,7 @@ fn request_record_1() {
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{errors}");
     assert!(
-        errors.contains("3 ended requests are missing") && errors.contains("1 lines cannot be read"),
+        errors.contains("3 completed requests are missing") && errors.contains("skipped 1 unreadable lines"),
         "{errors}"
     );
     let objects =

@@ -98,7 +98,7 @@ fn set(cluster: &mut Cluster, key: &str, value: &str) {
 fn manager_is_controlled_from_another_host() {
     let (mut cluster, site) = manager();
     site.expect("mon", "ha status", true, "g0");
-    site.expect("mon", "ha move g0", false, "may only read");
+    site.expect("mon", "ha move g0", false, "is limited to the role viewer");
     site.expect("m0", "ha status", false, "none of the roles");
     site.expect("nobody", "ha status", false, "nobody.crt");
     site.expect("alice", "ha move g0", true, "");
@@ -109,7 +109,7 @@ fn manager_is_controlled_from_another_host() {
 
     // Neither side trusts a certificate from another authority.
     let other = Site::new(cluster.address().parse().unwrap(), 5126);
-    other.expect("mon", "ha status", false, "no trust");
+    other.expect("mon", "ha status", false, "TLS certificate verification failed");
     std::fs::copy(site.file("ca.crt"), other.file("ca.crt")).unwrap();
     other.expect("mon", "ha status", false, "");
     // The client also rejects a server certificate that was issued for another host.
@@ -154,9 +154,9 @@ fn daemon_is_controlled_from_another_host() {
     files.part(0..1).archive(&Request::default());
     files.part(0..1).wait_archived();
     site.expect("mon", "status", true, "testfs0");
-    site.expect("mon", "drain m0", false, "may only read");
+    site.expect("mon", "drain m0", false, "is limited to the role viewer");
     site.expect("m0", "requests", false, "none of the roles");
-    site.expect("alice", "drain m0", true, "gets nothing new");
+    site.expect("alice", "drain m0", true, "mover m0 is drain");
     site.expect("alice", "history --since 1d", false, "on the daemon's host");
     files.part(1..2).archive(&Request::default());
     let waiting = || site.stable_status("hsm").filter(|status| status["queued"]["archive"] == 1);

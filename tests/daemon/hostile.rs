@@ -191,7 +191,7 @@ fn silent_peer_is_disconnected_after_the_handshake_timeout() {
     let mut good = daemon.mover("m0");
     assert_eq!(silent.recv(), None);
     assert_eq!(half.recv(), None);
-    daemon.wait_for_log("no complete message within handshake_timeout_ms (10 bytes so far)");
+    daemon.wait_for_log("no complete message within handshake_timeout_ms (10 bytes received)");
     good.send(r#"{"command": "lock", "locked": 0}"#);
     assert_eq!(good.recv().unwrap(), r#"{"command": "lock"}"#);
 }
@@ -230,7 +230,7 @@ fn the_number_of_connections_can_be_limited() {
     let second = daemon.mover("m1");
     let mut third = daemon.peer();
     assert_eq!(third.recv(), None);
-    daemon.wait_for_log("refused: 2 connections are open");
+    daemon.wait_for_log("refused: the limit of 2 connections is reached");
     drop(second);
     // Retry, as a mover would.
     let end = std::time::Instant::now() + PATIENCE;
@@ -251,7 +251,7 @@ fn unread_replies_close_the_connection_at_the_buffer_limit() {
     let items: Vec<_> = (1..=100u64).map(|n| item(20, n as u32, n, &data)).collect();
     assert_eq!(daemon.peer().queue(&items), r#"{"command": "queue", "enqueued": 100}"#);
     non_reading.send(r#"{"command": "recv", "max_bytes": 10000000}"#);
-    daemon.wait_for_log("more than max_client_buffer 65536: closing");
+    daemon.wait_for_log("exceed max_client_buffer (65536); closing the connection");
     while non_reading.recv().is_some() {}
     others_are_served(&daemon);
 }

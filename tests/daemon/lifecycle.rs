@@ -130,7 +130,7 @@ fn full_disk_rejects_queue_with_enospc_until_space_is_free() {
     mover.end(1, 1, 0);
     let unlimited = Rlimit { current: None, maximum: None };
     prlimit(Some(daemon.pid()), Resource::Fsize, unlimited).unwrap();
-    daemon.wait_for_log("stored again");
+    daemon.wait_for_log("writes succeed again");
     let end = std::time::Instant::now() + harness::standalone::PATIENCE;
     while peer.queue(&[item(20, 200_001, 200_001, "")]) != ENQUEUED_1 {
         assert!(std::time::Instant::now() < end);
@@ -162,10 +162,10 @@ fn sighup_reloads_the_configuration() {
     let conf = daemon.dir().join("coordinatool.conf");
     std::fs::write(&conf, "client_grace_ms oops\n").unwrap();
     daemon.signal(Signal::HUP);
-    daemon.wait_for_log("the old one stays");
+    daemon.wait_for_log("keeping the previous configuration");
     std::fs::write(&conf, "client_grace_ms 100\nport 1\n").unwrap();
     daemon.signal(Signal::HUP);
-    daemon.wait_for_log("configuration loaded again");
+    daemon.wait_for_log("configuration reloaded");
     // The new grace period is in effect.
     let mover = daemon.mover("m0");
     drop(mover);

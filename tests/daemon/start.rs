@@ -107,7 +107,7 @@ fn a_daemon_without_a_configuration_serves_its_own_host() {
         assert!(serves.contains(part), "{part}: {serves}");
     }
     assert!(
-        daemon.line("nobody knows the name `coordinatool`").contains("set `host` to "),
+        daemon.line("`coordinatool`, the default of `host`, does not resolve").contains("set `host` to "),
         "{:?}",
         daemon.log
     );
@@ -135,8 +135,8 @@ fn daemon_waits_for_an_unreachable_name_server() {
         return;
     }
     let directory = tempfile::tempdir().unwrap();
-    let daemon = Daemon::start(directory.path(), &["--store", "none"], "no name server answers");
-    assert!(daemon.line("no name server answers").contains("`coordinatool`"), "{:?}", daemon.log);
+    let daemon = Daemon::start(directory.path(), &["--store", "none"], "no name server is responding");
+    assert!(daemon.line("no name server is responding").contains("`coordinatool`"), "{:?}", daemon.log);
     assert!(
         std::net::TcpStream::connect("127.0.0.1:5123").is_err(),
         "the daemon must not listen yet: the name may belong to another host"
@@ -144,7 +144,7 @@ fn daemon_waits_for_an_unreachable_name_server() {
     let (code, said) = check(directory.path(), b"store none\n");
     assert_eq!(code, Some(1), "{said}");
     assert!(
-        said.contains("the daemon cannot start: no name server answers") && said.contains("/etc/hosts"),
+        said.contains("the daemon cannot start: no name server is responding") && said.contains("/etc/hosts"),
         "{said}"
     );
     assert_eq!(check(directory.path(), b"store none\nhost 127.0.0.1\n").0, Some(0));
@@ -193,16 +193,16 @@ fn check_config_accepts_only_usable_configurations() {
     ] {
         let (code, said) = check(conf);
         assert_eq!(code, Some(0), "{conf}{said}");
-        assert!(said.contains(listens) && said.ends_with("The configuration is good.\n"), "{conf}{said}");
+        assert!(said.contains(listens) && said.ends_with("The configuration is valid.\n"), "{conf}{said}");
     }
     let (code, said) = check("host hsm0\narchive_on_hosts tag=a mover[0-1],tape # both\nblah 1\n");
     assert!(code == Some(0) && said.contains("with `tag=a` go to mover0 mover1 tape\n"), "{said}");
     assert!(
-        said.contains("conf:3: skipping unknown key `blah`") && said.contains("but for the warning"),
+        said.contains("conf:3: skipping unknown key `blah`") && said.contains("valid, with 1 warning"),
         "{said}"
     );
     let (code, said) = check("host elsewhere\n");
-    assert!(code == Some(0) && said.contains("`elsewhere` is no address of this host"), "{said}");
+    assert!(code == Some(0) && said.contains("`elsewhere` is not an address of this host"), "{said}");
 
     // All errors are reported in one run.
     let (code, said) = check(
@@ -211,18 +211,18 @@ fn check_config_accepts_only_usable_configurations() {
     );
     assert_eq!(code, Some(1), "{said}");
     for want in [
-        "conf:1: host: nobody knows `hsm1`",
-        "conf:2: port: `no-such-service` is no port",
+        "conf:1: host: cannot resolve `hsm1`",
+        "conf:2: port: `no-such-service` is not a port",
         "conf:3: client_grace_ms: `x`",
         "conf:4: skipping unknown key `prot`: did you mean `port`?",
-        "conf:5: redis_host: nobody knows `hsm2`",
-        "conf:6: archive_on_hosts: `m[0-`: a bracket is not closed",
+        "conf:5: redis_host: cannot resolve `hsm2`",
+        "conf:6: archive_on_hosts: `m[0-`: missing closing bracket",
         "conf:7: api_group: ",
-        "conf:8: tls: on needs",
+        "conf:8: tls: `tls on` needs",
     ] {
         assert!(said.contains(want), "{want}:\n{said}");
     }
-    assert!(!said.contains("is good"), "{said}");
+    assert!(!said.contains("The configuration is valid"), "{said}");
 }
 
 #[test]
@@ -239,5 +239,5 @@ fn mover_finds_the_local_daemon_if_the_host_name_does_not_resolve() {
     let files = FileSet::create(&bed, 1..3);
     files.archive(&Request { archive_id: None, data: Vec::new() });
     files.wait_archived();
-    assert!(mover.log().contains("set `host` to its name in /etc/coordinatool.conf"), "{}", mover.log());
+    assert!(mover.log().contains("set `host` in /etc/coordinatool.conf"), "{}", mover.log());
 }

@@ -125,7 +125,7 @@ fn mover_refused_for_a_duplicate_id_is_reported() {
     let files = FileSet::create(&bed, 0..1);
     files.archive(&Request::archive(2));
     let is_reported = |text: String| {
-        text.contains("another one has its id, host1") && text.contains("COORDINATOOL_CLIENT_ID")
+        text.contains("another copytool already uses the id host1") && text.contains("COORDINATOOL_CLIENT_ID")
     };
     bed.wait("the status reports the duplicate id", || is_reported(client_output(&bed, &["status"])));
     let why = client_output(&bed, &["explain", &files.fids()[0]]);
@@ -142,8 +142,11 @@ fn request_waiting_on_its_mdt_is_explained() {
     files.part(0..1).archive(&Request::archive(1));
     let fids = files.fids();
     let why = client_output(&bed, &["explain", &fids[0]]);
-    assert!(why.contains("ARCHIVE waits at its MDT") && why.contains("max_requests are in use"), "{why}");
-    assert!(client_output(&bed, &["explain", &fids[1]]).contains("no request is here"));
+    assert!(
+        why.contains("ARCHIVE is waiting at its MDT") && why.contains("max_requests is reached"),
+        "{why}"
+    );
+    assert!(client_output(&bed, &["explain", &fids[1]]).contains("has no request for this file"));
     let exit_code = |arguments: &[&str]| bed.client(arguments, "").status.code();
     assert_eq!(exit_code(&["explain", &fids[0]]), Some(0));
     assert_eq!(exit_code(&["explain", "--json", &fids[0]]), Some(0));
@@ -155,8 +158,8 @@ fn request_waiting_on_its_mdt_is_explained() {
     let why = client_output(&bed, &["explain", &fids[0]]);
     assert!(why.contains("the HSM coordinator of testfs0-MDT0000 is disabled"), "{why}");
     let status = client_output(&bed, &["status"]);
-    assert!(status.contains("is disabled") && status.contains("1 request not handed over"), "{status}");
-    assert!(status.contains("STILL THERE") && status.contains("MDT0000  ARCHIVE  1"), "{status}");
+    assert!(status.contains("is disabled") && status.contains("1 request waiting at the MDTs"), "{status}");
+    assert!(status.contains("ON MDT") && status.contains("MDT0000  ARCHIVE  1"), "{status}");
     let top = client_output(&bed, &["top"]);
     assert!(top.contains("MDT0000  ARCHIVE  1") && top.contains("is disabled"), "{top}");
 
@@ -164,12 +167,12 @@ fn request_waiting_on_its_mdt_is_explained() {
     bed.lustre().set_parameter("hsm.max_requests", "1");
     bed.lustre().set_parameter("hsm_control", "enabled");
     daemon.wait_known(1);
-    assert!(!client_output(&bed, &["status"]).contains("not handed over"));
+    assert!(!client_output(&bed, &["status"]).contains("waiting at the MDTs"));
     files.part(2..3).archive(&Request::archive(1));
     let lists = ["hsm_control", "hsm.max_requests"].map(|name| bed.lustre().parameter_text(name));
     bed.client(&["reconcile", "-"], &lists.join("\n"));
     let why = client_output(&bed, &["explain", &fids[2]]);
-    assert!(why.contains("all 1 requests that testfs0-MDT0000 hands out at a time are under way"), "{why}");
+    assert!(why.contains("testfs0-MDT0000 has reached its limit of 1 active requests"), "{why}");
 }
 
 /// A full archive must not fail its whole queue. It is paused, restores continue, and no request has to be
@@ -192,20 +195,21 @@ fn full_archive_is_paused_and_reported() {
     files.part(1..20).archive(&Request::archive(1));
     let is_reported = || {
         let status = client_output(&bed, &["status"]);
-        let is_paused = status.contains("archive 1 has taken nothing from agent_1 for")
+        let is_paused = status.contains("archive 1 has been paused for")
+            && status.contains("agent_1 cannot write to it")
             && status.contains("No space left on device");
-        (is_paused && status.contains("19 ARCHIVE requests in its queue")).then_some(status)
+        (is_paused && status.contains("; 19 ARCHIVE requests waiting")).then_some(status)
     };
     let status = bed.wait_for("the status reports the paused archive", is_reported);
-    assert!(status.contains("CRITICAL") && status.contains("coordinatool-client resume 1"), "{status}");
+    assert!(status.contains("CRITICAL") && status.contains("ctool hsm resume 1"), "{status}");
     let why = client_output(&bed, &["explain", &files.fids()[9]]);
-    assert!(why.contains("waits: archive 1 has taken nothing"), "{why}");
+    assert!(why.contains("waiting: archive 1 has been paused"), "{why}");
     let top = client_output(&bed, &["top"]);
     assert!(top.contains("paused: ENOSPC"), "{top}");
-    assert_eq!(client_output(&bed, &["dead-letters"]).matches("given up").count(), 0);
+    assert_eq!(client_output(&bed, &["dead-letters"]).matches("no automatic retry").count(), 0);
     daemon.restart();
     assert!(
-        client_output(&bed, &["status"]).contains("archive 1 has taken nothing"),
+        client_output(&bed, &["status"]).contains("archive 1 has been paused"),
         "the pause must survive a restart"
     );
 
@@ -214,7 +218,7 @@ fn full_archive_is_paused_and_reported() {
     daemon.wait_mover("agent_1");
     // The daemon tries the archive again on the reconnected mover, so no operator has to resume it.
     files.wait_archived();
-    assert!(!client_output(&bed, &["status"]).contains("has taken nothing"));
+    assert!(!client_output(&bed, &["status"]).contains("has been paused"));
     let refused = client_output(&bed, &["resume", "1"]);
     assert!(refused.contains("archive 1 is not paused"), "{refused}");
 }

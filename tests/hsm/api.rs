@@ -63,20 +63,20 @@ fn errors_are_reported_in_the_envelope() {
     let daemon = Setup::default().start();
     let cases: [(&str, &str, &str, u16, &str); 15] = [
         ("GET", "/api/v1/hsm/nothing", "", 404, "openapi.json"),
-        ("POST", "/api/v1/hsm/status", "", 405, "does not take POST"),
-        ("GET", "/api/v1/hsm/cancel", "", 405, "does not take GET"),
+        ("POST", "/api/v1/hsm/status", "", 405, "does not accept POST"),
+        ("GET", "/api/v1/hsm/cancel", "", 405, "does not accept GET"),
         ("GET", "/api/v1/hsm/explain?fid=x", "", 400, "FID"),
         ("GET", "/api/v1/hsm/requests?action=move", "", 400, "archive, restore, remove"),
         ("GET", "/api/v1/hsm/requests?state=lost", "", 400, "queued"),
         ("GET", "/api/v1/hsm/history?limit=0", "", 400, "limit"),
-        ("POST", "/api/v1/hsm/cancel", "{}", 400, "nothing is selected"),
+        ("POST", "/api/v1/hsm/cancel", "{}", 400, "no filter was given"),
         ("POST", "/api/v1/hsm/cancel", r#"{"select": {"all": true, "archive_id": 1}}"#, 400, "all"),
         ("POST", "/api/v1/hsm/cancel", r#"{"select": {"colour": "red"}}"#, 422, "colour"),
         ("POST", "/api/v1/hsm/cancel", "{", 422, "the body"),
         ("POST", "/api/v1/hsm/lock", r#"{"lock": "open"}"#, 422, "open"),
         ("POST", "/api/v1/hsm/movers/m1/shoot", "", 404, "drain"),
         ("POST", "/api/v1/hsm/movers/m1/release", "", 409, "m1"),
-        ("POST", "/api/v1/hsm/dead-letters/retry", "{}", 400, "nothing is selected"),
+        ("POST", "/api/v1/hsm/dead-letters/retry", "{}", 400, "no filter was given"),
     ];
     for (method, path, body, code, text) in cases {
         let answer = ask(&socket(&daemon), method, path, body).unwrap();
@@ -467,10 +467,13 @@ fn read_group_has_read_only_access() {
     post(&daemon, lock, &json!({"lock": "unlocked"}));
     assert_eq!((code(54322, "GET", status), code(54322, "GET", "/metrics")), (200, 200));
     let refused = ask_as(socket(&daemon), 54000, 54322, "POST", lock);
-    assert_eq!((refused.code, refused.errors()), (403, "uid 54000 may only look".to_owned()));
+    assert_eq!(
+        (refused.code, refused.errors()),
+        (403, "uid 54000 has the role viewer and may only read".to_owned())
+    );
     assert_eq!((code(54323, "GET", status), code(54323, "POST", lock)), (403, 403));
     assert_eq!(get_ok(&daemon, status)["lock"], "unlocked");
-    assert!(daemon.wait_for_log("may only look").contains("/api/v1/hsm/lock"));
+    assert!(daemon.wait_for_log("may only read").contains("/api/v1/hsm/lock"));
     // Without `api_read_group`, the socket has mode 0660.
     let daemon = Setup::conf("api_group 54321\n").start();
     assert_eq!(std::fs::metadata(socket(&daemon)).unwrap().permissions().mode() & 0o777, 0o660);

@@ -282,7 +282,7 @@ fn remove_redelivered_after_its_completion_is_dropped() {
     files.release();
     bed.lustre().redeliver();
     bed.wait("the daemon has dropped the duplicate", || {
-        daemon.log().contains("delivered again after its end: dropped")
+        daemon.log().contains("dropping a duplicate delivery of a completed request")
     });
     daemon.wait_known(0);
     assert_eq!((entries_for(&files, "REMOVE").len(), count(&mover, "received", "REMOVE")), (1, 1));

@@ -116,7 +116,7 @@ fn slow_subscriber_is_notified_of_missed_events() {
     }
     assert_eq!((&last["kind"], &last["what"]), (&json!("end"), &json!("slow")), "after {seen} events");
     let missed = last["text"].as_str().unwrap();
-    assert!(missed.contains("events were missed"), "{missed}");
+    assert!(missed.contains("events were dropped"), "{missed}");
     assert!(seen < COUNT, "{seen}");
 }
 
@@ -127,7 +127,12 @@ fn number_of_subscribers_is_limited() {
     let subscribers: Vec<Subscriber> = (0..64).map(|_| Subscriber::new(&daemon, "")).collect();
     let socket = daemon.dir().join("hsm.sock");
     let refused = ask(&socket, "GET", "/api/v1/hsm/events", "").unwrap();
-    assert_eq!((refused.code, refused.errors().contains("follow already")), (503, true), "{}", refused.body);
+    assert_eq!(
+        (refused.code, refused.errors().contains("too many event streams")),
+        (503, true),
+        "{}",
+        refused.body
+    );
     assert_eq!(ask(&socket, "GET", "/api/v1/hsm/status", "").unwrap().code, 200);
     drop(subscribers);
     // The slots become free once the daemon notices the disconnects.

@@ -142,7 +142,7 @@ fn next_daemon_takes_over_the_socket_and_registration() {
     let waiting = harness::Peer::connect(bed.address()).expect("the stored socket still listens");
 
     let daemon = manager.start();
-    assert!(daemon.log().contains("took over the registration"), "{}", daemon.log());
+    assert!(daemon.log().contains("took over the Lustre copytool registration"), "{}", daemon.log());
     assert_eq!(manager.stored(), [""; 0], "the store must not pin the mount");
     drop(waiting);
     let after = FileSet::create(&bed, 60..80);
@@ -238,6 +238,6 @@ fn check_mismatched_registration_is_replaced(bed: &Testbed) {
     }
     let daemon = manager.start();
     bed.wait("the daemon has registered again", || bed.lustre().agents() == bed.mdts());
-    assert!(daemon.log().contains("is not one of ours"), "{}", daemon.log());
+    assert!(daemon.log().contains("closing unexpected file descriptor"), "{}", daemon.log());
     manager.stop(daemon);
 }

@@ -56,7 +56,7 @@ fn list_recovers_only_requests_that_the_mdt_still_has() {
         );
         assert_eq!((archived.archived(), new.archived()), (4, 0));
     }
-    assert!(daemon.log().contains("queued from a list, but its MDT does not know it"));
+    assert!(daemon.log().contains("queued from a list: its MDT does not know it"));
 }
 
 /// `hsm/actions` also lists requests that the MDT has not sent yet, with truncated data. `-Q` must skip them.
@@ -109,7 +109,7 @@ fn reconcile_drops_requests_purged_while_the_daemon_was_stopped() {
     let (daemon, _) = purged(&bed);
     let output = bed.client(&["reconcile", "-"], &bed.lustre().parameter_text("hsm.actions"));
     let told = String::from_utf8_lossy(&output.stdout);
-    assert!(told.contains("4 here, and ended at the MDT: dropped"), "{output:?}");
+    assert!(told.contains("4 already completed on the MDT: dropped"), "{output:?}");
     daemon.wait_known(0);
     bed.wait("the MDTs have no active requests", || bed.lustre().no_active_requests());
 }

@@ -72,7 +72,10 @@ fn explain_shows_the_wait_reason_and_the_outcome() {
     assert!(said.contains("no connected mover serves archive 2"), "{said}");
     assert_eq!(said.replace(text(&path), "").trim(), client_ok(&bed, &["explain", &fid]).trim());
     let status = client_ok(&bed, &["status"]);
-    assert!(status.contains("CRITICAL") && status.contains("no connected mover serves it"), "{status}");
+    assert!(
+        status.contains("CRITICAL") && status.contains("no connected mover serves this archive"),
+        "{status}"
+    );
 
     // A mover for another archive id does not change the reason.
     let _other = mover(&bed, "other", 1).archives(&[1]).start(&bed);
@@ -81,7 +84,7 @@ fn explain_shows_the_wait_reason_and_the_outcome() {
     let gate = Gate::closed_for_all(&bed, "two");
     let _two = mover(&bed, "two", 2).archives(&[2]).behind(&gate).start(&bed);
     bed.wait("the mover is running the request", || {
-        client_ok(&bed, &["explain", text(&path)]).contains("mover two has been running it")
+        client_ok(&bed, &["explain", text(&path)]).contains("mover two has been running the request")
     });
     gate.open();
     files.wait_archived();
@@ -90,17 +93,15 @@ fn explain_shows_the_wait_reason_and_the_outcome() {
         (run.code == 3).then_some(run.out)
     });
     assert!(
-        after.contains("no request is here") && after.contains("ARCHIVE for archive 2, done on two"),
+        after.contains("has no request for this file")
+            && after.contains("ARCHIVE for archive 2, done on two"),
         "{after}"
     );
     let history = client(&bed, &["history", text(&path), "--json"]).json();
     assert_eq!((&history[0]["outcome"], &history[0]["status"]), (&"done".into(), &0.into()), "{history}");
     assert_eq!(history[0]["mover"], "two");
     let told = client_ok(&bed, &["history", "--mover", "two"]);
-    assert!(
-        told.contains(&fid) && told.contains("(2 of at most 10000 remembered, in memory, since "),
-        "{told}"
-    );
+    assert!(told.contains(&fid) && told.contains("holds 2 of at most 10000 requests, since "), "{told}");
     assert_eq!(client(&bed, &["history", "--failed"]).code, 3);
 }
 
@@ -151,7 +152,7 @@ fn capacity_shows_how_many_requests_an_archive_accepts() {
         (run.code, run.out.trim().to_owned(), run.err)
     };
     let (code, out, err) = room("10");
-    assert!((code, &*out) == (3, "0") && err.contains("no mover works for it"), "{err}");
+    assert!((code, &*out) == (3, "0") && err.contains("no mover is available"), "{err}");
     let gate = Gate::closed_for_all(&bed, "m0");
     let _mover = mover(&bed, "m0", 1).behind(&gate).start(&bed);
     daemon.wait_mover("m0");
@@ -192,7 +193,7 @@ fn cancel_handles_queued_and_running_requests() {
     let asked = client(&bed, &["cancel", "--hint", "tag=a"]);
     assert_eq!(asked.code, 2, "{}", asked.err);
     assert!(
-        asked.out.contains("8 requests: 5 waiting, 3 running") && asked.err.contains("-y"),
+        asked.out.contains("8 requests: 5 queued, 3 running") && asked.err.contains("-y"),
         "{}",
         asked.out
     );
@@ -274,7 +275,7 @@ fn retry_waits_for_the_outcome() {
     daemon.wait_mover("good");
     client_ok(&bed, &["drain", "bad"]);
     let said = client_ok(&bed, &["retry", "--all", "--wait"]);
-    assert!(said.contains("asked for 3 requests again") && said.contains("3 requests ended well"), "{said}");
+    assert!(said.contains("resubmitting 3 requests") && said.contains("3 requests succeeded"), "{said}");
     files.wait_archived();
     assert_eq!(client(&bed, &["dead-letters"]).code, 3);
 }
@@ -284,7 +285,7 @@ fn retry_waits_for_the_outcome() {
 fn a_mover_is_limited_by_an_operator() {
     let bed = Testbed::start("limit");
     let mut daemon = Daemon::start(&bed, &Settings::new());
-    assert!(client_ok(&bed, &["limit", "m1", "2"]).contains("at most 2 requests"));
+    assert!(client_ok(&bed, &["limit", "m1", "2"]).contains("limited to 2 requests"));
     daemon.wait_stored();
     daemon.crash_and_restart();
     let gate = Gate::closed_for_all(&bed, "all");
@@ -296,8 +297,8 @@ fn a_mover_is_limited_by_an_operator() {
         daemon.status()["running_archive"] == 2 && daemon.status()["pending_archive"] == 3
     });
     let said = client_ok(&bed, &["explain", &waiting_fid(&bed)]);
-    assert!(said.contains("the limit of mover m1") && said.contains("is reached with 2 running"), "{said}");
-    assert!(client_ok(&bed, &["movers"]).contains("at most 2 requests"));
+    assert!(said.contains("mover m1 is at the limit set by") && said.contains("(2 running)"), "{said}");
+    assert!(client_ok(&bed, &["movers"]).contains("limited to 2 requests"));
     client_ok(&bed, &["limit", "m1", "off"]);
     bed.wait("all requests are running", || daemon.status()["running_archive"] == 5);
     gate.open();
@@ -362,7 +363,7 @@ fn cancel_prompts_on_a_terminal() {
         script.stdin.take().unwrap().write_all(format!("{word}\n").as_bytes()).unwrap();
         out.read_to_end(&mut seen).unwrap();
         let text = String::from_utf8_lossy(&seen).into_owned();
-        assert!(text.contains("2 requests: 2 waiting, 0 running"), "{text}");
+        assert!(text.contains("2 requests: 2 queued, 0 running"), "{text}");
         script.wait().unwrap().code()
     };
     assert_eq!(answer("n"), Some(2));
@@ -383,9 +384,9 @@ fn drained_mover_gets_no_new_requests() {
     let files = FileSet::create(&bed, 1..6);
     files.archive(&Request::default());
     bed.wait("three requests are running", || daemon.status()["running_archive"] == 3);
-    assert!(client_ok(&bed, &["drain", "m1"]).contains("it still runs 3 requests"));
+    assert!(client_ok(&bed, &["drain", "m1"]).contains("it is still running 3 requests"));
     // The output points out an unknown mover id, which may be a typo.
-    assert!(client_ok(&bed, &["drain", "m9"]).contains("m9 is not known now"));
+    assert!(client_ok(&bed, &["drain", "m9"]).contains("m9 is not connected"));
     let mut wait =
         command(&bed, &["drain", "m1", "--wait"]).stdin(Stdio::null()).stdout(Stdio::null()).spawn().unwrap();
     daemon.wait_stored();
@@ -399,7 +400,7 @@ fn drained_mover_gets_no_new_requests() {
     assert_eq!(movers[0]["drained"], true, "{movers}");
     assert!(client_ok(&bed, &["movers"]).contains("drained"));
     let said = client_ok(&bed, &["explain", &waiting_fid(&bed)]);
-    assert!(said.contains("drained") || said.contains("m1 is drained"), "{said}");
+    assert!(said.contains("mover m1 is drained"), "{said}");
     assert!(client_ok(&bed, &["status"]).contains("undrain m1"));
     client_ok(&bed, &["undrain", "m1"]);
     files.wait_archived();
@@ -445,17 +446,17 @@ fn usage_errors_are_explained() {
     assert_error(&["explain", "/etc/passwd"], 1, "is not in a Lustre file system");
     assert_error(&["explain", "/no/such/file"], 1, "No such file");
     assert_error(&["release", "m9"], 1, "m9");
-    assert_error(&["retry"], 2, "retry what?");
+    assert_error(&["retry"], 2, "no requests selected to retry");
     assert_error(&["explain"], 2, "Usage");
     assert_error(
         &["status", "--socket", "/no/such.sock"],
         1,
-        "no coordinatool daemon listens on /no/such.sock",
+        "cannot connect to the HSM daemon at /no/such.sock",
     );
-    assert_error(&["status", "--fs", "nosuchfs"], 1, "no daemon of the file system `nosuchfs`");
-    assert_error(&["-v", "status"], 1, "a subcommand comes first");
+    assert_error(&["status", "--fs", "nosuchfs"], 1, "no HSM daemon for the file system `nosuchfs`");
+    assert_error(&["-v", "status"], 1, "must come before its options");
     drop(daemon);
-    assert_error(&["status"], 1, "no coordinatool daemon listens on");
+    assert_error(&["status"], 1, "cannot connect to the HSM daemon at");
 }
 
 /// Requests that the daemon lost between the kernel pipe and its store are adopted from a listing.
@@ -491,7 +492,7 @@ fn reconcile_adopts_requests_from_a_listing() {
     let run = feed(&listing, &[]);
     assert_eq!(run.code, 0, "{}{}", run.out, run.err);
     assert!(
-        run.out.contains("6 requests listed") && run.out.contains("6 unknown here, and adopted"),
+        run.out.contains("6 requests listed") && run.out.contains("6 unknown to the daemon: adopted"),
         "{}",
         run.out
     );
@@ -505,27 +506,22 @@ fn reconcile_adopts_requests_from_a_listing() {
 #[test]
 fn help_lists_all_commands_and_completion_is_valid() {
     let bed = Testbed::start("help");
-    let help = client_ok(&bed, &["help"]);
-    for word in [
-        "explain",
-        "history",
-        "top",
-        "cancel",
-        "drain",
-        "limit",
-        "events",
-        "reconcile",
-        "dead-letters",
-        "ha",
-        "--queue",
-    ] {
-        assert!(help.contains(word), "{word}: {help}");
+    let pages: [(&[&str], &[&str]); 5] = [
+        (&["help"], &["file", "request", "mover", "hsm", "ha", "--queue"]),
+        (&["file", "--help"], &["explain"]),
+        (&["request", "--help"], &["history", "cancel", "failed"]),
+        (&["mover", "--help"], &["drain", "limit"]),
+        (&["hsm", "--help"], &["top", "events", "reconcile"]),
+    ];
+    for (arguments, words) in pages {
+        let help = client_ok(&bed, arguments);
+        for word in words {
+            assert!(help.contains(&format!(" {word} ")), "{word} is missing from: {help}");
+        }
     }
     let script = client_ok(&bed, &["completion", "bash"]);
     let syntax = Command::new("bash").arg("-nc").arg(&script).output().unwrap();
     assert!(syntax.status.success(), "{}", String::from_utf8_lossy(&syntax.stderr));
-    assert!(
-        client_ok(&bed, &["cancel", "--help"]).contains("Exit codes")
-            || client_ok(&bed, &["explain", "--help"]).contains("FID")
-    );
+    assert!(client_ok(&bed, &["cancel", "--help"]).contains("--dry-run"));
+    assert!(client_ok(&bed, &["explain", "--help"]).contains("FID"));
 }

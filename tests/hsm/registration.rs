@@ -137,9 +137,9 @@ fn a_listing_without_a_copytool_raises_an_alert_until_the_registration_is_renewe
     }
     bed.client(&["reconcile", "-"], &bed.lustre().parameter_text("hsm.agents"));
     let status = status_text(&bed);
-    assert!(status.contains("no copytool is registered at") || bed.lustre().agents() == 2, "{status}");
+    assert!(status.contains("no copytool is registered with") || bed.lustre().agents() == 2, "{status}");
     bed.wait("the registration is renewed", || bed.lustre().agents() == 2);
-    bed.wait("the alert is cleared", || status_text(&bed).contains("nothing needs attention"));
+    bed.wait("the alert is cleared", || status_text(&bed).contains("no alerts"));
 }
 
 /// Starts a second daemon on the test bed's mount 2, with its own address and store.
@@ -187,7 +187,7 @@ fn daemons_for_different_archives_run_side_by_side() {
     let _first = Daemon::start(&bed, &Settings::new().line("archive_id 1"));
     let _second = other_daemon(&bed, "archive_id 2");
     bed.wait("both are registered", || agents_of(&bed, "1") == 2 && agents_of(&bed, "2") == 2);
-    assert!(status_text(&bed).contains("nothing needs attention"));
+    assert!(status_text(&bed).contains("no alerts"));
 }
 
 #[test]
@@ -196,7 +196,7 @@ fn a_second_daemon_waits_while_the_first_is_hung_and_serves_once_it_is_dead() {
     let mut first = Daemon::start(&bed, &Settings::new());
     first.freeze();
     let _second = other_daemon(&bed, "archive_id 2");
-    bed.wait("the second daemon waits", || other_log(&bed).contains("holds the lock but does not answer"));
+    bed.wait("the second daemon waits", || other_log(&bed).contains("holds the lock but is not responding"));
     assert_eq!(agents_of(&bed, "2"), 0);
     first.kill();
     bed.wait("the second daemon registers", || agents_of(&bed, "2") == 2);

@@ -84,7 +84,7 @@ fn movers_with_tls_and_without_work_side_by_side() {
     files.wait_ended();
     files.check_contents();
     bed.wait("the daemon logs the mover's certificate", || {
-        daemon.log().contains("has shown itself: certificate of agent_1")
+        daemon.log().contains("authenticated as certificate of agent_1")
     });
     assert!(!daemon.log().contains("certificate of agent_2"));
     daemon.stop();
@@ -121,10 +121,10 @@ fn a_pre_shared_key_is_enough() {
     // A mover without the key logs why it was refused, and keeps retrying without flooding its log.
     let refused = MoverSettings::new(&bed, "agent_3", 3).variable("COORDINATOOL_TLS", "off").start(&bed);
     bed.wait("the refusal is in both logs", || {
-        refused
-            .log()
-            .contains("WARN: cannot connect: the server refuses us: not permitted for the role read_only")
-            && daemon.log().contains("ehlo as \"agent_3\" refused: not permitted for the role read_only")
+        refused.log().contains(
+            "WARN: cannot connect to the coordinator: the coordinator rejected this mover's \
+                 handshake: not permitted for the role read_only",
+        ) && daemon.log().contains("ehlo as \"agent_3\" refused: not permitted for the role read_only")
     });
     daemon.stop();
 }
@@ -139,8 +139,8 @@ fn mover_id_must_match_its_certificate() {
     let mover = certified(&bed, &dir, "agent_1", MOVER_1);
     let posing = mover.clone().variable("COORDINATOOL_CLIENT_ID", "agent_2").start(&bed);
     bed.wait("the id is refused in both logs", || {
-        posing.log().contains("the server refuses us: the certificate is for another id")
-            && daemon.log().contains("ehlo as \"agent_2\" refused: the certificate is for another id")
+        posing.log().contains("rejected this mover's handshake: the mover id does not match")
+            && daemon.log().contains("ehlo as \"agent_2\" refused: the mover id does not match")
     });
     assert!(daemon.mover_status("agent_2").is_none());
     drop(posing);
@@ -157,8 +157,8 @@ fn mover_id_must_match_its_certificate() {
     authority.issue(&old).unwrap();
     let mut running = mover.start(&bed);
     bed.wait("the certificate is refused in both logs", || {
-        running.log().contains("the server does not accept our certificate or key")
-            && daemon.log().contains("refused: its certificate: ")
+        running.log().contains("the server rejected this client's certificate or key")
+            && daemon.log().contains("refused: invalid peer certificate: ")
     });
     let files = FileSet::create(&bed, 0..3);
     files.archive(&Request::default());
@@ -176,10 +176,13 @@ fn a_copytool_does_not_start_without_its_files() {
     let bed = Testbed::start("tls-files");
     let _daemon = Daemon::start(&bed, &Settings::new());
     for (variables, want) in [
-        (&[("COORDINATOOL_TLS", "on")][..], "tls: `tls on` needs tls_ca, tls_cert and tls_key, or psk_file"),
+        (
+            &[("COORDINATOOL_TLS", "on")][..],
+            "invalid TLS configuration: `tls on` needs tls_ca, tls_cert and tls_key, or psk_file",
+        ),
         (
             &[("COORDINATOOL_TLS", "on"), ("COORDINATOOL_PSK_FILE", "/no/such")],
-            "ERROR: tls: /no/such: No such file",
+            "ERROR: invalid TLS configuration: /no/such: No such file",
         ),
         (&[("COORDINATOOL_TLS", "maybe")], "COORDINATOOL_TLS: `maybe` is neither `on` nor `off`"),
     ] {

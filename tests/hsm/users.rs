@@ -50,7 +50,10 @@ fn a_job_waits_for_its_input() {
     let input = list(&files.paths(), "\0") + &bed.mount(0).display().to_string();
     let (code, out, errors) = client(&bed, &["restore", "--wait", "-0", "--from-file", "-"], &input);
     assert_eq!(code, 0, "{out}{errors}");
-    assert!(out.starts_with("120 files restored (") && out.ends_with("1 left out: not files\n"), "{out}");
+    assert!(
+        out.starts_with("120 files restored (") && out.ends_with("1 skipped (not regular files)\n"),
+        "{out}"
+    );
     assert!(errors.contains("of 120 files restored"), "{errors}");
     files.check_contents();
     assert!(files.states().iter().all(|state| state & RELEASED == 0));
@@ -112,7 +115,7 @@ fn files_are_archived_released_and_removed() {
     assert!(mover.journal().iter().filter(|entry| entry.step == "begun").all(|e| e.text() == "tag=a"));
     assert_eq!(client(&bed, &["release", "-"], &names), (0, "60 files released\n".into(), String::new()));
     let (code, _, errors) = client(&bed, &["remove", "-"], &names);
-    assert_eq!((code, errors.matches("is all there is of it\n").count()), (1, 60), "{errors}");
+    assert_eq!((code, errors.matches("is its only data; restore it first\n").count()), (1, 60), "{errors}");
     assert_eq!(client(&bed, &["restore", "--wait", "-r", "tests0", "tests1"], "").0, 0);
     let (code, out, errors) = client(&bed, &["remove", "--wait", "-r", "tests0", "tests1"], "");
     assert!(code == 0 && out.starts_with("60 files removed from the archive"), "{out}{errors}");
@@ -132,7 +135,7 @@ fn wait_ends_on_timeout_or_when_the_request_is_gone() {
     let names = list(&files.paths(), "\n");
     let (code, out, errors) = client(&bed, &["restore", "--timeout", "1s", "-"], &names);
     assert_eq!(code, 124, "{out}{errors}");
-    assert!(out.ends_with("3 still under way\n"), "{out}");
+    assert!(out.ends_with("3 still in progress\n"), "{out}");
     daemon.wait_known(3);
     // A caller with access to the daemon also gets the reason for the delay.
     let (code, _, errors) = {
@@ -141,10 +144,10 @@ fn wait_ends_on_timeout_or_when_the_request_is_gone() {
         arguments.extend(names.iter().map(String::as_str));
         decode(&bed.client_with_lustre(&arguments, ""))
     };
-    assert!(code == 124 && errors.contains("waits: "), "{code}: {errors}");
+    assert!(code == 124 && errors.contains("blocked: "), "{code}: {errors}");
     files.cancel();
     let (code, _, errors) = client(&bed, &["wait", "-"], &names);
-    assert_eq!((code, errors.matches("none was asked for, or it failed").count()), (1, 3), "{errors}");
+    assert_eq!((code, errors.matches("none was submitted, or it failed").count()), (1, 3), "{errors}");
 }
 
 /// The MDTs' coordinators are stopped temporarily.
@@ -276,10 +279,10 @@ fn directories_in_a_list_are_searched_with_r() {
     let files = released(&bed, 4);
     let (code, out, errors) = client(&bed, &["restore", "--wait", "-"], "tests0\ntests1\n");
     assert!(code == 0 && out.starts_with("0 files restored"), "{out}{errors}");
-    assert!(errors.contains("skipped 2 directories, such as tests0; -r is for"), "{errors}");
+    assert!(errors.contains("skipped 2 directories, such as tests0; pass -r"), "{errors}");
     let input = format!("tests0\ntests1\n{}", list(&[files.path(0)], "\n"));
     let (code, out, errors) = client(&bed, &["restore", "--wait", "-r", "-"], &input);
-    assert!(code == 0 && out.starts_with("4 files restored") && !out.contains("left out"), "{out}{errors}");
+    assert!(code == 0 && out.starts_with("4 files restored") && !out.contains("skipped"), "{out}{errors}");
     files.check_contents();
 }
 

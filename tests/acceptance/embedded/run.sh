@@ -27,8 +27,8 @@ for number in 1 2; do
 		--host "s$number" --state-dir "/root/ha/s$number" --root "$SITE/hosts/s$number"
 done
 systemd-run --quiet --unit manager coordinatool ha-manager --insecure-loopback --config /root/ha/ha.yaml --state-dir /root/ha/state
-timeout 60 bash -c 'until coordinatool-client ha status 2>&1 | grep -E "s\[1-2\] +connected"; do sleep 0.2; done' >/dev/null
-coordinatool-client fs import testfs0 -y >/dev/null
+timeout 60 bash -c 'until ctool ha status 2>&1 | grep -E "s\[1-2\] +connected"; do sleep 0.2; done' >/dev/null
+ctool fs import testfs0 -y >/dev/null
 
 # The kernel files that the observer reads.
 mkdir -p $SITE/hosts/s1/sys/fs/lustre/osd-ldiskfs/testfs0-MDT0000 $SITE/hosts/s1/sys/kernel/debug/lnet

@@ -1,4 +1,5 @@
 # Archive, release, restore and remove, with lfs and with ctool.
+# shellcheck shell=bash disable=SC2154 # The variables are set in lib.sh.
 
 scenario_round_trip() {
 	start_daemon
@@ -20,16 +21,16 @@ scenario_file_commands() {
 	start_mover 1
 	mkdir -p run/input
 	create run/a run/input/b 'run/input/c d'
-	client archive --wait -r run
+	client file archive --wait -r run
 	have_flag archived run/a run/input/*
-	client release -r run
+	client file release -r run
 	have_flag released run/a run/input/*
 	# A FID, a name with a Windows line end, and a line of lfs hsm_state.
 	{ lfs path2fid run/a; printf 'run/input/b\r\n'; lfs hsm_state 'run/input/c d'; } >"$work/list"
-	client restore --timeout "${timeout_s}s" --from-file "$work/list"
+	client file restore --timeout "${timeout_s}s" --from-file "$work/list"
 	lack_flag released run/a run/input/*
 	check_content run/a run/input/*
-	client remove --wait run/a
+	client file remove --wait run/a
 	lack_flag archived run/a
 }
 
@@ -39,7 +40,7 @@ scenario_unprivileged_restore() {
 	create own
 	chown "$USER_ID:$USER_ID" own
 	archive_and_release own
-	as_user coordinatool-client restore --timeout "${timeout_s}s" own
+	as_user ctool file restore --timeout "${timeout_s}s" own
 	lack_flag released own
 }
 
@@ -48,11 +49,11 @@ scenario_wait_without_a_request() {
 	start_mover 1
 	create file
 	archive_and_release file
-	exits_with 1 client wait --timeout "${timeout_s}s" file
+	exits_with 1 client file wait --timeout "${timeout_s}s" file
 }
 
 scenario_tls() {
-	coordinatool-client psk new "$work/psk"
+	ctool psk new "$work/psk"
 	start_daemon "tls on" "tls_port $((PORT + 1))" "plain off" "psk_file $work/psk"
 	start_mover 1
 	create file

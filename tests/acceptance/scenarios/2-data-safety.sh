@@ -8,10 +8,10 @@ scenario_missing_copy() {
 	archive_and_release file
 	copy=$(copy_of file)
 	mv "$copy" "$work/copy"
-	exits_with 1 client restore --timeout "${timeout_s}s" file
-	eventually prints 'DATA LOST' client status
+	exits_with 1 client file restore --timeout "${timeout_s}s" file
+	eventually prints 'DATA LOST' client hsm status
 	mv "$work/copy" "$copy"
-	client retry --all --wait
+	client request retry --all --wait
 	check_content file
 	eventually is_healthy
 }
@@ -22,8 +22,8 @@ scenario_truncated_copy() {
 	create file
 	archive_and_release file
 	truncate --size 1000 "$(copy_of file)"
-	exits_with 1 client restore --timeout "${timeout_s}s" file
-	eventually prints 'DATA LOST' client status
+	exits_with 1 client file restore --timeout "${timeout_s}s" file
+	eventually prints 'DATA LOST' client hsm status
 	have_flag released file
 }
 
@@ -31,10 +31,10 @@ scenario_file_flagged_lost() {
 	start_daemon
 	start_mover 1
 	create file
-	client archive --wait file
+	client file archive --wait file
 	rm "$(copy_of file)"
 	lfs hsm_set --lost file
-	client archive --wait file
+	client file archive --wait file
 	cmp "$(copy_of file)" file
 }
 
@@ -45,9 +45,9 @@ scenario_mover_without_its_archive() {
 	archive_and_release "${files[@]}"
 	mkdir "$work/unmounted"
 	start_mover 2 "$work/unmounted"
-	client restore --timeout "${timeout_s}s" "${files[@]}"
+	client file restore --timeout "${timeout_s}s" "${files[@]}"
 	check_content "${files[@]}"
-	never_prints 'DATA LOST' client status
+	never_prints 'DATA LOST' client hsm status
 	# Check that the faulty mover received a restore; otherwise the scenario proves nothing.
 	prints 'No such file' journal "${mover_unit[2]}"
 }
@@ -56,12 +56,12 @@ scenario_remove_of_a_released_file() {
 	start_daemon
 	start_mover 1
 	create file
-	client archive --wait file
-	client --lock
+	client file archive --wait file
+	client hsm lock
 	lfs hsm_remove file
 	eventually holds_requests 1
 	lfs hsm_release file
-	client --unlock
+	client hsm unlock
 	eventually holds_requests 0
 	check_content file
 }
@@ -74,10 +74,10 @@ scenario_second_daemon() {
 	exits_with 1 systemctl start "$second_daemon"
 	prints '^failed$' systemctl is-active "$second_daemon"
 	eventually prints "pid $(main_pid "$daemon")\) is already serving" journal "$second_daemon"
-	prints 'as a second daemon and was refused' client status
+	prints 'as a second daemon and was refused' client hsm status
 	is_registered
 	create file
-	client archive --wait file
+	client file archive --wait file
 	# Once the first daemon has stopped, the second one may serve.
 	systemctl stop "$daemon"
 	systemctl start "$second_daemon"

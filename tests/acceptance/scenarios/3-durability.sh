@@ -2,14 +2,14 @@
 # shellcheck shell=bash disable=SC2154 # The variables are set in lib.sh.
 
 queue_archives() { # Leaves archive requests queued in a locked daemon.
-	client --lock
+	client hsm lock
 	files_on_all_mdts 2
 	lfs hsm_archive "${files[@]}"
 	eventually holds_requests ${#files[@]}
 }
 
 finish_archives() {
-	client --unlock
+	client hsm unlock
 	eventually have_flag archived "${files[@]}"
 	eventually holds_requests 0
 }
@@ -19,7 +19,7 @@ scenario_daemon_restart() {
 	start_mover 1
 	queue_archives
 	systemctl restart "$daemon"
-	eventually prints 'took over the registration' journal "$daemon"
+	eventually prints 'took over the Lustre copytool registration' journal "$daemon"
 	# The inherited root would be detached if each run had a mount namespace of its own.
 	test "/proc/$(main_pid "$daemon")/ns/mnt" -ef /proc/1/ns/mnt
 	holds_requests ${#files[@]}
@@ -33,7 +33,7 @@ scenario_daemon_crash() {
 	queue_archives
 	crash "$daemon"
 	holds_requests ${#files[@]}
-	never_prints 'not serving|does not answer' journal "$daemon"
+	never_prints 'not serving|is not responding' journal "$daemon"
 	finish_archives
 	completed_once ARCHIVE "${files[@]}"
 }
@@ -59,7 +59,7 @@ scenario_mover_crash() {
 	archive_and_release "${files[@]}"
 	kill -STOP "$(main_pid "${mover_unit[1]}")"
 	lfs hsm_restore "${files[@]}"
-	eventually prints '^running +[1-9] restore' client status
+	eventually prints '^running +[1-9] restore' client hsm status
 	crash "${mover_unit[1]}"
 	check_content "${files[@]}"
 }
@@ -71,7 +71,7 @@ scenario_reconcile() {
 	holds_requests 0
 	# The embedded Lustre has no sysfs, from which the daemon reads the UUID of its own client.
 	if [[ -d /sys/fs/lustre ]]; then adopt=own; else adopt=all; fi
-	mdt_get hsm.active_requests | client reconcile --adopt $adopt -
+	mdt_get hsm.active_requests | client hsm reconcile --adopt $adopt -
 	holds_requests ${#files[@]}
 	start_mover 1
 	finish_archives
@@ -102,5 +102,5 @@ scenario_mdt_restart() {
 	mdt_set hsm.max_requests=1000 hsm.loop_period=1
 	finish_archives
 	check_content restored
-	never_prints 'mover1' client history --failed
+	never_prints 'mover1' client request history --failed
 }

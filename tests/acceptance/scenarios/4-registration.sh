@@ -3,7 +3,7 @@
 
 archives_work() {
 	files_on_all_mdts 1
-	client archive --timeout "${timeout_s}s" "${files[@]}"
+	client file archive --timeout "${timeout_s}s" "${files[@]}"
 	is_registered
 }
 
@@ -11,7 +11,7 @@ scenario_stopped_coordinator() {
 	start_daemon
 	start_mover 1
 	set_coordinators stopped
-	eventually prints "CRITICAL.* stopped.*set_param -P" client status
+	eventually prints "CRITICAL.* stopped.*set_param -P" client hsm status
 	set_coordinators enabled
 	archives_work
 	eventually is_healthy
@@ -43,10 +43,10 @@ scenario_disabled_coordinator() {
 	create file
 	set_coordinators disabled
 	lfs hsm_archive file
-	prints 'waits at its MDT' client explain file
-	mdt_get hsm_control hsm.agents hsm.actions | client reconcile -
-	prints 'CRITICAL.* is disabled' client status
+	prints 'is waiting at its MDT' client file explain file
+	mdt_get hsm_control hsm.agents hsm.actions | client hsm reconcile -
+	prints 'CRITICAL.* is disabled' client hsm status
 	set_coordinators enabled
 	eventually have_flag archived file
-	eventually never_prints 'not handed over' client status
+	eventually never_prints 'waiting at the MDTs' client hsm status
 }

@@ -12,9 +12,9 @@ scenario_placement_by_hint() {
 	start_mover 1
 	create file
 	lfs hsm_archive --data tag=b file
-	eventually prints 'waits: .*mover2' client explain file
+	eventually prints 'waiting: .*mover2' client file explain file
 	start_mover 2
-	eventually prints 'ARCHIVE +1 +mover2' client history file
+	eventually prints 'ARCHIVE +1 +mover2' client request history file
 }
 
 scenario_batches() {
@@ -30,10 +30,10 @@ scenario_priorities() {
 	start_mover 1
 	create bulk urgent
 	archive_and_release bulk urgent
-	client --lock
+	client hsm lock
 	enqueue hsm_restore --data class=bulk bulk
 	enqueue hsm_restore urgent
-	client --unlock
+	client hsm unlock
 	eventually completed_in_order RESTORE urgent bulk
 }
 
@@ -42,8 +42,8 @@ scenario_fair_share() {
 	create root1 root2 root3 user1
 	chown "$USER_ID" user1
 	for file in root1 root2 root3 user1; do enqueue hsm_archive $file; done
-	eventually prints '^user root +3' client top
-	eventually prints '^user (nobody|65534) +1' client top
+	eventually prints '^user root +3' client hsm top
+	eventually prints '^user (nobody|65534) +1' client hsm top
 	start_mover 1
 	eventually completed_in_order ARCHIVE user1 root3
 }
@@ -80,8 +80,8 @@ scenario_limits() {
 	lfs hsm_archive --data project=big big1 big2
 	lfs hsm_archive other
 	eventually have_flag archived big1 other
-	eventually prints 'waits: .*project=big' client explain big2
-	client cancel --all -y
+	eventually prints 'waiting: .*project=big' client file explain big2
+	client request cancel --all -y
 	eventually are_idle big2
 	lack_flag archived big2
 }

@@ -38,8 +38,8 @@ at_max_is() { # VALUE: on every server
 }
 
 scenario_param() {
-	coordinatool-client fs show "$fsname" || skip "no HA manager on this host has $fsname in its configuration"
-	param() { coordinatool-client param "$@" --fs "$fsname"; }
+	ctool fs show "$fsname" || skip "no HA manager on this host has $fsname in its configuration"
+	param() { ctool fs param "$@" --fs "$fsname"; }
 	! prints at_max param list >/dev/null || skip "at_max is already set on the MGS"
 	before=$(on "${servers[0]}" "lctl get_param -n at_max")
 	at_end "param unset at_max"

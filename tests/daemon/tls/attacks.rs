@@ -43,26 +43,26 @@ fn unauthenticated_peers_are_rejected() {
     // Each side rejects a certificate from another authority.
     let other = foreign();
     let error = status(port, &other.certificate("m0", Role::Mover)).unwrap_err();
-    assert!(error.starts_with("the server's certificate: "), "{error}");
+    assert!(error.starts_with("the server's certificate is not valid: "), "{error}");
     let Credentials::Certificate { certificate, key, .. } = other.certificate("m1", Role::Mover) else {
         panic!()
     };
     let trusting = Credentials::Certificate { authority: site.path("ca.crt"), certificate, key };
     let error = status(port, &trusting).unwrap_err();
-    assert!(error.contains("does not accept our certificate or key"), "{error}");
+    assert!(error.contains("rejected this client's certificate or key"), "{error}");
 
     // An expired certificate, and one that is not valid yet.
     let now = SystemTime::now();
     for (name, from) in [("past", now - 3 * DAY), ("future", now + DAY)] {
         let request = Request { from, valid: DAY, ..Request::new(name, Role::Admin) };
         let error = status(port, &site.issue(request)).unwrap_err();
-        assert!(error.contains("does not accept our certificate or key"), "{name}: {error}");
+        assert!(error.contains("rejected this client's certificate or key"), "{name}: {error}");
     }
     // An agent's certificate does not grant access to the daemon.
     assert!(status(port, &site.certificate("oss1", Role::Agent)).is_err());
     // A pre-shared key from another site.
     let error = status(port, &other.key("psk")).unwrap_err();
-    assert!(error.contains("does not know our pre-shared key"), "{error}");
+    assert!(error.contains("does not have this client's pre-shared key"), "{error}");
 
     // Input that is not TLS: the plaintext mover protocol, another protocol, random bytes and an empty
     // record.
@@ -86,7 +86,7 @@ fn unauthenticated_peers_are_rejected() {
     assert!(lines < 10, "{}", daemon.log());
     // A TLS record sent to the plain port is rejected too.
     assert_eq!(raw(daemon.port(), &[22, 3, 1, 0, 4, 0, 0, 0, 0]), b"");
-    daemon.wait_for_log("it speaks TLS to the plain port");
+    daemon.wait_for_log("the peer is using TLS on the plain port");
 
     assert!(authenticated.ask(STATUS).is_ok() && plain.ask_text(STATUS).contains("status"));
     assert!(status(port, &site.key("psk")).is_ok());
@@ -100,8 +100,8 @@ fn unconfigured_credential_types_are_rejected() {
     let daemon = harness::standalone::Setup::conf(&key).start();
     assert!(status(tls_port(&daemon), &site.key("psk")).is_ok());
     let error = status(tls_port(&daemon), &site.certificate("m0", Role::Mover)).unwrap_err();
-    assert!(error.contains("or takes no certificates"), "{error}");
-    daemon.wait_for_log("it comes with a certificate, and only pre-shared keys are configured");
+    assert!(error.contains("or does not accept certificates"), "{error}");
+    daemon.wait_for_log("the peer uses a certificate, but only pre-shared keys are configured");
     // The administrator key is not configured here, so it is rejected; it does not fall back to the mover
     // role.
     assert!(status(tls_port(&daemon), &site.key("admin.psk")).is_err());
@@ -118,7 +118,7 @@ fn client_rejects_an_impersonated_daemon() {
         (
             "agent certificate",
             Request { addresses: local(), ..Request::new("oss1", Role::Agent) },
-            "not for the role server",
+            "does not have the role server",
         ),
         (
             "mover certificate",
@@ -132,13 +132,16 @@ fn client_rejects_an_impersonated_daemon() {
         let conf = site.conf("").replace("mgmt.", &format!("{file}."));
         let daemon = harness::standalone::Setup::conf(&conf).start();
         let error = status(tls_port(&daemon), &mover).unwrap_err();
-        assert!(error.starts_with("the server's certificate: ") && error.contains(want), "{name}: {error}");
+        assert!(
+            error.starts_with("the server's certificate is not valid: ") && error.contains(want),
+            "{name}: {error}"
+        );
     }
     // A daemon with a different pre-shared key is not trusted either.
     let theirs = foreign();
     let daemon = theirs.daemon("");
     let error = status(tls_port(&daemon), &site.key("psk")).unwrap_err();
-    assert!(error.contains("does not know our pre-shared key"), "{error}");
+    assert!(error.contains("does not have this client's pre-shared key"), "{error}");
 }
 
 #[test]
@@ -151,8 +154,8 @@ fn huge_certificates_and_slow_handshakes_do_not_affect_other_peers() {
 
     let names = |count: u32| (0..count).map(|i| format!("name-{i:06}.example.org")).collect::<Vec<_>>();
     let large = without_role(&site, "large", &names(2000));
-    assert!(status(port, &large).unwrap_err().contains("does not accept our certificate"));
-    let line = daemon.wait_for_log("does not say what it may be used for");
+    assert!(status(port, &large).unwrap_err().contains("rejected this client's certificate"));
+    let line = daemon.wait_for_log("contains no role");
     assert!(line.contains(" and 1993 more") && line.len() < 1000, "{line}");
     // A certificate chain of half a megabyte is rejected without being read.
     let one = std::fs::read_to_string(site.path("large.crt")).unwrap();
@@ -172,7 +175,7 @@ fn huge_certificates_and_slow_handshakes_do_not_affect_other_peers() {
     for _ in 0..5 {
         assert!(status(port, &site.key("psk")).is_ok() && authenticated.ask(STATUS).is_ok());
     }
-    daemon.wait_for_log("more than 512 handshakes at a time");
+    daemon.wait_for_log("more than 512 concurrent handshakes");
     let grown = memory(&daemon).saturating_sub(before);
     assert!(grown < 64 << 20, "memory grew by {grown} bytes");
     drop(idle);
@@ -190,7 +193,7 @@ fn silent_tls_peer_is_disconnected() {
     let hello = TcpStream::connect(("127.0.0.1", port)).unwrap();
     hello.set_read_timeout(Some(PATIENCE)).unwrap();
     assert_eq!((&hello).read(&mut [0; 64]).unwrap(), 0);
-    daemon.wait_for_log("refused: no handshake within 300ms");
+    daemon.wait_for_log("refused: the handshake did not finish within 300ms");
 }
 
 /// Long messages in both directions, fragmented and pipelined messages, and half-closed connections work as

@@ -67,7 +67,9 @@ fn certificates_and_keys_have_roles() {
         let peer = Peer::connect(port, &credentials).unwrap_or_else(|error| panic!("{case}: {error}"));
         assert_eq!(permissions(peer, id), want, "{case}");
     }
-    daemon.wait_for_log("ehlo as \"m0\" refused: the certificate is for another id (certificate of m2)");
+    daemon.wait_for_log(
+        "ehlo as \"m0\" refused: the mover id does not match a name in the certificate (certificate of m2)",
+    );
     // A C mover can use the plain port at the same time.
     let mut plain = daemon.peer();
     assert_eq!(plain.ask_text(&ehlo("c0")), EHLO);
@@ -81,7 +83,7 @@ fn certificates_and_keys_have_roles() {
         ("barred", site.certificate("stolen", Role::Admin)),
     ] {
         let error = status(port, &credentials).unwrap_err();
-        assert!(error.contains("the server does not accept our certificate"), "{case}: {error}");
+        assert!(error.contains("the server rejected this client's certificate"), "{case}: {error}");
     }
     // The first rejection is logged with its reason. Further ones are only counted for ten seconds.
     let line = daemon.wait_for_log("refused: the certificate of mgs is for the role manager");
@@ -144,22 +146,24 @@ fn configuration_errors_name_their_file_and_line() {
     };
     let said = end("port 0\ntls on\n".to_owned());
     assert!(
-        said.contains("coordinatool.conf:2: tls: on needs tls_ca, tls_cert and tls_key, or psk_file"),
+        said.contains(
+            "coordinatool.conf:2: tls: `tls on` needs either tls_ca, tls_cert and tls_key, or psk_file"
+        ),
         "{said}"
     );
     let said = end("plain off\n".to_owned());
-    assert!(said.contains("coordinatool.conf:1: plain: off without `tls on`"), "{said}");
+    assert!(said.contains("coordinatool.conf:1: plain: with `plain off`, movers cannot connect"), "{said}");
     let said = end("role a b c\n".to_owned());
-    assert!(said.contains("coordinatool.conf:1: role: `a b c` is not NAME ROLE"), "{said}");
+    assert!(said.contains("coordinatool.conf:1: role: `a b c` is not valid; expected NAME ROLE"), "{said}");
     let said = end(site.conf("psk_read_only_file /no/such\n"));
     assert!(said.contains("TLS: /no/such: No such file"), "{said}");
     std::fs::copy(site.path("psk"), site.path("again")).unwrap();
     let said = end(site.conf(&format!("psk_read_only_file {}\n", site.path("again").display())));
-    assert!(said.contains("again: holds the same key as the file of another role"), "{said}");
+    assert!(said.contains("again: contains the same key as the file of another role"), "{said}");
     use std::os::unix::fs::PermissionsExt;
     std::fs::set_permissions(site.path("psk"), std::fs::Permissions::from_mode(0o640)).unwrap();
     let said = end(site.conf(""));
-    assert!(said.contains("psk: others may use this key (mode 0640); chmod 600 "), "{said}");
+    assert!(said.contains("psk: other users can access this key (mode 0640); run chmod 600 "), "{said}");
     let secret = std::fs::read_to_string(site.path("psk")).unwrap();
     assert!(!said.contains(secret.lines().last().unwrap()), "the key must not appear in the log");
 }
@@ -184,10 +188,10 @@ fn reload_applies_to_established_connections() {
     std::fs::write(daemon.dir().join("coordinatool.conf"), site.conf("role m0 none\nplain_role read_only\n"))
         .unwrap();
     daemon.signal(Signal::HUP);
-    daemon.wait_for_log("configuration loaded again");
+    daemon.wait_for_log("configuration reloaded");
     assert_eq!(mover.receive().unwrap_err(), "closed");
     assert_eq!(keyed.receive().unwrap_err(), "closed");
-    daemon.wait_for_log("m0 has the role none: closing");
+    daemon.wait_for_log("m0 has the role none; closing the connection");
     assert!(plain.ask_text(UNLOCK).contains("not permitted for the role read_only"));
     assert!(status(port, &credentials).is_err());
     assert!(status(port, &site.key("psk")).is_ok(), "the new key must be accepted");
@@ -196,7 +200,7 @@ fn reload_applies_to_established_connections() {
     // A reload that fails keeps the previous settings.
     std::fs::remove_file(site.path("psk")).unwrap();
     daemon.signal(Signal::HUP);
-    daemon.wait_for_log("TLS: roles, certificates and keys stay as they were: ");
+    daemon.wait_for_log("TLS: reload failed; keeping the previous roles, certificates and keys: ");
     assert!(status(port, &site.key("admin.psk")).is_ok());
 }
 
@@ -215,11 +219,13 @@ fn renewed_certificates_are_used_without_a_reload() {
     // The old files stay in use while the new set is incomplete.
     std::fs::copy(other.path("mgmt.key"), site.path("mgmt.key")).unwrap();
     assert!(status(port, &before).is_ok());
-    daemon.wait_for_log("TLS: changed, but not in use: ");
+    daemon.wait_for_log(
+        "TLS: the changed certificate or key files are not usable; keeping the previous ones: ",
+    );
     std::fs::copy(other.path("mgmt.crt"), site.path("mgmt.crt")).unwrap();
     std::fs::copy(other.path("ca.crt"), site.path("ca.crt")).unwrap();
     assert!(status(port, &theirs).is_ok(), "{}", daemon.log());
-    daemon.wait_for_log("certificates and keys were read again");
+    daemon.wait_for_log("reloaded the certificates and keys");
     assert!(status(port, &before).is_err(), "a certificate from the old authority must be rejected");
     assert!(inside.ask(STATUS).is_ok(), "an established connection must stay open");
 }
@@ -262,10 +268,10 @@ fn command_line_connects_over_tls() {
         (
             "a certificate from another authority",
             foreign.certificate("root", Role::Admin),
-            "the server's certificate: ",
+            "the server's certificate is not valid: ",
         ),
-        ("an agent", site.certificate("oss1", Role::Agent), "does not accept our certificate or key"),
-        ("an unknown key", foreign.key("psk"), "does not know our pre-shared key"),
+        ("an agent", site.certificate("oss1", Role::Agent), "rejected this client's certificate or key"),
+        ("an unknown key", foreign.key("psk"), "does not have this client's pre-shared key"),
     ] {
         let (code, out, said) = client(&credentials, &[]);
         assert!(code == Some(1) && out.is_empty() && said.contains(want), "{case}: {said}");
@@ -273,6 +279,6 @@ fn command_line_connects_over_tls() {
     // On the plain port the handshake fails as if the daemon were restarting, so the client retries and then
     // suggests the likely cause.
     let (code, _, said) = client(&admin, &["-p", &daemon.port().to_string(), "--timeout", "1"]);
-    assert!(code == Some(1) && said.contains("is this its port for TLS?"), "{said}");
-    daemon.wait_for_log("speaks TLS to the plain port");
+    assert!(code == Some(1) && said.contains("check that this is its TLS port"), "{said}");
+    daemon.wait_for_log("the peer is using TLS on the plain port");
 }

@@ -233,7 +233,7 @@ fn first_daemon_stops_writing_after_a_second_takes_the_keys() {
     second.wait_known(5);
     assert_eq!(queue(&first, 10..12)["enqueued"], 2, "QUEUE must be acknowledged from the spill files");
     bed.wait("the first daemon logs the takeover", || {
-        first.log().contains("another coordinatool uses the keys")
+        first.log().contains("another coordinatool has taken over the keys")
     });
     queue(&second, 20..23);
     other_bed.wait("the second daemon's requests are in redis", || {
@@ -377,8 +377,8 @@ fn interrupted_rewrite_starts_over() {
     for round in 0..2 {
         redis.ask::<()>(&["FLUSHALL"]);
         bed.wait("the daemon detects the loss", || {
-            daemon.log().matches("it lost what it had").count() > round
-                || daemon.log().matches("written anew").count() > round
+            daemon.log().matches("redis lost its data").count() > round
+                || daemon.log().matches("rewriting all requests").count() > round
         });
         redis.kill();
         redis.start_again();
@@ -392,7 +392,7 @@ fn interrupted_rewrite_starts_over() {
     queue(&daemon, [9000]);
     let done = |daemon: &harness::Daemon<'_>| daemon.log().matches("has all requests again").count();
     // The earlier rounds may already have logged this message.
-    let noticed = || daemon.log().matches("without what it had confirmed").count();
+    let noticed = || daemon.log().matches("without data that it had confirmed").count();
     let before = (done(&daemon), noticed());
     redis.start_again();
     bed.wait("the daemon detects the loss", || noticed() > before.1);
@@ -426,7 +426,7 @@ fn spill_is_merged_with_a_redis_that_another_daemon_used() {
     second.wait_known(13);
     second.stop();
     first.start_again();
-    assert!(first.log().contains("merged with what it holds"));
+    assert!(first.log().contains("merging the buffered changes"));
     // Requests 3 to 9 are from before the outage, 10 to 14 from the spill files, and 20 to 22 from the other
     // daemon. Completed requests stay completed.
     assert_eq!(serve_all(&first, "mover1", 15).len(), 15);
@@ -445,6 +445,6 @@ fn spill_is_served_and_loss_is_logged_if_redis_was_emptied() {
     redis.forget();
     redis.start_again();
     daemon.start_again();
-    assert!(daemon.log().contains("not what it was when"));
+    assert!(daemon.log().contains("the data has changed since"));
     assert_eq!(serve_all(&daemon, "mover1", 5), [1010, 1011, 1012, 1013, 1014]);
 }

@@ -132,7 +132,7 @@ fn c_version_can_read_the_stored_queue() {
     daemon.stop();
     assert_eq!(c_reader::read(&redis), found);
     daemon.start_again();
-    assert!(daemon.log().contains("2 requests are of kinds that the C version cannot read"));
+    assert!(daemon.log().contains("2 requests are stored in a form that the C version cannot read"));
     daemon.wait_known(50);
     let rest: BTreeSet<u64> = serve_all(&daemon, "mover2", 50 - given.len()).into_iter().collect();
     assert_eq!(rest.len(), 50 - given.len());
@@ -253,11 +253,11 @@ fn unreadable_entries_are_set_aside_and_do_not_prevent_a_start() {
     let value: String =
         redis.ask(&["HGET", "coordinatool_rs_quarantine", "coordinatool_requests:not a field"]);
     assert_eq!(value, good);
-    assert_eq!(daemon.log().matches("was set aside").count(), 8);
+    assert_eq!(daemon.log().matches("set it aside").count(), 8);
     assert_eq!(serve_all(&daemon, "mover2", 2).len(), 2, "all requests except mover1's must be dispatched");
     daemon.restart();
     assert_eq!(
-        daemon.log().matches("was set aside").count(),
+        daemon.log().matches("set it aside").count(),
         8,
         "the entries must not be set aside a second time"
     );

@@ -56,7 +56,7 @@ fn configured_but_unreachable_redis_is_an_error() {
     let (code, said) = fails(&bed, &settings, &["--fsname", "testfs0"]);
     assert_eq!(code, Some(1), "{said}");
     assert!(said.contains(&format!("redis at {host}:6379")) && said.contains("refused"), "{said}");
-    assert!(said.contains("`redis_host` to nothing"), "{said}");
+    assert!(said.contains("`redis_host` to an empty value"), "{said}");
     let (code, said) =
         fails(&bed, &Settings::new(), &["--fsname", "testfs0", "--store", "redis", "--redis-host", ""]);
     assert_eq!(code, Some(1), "{said}");
@@ -87,7 +87,7 @@ fn a_password_and_a_unix_socket_are_used() {
         .line(format!("redis_host {}", redis.socket().display()));
     let (code, said) = fails(&bed, &settings, &["--fsname", "testfs0"]);
     assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("others may read it"), "{said}");
+    assert!(said.contains("accessible to other users"), "{said}");
 
     std::fs::set_permissions(&password, PermissionsExt::from_mode(0o600)).unwrap();
     let socket = redis.socket().display().to_string();
@@ -99,7 +99,7 @@ fn a_password_and_a_unix_socket_are_used() {
     // The ACL also permits a complete rewrite of redis.
     redis.ask::<()>(&["FLUSHALL"]);
     bed.wait("redis is rewritten", || redis.requests().len() == 3);
-    assert!(!daemon.log().contains("top secret") && !daemon.log().contains("cannot be looked at"));
+    assert!(!daemon.log().contains("top secret") && !daemon.log().contains("cannot read the redis settings"));
 
     std::fs::write(&password, "wrong\n").unwrap();
     daemon.stop();
@@ -129,7 +129,7 @@ fn requests_of_the_embedded_store_move_to_redis() {
     // The requests have left the embedded store.
     let embedded = start_with(&bed, &Settings::new(), &["--fsname", "testfs0"]);
     embedded.wait_known(0);
-    assert!(embedded.log().contains("an earlier run kept requests in redis at"));
+    assert!(embedded.log().contains("a previous run stored requests in redis at"));
 }
 
 #[test]
@@ -174,7 +174,7 @@ fn status_reports_the_store_health() {
     let output = bed.client(&["status"], "");
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(
-        text.contains("does not have all requests") && text.contains("the C version would not see"),
+        text.contains("does not have all requests") && text.contains("the C version cannot read"),
         "{text}"
     );
     redis.start_again();
@@ -209,5 +209,5 @@ fn embedded_store_is_the_default_if_no_redis_is_running() {
     std::fs::write(spill.join("used"), "redis at localhost\n").unwrap();
     let (code, said) = fails(&bed, &settings, &["--fsname", "testfs0"]);
     assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("an earlier run kept requests there"), "{said}");
+    assert!(said.contains("a previous run stored requests in this redis"), "{said}");
 }
