@@ -20,7 +20,7 @@ const PURE_CRATES: [&str; 5] = [
     "coordinatool-hsm-core",
     "coordinatool-hsm-protocol",
 ];
-/// Only defines Lustre's data formats, so pure crates may use it.
+/// This crate only defines Lustre's data formats, so pure crates may use it.
 const LUSTRE_TYPES: &str = "lustreapi-sys";
 /// The `clippy.toml` of each pure crate is a link to this file.
 const PURE_CLIPPY_CONFIG: &str = "crates/clippy-pure.toml";
@@ -28,7 +28,8 @@ const PURE_CLIPPY_CONFIG: &str = "crates/clippy-pure.toml";
 const ASYNC_RUNTIMES: [&str; 4] = ["async-std", "mio", "smol", "tokio"];
 const SYSTEM_CALL_CRATES: [&str; 3] = ["nix", "rustix", "socket2"];
 
-/// The facade only re-exports names and starts the programs.
+/// The facade (the root package in `src/`) only re-exports names and starts the programs, so it must stay
+/// small.
 const FACADE_LINE_LIMIT: usize = 1000;
 
 pub fn run() -> Result {
@@ -64,7 +65,7 @@ pub fn run() -> Result {
     Ok(())
 }
 
-/// The direct and indirect dependencies of a package that is built alone.
+/// Returns the direct and indirect dependencies that a package has when it is built alone.
 ///
 /// The graph of `cargo metadata` cannot be used for this, because it merges the features of all members.
 fn linked_crates(package: &str) -> Result<BTreeSet<String>> {
@@ -102,7 +103,8 @@ fn product_rule(package: &str, dependency: &str, members: &[&str]) -> Option<&'s
     separation_rule(package, dependency)
 }
 
-/// This rule also applies to tests.
+/// Returns the rule that separates HA from HSM crates, if this dependency violates it. The rule also applies
+/// to tests.
 fn separation_rule(package: &str, dependency: &str) -> Option<&'static str> {
     let crosses = |from, to| package.starts_with(from) && dependency.starts_with(to);
     (crosses(HA_PREFIX, HSM_PREFIX) || crosses(HSM_PREFIX, HA_PREFIX))

@@ -27,7 +27,7 @@ enum Stage {
 struct Step {
     name: String,
     stage: Stage,
-    /// Run by bash in the root of the workspace.
+    /// A bash script that runs in the root of the workspace.
     script: String,
     needs_build: bool,
     requirements: &'static [Requirement],
@@ -39,7 +39,8 @@ impl Step {
         Self { name: name.to_owned(), stage, script: script.to_owned(), needs_build, requirements: &[] }
     }
 
-    /// `readme` selects all steps that are named `readme:...`.
+    /// Returns true if the selector is the step's name or its prefix: `readme` selects all steps named
+    /// `readme:...`.
     fn is_selected_by(&self, selector: &str) -> bool {
         self.name == selector || self.name.split(':').next() == Some(selector)
     }
@@ -49,7 +50,8 @@ impl Step {
     }
 }
 
-/// Background steps compile in `target/lints` or `target/mutants`, because cargo locks its build directory.
+/// Returns the CI steps. Background steps compile in `target/lints` or `target/mutants`, because cargo locks
+/// its build directory.
 fn all_steps(full: bool) -> Result<Vec<Step>> {
     use Stage::{Background, Foreground, Prepare};
 
@@ -136,7 +138,8 @@ pub fn run(mut args: Args) -> Result {
     }
 
     let start = Instant::now();
-    // Now, because apt cannot run in the foreground and the background at the same time.
+    // Install all packages up front, because apt cannot run in a foreground and a background step at the same
+    // time.
     debian::install(steps.iter().flat_map(|step| step.requirements))?;
     let logs = workspace::empty_directory("ci-logs")?;
     let run_stage = |stage| -> Result<Vec<Outcome>> {
@@ -157,7 +160,7 @@ struct Outcome {
     passed: bool,
     wall_time: Duration,
     cpu_time: Duration,
-    /// The output of a background step. That of other steps is not captured.
+    /// The output of a background step. The output of other steps is not captured.
     output: Option<String>,
 }
 
@@ -193,7 +196,8 @@ fn shell_command(step: &Step) -> Command {
     shell
 }
 
-/// Waits until a child has exited, without reaping it, and returns the CPU time of it and its reaped descendants.
+/// Waits until a child has exited, without reaping it. Returns the CPU time of the child and its reaped
+/// descendants.
 fn wait_for_cpu_time(child: &Child) -> Result<Duration> {
     loop {
         // See proc_pid_stat(5). The state follows the name; utime, stime, cutime and cstime start 11 fields later.

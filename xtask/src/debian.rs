@@ -1,4 +1,4 @@
-//! Installing the Debian packages that tests and checks need.
+//! Installs the Debian packages that tests and checks need.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::Result;
 use crate::process::{CommandExt, command, is_installed};
 
-/// Something that must be installed, and the Debian package that provides it.
+/// A required program, file or library, and the Debian package that provides it.
 pub enum Requirement {
     Program(&'static str, &'static str),
     File(&'static str, &'static str),
@@ -27,7 +27,7 @@ impl Requirement {
     }
 }
 
-/// Installs the missing packages as root on Debian. Anywhere else, fails with a list of them.
+/// Installs the missing packages when run as root on Debian. Otherwise, returns an error that lists them.
 pub fn install<'a>(requirements: impl IntoIterator<Item = &'a Requirement>) -> Result {
     let missing: BTreeSet<&str> = requirements.into_iter().filter_map(Requirement::missing_package).collect();
     if missing.is_empty() {

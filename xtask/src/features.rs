@@ -5,7 +5,7 @@
 use crate::process::{CommandExt, cargo};
 use crate::{Result, workspace};
 
-/// Its only feature needs libclang and Lustre's headers. The CI step `bindgen` builds it.
+/// This package's only feature needs libclang and Lustre's headers. The CI step `bindgen` builds it.
 const EXEMPT_PACKAGE: &str = "lustreapi-sys";
 
 pub fn run() -> Result {
@@ -24,7 +24,7 @@ pub fn run() -> Result {
         }
     }
     if !failed.is_empty() {
-        return Err(format!("these selections do not build:\n  {}", failed.join("\n  ")).into());
+        return Err(format!("these feature selections do not build:\n  {}", failed.join("\n  ")).into());
     }
     Ok(())
 }

@@ -9,13 +9,15 @@ use crate::process::{CommandExt, cargo, is_installed};
 use crate::{Result, workspace};
 
 const DEFAULT_SECONDS: u32 = 60;
-/// Longer inputs are slow and find no more bugs.
+/// libFuzzer's limits on input size, time per input and memory. Longer inputs are slow and find no more bugs.
 const LIMITS: [&str; 3] = ["-max_len=8192", "-timeout=10", "-rss_limit_mb=1024"];
 const FAILURE_LOG_LINES: usize = 60;
 
 pub fn run(mut args: Args) -> Result {
     let seconds = match args.value("--seconds")? {
-        Some(text) => text.parse().map_err(|error| format!("--seconds {text}: {error}"))?,
+        Some(text) => {
+            text.parse().map_err(|error| format!("invalid value `{text}` for --seconds: {error}"))?
+        }
         None => DEFAULT_SECONDS,
     };
     let mut targets = args.positional()?;
@@ -59,7 +61,8 @@ pub fn run(mut args: Args) -> Result {
     Ok(())
 }
 
-/// A stable toolchain is enough: libFuzzer needs LLVM's coverage instrumentation, but no sanitizer.
+/// Creates a cargo-fuzz command. A stable toolchain is enough: libFuzzer needs LLVM's coverage
+/// instrumentation, but no sanitizer.
 fn cargo_fuzz(subcommand: &str, target: &str) -> Command {
     let mut command = cargo(&format!("fuzz {subcommand} --sanitizer none"));
     command.arg(target).env("RUSTC_BOOTSTRAP", "1").env_remove("MALLOC_CONF");

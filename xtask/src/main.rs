@@ -1,4 +1,4 @@
-//! Runs the project's tests, simulators and checks. `docs/testing.md` describes them.
+//! Runs the project's tests, simulators and checks. `docs/dev/testing.md` describes them.
 
 mod architecture;
 mod args;

@@ -1,4 +1,4 @@
-//! Running other programs.
+//! Helpers that run other programs.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use crate::Result;
 
-/// Tells tests and demos that the workspace has been built, so that they do not run cargo themselves.
+/// Set for tests and demos when the workspace is already built, so that they do not run cargo themselves.
 pub const BUILT_VARIABLE: &str = "COORDINATOOL_TEST_BUILT";
 
 /// Creates a command without the variables that `cargo run` sets to describe this package.

@@ -1,4 +1,4 @@
-//! `cargo xtask shellcheck`.
+//! `cargo xtask shellcheck`: runs shellcheck on all shell scripts.
 
 use std::path::Path;
 

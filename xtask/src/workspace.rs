@@ -8,7 +8,8 @@ use serde_json::Value;
 use crate::Result;
 use crate::process::{CommandExt, cargo, command};
 
-/// Prefers the path that `cargo run` passes, because the compiled-in path is stale in a copied build directory.
+/// Returns the root of the workspace. Prefers the path that `cargo run` passes, because the compiled-in path
+/// is stale in a copied build directory.
 pub fn root() -> PathBuf {
     let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_else(|| env!("CARGO_MANIFEST_DIR").into());
     let mut root = PathBuf::from(package);
@@ -16,7 +17,7 @@ pub fn root() -> PathBuf {
     root
 }
 
-/// The absolute path of cargo's build directory.
+/// Returns the absolute path of cargo's build directory.
 pub fn target_directory() -> PathBuf {
     root().join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
 }
@@ -38,14 +39,14 @@ pub fn read(path: impl AsRef<Path>) -> Result<String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// The files that git does not ignore, including new ones.
+/// Returns the files that git does not ignore, including untracked ones.
 pub fn source_files() -> Result<Vec<PathBuf>> {
     let list =
         command("git").args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"]).read()?;
     Ok(list.split('\0').map(PathBuf::from).filter(|path| path.is_file()).collect())
 }
 
-/// The files in a directory and its subdirectories.
+/// Returns the files in a directory and its subdirectories, sorted.
 pub fn files_below(directory: &Path) -> Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in

@@ -21,7 +21,7 @@ type Sources = BTreeMap<PathBuf, String>;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Pass {
-    /// Runs the one seed that is known to detect the mutation. That is not worth the optimizer's time.
+    /// Runs the one seed that is known to detect the mutation, in an unoptimized build.
     KnownSeed,
     /// Runs up to thousands of seeds in an optimized build.
     Search,
@@ -48,7 +48,10 @@ pub fn run(mut args: Args) -> Result {
     match missed.len() {
         0 => Ok(()),
         count if search => Err(format!("{count} mutations were not detected").into()),
-        count => Err(format!("{count} mutations were not detected by their `try` seed; use --search").into()),
+        count => Err(format!(
+            "{count} mutations were not detected by their `try` seed; use --search to find new seeds"
+        )
+        .into()),
     }
 }
 
@@ -78,7 +81,7 @@ fn load(patterns: &[String]) -> Result<Vec<Mutation>> {
     Ok(mutations)
 }
 
-/// Returns the mutations that were not detected.
+/// Builds and runs the mutations. Returns those that the simulators did not detect.
 fn run_pass(mutations: Vec<&Mutation>, pass: Pass) -> Result<Vec<&Mutation>> {
     let tree = Tree::open(pass)?;
     let mut switches = Switches::default();
@@ -119,7 +122,7 @@ fn run_pass(mutations: Vec<&Mutation>, pass: Pass) -> Result<Vec<&Mutation>> {
     Ok(missed)
 }
 
-/// Compares the `crates/NAME` at the start of two paths.
+/// Returns true if two paths start with the same `crates/NAME`.
 fn in_same_crate(one: &Path, other: &Path) -> bool {
     one.components().take(2).eq(other.components().take(2))
 }

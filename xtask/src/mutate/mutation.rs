@@ -80,7 +80,7 @@ fn text_until<'a>(lines: &mut impl Iterator<Item = &'a str>, marker: &str) -> Re
         }
         text.push(line);
     }
-    Err(format!("`{marker}` is missing").into())
+    Err(format!("an edit lacks its `{marker}` line").into())
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use super::Sources;
 use super::mutation::Mutation;
 use crate::{Result, workspace};
 
-/// Holds the name of the active mutation.
+/// The environment variable that holds the name of the active mutation.
 pub const VARIABLE: &str = "COORDINATOOL_MUTATION";
 
 /// Source files, split by [`split`], with the switches that have been added so far.
@@ -40,7 +40,8 @@ impl Switches {
     }
 }
 
-/// The generated code is self-contained, so it works in any crate.
+/// Returns a function body that selects one of two bodies at run time. The code is self-contained, so it
+/// works in any crate.
 fn switch(name: &str, mutated_body: &str, other_body: &str) -> String {
     format!(
         "static MUTATED: ::std::sync::LazyLock<bool> =\n\

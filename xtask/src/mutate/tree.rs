@@ -54,7 +54,8 @@ impl Tree {
         Ok(self.target.join(directory).join("coordinatool-sim"))
     }
 
-    /// Writes only the files that differ, because cargo decides by modification time which crates to compile.
+    /// Updates the copy. Writes only the files that differ, because cargo uses modification times to decide
+    /// which crates to compile.
     fn synchronize(&self, changed: &Sources) -> Result {
         let mut stale: BTreeSet<PathBuf> = workspace::files_below(&self.sources)?.into_iter().collect();
         for path in workspace::source_files()? {

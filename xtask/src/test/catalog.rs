@@ -7,11 +7,11 @@ use serde_json::Value;
 use crate::Result;
 use crate::process::{CommandExt, cargo, command};
 
-/// Integration tests that only compute, by the beginning of their full name. All unit tests count as well.
+/// Name prefixes of the integration tests that only compute. All unit tests belong to the same phase.
 const COMPUTING_TESTS: &[&str] = &["embedded::", "fuzz::", "lustre_sim::mdt_", "properties::", "seeds::"];
 /// Tests that keep all processors busy with real processes, which would delay heartbeats in other tests.
 const STRESS_TESTS: &[&str] = &["preload::stress::", "stress::"];
-/// Chromium drops its connections whenever another test adds a network interface.
+/// Tests that use Chromium, which drops its connections whenever another test adds a network interface.
 const BROWSER_TESTS: &[&str] = &["page::"];
 
 const JOBS_VARIABLE: &str = "COORDINATOOL_TEST_JOBS";
@@ -37,7 +37,7 @@ impl Phase {
             .map_or(Self::Waiting, |(_, phase)| phase)
     }
 
-    /// How many tests run at a time.
+    /// Returns how many tests of this phase run at a time.
     pub fn jobs(self) -> Result<usize> {
         let processors = std::thread::available_parallelism()?.get();
         if self != Self::Waiting {

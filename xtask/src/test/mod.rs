@@ -141,7 +141,7 @@ fn report(outcomes: &mut [Outcome]) -> Result {
             Verdict::Ignored => {}
             Verdict::Flaky => {
                 flaky += 1;
-                println!("FLAKY   {name}: failed at first and passed alone");
+                println!("FLAKY   {name}: failed, then passed when retried alone");
             }
             Verdict::Failed | Verdict::SafetyViolation => {
                 failed += 1;

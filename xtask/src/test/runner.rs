@@ -12,8 +12,9 @@ use crate::{Result, workspace};
 const SEED_VARIABLE: &str = "COORDINATOOL_TEST_SEED";
 /// If no test finishes for this long, the running tests are printed, so that a hang can be identified.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
-/// Printed when a resource was active on two hosts, and when the kill tests find a lost or repeated request.
-/// Load on the machine is no excuse for either.
+/// Text in a test's output that marks a safety violation: a resource was active on two hosts, or a kill test
+/// found a lost or repeated request. Load on the machine cannot excuse either, so such a test is never
+/// retried.
 const SAFETY_VIOLATION_MARKERS: [&str; 2] = ["started twice: ", "safety violation: "];
 
 #[derive(Clone, Copy, PartialEq)]
@@ -47,7 +48,8 @@ impl Runner {
         Ok(runner)
     }
 
-    /// A test that cannot run on this machine appends its name, a tab and the reason to this file.
+    /// Returns the path of the skip log. A test that cannot run on this machine appends its name, a tab and
+    /// the reason to it.
     pub fn skip_log(&self) -> PathBuf {
         self.logs.join("skipped.tsv")
     }
@@ -83,7 +85,7 @@ impl Runner {
     }
 
     fn run_one<'a>(&self, test: &'a Test, log_extension: &str) -> Result<Outcome<'a>> {
-        // A file rather than a pipe, which a leaked child process would keep open.
+        // Use a file rather than a pipe, which a leaked child process would keep open.
         let log = self.logs.join(format!("{}.{log_extension}", test.full_name));
         let start = Instant::now();
         let status = command(&test.executable)
@@ -111,7 +113,7 @@ impl Runner {
             Verdict::Passed => println!("test {name} ... ok ({:.1} s)", duration.as_secs_f64()),
             Verdict::Ignored => println!("test {name} ... ignored"),
             _ => {
-                // Indented, so that only the final report counts a test as failed.
+                // Indent the output, so that tools that count failed tests match only the final report.
                 let output: String = output.lines().flat_map(|line| ["  | ", line, "\n"]).collect();
                 println!("Failure of {name} ({status}):\n{output}");
             }
