@@ -4,6 +4,7 @@
 mod agent;
 mod chaos;
 mod checklist;
+mod doctor;
 mod faults;
 mod fence_agents;
 mod file_systems;

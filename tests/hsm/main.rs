@@ -7,6 +7,7 @@ mod captured;
 mod copytools;
 mod data_safety;
 mod defects;
+mod doctor;
 mod events;
 mod fair;
 mod handover;

@@ -7,6 +7,7 @@
 //! | commands | implementation |
 //! |---|---|
 //! | `status` | [`status`] |
+//! | `doctor` | [`doctor`] |
 //! | `file` | [`files`], which calls Lustre directly |
 //! | `request`, `mover`, `hsm` | [`hsm`], which calls the daemon's API |
 //! | `ha`, `fs`, `job`, `site`, `cert` | the crate `coordinatool-cli-ha`, with the feature `ha` |
@@ -20,6 +21,7 @@ pub mod args;
 mod c_client;
 pub mod complete;
 pub mod connection;
+pub mod doctor;
 pub mod files;
 #[cfg(feature = "ha")]
 pub mod ha_programs;

@@ -15,7 +15,7 @@ use crate::files::commands::FileCommand;
 use crate::hsm::WithDaemon;
 use crate::hsm::commands::{DaemonCommand, MoverCommand, RequestCommand};
 use crate::router::Program;
-use crate::{complete, help, psk, status};
+use crate::{complete, doctor, help, psk, status};
 
 #[derive(Debug, Parser)]
 #[command(version = coordinatool_base::VERSION, max_term_width = 110, disable_help_subcommand = true)]
@@ -37,6 +37,14 @@ pub enum Command {
         ("Watch another host", "ctool status --watch --server mgmt1"),
     ]))]
     Status(status::Options),
+
+    /// Check the site's setup and suggest fixes
+    ///
+    /// The command checks Lustre's HSM settings, the daemon, its store and its movers, the HA manager, its agents
+    /// and their fence devices, and the certificates. Each check is reported as ok, warning, failed or not checked.
+    /// A check that cannot be made from this host names the host and the command for it. Without --round-trip,
+    /// nothing is changed.
+    Doctor(doctor::Options),
 
     /// Archive, restore, release and explain files
     #[command(after_help = examples(&[
@@ -142,6 +150,7 @@ impl Command {
     pub fn run(self) -> ExitCode {
         match self {
             Self::Status(options) => status::run(&options),
+            Self::Doctor(options) => doctor::run(options),
             Self::File(args) => args.run(FileCommand::run),
             Self::Request(args) => args.run(RequestCommand::run),
             Self::Mover(args) => args.run(MoverCommand::run),

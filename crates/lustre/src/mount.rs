@@ -11,6 +11,7 @@ use rustix::fs::{AtFlags, FileType, FsWord, Mode, OFlags, StatxFlags};
 use rustix::io::Errno;
 use rustix::pipe::PipeFlags;
 
+pub use super::mountinfo::client_mount_points;
 use super::mountinfo::{self, ClientMount};
 use super::sys;
 

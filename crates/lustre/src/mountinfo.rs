@@ -24,8 +24,8 @@ pub(super) fn client_mount_of(path: &Path) -> Option<ClientMount> {
 }
 
 /// Returns one mount point per mounted Lustre file system, by name. The map is empty if the mount table is
-/// unreadable.
-pub(super) fn client_mount_points() -> BTreeMap<String, PathBuf> {
+/// unreadable. This never waits for a Lustre server.
+pub fn client_mount_points() -> BTreeMap<String, PathBuf> {
     mount_points(&std::fs::read(MOUNTINFO).unwrap_or_default())
 }
 

@@ -1,0 +1,84 @@
+//! Checks the expiry of the certificates on this host.
+
+use std::time::{Duration, SystemTime};
+
+use coordinatool_cli_common::text::count;
+
+use crate::doctor::facts::{Certificate, Expiry};
+use crate::doctor::report::{Check, Finding};
+
+const SECONDS_PER_DAY: u64 = 86_400;
+/// The daemon, the manager and the agents start to warn at the same time.
+const WARNING_PERIOD: Duration = Duration::from_secs(30 * SECONDS_PER_DAY);
+pub(super) const RENEW: &str =
+    "renew it with `ctool cert issue --renew NAME` and the same --role, and install the new files";
+const REPLACE_AUTHORITY: &str =
+    "create a new authority with `ctool cert init`, and issue all certificates again";
+
+/// Returns one finding for each file with a problem, and one for all others. A host without certificates gets none.
+pub(super) fn findings(certificates: &[Certificate], now: SystemTime) -> Vec<Finding> {
+    let check = Check::Certificates;
+    let mut valid = Vec::new();
+    let mut findings = Vec::new();
+    for Certificate { path, expiry } in certificates {
+        let file = path.display();
+        let fix = if path.ends_with("ca.crt") { REPLACE_AUTHORITY } else { RENEW };
+        findings.push(match expiry {
+            Expiry::At(time, date) => match time.duration_since(now) {
+                Ok(left) if left >= WARNING_PERIOD => {
+                    valid.push((time, date, path));
+                    continue;
+                }
+                Ok(left) => {
+                    let days = count(left.as_secs() / SECONDS_PER_DAY, "day");
+                    check.warning(format!("{file} expires on {date}, in {days}"), fix)
+                }
+                Err(_) => check.failed(format!("{file} expired on {date}"), fix),
+            },
+            Expiry::Unknown(reason) => check.not_checked(
+                format!("{file}: {reason}"),
+                "run `ctool doctor` as root, or `openssl x509 -noout -enddate -in FILE`",
+            ),
+            Expiry::Invalid(cause) => {
+                check.failed(format!("{file}: {cause}"), "install the certificate again, in PEM format")
+            }
+        });
+    }
+    if let Some((_, date, path)) = valid.iter().min() {
+        let files = count(valid.len() as u64, "file");
+        findings.push(check.ok(format!("{files} on this host; {} expires first, on {date}", path.display())));
+    }
+    findings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::assert_findings;
+    use super::*;
+    use crate::doctor::report::Status;
+
+    #[test]
+    fn a_certificate_gets_a_warning_30_days_before_it_expires() {
+        let day = |number: u64| SystemTime::UNIX_EPOCH + Duration::from_secs(number * SECONDS_PER_DAY);
+        let on = |number: u64| Expiry::At(day(number), format!("day {number}"));
+        for (files, expected) in [
+            (vec![], &[][..]),
+            (
+                vec![("ca.crt", on(900)), ("a.crt", on(130))],
+                &[(Status::Ok, "2 files on this host; a.crt expires first")],
+            ),
+            (
+                vec![("ca.crt", on(900)), ("a.crt", on(129))],
+                &[(Status::Warning, "in 29 days"), (Status::Ok, "1 file")],
+            ),
+            (vec![("a.crt", on(99))], &[(Status::Failed, "a.crt expired on day 99; renew it")]),
+            (vec![("ca.crt", on(99))], &[(Status::Failed, "ctool cert init")]),
+            (vec![("a.crt", Expiry::Invalid("not PEM".into()))], &[(Status::Failed, "a.crt: not PEM")]),
+            (vec![("a.crt", Expiry::Unknown("denied".into()))], &[(Status::NotChecked, "a.crt: denied")]),
+        ] {
+            let files: Vec<_> =
+                files.into_iter().map(|(path, expiry)| Certificate { path: path.into(), expiry }).collect();
+            assert_findings(&findings(&files, day(100)), Check::Certificates, expected);
+        }
+    }
+}

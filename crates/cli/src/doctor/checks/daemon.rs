@@ -1,0 +1,258 @@
+//! Checks the HSM daemon, its store, its movers and its alerts.
+
+use std::collections::BTreeSet;
+
+use coordinatool_base::duration::ago;
+use coordinatool_cli_common::text::{count, fold};
+use coordinatool_hsm_core::ops::{Alert, Mover, Severity, Status as DaemonStatus};
+
+use super::alert_findings;
+use crate::doctor::facts::{HsmFacts, Service};
+use crate::doctor::report::{Check, Finding, Status};
+
+const READ_LOG: &str = "read the daemon's log with `journalctl -u 'coordinatool@*'`";
+/// The kinds of alerts about the store start with this prefix.
+const STORE_ALERT_PREFIX: &str = "store_";
+/// The kinds of alerts that the check of the movers already covers.
+const MOVER_ALERTS: [&str; 3] = ["no_mover", "drained", "quarantined"];
+
+pub(super) fn findings(facts: &HsmFacts) -> Vec<Finding> {
+    let elsewhere = "run `ctool doctor` as root on the daemon's host, or add `--server HOST`";
+    let daemon = match &facts.daemon {
+        Service::Running(status) => match facts.fsname.as_ref().filter(|fsname| **fsname != status.fsname) {
+            None => return running(status, facts),
+            Some(fsname) => Check::Daemon.failed(
+                format!("the daemon serves {}, not {fsname}", status.fsname),
+                format!("choose the daemon of {fsname} with --socket, --config or --server"),
+            ),
+        },
+        Service::Down(cause) => Check::Daemon.failed(
+            cause,
+            format!("start the daemon, for /mnt/lustre with `systemctl start coordinatool@mnt-lustre`, and {READ_LOG}"),
+        ),
+        Service::OutOfReach(reason) => Check::Daemon.not_checked(reason, elsewhere),
+        Service::NoSign => Check::Daemon.not_checked("found no daemon for the file system", elsewhere),
+    };
+    let how = if daemon.status == Status::Failed {
+        "fix the daemon, then run `ctool doctor` again"
+    } else {
+        elsewhere
+    };
+    let skipped = |check: Check| check.not_checked("the daemon's status is not available", how);
+    vec![daemon, skipped(Check::Store), skipped(Check::Movers)]
+}
+
+fn running(status: &DaemonStatus, facts: &HsmFacts) -> Vec<Finding> {
+    let DaemonStatus { version, fsname, .. } = status;
+    let uptime = ago(status.now, status.started);
+    let mut findings = vec![Check::Daemon.ok(format!("version {version} has served {fsname} for {uptime}"))];
+    findings.extend(store(status));
+    let local_mdts = facts.mdts.iter().flat_map(|mdts| mdts.local.values());
+    findings.extend(movers(status, &local_mdts.filter_map(|mdt| mdt.default_archive_id).collect()));
+
+    let is_covered = |alert: &Alert| {
+        alert.kind.starts_with(STORE_ALERT_PREFIX) || MOVER_ALERTS.contains(&alert.kind.as_str())
+    };
+    let others = status.alerts.iter().filter(|alert| !is_covered(alert));
+    let others = others.map(|alert| from_alert(Check::HsmAlerts, alert, READ_LOG));
+    findings.extend(alert_findings(Check::HsmAlerts, others.collect(), "ctool hsm status"));
+    findings
+}
+
+fn from_alert(check: Check, alert: &Alert, default_fix: &str) -> Finding {
+    let status = if alert.severity == Severity::Critical { Status::Failed } else { Status::Warning };
+    let fix = alert.command.as_ref().map_or(default_fix.to_owned(), |command| format!("run `{command}`"));
+    check.finding(status, &alert.text, fix)
+}
+
+fn store(status: &DaemonStatus) -> Vec<Finding> {
+    if status.store.kind.is_empty() {
+        return vec![Check::Store.warning(
+            "the daemon has no store, so a restart loses its queue",
+            "set `store embedded` in /etc/coordinatool.conf and restart the daemon",
+        )];
+    }
+    let fix = |alert: &Alert| match alert.kind.as_str() {
+        "store_full" => "free space on the store's disk, or in redis",
+        "store_behind" => "check the latency of the store's disk, or of redis",
+        "store_trouble" => "check that redis is running and reachable from the daemon's host",
+        "store_settings" => "change this setting of redis; see docs/hsm/redis.md",
+        _ => READ_LOG,
+    };
+    let alerts = status.alerts.iter().filter(|alert| alert.kind.starts_with(STORE_ALERT_PREFIX));
+    let findings: Vec<Finding> = alerts.map(|alert| from_alert(Check::Store, alert, fix(alert))).collect();
+    if findings.is_empty() { vec![Check::Store.ok(&status.store.kind)] } else { findings }
+}
+
+/// Checks each archive id that a mover names, that has requests, or that is an MDT's default.
+fn movers(status: &DaemonStatus, default_ids: &BTreeSet<u32>) -> Vec<Finding> {
+    let movers: Vec<&Mover> = status.movers.iter().filter(|mover| mover.is_mover).collect();
+    let with_requests = status.top.classes.iter().filter(|class| class.load.waiting + class.load.running > 0);
+    let mut used_ids: BTreeSet<u32> = with_requests.map(|class| class.archive_id).collect();
+    used_ids.extend(movers.iter().flat_map(|mover| &mover.archive_ids));
+    // Any mover accepts archive id 0, which the MDT uses to remove the copy of a deleted file.
+    used_ids.remove(&0);
+
+    let mut findings = Vec::new();
+    for id in used_ids.union(default_ids) {
+        let serves = |mover: &&Mover| mover.archive_ids.is_empty() || mover.archive_ids.contains(id);
+        let mut finding = movers_of(&format!("archive id {id}"), movers.iter().copied().filter(serves));
+        // A site may name another archive id in every request.
+        if finding.status == Status::Failed && !used_ids.contains(id) && !used_ids.is_empty() {
+            finding = Check::Movers.warning(
+                format!("archive id {id} is the MDT's default, but no mover serves it"),
+                "start a mover for it, or set mdt.*.hsm.default_archive_id to an id that is in use",
+            );
+        }
+        findings.push(finding);
+    }
+    if findings.is_empty() {
+        findings.push(movers_of("all archive ids", movers.into_iter()));
+    }
+    findings
+}
+
+fn movers_of<'a>(archive: &str, movers: impl Iterator<Item = &'a Mover>) -> Finding {
+    let mut usable = Vec::new();
+    let mut problems = Vec::new();
+    let mut fixes = Vec::new();
+    for mover in movers {
+        let id = &mover.id;
+        let (problem, fix) = if !mover.connected {
+            ("disconnected", format!("start the unit coordinatool-mover@ of {id}"))
+        } else if mover.drained {
+            ("drained", format!("run `ctool mover undrain {id}`"))
+        } else if mover.quarantined.is_some() {
+            ("quarantined", format!("read the log of {id}, then run `ctool mover unquarantine {id}`"))
+        } else {
+            usable.push(id.as_str());
+            continue;
+        };
+        problems.push(format!("{id} is {problem}"));
+        fixes.push(fix);
+    }
+    let available = format!("{} available ({})", count(usable.len() as u64, "mover"), fold(&usable));
+    let finding = match (usable.is_empty(), problems.is_empty()) {
+        (false, true) => Check::Movers.ok(available),
+        (false, false) => {
+            Check::Movers.warning(format!("{available}, but {}", problems.join(", ")), fixes.join("; "))
+        }
+        (true, false) => {
+            Check::Movers.failed(format!("no mover is available: {}", problems.join(", ")), fixes.join("; "))
+        }
+        (true, true) => Check::Movers.failed(
+            "no mover is connected",
+            "start a mover, for /mnt/lustre with `systemctl start coordinatool-mover@mnt-lustre`",
+        ),
+    };
+    Finding { detail: format!("{archive}: {}", finding.detail), ..finding }
+}
+
+#[cfg(test)]
+mod tests {
+    use coordinatool_hsm_core::ops::{ClassLoad, Load, Store, Top};
+
+    use super::super::tests::{assert_findings, hsm_facts};
+    use super::*;
+    use crate::doctor::report::Status::{Failed, NotChecked, Warning};
+
+    const OK: Status = Status::Ok;
+
+    fn mover(id: &str, archive_ids: &[u32]) -> Mover {
+        Mover {
+            id: id.into(),
+            is_mover: true,
+            connected: true,
+            archive_ids: archive_ids.into(),
+            ..Mover::default()
+        }
+    }
+
+    fn healthy() -> DaemonStatus {
+        let store = Store { kind: "embedded store /state".into(), ..Store::default() };
+        DaemonStatus { fsname: "fs".into(), store, movers: vec![mover("m1", &[])], ..DaemonStatus::default() }
+    }
+
+    fn check(daemon: Service<DaemonStatus>) -> Vec<Finding> {
+        findings(&HsmFacts { daemon, ..hsm_facts("") })
+    }
+
+    #[test]
+    fn the_store_and_movers_are_not_checked_without_the_daemon() {
+        let other = DaemonStatus { fsname: "other".into(), ..healthy() };
+        for (daemon, expected) in [
+            (Service::Down("refused".into()), (Failed, "systemctl start")),
+            (Service::OutOfReach("on hsm1".into()), (NotChecked, "--server HOST")),
+            (Service::NoSign, (NotChecked, "no daemon")),
+            (Service::Running(other.into()), (Failed, "serves other, not fs")),
+        ] {
+            let findings = check(daemon);
+            assert_findings(&findings, Check::Daemon, &[expected]);
+            assert_findings(&findings, Check::Store, &[(NotChecked, "")]);
+            assert_findings(&findings, Check::Movers, &[(NotChecked, "")]);
+        }
+    }
+
+    #[test]
+    fn each_alert_is_reported_by_one_check() {
+        let alert = |kind: &str, severity| Alert {
+            kind: kind.into(),
+            text: kind.into(),
+            severity,
+            ..Alert::default()
+        };
+        let locked = Alert { command: Some("ctool hsm unlock".into()), ..alert("locked", Severity::Warning) };
+        let no_alerts = (OK, "no other alerts");
+        for (alerts, store, others) in [
+            (vec![], (OK, "embedded store /state"), no_alerts),
+            (vec![alert("store_full", Severity::Critical)], (Failed, "free space"), no_alerts),
+            (vec![alert("store_settings", Severity::Warning)], (Warning, "redis"), no_alerts),
+            (vec![alert("no_mover", Severity::Critical)], (OK, ""), no_alerts),
+            (vec![locked], (OK, ""), (Warning, "run `ctool hsm unlock`")),
+            (vec![alert("of_a_later_version", Severity::Critical)], (OK, ""), (Failed, "journalctl")),
+        ] {
+            let findings = check(Service::Running(DaemonStatus { alerts, ..healthy() }.into()));
+            assert_findings(&findings, Check::Store, &[store]);
+            assert_findings(&findings, Check::HsmAlerts, &[others]);
+        }
+    }
+
+    #[test]
+    fn a_daemon_without_a_store_gets_a_warning() {
+        assert_findings(&store(&DaemonStatus::default()), Check::Store, &[(Warning, "loses its queue")]);
+    }
+
+    #[test]
+    fn every_archive_id_in_use_needs_a_mover() {
+        let drained = Mover { drained: true, ..mover("m2", &[1]) };
+        let quarantined = Mover { quarantined: Some(1), ..mover("m3", &[1]) };
+        let gone = Mover { connected: false, ..mover("m4", &[2]) };
+        let viewer = Mover { is_mover: false, ..mover("viewer", &[]) };
+        for (connected, queued_id, default_ids, expected) in [
+            (vec![viewer], None, &[][..], &[(Failed, "all archive ids: no mover is connected")][..]),
+            (vec![], None, &[1], &[(Failed, "archive id 1: no mover is connected")]),
+            (vec![mover("m1", &[])], Some(0), &[], &[(OK, "all archive ids: 1 mover available (m1)")]),
+            (
+                vec![mover("m1", &[]), mover("m2", &[1])],
+                None,
+                &[],
+                &[(OK, "id 1: 2 movers available (m[1-2])")],
+            ),
+            (vec![mover("m1", &[1])], Some(2), &[], &[(OK, "archive id 1"), (Failed, "archive id 2")]),
+            (vec![mover("m1", &[2])], None, &[1], &[(Warning, "the MDT's default"), (OK, "archive id 2")]),
+            (vec![mover("m1", &[1]), drained], None, &[], &[(Warning, "ctool mover undrain m2")]),
+            (vec![quarantined], None, &[], &[(Failed, "ctool mover unquarantine m3")]),
+            (vec![gone], None, &[], &[(Failed, "m4 is disconnected")]),
+        ] {
+            let load = Load { waiting: 1, ..Load::default() };
+            let class = queued_id.map(|archive_id| ClassLoad { archive_id, load, ..ClassLoad::default() });
+            let top = Top { classes: class.into_iter().collect(), ..Top::default() };
+            let status = DaemonStatus { movers: connected, top, ..healthy() };
+            assert_findings(
+                &movers(&status, &default_ids.iter().copied().collect()),
+                Check::Movers,
+                expected,
+            );
+        }
+    }
+}
