@@ -6,7 +6,8 @@ use std::process::ExitCode;
 use crate::complete;
 use crate::router::{self, Program};
 
-/// Runs `coordinatool-client ha`. The first of `args` is ignored. Exported by earlier releases.
+/// Runs `coordinatool-client ha`. The first of `args` is ignored. This function is part of the released Rust
+/// interface, so it must remain.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     router::run(Program::Client, std::iter::once("ha".into()).chain(args.skip(1)).collect())
 }

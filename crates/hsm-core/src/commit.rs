@@ -10,8 +10,8 @@ use crate::{ConnId, Effect};
 
 /// The daemon's open connections.
 pub trait Peers {
-    /// Calls `push` on the outbox of `conn` to add output that must wait for `commit`. Returns `false` if the
-    /// peer has disconnected.
+    /// Calls `push` on the outbox of `conn` to add output that is held back until the commit with the number
+    /// `commit` is durable. Returns `false` if the peer has disconnected.
     fn post(&mut self, conn: ConnId, commit: u64, push: impl FnOnce(&mut Outbox)) -> bool;
 
     /// Starts to probe whether a peer is still alive. A probe reveals no state, so it does not wait for a

@@ -54,7 +54,9 @@ pub(super) fn check(settings: &mut Settings) -> Vec<Finding> {
     ];
     for (key, name) in groups {
         if let Some(Err(error)) = name.as_deref().map(|name| local_socket::group(key, name)) {
-            found.push(error_finding(key, error.to_string()));
+            // The finding already names the key.
+            let text = error.to_string();
+            found.push(error_finding(key, text.trim_start_matches(&format!("{key}: ")).to_owned()));
         }
     }
     let security = &settings.security;

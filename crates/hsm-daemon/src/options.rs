@@ -17,7 +17,7 @@ use clap::{ArgAction, CommandFactory, Parser};
                                                              MOUNTPOINT is given
        coordinatool ha-manager [OPTIONS]                     Run only the HA manager (see its --help)
        coordinatool web [OPTIONS]                            Serve the web UI (see its --help)
-       coordinatool locate-phobos LIBRARY copies|no-copies   Helper for `locator phobos`: reads FIDs, prints hosts",
+       coordinatool locate-phobos LIBRARY copies|no-copies   Internal: print the Phobos host of each FID on stdin",
     after_help = "By default, requests are stored in redis on this host, or in a local journal if redis is not \
          running, and movers connect to port 5123.\nSee also coordinatool(8), coordinatool.conf(5), \
          coordinatool-client(1).",

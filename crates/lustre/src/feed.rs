@@ -5,7 +5,8 @@ use coordinatool_hsm_protocol::reconcile::{Listed, ListedStatus, Reconcile};
 use super::active_requests::{Data, LogStatus, Record, State};
 use super::listing::{Reader, Summary};
 
-/// Maximum number of records per step, so that one step does not hold up the daemon's event loop.
+/// Maximum number of records that are passed to the coordinator in one event, so that a long listing does not
+/// hold up the daemon's event loop.
 const MAX_RECORDS_PER_STEP: usize = 256;
 /// Number of input bytes parsed at a time. They hold roughly one step's worth of records at most.
 const CHUNK_BYTES: usize = 64 << 10;

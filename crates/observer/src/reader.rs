@@ -69,7 +69,7 @@ impl State {
         self.problem.is_some() || !self.partial_failures.is_empty()
     }
 
-    /// Stores the partial failures in `facts`, and logs those that the previous reading did not have.
+    /// Remembers the partial failures that `facts` lists, and logs those that are new in this reading.
     fn note_partial_failures(&mut self, origin: &Origin, facts: &RawValue) {
         let Problems { problems } = serde_json::from_str(facts.get()).unwrap_or_default();
         for problem in problems.iter().filter(|problem| !self.partial_failures.contains(problem)) {

@@ -36,7 +36,7 @@ struct Options {
 
 fn main() {
     let Options { osts, shots, dashboard } = Options::parse();
-    harness::demo::end_with_everything().unwrap();
+    harness::demo::install_cleanup_handlers().unwrap();
     println!("Starting a simulated site with {osts} OSTs ...");
     Plan { osts: osts.into(), hours: 24, text: "tar.3307" }.run(|site| match (shots, dashboard) {
         (Some(directory), _) => save_all_screenshots(site, &directory),

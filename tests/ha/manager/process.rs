@@ -4,8 +4,8 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
 
+use harness::Signal;
 use harness::ha::{Cluster, Shape};
-use harness::{Signal, patience, poll};
 
 /// Runs a manager that must fail to start, and returns its exit code and standard error.
 fn run(cluster: &Cluster, name: &str, arguments: &[&str]) -> (Option<i32>, String) {
@@ -112,5 +112,5 @@ fn a_paused_manager_does_not_act_on_stale_state() {
     cluster.start_group_by_hand("g0", "h1");
     cluster.signal_manager(Signal::CONT);
     cluster.wait("g0 is found on h1", |status| status.runs_on("g0", "h1"));
-    assert!(poll(patience(), || Some(cluster.doubles().is_empty())).unwrap());
+    assert!(cluster.doubles().is_empty());
 }

@@ -17,6 +17,7 @@ impl Programs {
         Self::with(&[
             "coordinatool",
             "coordinatool-client",
+            "ctool",
             "lustre-sim",
             "lustre-sim-copytool",
             "liblustreapi.so",
@@ -29,7 +30,7 @@ impl Programs {
     /// # Panics
     /// If they were not built.
     pub fn find_ha() -> Self {
-        Self::with(&["coordinatool", "coordinatool-agent", "coordinatool-client", "halo"])
+        Self::with(&["coordinatool", "coordinatool-agent", "coordinatool-client", "ctool", "halo"])
     }
 
     /// Finds only the embedded Lustre.

@@ -394,7 +394,10 @@ impl<'bed> Run<'bed> {
         }
         // A listing may miss a request that changes state meanwhile, so retry.
         if poll(Duration::from_secs(10), || lost().is_empty().then_some(())).is_none() {
-            self.bed.fail(&format!("the restarted daemon lost acknowledged requests: {:?}", lost()));
+            self.bed.fail(&format!(
+                "safety violation: the restarted daemon lost acknowledged requests: {:?}",
+                lost()
+            ));
         }
     }
 

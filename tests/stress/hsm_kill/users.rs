@@ -105,7 +105,7 @@ impl<'bed> Users<'bed> {
                     assert_eq!(
                         found,
                         format!("foo.{}\n", file.number),
-                        "{} has the wrong content after its restore",
+                        "safety violation: {} has the wrong content after its restore",
                         file.path.display()
                     );
                     file.goal = Goal::Removed;

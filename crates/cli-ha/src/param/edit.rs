@@ -14,7 +14,7 @@ use crate::param::show;
 pub(super) fn adjusted(parameter: &ParameterStatus, sign: &str, amount: &str) -> Result<String, String> {
     let name = &parameter.name;
     let present =
-        parameter.present().ok_or_else(|| format!("cannot adjust {name}: it has no single current value"))?;
+        parameter.present().ok_or_else(|| format!("cannot adjust {name}: its current value is unknown or differs between servers; set an absolute value"))?;
     let number: i64 = present.trim_end_matches('%').parse().map_err(|_| {
         format!("cannot adjust {name}: its current value {} is not a number", one_line(present))
     })?;

@@ -101,7 +101,7 @@ pub fn overview(status: &Status, columns: usize) -> String {
     let more = [
         (status.counters.waiting_for_file, "waiting for another request on the same file"),
         (status.counters.pending_cancel, "cancels waiting for their mover"),
-        (status.counters.unpersisted, "not yet saved in the store"),
+        (status.counters.unpersisted, "not yet saved to disk or redis"),
         (status.dead_letters, "failed and can be retried"),
         (status.store.not_for_c, "stored in a form that the C version cannot read"),
     ];

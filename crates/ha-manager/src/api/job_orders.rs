@@ -65,7 +65,7 @@ impl<'a> PendingCommand<'a> {
         Ok(Self { operator, manager, body, config, notes: Notes::default() })
     }
 
-    /// Reads the configuration files again, and adds their changes to the notes.
+    /// Reads the configuration files again, and adds their changes to the notes that the operator sees.
     async fn reload(&mut self) -> Result<(), Problem> {
         let loaded = reload::read(&self.operator.0.config_file).await;
         let loaded = loaded.map_err(|errors| Problem { kind: ErrorKind::InvalidConfiguration, errors })?;

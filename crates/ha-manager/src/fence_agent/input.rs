@@ -37,7 +37,9 @@ impl Values {
                 }
             };
             if name.is_empty() || name.contains(['=', '\n', '\r', '\0']) {
-                return Err(format!("{name:?} is not a valid parameter name"));
+                return Err(format!(
+                    "{name:?} is not a valid parameter name: it is empty or contains `=`, a line break or a null byte"
+                ));
             }
             if text.contains(['\n', '\r', '\0']) {
                 return Err(format!("the value of {name} contains a line break or a null byte"));

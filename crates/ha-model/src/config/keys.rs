@@ -1,4 +1,4 @@
-//! All configuration keys. Keys marked `HALO` come from HALO (commit a0fa0b9) and have the same meaning.
+//! All configuration keys. Keys marked "As in HALO" come from HALO (commit a0fa0b9) and have the same meaning.
 //!
 //! Durations are written as `500ms`, `30s`, `2m`, `1h` or `1d`; a plain number means seconds. Keys that start
 //! with `x-` are ignored everywhere. Use them to define YAML anchors for aliases.
@@ -37,9 +37,9 @@ pub const SECTIONS: &[&Section] = &[
 pub const TOP: Section = Section {
     path: "",
     keys: &[
-        ("hosts", "HALO. List of servers."),
-        ("resources", "HALO. List of resources."),
-        ("resource_groups", "HALO. List of groups."),
+        ("hosts", "As in HALO: List of servers."),
+        ("resources", "As in HALO: List of resources."),
+        ("resource_groups", "As in HALO: List of groups."),
         ("clones", "List of resources that run on several hosts at the same time."),
         ("file_systems", "List of Lustre file systems, each in the format of a file in `ha.d`."),
         ("cluster", "Cluster-wide settings."),
@@ -168,15 +168,15 @@ pub const HOST: Section = Section {
     keys: &[
         (
             "hostname",
-            "HALO. `name` or `name:port`, or `[::1]:8000` for IPv6. The name without the port \
+            "As in HALO: `name` or `name:port`, or `[::1]:8000` for IPv6. The name without the port \
                  identifies the host and must be unique.",
         ),
         (
             "fence_agent",
-            "HALO. `powerman`, `redfish`, `fence_test` or empty. Unlike HALO, any fence agent's \
+            "As in HALO: `powerman`, `redfish`, `fence_test` or empty. Unlike HALO, any fence agent's \
                  name is also accepted.",
         ),
-        ("fence_parameters", "HALO. Parameters of `fence_agent`."),
+        ("fence_parameters", "As in HALO: Parameters of `fence_agent`."),
         ("address", "Address of the host's agent, if it differs from the host name."),
         ("port", "Port of the host's agent. Default: 8000."),
         (
@@ -213,14 +213,17 @@ pub const FENCE_DEVICE: Section = Section {
 pub const RESOURCE: Section = Section {
     path: "resources[]",
     keys: &[
-        ("name", "HALO. Unique name of the resource."),
+        ("name", "As in HALO: Unique name of the resource."),
         (
             "kind",
-            "HALO. The OCF resource agent, as `provider/type`. Unlike HALO, `systemd:UNIT`, `exec` and \
+            "As in HALO: The OCF resource agent, as `provider/type`. Unlike HALO, `systemd:UNIT`, `exec` and \
              `lnet` are also accepted.",
         ),
-        ("parameters", "HALO. Parameters of the resource agent."),
-        ("dependents", "HALO. Names of resources that are started after this one and stopped before it."),
+        ("parameters", "As in HALO: Parameters of the resource agent."),
+        (
+            "dependents",
+            "As in HALO: Names of resources that are started after this one and stopped before it.",
+        ),
         ("after", "Names of resources that must be running, on any host, before this one is started."),
         ("operations", "Timeouts and intervals of the resource's operations."),
         ("failures", "How failures of the resource are handled."),
@@ -284,8 +287,8 @@ pub const FAILURES: Section = Section {
 pub const GROUP: Section = Section {
     path: "resource_groups[]",
     keys: &[
-        ("root", "HALO. The root resource, which gives the group its name."),
-        ("home_host", "HALO. The host on which the group normally runs."),
+        ("root", "As in HALO: The root resource, which gives the group its name."),
+        ("home_host", "As in HALO: The host on which the group normally runs."),
         (
             "failover_hosts",
             "HALO (which allows at most one). Other hosts on which the group may run, in order of \

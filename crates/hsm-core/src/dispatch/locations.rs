@@ -216,7 +216,7 @@ impl Dispatch {
                 let key = cx.table.at(handle).key();
                 tracing::warn!(
                     %key,
-                    "locator did not reply within locator_wait_ms; queuing the request without a location"
+                    "the tape locator did not reply within locator_wait_ms; queuing the request without a location"
                 );
                 if let Some((handle, rank)) = self.settle_location(cx, handle, &Location::default()) {
                     return Some(Overdue::Unlocated(handle, rank));

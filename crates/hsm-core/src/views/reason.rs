@@ -383,8 +383,8 @@ impl fmt::Display for Text<'_> {
                      released file is not removed and an archived file is not archived again",
             ),
             Reason::Bound => f.write_str(
-                "the restore's mover is gone and Lustre accepts this restore from no other mover; \
-                     it is being failed at the MDT and resubmitted",
+                "the mover that began this restore is gone, and Lustre lets no other mover finish it; \
+                     the daemon fails it at the MDT and submits a new restore",
             ),
             Reason::Limit { name, running, until } => {
                 write!(f, "the limit `{name}` is reached ({running} running)")?;

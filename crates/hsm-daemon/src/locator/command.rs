@@ -21,7 +21,7 @@ pub fn run(argv: &[String], input: String, timeout: Duration) -> io::Result<(Str
     if !status.is_some_and(|status| status.success()) {
         // Output that the program printed before it failed is still used.
         let status = status.map_or("killed".to_owned(), |status| status.to_string());
-        tracing::warn!(program, status, "the locator failed");
+        tracing::warn!(program, status, "the tape locator failed");
     }
     Ok((text, status.and_then(|status| status.code())))
 }

@@ -46,7 +46,7 @@ impl Locator {
         mount: Option<CurrentMount>,
         on_result: impl Fn(Found) + Send + Sync + 'static,
     ) -> io::Result<Self> {
-        tracing::info!(means = ?settings.means, "using a locator to select movers for restores");
+        tracing::info!(means = ?settings.means, "using a tape locator to select movers for restores");
         let sizes = PoolConfig {
             name: "locator",
             threads: settings.threads,
@@ -75,7 +75,8 @@ struct LocationResolver {
 impl Resolver for LocationResolver {
     type Question = Sought;
     type Answer = Located;
-    const TIMEOUT_MESSAGE: &'static str = "the locator is not responding; treating these lookups as failed";
+    const TIMEOUT_MESSAGE: &'static str =
+        "the tape locator is not responding; the locations of these restores are treated as unknown";
 
     fn key(sought: &Sought) -> RequestKey {
         sought.key
@@ -117,18 +118,21 @@ impl Resolver for LocationResolver {
                     let examples = bad[..bad.len().min(MAX_LOGGED_EXAMPLES)].join("; ");
                     tracing::warn!(
                         lines = bad.len(),
-                        "cannot parse some responses of the locator: {examples}"
+                        "cannot parse some responses of the tape locator: {examples}"
                     );
                 }
                 let missing =
                     questions.iter().filter(|question| !answers.contains_key(&question.fid)).count();
                 if missing > 0 {
-                    tracing::warn!(requests = missing, "the locator returned no location for some requests");
+                    tracing::warn!(
+                        requests = missing,
+                        "the tape locator returned no location for some requests"
+                    );
                 }
                 answers
             }
             Err(error) => {
-                tracing::warn!(requests = batch.len(), "the locator failed: {error}");
+                tracing::warn!(requests = batch.len(), "the tape locator failed: {error}");
                 Answers::new()
             }
         }

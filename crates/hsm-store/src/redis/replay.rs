@@ -131,7 +131,10 @@ impl RedisStore {
                     return Ok(Earlier::Refused(Refused { about, numbers, plan, reason: error.to_string() }));
                 }
                 Err(error) => {
-                    return Err(self.error("cannot replay the buffered changes of a previous run", error));
+                    return Err(self.error(
+                        "cannot send redis the queue changes that the previous run kept in local spill files",
+                        error,
+                    ));
                 }
             }
         }

@@ -88,7 +88,7 @@ fn check_relations(components: &[Component]) -> Result<(), String> {
     let mut indexes = HashMap::new();
     for (index, component) in components.iter().enumerate() {
         if indexes.insert(component.id.as_str(), index).is_some() {
-            return Err(format!("two components have the id {}", component.id));
+            return Err(format!("two storage components have the id {}", component.id));
         }
     }
     let mut dependents = vec![Vec::new(); components.len()];
@@ -140,7 +140,7 @@ mod tests {
             (json!([disk(json!({"problem": "x".repeat(2001)}))]), "longer than 2000 bytes"),
             (json!([disk(json!({"attributes": {"ports": [1]}}))]), "the attribute ports must be a string"),
             (json!([disk(json!({"wwid": "ZA123"}))]), "component 1 (d): the wwid ZA123 is not"),
-            (json!([disk(json!({})), disk(json!({}))]), "two components have the id d"),
+            (json!([disk(json!({})), disk(json!({}))]), "two storage components have the id d"),
             (json!([on("a", "sda")]), "a depends on sda, which is not listed"),
             (json!([on("a", "a")]), "the dependencies of component a contain a cycle"),
             (

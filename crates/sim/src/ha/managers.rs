@@ -66,7 +66,8 @@ pub(super) struct Process {
     /// The time since which the process is paused by SIGSTOP.
     stopped: Option<u64>,
     inbox: Vec<ManagerInput>,
-    /// A sync that completed while the process was paused: the file length and the commit number.
+    /// An `fsync` of the journal that completed while the process was paused, to be delivered when it
+    /// resumes: the synced length of the journal, and the number of the last commit in it.
     synced: Option<(usize, u64)>,
     wake: Option<u64>,
     links: BTreeMap<LinkId, u64>,

@@ -107,7 +107,7 @@ pub(super) struct World {
     pub forgotten: BTreeSet<(u32, u64)>,
     /// Requests that the daemon cannot or need not resubmit.
     pub excused_requests: BTreeSet<RequestKey>,
-    /// Requests whose completion the MDT rejected and whose mover could not report that.
+    /// Requests whose completion the MDT rejected and whose mover could not tell the daemon so.
     pub unreported_refusals: BTreeSet<RequestKey>,
     pub faults_over: bool,
     pub rng: Rng,

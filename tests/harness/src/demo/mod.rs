@@ -7,7 +7,7 @@ mod users;
 use std::process::{Command, ExitCode};
 
 pub use progress::Step;
-pub use shell::{Shell, end_with_everything, is_ending};
+pub use shell::{Shell, install_cleanup_handlers, is_ending};
 pub use users::{PROJECTS, Users};
 
 /// Parses the command line of the demo behind `tests/SCRIPT`. Calls `open` for `--shell`, and otherwise
@@ -33,7 +33,7 @@ pub fn run(script: &str, details: &str, scripted: fn(bool) -> ExitCode, open: fn
             return ExitCode::from(2);
         }
     };
-    shell::end_with_everything().expect("cannot install the signal handlers");
+    shell::install_cleanup_handlers().expect("cannot install the signal handlers");
     verbose.map_or_else(open, scripted)
 }
 

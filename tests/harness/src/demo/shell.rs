@@ -105,7 +105,7 @@ impl Shell {
 
 /// Installs handlers so that Ctrl-C, a closed terminal or SIGTERM kills the demo's processes, removes its
 /// files and exits.
-pub fn end_with_everything() -> io::Result<()> {
+pub fn install_cleanup_handlers() -> io::Result<()> {
     /// Time for a shell to restore the terminal, and for this process to receive a signal that its children
     /// have already received.
     const GRACE_PERIOD: Duration = Duration::from_millis(300);

@@ -104,7 +104,7 @@ impl Engine {
         found
     }
 
-    /// Gathers the proofs that a start would need, without fencing any host.
+    /// Gathers the proofs that a resource is inactive on every host, as for a start, but fences no host.
     fn prove_stopped(
         &mut self,
         context: &JobContext,

@@ -25,7 +25,7 @@ pub(super) struct MockHost {
     pub(super) boot: u64,
     /// Counts the restarts of the agent.
     pub(super) run: u64,
-    /// The manager and manager process from the latest `Hello`.
+    /// The sender of the latest `Hello`: the id of the manager, and the id of its current process.
     last_hello: Option<(ManagerId, ManagerRun)>,
     pub(super) sealed: Epoch,
     pub(super) sealed_by: Option<ManagerRun>,

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use harness::demo::{Shell, end_with_everything};
+use harness::demo::{Shell, install_cleanup_handlers};
 use harness::ha::{Cluster, Fencing, Shape};
 use harness::{Programs, write_program};
 
@@ -46,7 +46,7 @@ pub fn open() -> ExitCode {
 
 /// Like [`open`], with two servers that have only blank disks.
 pub fn open_with_disks() -> ExitCode {
-    end_with_everything().expect("cannot install the signal handlers");
+    install_cleanup_handlers().expect("cannot install the signal handlers");
     println!("Starting ...");
     let mut shape = Shape::hosts(0).set("detection_time", "3s").set("agent_grace", "1s");
     let hosts = ["server1", "server2"];
