@@ -1,4 +1,4 @@
-//! `docs/reference/c-differences.md` names a test for every difference from the C version; each of them must exist.
+//! Checks that `docs/reference/c-differences.md` names an existing test for every difference from the C version.
 
 use std::fs;
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::path::Path;
 fn every_difference_names_tests_that_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let text = fs::read_to_string(root.join("docs/reference/c-differences.md"))
-        .expect("the table of differences is there");
+        .expect("cannot read docs/reference/c-differences.md");
     let mut rows = 0;
     for (number, line) in text.lines().enumerate() {
         if !line.starts_with('|') || line.starts_with("|--") || line.starts_with("| C ") {
@@ -18,8 +18,9 @@ fn every_difference_names_tests_that_exist() {
         let references: Vec<&str> = cell.split('`').skip(1).step_by(2).collect();
         assert!(!references.is_empty(), "line {} names no test: {line}", number + 1);
         for reference in references {
-            let (file, test) =
-                reference.split_once("::").unwrap_or_else(|| panic!("not a test: {reference}"));
+            let (file, test) = reference
+                .split_once("::")
+                .unwrap_or_else(|| panic!("`{reference}` does not have the form FILE::TEST"));
             let source = fs::read_to_string(root.join(file))
                 .unwrap_or_else(|error| panic!("line {}: {file}: {error}", number + 1));
             let name = test.rsplit("::").next().unwrap_or(test);
@@ -29,5 +30,5 @@ fn every_difference_names_tests_that_exist() {
             assert!(declared, "line {}: {file} has no test {name}", number + 1);
         }
     }
-    assert!(rows > 40, "only {rows} rows were recognised");
+    assert!(rows > 40, "found only {rows} table rows");
 }

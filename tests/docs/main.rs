@@ -1,16 +1,17 @@
-//! The documentation is true: links lead somewhere, commands are those of our programs, what can be typed here is typed, and
-//! what a page shows is what is printed.
+//! Checks the manual against the programs: links resolve, commands parse, and sample output is current.
 //!
-//! A block that opens with "```sh ci" is typed (`typed`), any other `sh` is only read (`commands`). A block without a word
-//! behind its fence that follows a typed one is what that prints, compared by `shown`.
+//! [`executed`] runs the code blocks marked `sh ci`. If such a block is directly followed by a block without a
+//! language tag, the second block must match the output of the first, after both have been [`normalize`]d.
+//! [`commands`] parses the commands in the other blocks without running them.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod c_differences;
 mod commands;
+mod executed;
 mod links;
 mod manuals;
+mod messages;
+mod normalize;
 mod page;
 mod roff;
-mod shown;
-mod situations;
-mod typed;
+mod troubleshooting;
