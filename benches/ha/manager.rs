@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use coordinatool_tls::pki::authority::Request;
 use coordinatool_tls::pki::{Authority, Endpoint, Paths, Role, Trust};
-use harness::{Process, TestDirectory, patience, poll};
+use harness::{Process, TestDirectory, poll, wait_limit};
 
 use crate::fleet::{Fleet, name};
 use crate::machine::ProcessStats;
@@ -66,7 +66,7 @@ impl Manager {
         command.env("COORDINATOOL_FENCE_PATH", agents);
         let process = Process::spawn("manager", command, &directory.join("manager.log"));
         let mut manager = Self { process, socket };
-        let answers = poll(patience(), || {
+        let answers = poll(wait_limit(), || {
             assert!(manager.process.is_running(), "the manager exited: {}", manager.log());
             manager.get("/api/v1/ha/status").ok()
         });

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use harness::ha::Etcd;
-use harness::{TestDirectory, patience, poll};
+use harness::{TestDirectory, poll, wait_limit};
 
 use crate::black_hole::BlackHole;
 use crate::fleet::{Fleet, name};
@@ -134,7 +134,7 @@ fn run(scale: Scale<'_>) -> Result<(Run, Vec<String>), String> {
     let standby = scale.etcd.then(|| Manager::start(&second, &fleet, &settings, None));
     let wanted = agents * RESOURCES;
     let active = |many: usize| {
-        let found = poll(patience(), || (fleet.observed.active() == many).then(Instant::now));
+        let found = poll(wait_limit(), || (fleet.observed.active() == many).then(Instant::now));
         found.ok_or_else(|| {
             format!("only {} of {many} resources are running; {}", fleet.observed.active(), manager.log())
         })
@@ -171,10 +171,10 @@ fn lose(directory: &Path, fleet: &Fleet, hosts: Range<usize>, wanted: usize) -> 
         fs::write(directory.join("power").join(name(*host)), "off\n").map_err(|error| error.to_string())?;
         fleet.kill(*host);
     }
-    let gone = poll(patience(), || (fleet.observed.active() < wanted).then_some(()));
+    let gone = poll(wait_limit(), || (fleet.observed.active() < wanted).then_some(()));
     gone.ok_or("the resources of the killed hosts are still active")?;
     let mut black_hole = Vec::new();
-    let back = poll(patience(), || {
+    let back = poll(wait_limit(), || {
         // Once a host's fence device was queried, drop connection attempts instead of refusing them.
         let asked = fs::read_to_string(directory.join("fencing")).unwrap_or_default();
         let asked: BTreeSet<&str> = asked.lines().filter_map(|line| line.split(' ').next()).collect();

@@ -32,7 +32,7 @@ impl BaselineServer {
         let mut command = Core::Server.command(program);
         command.arg("--serve").arg(format!("{}:{request}:{answer}", address.port()));
         let process = Process::spawn("raw", command, &directory.join("raw.log"));
-        harness::poll(harness::patience(), || TcpStream::connect(address).ok())
+        harness::poll(harness::wait_limit(), || TcpStream::connect(address).ok())
             .expect("the baseline server is not listening");
         Self { _process: process, address, request, answer }
     }

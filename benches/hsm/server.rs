@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use harness::{Peer, Process, TestDirectory, Value, json, patience, poll};
+use harness::{Peer, Process, TestDirectory, Value, json, poll, wait_limit};
 use rustix::thread::{CpuSet, sched_getaffinity};
 
 use crate::machine::ProcessStats;
@@ -105,7 +105,7 @@ impl Redis {
         command.arg("--port").arg(port.to_string()).arg("--dir").arg(directory);
         let process = Process::spawn("redis-server", command, &directory.join("redis.log"));
         let redis = Self { _process: process, port };
-        poll(patience(), || TcpStream::connect(redis.address()).ok()).expect("redis is not listening");
+        poll(wait_limit(), || TcpStream::connect(redis.address()).ok()).expect("redis is not listening");
         redis
     }
 
@@ -189,7 +189,7 @@ impl Server {
     }
 
     fn wait_listening(&self) {
-        let connected = poll(patience(), || TcpStream::connect(self.address).ok());
+        let connected = poll(wait_limit(), || TcpStream::connect(self.address).ok());
         assert!(connected.is_some(), "the daemon is not listening; its log: {}", self.process.log());
     }
 

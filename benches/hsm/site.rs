@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use coordinatool_lustre::mount::Mount;
 use harness::ledger::Entry;
-use harness::{Ask, Lustre, Programs, TestDirectory, patience, poll};
+use harness::{Ask, Lustre, Programs, TestDirectory, poll, wait_limit};
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::HP_FLAG_COMPLETED;
 use lustreapi_sys::ioctl::HSM_PROGRESS;
@@ -74,7 +74,7 @@ impl Site {
 
     /// Waits until `count` copytools are registered with every MDT.
     pub fn wait_agents(&self, count: usize) {
-        let there = poll(patience(), || (self.lustre.agents() == count * self.mdts).then_some(()));
+        let there = poll(wait_limit(), || (self.lustre.agents() == count * self.mdts).then_some(()));
         assert!(
             there.is_some(),
             "found {} copytool registrations; expected {count} per MDT",
@@ -118,7 +118,7 @@ impl Site {
     /// Fails if that state is not reached in time.
     pub fn check(&self, count: usize, ended: bool) -> Result<(), String> {
         let right = |entry: &Entry| entry.deliveries == 1 && entry.has_ended() == ended && entry.errno() == 0;
-        poll(patience(), || {
+        poll(wait_limit(), || {
             let ledger = self.lustre.ledger();
             (ledger.len() == count && ledger.iter().all(right)).then_some(())
         })

@@ -7,7 +7,7 @@ use crate::ha_support::{
     Manager, Request, Response, RunResult, accepted, command, done, good, program, refused, run,
     run_at_terminal, running, start, terminal,
 };
-use harness::{Signal, patience, poll};
+use harness::{Signal, poll, wait_limit};
 use serde_json::{Value, json};
 
 /// Returns a manager that accepts every command and completes it immediately.
@@ -194,7 +194,7 @@ fn an_interrupted_command_continues_on_the_manager() {
         _ => Response::Nothing,
     });
     let child = start(manager.ha_command(&["fence", "oss1"]));
-    poll(patience(), || (manager.requests().len() >= 3).then_some(()))
+    poll(wait_limit(), || (manager.requests().len() >= 3).then_some(()))
         .expect("the client should poll the command");
     rustix::process::kill_process(rustix::process::Pid::from_child(&child), Signal::INT).unwrap();
     let ran: RunResult = child.wait_with_output().unwrap().into();
@@ -273,7 +273,7 @@ fn a_question_stays_out_of_the_json_and_ctrl_c_ends_it() {
     let mut printed = vec![0; wanted.len()];
     child.stderr.as_mut().unwrap().read_exact(&mut printed).unwrap();
     rustix::process::kill_process(rustix::process::Pid::from_child(&child), Signal::INT).unwrap();
-    let ended = poll(patience(), || child.try_wait().unwrap()).expect("the client should exit");
+    let ended = poll(wait_limit(), || child.try_wait().unwrap()).expect("the client should exit");
     assert_eq!((ended.signal(), &*printed), (Some(Signal::INT.as_raw()), wanted.as_bytes()));
     assert_eq!(child.wait_with_output().unwrap().stdout, b"");
 }
@@ -375,7 +375,8 @@ fn events_are_listed_and_followed() {
     assert_eq!(manager.requests()[0].path, "/api/v1/ha/events?object=ost1&limit=5");
     let mut child = start(manager.ha_command(&["events", "--follow", "--json", "--object", "ost1"]));
     // After five requests, the stream has ended twice and the client has reconnected.
-    poll(patience(), || (manager.requests().len() >= 5).then_some(())).expect("the client should reconnect");
+    poll(wait_limit(), || (manager.requests().len() >= 5).then_some(()))
+        .expect("the client should reconnect");
     child.kill().unwrap();
     let ran: RunResult = child.wait_with_output().unwrap().into();
     let times: Vec<Value> = ran

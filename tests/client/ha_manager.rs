@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use crate::ha_support::{RunResult, program, run};
-use harness::{Process, patience, poll};
+use harness::{Process, poll, wait_limit};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -53,7 +53,7 @@ impl Live {
     }
 
     fn wait(&self) {
-        poll(patience(), || (self.ha(&["status"]).code == Some(0)).then_some(()))
+        poll(wait_limit(), || (self.ha(&["status"]).code == Some(0)).then_some(()))
             .expect("the manager should respond");
     }
 
@@ -181,12 +181,12 @@ fn a_manager_may_restart() {
     let follow = Process::spawn("follow", command, &live.path("followed"));
     let file = live.path("followed");
     let followed = || std::fs::read_to_string(&file).unwrap_or_default();
-    poll(patience(), || followed().contains("epoch 1").then_some(())).expect("past events should be shown");
+    poll(wait_limit(), || followed().contains("epoch 1").then_some(())).expect("past events should be shown");
     live.manager.signal(harness::Signal::KILL);
-    poll(patience(), || followed().contains("lost the connection to the HA manager").then_some(()))
+    poll(wait_limit(), || followed().contains("lost the connection to the HA manager").then_some(()))
         .expect("the lost connection should be reported");
     let again = Live::spawn(&live.directory);
-    poll(patience(), || followed().contains("epoch 2").then_some(())).expect("new events should be shown");
+    poll(wait_limit(), || followed().contains("epoch 2").then_some(())).expect("new events should be shown");
     assert_eq!(followed().matches("epoch 1").count(), 1, "{}", followed());
     drop((follow, again));
 }

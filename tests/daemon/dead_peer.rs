@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::process::Command;
 
 use harness::standalone::{EHLO, Setup, item, item_of, oids};
-use harness::{Peer, patience, poll};
+use harness::{Peer, poll, wait_limit};
 use socket2::{Domain, Socket, Type};
 
 const IN_NAMESPACE_VARIABLE: &str = "TEST_IN_OWN_NETWORK";
@@ -109,7 +109,7 @@ fn unreachable_hosts_do_not_affect_other_clients() {
     assert_eq!(honest.work(r#", "max_archive": 5"#)["hsm_action_list"]["list"].as_array().unwrap().len(), 5);
     // One of the movers reconnects from another address. Under load, the probe of its old connection can end
     // before the kernel gives up. The mover then retries, as real movers do.
-    let back = poll(patience(), || {
+    let back = poll(wait_limit(), || {
         let mut peer = daemon.peer();
         (peer.ask_text(r#"{"command": "ehlo", "id": "m1", "archive_ids": [3]}"#) == EHLO).then_some(peer)
     });

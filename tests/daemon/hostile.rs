@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use harness::Peer;
-use harness::standalone::{Daemon, EHLO, PATIENCE, Setup, item, oids};
+use harness::standalone::{Daemon, EHLO, Setup, WAIT_LIMIT, item, oids};
 use rustix::process::Signal;
 
 const STATUS: &str = r#"{"command": "status"}"#;
@@ -233,7 +233,7 @@ fn the_number_of_connections_can_be_limited() {
     daemon.wait_for_log("refused: the limit of 2 connections is reached");
     drop(second);
     // Retry, as a mover would.
-    let end = std::time::Instant::now() + PATIENCE;
+    let end = std::time::Instant::now() + WAIT_LIMIT;
     loop {
         let mut again = daemon.peer();
         if again.stream.write_all(STATUS.as_bytes()).is_ok() && again.recv().is_some() {

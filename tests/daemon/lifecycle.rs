@@ -131,7 +131,7 @@ fn full_disk_rejects_queue_with_enospc_until_space_is_free() {
     let unlimited = Rlimit { current: None, maximum: None };
     prlimit(Some(daemon.pid()), Resource::Fsize, unlimited).unwrap();
     daemon.wait_for_log("writes succeed again");
-    let end = std::time::Instant::now() + harness::standalone::PATIENCE;
+    let end = std::time::Instant::now() + harness::standalone::WAIT_LIMIT;
     while peer.queue(&[item(20, 200_001, 200_001, "")]) != ENQUEUED_1 {
         assert!(std::time::Instant::now() < end);
     }
@@ -185,7 +185,7 @@ fn reporting_files_are_written() {
     mover.end(1, 1, 0);
     let fid = "[0x200000401:0x1:0x0]";
     let want = format!("new {fid}\nsent {fid} m0\ndone {fid} 0\n");
-    let end = std::time::Instant::now() + harness::standalone::PATIENCE;
+    let end = std::time::Instant::now() + harness::standalone::WAIT_LIMIT;
     loop {
         let got = std::fs::read_to_string(reports.join("job1")).unwrap_or_default();
         if got == want {
@@ -202,7 +202,7 @@ fn systemd_is_notified() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("notify");
     let socket = std::os::unix::net::UnixDatagram::bind(&path).unwrap();
-    socket.set_read_timeout(Some(harness::standalone::PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(harness::standalone::WAIT_LIMIT)).unwrap();
     let next = || {
         let mut buffer = [0; 4096];
         let len = socket.recv(&mut buffer).unwrap();

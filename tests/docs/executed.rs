@@ -13,7 +13,7 @@ use std::process::Command;
 use harness::ha::{Cluster, Fencing, GroupShape, Shape};
 use harness::{
     Daemon, MoverSettings, Process, Programs, Settings, TEST_VARIABLE, TestDirectory, Testbed,
-    kill_processes_of, patience,
+    kill_processes_of, wait_limit,
 };
 
 use super::normalize::normalize;
@@ -111,7 +111,7 @@ impl Sandbox {
         shell.env("PATH", format!("{}:{path}", self.directory.join("bin").display()));
         shell.env("TMPDIR", &self.directory).env(TEST_VARIABLE, &self.directory).envs(&self.variables);
         let mut shell = Process::spawn("bash", shell, &self.directory.join("log"));
-        let exit_status = shell.wait(patience());
+        let exit_status = shell.wait(wait_limit());
         shell.kill();
         let read = |path: &Path| String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
         if !exit_status.is_some_and(|status| status.success()) {

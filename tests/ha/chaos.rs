@@ -177,7 +177,7 @@ fn run_chaos(seed: u64, time: Duration) {
             })
         })
     };
-    let deadline = Instant::now() + harness::patience();
+    let deadline = Instant::now() + harness::wait_limit();
     while !placed(&cluster) {
         if Instant::now() > deadline {
             cluster.fail("timed out waiting until all groups run");

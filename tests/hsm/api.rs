@@ -8,7 +8,7 @@ use std::os::unix::net::UnixStream;
 
 use harness::Peer;
 use harness::ha::http::{Answer, ask, ask_on};
-use harness::standalone::{Daemon, PATIENCE, Setup, item, item_of, oids};
+use harness::standalone::{Daemon, Setup, WAIT_LIMIT, item, item_of, oids};
 use serde_json::{Value, json};
 
 fn socket(daemon: &Daemon) -> std::path::PathBuf {
@@ -317,7 +317,7 @@ fn misbehaving_api_clients_do_not_delay_movers() {
     }
     for stream in &mut many {
         let mut text = String::new();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
         stream.read_to_string(&mut text).unwrap();
         assert!(text.starts_with("HTTP/1.1 200"), "{text}");
     }

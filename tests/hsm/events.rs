@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
 
 use harness::ha::http::ask;
-use harness::standalone::{Daemon, PATIENCE, Setup, item, oids};
+use harness::standalone::{Daemon, Setup, WAIT_LIMIT, item, oids};
 use serde_json::{Value, json};
 
 /// A connection that is subscribed to the event stream.
@@ -14,7 +14,7 @@ impl Subscriber {
     /// Subscribes, and returns once the daemon has accepted the subscription.
     fn new(daemon: &Daemon, query: &str) -> Self {
         let mut stream = UnixStream::connect(daemon.dir().join("hsm.sock")).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
         write!(stream, "GET /api/v1/hsm/events{query} HTTP/1.1\r\nhost: x\r\n\r\n").unwrap();
         let mut follower = Self(BufReader::new(stream));
         let mut line = String::new();
@@ -136,7 +136,7 @@ fn number_of_subscribers_is_limited() {
     assert_eq!(ask(&socket, "GET", "/api/v1/hsm/status", "").unwrap().code, 200);
     drop(subscribers);
     // The slots become free once the daemon notices the disconnects.
-    let place = harness::poll(PATIENCE, || {
+    let place = harness::poll(WAIT_LIMIT, || {
         let mut stream = UnixStream::connect(&socket).unwrap();
         stream.write_all(b"GET /api/v1/hsm/events HTTP/1.1\r\nhost: x\r\n\r\n").unwrap();
         let mut line = String::new();

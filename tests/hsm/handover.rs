@@ -93,7 +93,7 @@ impl<'bed> ServiceManager<'bed> {
 
     /// Stops the daemon cleanly, as a restart does.
     fn stop(&mut self, mut process: Process) {
-        let status = process.terminate(harness::patience());
+        let status = process.terminate(harness::wait_limit());
         assert!(
             status.success(),
             "the daemon must stop cleanly, but exited with {status}: {}",

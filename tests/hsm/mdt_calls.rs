@@ -16,7 +16,7 @@ use coordinatool_lustre::link::{CurrentMount, FromLustre, Tell};
 use coordinatool_lustre::list;
 use coordinatool_lustre::mount::Mount;
 use harness::ledger::Status;
-use harness::{Control, FSNAME, FileSet, Programs, RELEASED, Request, TestDirectory, Testbed, patience};
+use harness::{Control, FSNAME, FileSet, Programs, RELEASED, Request, TestDirectory, Testbed, wait_limit};
 use lustreapi_sys::Fid;
 
 const PRELOADED_VARIABLE: &str = "COORDINATOOL_TEST_PRELOADED";
@@ -60,7 +60,7 @@ impl LustreSide {
     }
 
     fn take(&mut self) {
-        match self.messages.recv_timeout(patience()).expect("a message arrives from Lustre") {
+        match self.messages.recv_timeout(wait_limit()).expect("a message arrives from Lustre") {
             FromLustre::List(bytes) => self.items.extend(list::read(&bytes, FSNAME)),
             other => self.answers.push(other),
         }

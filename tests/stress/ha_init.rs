@@ -24,7 +24,7 @@ fn out(cluster: &Cluster) -> String {
 }
 
 fn wait_out(cluster: &Cluster, expected: &str) {
-    harness::poll(harness::patience(), || (out(cluster).len() >= expected.len()).then_some(()));
+    harness::poll(harness::wait_limit(), || (out(cluster).len() >= expected.len()).then_some(()));
     assert_eq!(out(cluster), expected);
     fs::remove_file(cluster.directory().join("out")).unwrap();
 }

@@ -188,7 +188,10 @@ impl Runner {
         }
         match answer.filter(|_| outcome.succeeded()).map(Answer::read) {
             Some(Ok(answer)) => (outcome, answer),
-            Some(Err(error)) => (Outcome::Exited(1), format!("cannot read the result of the query: {error}")),
+            Some(Err(error)) => (
+                Outcome::Exited(1),
+                format!("cannot read the result of a query that the manager sent to this host: {error}"),
+            ),
             None => (outcome, ocf::exit_reason(&stderr)),
         }
     }

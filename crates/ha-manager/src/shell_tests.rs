@@ -95,7 +95,7 @@ async fn effects_delayed_by_a_slow_store_are_dropped() {
                 effects: vec![connect(number), call(number, 60), order(number)],
             });
         }
-        assert!(shell.status().alerts.iter().any(|alert| alert.text.contains("the disk has not answered")));
+        assert!(shell.status().alerts.iter().any(|alert| alert.text.contains("the write has been pending")));
         shell.handle_report(Report::Durable(2));
         let mut answers = BTreeMap::new();
         while answers.len() < 2 {

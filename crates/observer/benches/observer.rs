@@ -16,7 +16,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use harness::{Process, TestDirectory, patience, poll, write_program};
+use harness::{Process, TestDirectory, poll, wait_limit, write_program};
 
 const OSTS: usize = 32;
 
@@ -79,7 +79,7 @@ impl Server {
     }
 
     fn get(&self) -> String {
-        let mut stream = poll(patience(), || TcpStream::connect(("127.0.0.1", self.1)).ok()).unwrap();
+        let mut stream = poll(wait_limit(), || TcpStream::connect(("127.0.0.1", self.1)).ok()).unwrap();
         stream.write_all(b"GET /metrics?jobstats=true HTTP/1.0\r\n\r\n").unwrap();
         io::read_to_string(stream).unwrap()
     }

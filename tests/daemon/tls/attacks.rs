@@ -8,7 +8,7 @@ use coordinatool_cli::stream::Stream;
 use coordinatool_tls::mover::Credentials;
 use coordinatool_tls::pki::Role;
 use coordinatool_tls::pki::authority::Request;
-use harness::standalone::{Daemon, PATIENCE, item};
+use harness::standalone::{Daemon, WAIT_LIMIT, item};
 
 use super::site::{DAY, Peer, Site, foreign, status, tls_port, without_role};
 
@@ -24,7 +24,7 @@ fn memory(daemon: &Daemon) -> u64 {
 /// Sends raw bytes to `port` and returns everything that the daemon sends until it closes the connection.
 fn raw(port: u16, bytes: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
     // The daemon may already have closed the connection.
     let _ = stream.write_all(bytes);
     let mut answer = Vec::new();
@@ -191,7 +191,7 @@ fn silent_tls_peer_is_disconnected() {
     let mut silent = Peer::connect(port, &site.key("psk")).unwrap();
     assert_eq!(silent.receive().unwrap_err(), "closed");
     let hello = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    hello.set_read_timeout(Some(PATIENCE)).unwrap();
+    hello.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
     assert_eq!((&hello).read(&mut [0; 64]).unwrap(), 0);
     daemon.wait_for_log("refused: the handshake did not finish within 300ms");
 }

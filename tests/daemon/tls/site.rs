@@ -11,7 +11,7 @@ use coordinatool_hsm_protocol::wire::{Decoder, Limits};
 use coordinatool_tls::mover::{Credentials, psk, server_name};
 use coordinatool_tls::pki::authority::Request;
 use coordinatool_tls::pki::{Authority, Paths, Role};
-use harness::standalone::{Daemon, PATIENCE, Setup};
+use harness::standalone::{Daemon, Setup, WAIT_LIMIT};
 use serde_json::Value;
 
 pub const DAY: Duration = Duration::from_secs(86_400);
@@ -90,7 +90,7 @@ impl Peer {
         let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
         stream.set_nodelay(true).unwrap();
         let name = server_name("127.0.0.1").unwrap();
-        let stream = Stream::tls(stream, config, name, PATIENCE)
+        let stream = Stream::tls(stream, config, name, WAIT_LIMIT)
             .map_err(|error| distrust(&error).unwrap_or_else(|| format!("not a TLS error: {error}")))?;
         Ok(Self { stream, decoder: Decoder::new(Limits::default()) })
     }

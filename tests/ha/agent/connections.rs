@@ -8,12 +8,12 @@ use std::time::Duration;
 use coordinatool_ha_model::protocol::Action;
 use coordinatool_tls::pki::authority::Request;
 use coordinatool_tls::pki::{Authority, Role};
-use harness::{Programs, TestDirectory, patience, poll};
+use harness::{Programs, TestDirectory, poll, wait_limit};
 
 use super::support::{Agent, DONE, host};
 
 fn is_closed(stream: &mut TcpStream) -> bool {
-    stream.set_read_timeout(Some(patience())).unwrap();
+    stream.set_read_timeout(Some(wait_limit())).unwrap();
     let mut bytes = [0; 64];
     loop {
         match stream.read(&mut bytes) {
@@ -51,7 +51,7 @@ fn silent_connections_are_limited() {
     assert_eq!(manager.execute("a", Action::Probe, "exit 0").outcome, DONE);
     drop(held);
     // New connections are accepted again.
-    poll(patience(), || {
+    poll(wait_limit(), || {
         let mut stream = agent.connect();
         stream.set_read_timeout(Some(Duration::from_millis(50))).unwrap();
         let mut bytes = [0; 1];
@@ -118,7 +118,7 @@ fn with_tls_a_peer_without_a_certificate_is_refused() {
     stream.write_all(&(hello.len() as u32).to_be_bytes()).unwrap();
     stream.write_all(hello.as_bytes()).unwrap();
     assert!(is_closed(&mut stream));
-    poll(patience(), || agent.process.log().contains("refused").then_some(())).unwrap();
+    poll(wait_limit(), || agent.process.log().contains("refused").then_some(())).unwrap();
 }
 
 #[test]

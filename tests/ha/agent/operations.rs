@@ -7,7 +7,7 @@ use std::process::Command;
 
 use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{Action, FromAgent, Refusal, ToAgent};
-use harness::{patience, poll};
+use harness::{poll, wait_limit};
 
 use super::support::{Agent, DONE, id};
 
@@ -121,7 +121,7 @@ fn an_abandoned_operation_is_killed() {
     let agent = Agent::start("abandon");
     let mut manager = agent.manager(1);
     let order = manager.order("a", Action::Start, &format!("touch {}; sleep 1000", agent.file("begun")));
-    poll(patience(), || fs::metadata(agent.file("begun")).ok()).unwrap();
+    poll(wait_limit(), || fs::metadata(agent.file("begun")).ok()).unwrap();
     manager.send(&ToAgent::Abandon { order });
     assert_ne!(manager.finished(order).outcome, DONE);
 }
@@ -141,7 +141,7 @@ fn children_that_left_their_session_are_found_and_killed() {
         manager.emptied(order);
         let pid = fs::read_to_string(&escaped).unwrap();
         let gone = || (!fs::exists(format!("/proc/{}/cwd", pid.trim())).unwrap()).then_some(());
-        assert_eq!(poll(patience(), gone), Some(()), "{options:?}");
+        assert_eq!(poll(wait_limit(), gone), Some(()), "{options:?}");
     }
 }
 
@@ -162,7 +162,7 @@ fn a_process_that_was_moved_out_of_its_cgroup_keeps_the_operation_unfinished() {
             );
             let order = manager.order("a", Action::Start, &say);
             let pids =
-                poll(patience(), || fs::read_to_string(&child).ok().filter(|text| text.ends_with('\n')))
+                poll(wait_limit(), || fs::read_to_string(&child).ok().filter(|text| text.ends_with('\n')))
                     .unwrap();
             // An agent without permission to create cgroups finds its processes by their environment anyway.
             if let Some(hierarchy) = agent.cgroup_hierarchy() {
@@ -183,7 +183,7 @@ fn a_process_that_was_moved_out_of_its_cgroup_keeps_the_operation_unfinished() {
             }
             let is_gone = |pid| !fs::exists(format!("/proc/{pid}/cwd")).unwrap();
             assert_eq!(
-                poll(patience(), || pids.split_whitespace().all(is_gone).then_some(())),
+                poll(wait_limit(), || pids.split_whitespace().all(is_gone).then_some(())),
                 Some(()),
                 "{options:?}"
             );
@@ -258,7 +258,7 @@ fn an_operation_that_is_abandoned_before_it_begins_never_begins() {
     fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
     let mut manager = agent.manager(1);
     let order = manager.order_of("test/Slow", "a", Action::Start, BTreeMap::new(), None);
-    assert!(poll(patience(), || fs::metadata(&asked).ok()).is_some());
+    assert!(poll(wait_limit(), || fs::metadata(&asked).ok()).is_some());
     manager.send(&ToAgent::Abandon { order });
     // Messages are processed in order, so the agent has received `Abandon` when this probe finishes.
     manager.execute("b", Action::Probe, "exit 0");

@@ -6,12 +6,12 @@ use std::process::Command;
 use coordinatool_ha_model::ids::OrderId;
 use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{Action, FromAgent};
-use harness::{Programs, TestDirectory, patience, poll};
+use harness::{Programs, TestDirectory, poll, wait_limit};
 
 use super::support::{Agent, DONE, Manager};
 
 fn wait_for_file(path: &str) {
-    assert!(poll(patience(), || fs::metadata(path).ok()).is_some(), "{path} was not created");
+    assert!(poll(wait_limit(), || fs::metadata(path).ok()).is_some(), "{path} was not created");
 }
 
 #[test]

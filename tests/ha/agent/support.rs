@@ -15,7 +15,7 @@ use coordinatool_ha_model::protocol::{
     Action, Finished, FromAgent, Hello, Operation, Order, ResourceSpec, Seal, ToAgent, Unfinished, VERSION,
     Welcome, frame,
 };
-use harness::{Process, Programs, TestDirectory, patience, poll};
+use harness::{Process, Programs, TestDirectory, poll, wait_limit};
 
 /// A resource agent that runs its parameter `say` as a shell command for each action. `$1` is the action.
 const SCRIPT: &str = r#"#!/bin/sh
@@ -74,7 +74,7 @@ impl Agent {
 
     pub fn connect(&self) -> TcpStream {
         let address = self.directory.join("address");
-        let found = poll(patience(), || fs::read_to_string(&address).ok());
+        let found = poll(wait_limit(), || fs::read_to_string(&address).ok());
         let address = found.unwrap_or_else(|| panic!("the agent is not listening: {}", self.process.log()));
         TcpStream::connect(address.trim()).unwrap()
     }
@@ -298,7 +298,7 @@ impl Manager {
 
     /// Waits for a message that `wanted` accepts, and keeps the other messages for later.
     pub fn wait<T>(&mut self, what: &str, mut wanted: impl FnMut(&FromAgent) -> Option<T>) -> T {
-        let deadline = Instant::now() + patience();
+        let deadline = Instant::now() + wait_limit();
         let mut checked = 0;
         loop {
             while checked < self.received.len() {
@@ -343,7 +343,7 @@ impl Manager {
 
     /// Waits for the agent to close the connection.
     pub fn closed(&mut self) {
-        let deadline = Instant::now() + patience();
+        let deadline = Instant::now() + wait_limit();
         while self.read(deadline).is_some() {}
     }
 }

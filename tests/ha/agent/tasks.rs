@@ -11,7 +11,7 @@ use coordinatool_ha_model::ids::OrderId;
 use coordinatool_ha_model::jobs::task::{Change, OfflineWork, Printed, Query, Secrets};
 use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{Action, Finished, Operation};
-use harness::{TestDirectory, patience, poll, write_program};
+use harness::{TestDirectory, poll, wait_limit, write_program};
 use serde::de::DeserializeOwned;
 
 use super::support::{Agent, DONE, Manager};
@@ -116,7 +116,7 @@ fn a_format_survives_an_agent_restart_and_runs_once() {
     server.write("mkfs.lustre.does", "echo begun; while [ ! -e go ]; do sleep 0.02; done; echo ended >&2\n");
     let order = server.order(Change::Format(wanted.clone()).operation("job", &Secrets::new()));
     let has_begun = |text: &String| text.ends_with("begun\n");
-    assert!(poll(patience(), || server.query(Query::Output(order)).ok().filter(has_begun)).is_some());
+    assert!(poll(wait_limit(), || server.query(Query::Output(order)).ok().filter(has_begun)).is_some());
     server.agent.restart();
     server.manager = server.agent.manager(2);
     assert_eq!(server.manager.unfinished[0].order, order);

@@ -1,7 +1,7 @@
 //! Manual fencing, the limit on automatic fencing, and cases in which fencing is not allowed.
 
 use harness::ha::{Cluster, Shape};
-use harness::{patience, poll};
+use harness::{poll, wait_limit};
 use serde_json::json;
 
 /// Starts a cluster with both groups on h0.
@@ -122,7 +122,7 @@ fn fencing() {
     let power = |cluster: &Cluster, action: &str| {
         // Retry while the manager is still unfencing a host that has just connected.
         let done =
-            poll(patience(), || match cluster.command_with("hosts/h1/power", &json!({"action": action})) {
+            poll(wait_limit(), || match cluster.command_with("hosts/h1/power", &json!({"action": action})) {
                 Err(busy) if busy.contains("already in progress") || busy.contains("or unfenced") => None,
                 done => Some(done),
             });

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use harness::ha::{Cluster, Shape};
-use harness::{Signal, patience, poll, skip};
+use harness::{Signal, poll, skip, wait_limit};
 use serde_json::json;
 
 use super::{NO_HOSTS, at_home, root_only, running, starts_and_stops};
@@ -226,7 +226,8 @@ fn the_state_is_lost() {
     cluster.kill_manager();
     fs::remove_dir_all(cluster.manager_state("manager")).unwrap();
     cluster.start_manager();
-    let takes_over = poll(patience(), || cluster.status().alerts.into_iter().find_map(|alert| alert.command));
+    let takes_over =
+        poll(wait_limit(), || cluster.status().alerts.into_iter().find_map(|alert| alert.command));
     assert_eq!(takes_over.as_deref(), Some("ctool ha takeover"));
     cluster.command("takeover").unwrap();
     cluster.wait_placed(&[("g0", "h0")]);
@@ -270,7 +271,7 @@ fn the_state_directory_is_full() {
         }
         let mut client =
             cluster.client_command(&["power", "status", "h0", "--reason", &reason]).spawn().unwrap();
-        let answered = poll(patience(), || {
+        let answered = poll(wait_limit(), || {
             let ended = client.try_wait().unwrap().map(|status| status.success());
             ended.or_else(|| full(&cluster).then_some(false))
         });

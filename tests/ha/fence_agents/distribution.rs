@@ -9,7 +9,7 @@ use coordinatool_ha_model::fencing::{
     DeviceAction, DeviceAnswer, Goal, Metadata, Unfencing, Verdict, same_machine,
 };
 use coordinatool_system::fence_path::AgentPath;
-use harness::{Process, Programs, TestDirectory, patience, poll};
+use harness::{Process, Programs, TestDirectory, poll, wait_limit};
 
 use super::support::*;
 
@@ -147,7 +147,7 @@ impl Bmc {
                 let sockets = fs::read_to_string("/proc/net/udp").unwrap();
                 sockets.contains(&format!(" 0100007F:{port:04X} ")).then_some(())
             };
-            if poll(patience(), || is_open().or_else(|| process.status().map(|_| ()))).is_some()
+            if poll(wait_limit(), || is_open().or_else(|| process.status().map(|_| ()))).is_some()
                 && process.is_running()
             {
                 return Self { directory, port, password, _process: process };
@@ -288,7 +288,7 @@ fn fence_powerman() {
             let output = Command::new("powerman").args(["-h", &target, "-Q", "h[0-3]"]).output().unwrap();
             String::from_utf8_lossy(&output.stdout).contains("h[0-3]").then_some(())
         };
-        if poll(patience(), || answers().or_else(|| process.status().map(|_| ()))).is_some()
+        if poll(wait_limit(), || answers().or_else(|| process.status().map(|_| ()))).is_some()
             && process.is_running()
         {
             started = Some((port.to_string(), process));

@@ -7,14 +7,14 @@ use std::time::Duration;
 use coordinatool_ha_manager::fence_agent::call;
 use coordinatool_ha_model::config::{FenceDevice, Parameter};
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, Goal, Verdict};
-use harness::{Process, Signal, TestDirectory, patience, poll};
+use harness::{Process, Signal, TestDirectory, poll, wait_limit};
 
 use super::support::*;
 
 /// Waits until a fence agent has written a file, and returns its content.
 fn written(directory: &TestDirectory, name: &str) -> String {
     let read = || fs::read_to_string(directory.join(name)).ok().filter(|text| text.ends_with('\n'));
-    poll(patience(), read).unwrap_or_else(|| panic!("{name} was not written")).trim().to_owned()
+    poll(wait_limit(), read).unwrap_or_else(|| panic!("{name} was not written")).trim().to_owned()
 }
 
 /// Waits until the process with this id has exited.
@@ -24,7 +24,7 @@ fn wait_until_gone(id: &str) {
         // A zombie counts as exited.
         (status.is_empty() || status.contains(") Z ")).then_some(())
     };
-    assert!(poll(patience(), gone).is_some(), "process {id} is still running");
+    assert!(poll(wait_limit(), gone).is_some(), "process {id} is still running");
 }
 
 #[test]

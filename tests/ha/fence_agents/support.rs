@@ -27,7 +27,7 @@ pub fn device(agent: &str, parameters: &[(&str, &str)]) -> FenceDevice {
         name: format!("{agent}(h1)"),
         agent: agent.to_owned(),
         parameters: parameters.iter().map(parameter).collect(),
-        timeout: harness::patience(),
+        timeout: harness::wait_limit(),
         delay: Duration::ZERO,
         attempts: 1,
     }

@@ -168,7 +168,7 @@ fn a_target_fails_over_only_to_its_service_nodes() {
             .contains("h0: the host is not a service node of home-OST0000")
             .then_some(())
     };
-    assert_eq!(harness::poll(harness::patience(), is_warned), Some(()), "{}", cluster.run_client("status"));
+    assert_eq!(harness::poll(harness::wait_limit(), is_warned), Some(()), "{}", cluster.run_client("status"));
     assert_output(
         &cluster,
         &format!("validate {}", file.display()),
@@ -183,5 +183,5 @@ fn a_target_fails_over_only_to_its_service_nodes() {
     );
     cluster.run_client("fence h2");
     let moved = || cluster.site().mounted().get("home-OST0000").cloned().filter(|host| host != "h2");
-    assert_eq!(harness::poll(harness::patience(), moved).as_deref(), Some("h1"));
+    assert_eq!(harness::poll(harness::wait_limit(), moved).as_deref(), Some("h1"));
 }

@@ -1,7 +1,7 @@
 //! Helpers for tests with two servers and a file system named `fs`.
 
 use harness::ha::{Cluster, Disk, Shape};
-use harness::{Value, json, patience, poll};
+use harness::{Value, json, poll, wait_limit};
 
 pub const ON_H0: &[&str] = &["h0", "h1"];
 pub const ON_H1: &[&str] = &["h1", "h0"];
@@ -54,7 +54,7 @@ pub fn jobs(cluster: &Cluster, command: u64) -> Value {
 /// Waits until the detail text of the job for `object` contains `words`.
 pub fn wait_job(cluster: &Cluster, command: u64, object: &str, words: &str) {
     let has_words = |job: &Value| job["object"] == object && job["detail"].as_str().unwrap().contains(words);
-    if poll(patience(), || jobs(cluster, command)["jobs"].as_array()?.iter().any(has_words).then_some(()))
+    if poll(wait_limit(), || jobs(cluster, command)["jobs"].as_array()?.iter().any(has_words).then_some(()))
         .is_none()
     {
         cluster.fail(&format!("the job for {object} never reported `{words}`: {:#}", jobs(cluster, command)));
@@ -64,7 +64,7 @@ pub fn wait_job(cluster: &Cluster, command: u64, object: &str, words: &str) {
 /// Waits for a command to finish, while simulating host shutdowns and boots. Returns the failure reason as
 /// the error.
 pub fn outcome(cluster: &mut Cluster, command: u64) -> Result<(), String> {
-    let ended = poll(patience(), || {
+    let ended = poll(wait_limit(), || {
         cluster.simulate_hosts();
         Some(jobs(cluster, command)["progress"].take()).filter(|progress| progress["state"] != "running")
     });

@@ -149,7 +149,7 @@ fn events_come_as_a_stream() {
     let cluster = Cluster::start(Shape::pair());
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
     let mut stream = UnixStream::connect(cluster.socket()).unwrap();
-    stream.set_read_timeout(Some(harness::patience())).unwrap();
+    stream.set_read_timeout(Some(harness::wait_limit())).unwrap();
     stream.write_all(b"GET /api/v1/ha/events/stream?object=g0 HTTP/1.1\r\nhost: x\r\n\r\n").unwrap();
     let mut lines = BufReader::new(stream).lines();
     let mut next = |wanted: &str| {

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use harness::ha::{Cluster, Shape};
-use harness::{Process, Programs, patience, poll};
+use harness::{Process, Programs, poll, wait_limit};
 
 fn daemon(cluster: &Cluster, arguments: &[&str]) -> Process {
     let mut command = Command::new(Programs::find().path("coordinatool"));
@@ -19,7 +19,7 @@ fn daemon(cluster: &Cluster, arguments: &[&str]) -> Process {
 }
 
 fn answers(cluster: &Cluster) -> bool {
-    poll(patience(), || cluster.try_status("manager")).is_some()
+    poll(wait_limit(), || cluster.try_status("manager")).is_some()
 }
 
 #[test]
@@ -45,11 +45,11 @@ fn the_daemon_keeps_the_ha_manager_running() {
     let first = children();
     assert_eq!(first.len(), 1, "{first:?}");
     Command::new("kill").args(["-9", &first[0]]).status().unwrap();
-    let again = poll(patience(), || Some(children()).filter(|now| now.len() == 1 && *now != first));
+    let again = poll(wait_limit(), || Some(children()).filter(|now| now.len() == 1 && *now != first));
     assert!(again.is_some(), "{}", process.log());
     assert!(answers(&cluster), "{}", process.log());
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
-    assert!(process.terminate(patience()).success(), "{}", process.log());
+    assert!(process.terminate(wait_limit()).success(), "{}", process.log());
     // Stopping the daemon does not stop any resource.
     assert!(cluster.is_active("g0", "h0") && cluster.is_active("g1", "h1"));
     assert_eq!(cluster.count("start", "g0", "h0"), 1);
@@ -62,5 +62,5 @@ fn without_a_mount_there_is_only_the_ha_role() {
     let mut process = daemon(&cluster, &[]);
     assert!(answers(&cluster), "{}", process.log());
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
-    assert!(process.terminate(patience()).success(), "{}", process.log());
+    assert!(process.terminate(wait_limit()).success(), "{}", process.log());
 }

@@ -4,11 +4,11 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 
 use harness::ha::{Cluster, Shape};
-use harness::{patience, poll};
+use harness::{poll, wait_limit};
 
 fn connect(cluster: &Cluster, request: &str) -> UnixStream {
     let mut stream = UnixStream::connect(cluster.socket()).unwrap();
-    stream.set_read_timeout(Some(patience())).unwrap();
+    stream.set_read_timeout(Some(wait_limit())).unwrap();
     stream.write_all(request.as_bytes()).unwrap();
     stream
 }
@@ -79,7 +79,7 @@ fn control_characters_in_reasons_are_removed() {
         let answer = cluster.ask(method, path, &body);
         assert!(matches!(answer.code, 200 | 202), "{}", answer.body);
     }
-    let found = poll(patience(), || {
+    let found = poll(wait_limit(), || {
         let events = cluster.events();
         let comments: Vec<String> = events.iter().filter_map(|event| event.comment.clone()).collect();
         let comments: Vec<String> =

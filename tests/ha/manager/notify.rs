@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::mpsc;
 
 use harness::ha::{Cluster, Shape};
-use harness::patience;
+use harness::wait_limit;
 use serde_json::Value;
 
 fn script(path: &Path, text: &str) {
@@ -90,7 +90,7 @@ fn a_failover_is_sent_by_mail_webhook_and_program_despite_a_hanging_notifier() {
     assert!(read(&pages).starts_with("storage\n{"), "{}", read(&pages));
     let mut last_body = String::new();
     while !last_body.contains("moved from h0") {
-        let (head, body) = posted.recv_timeout(patience()).expect("the webhook should be called");
+        let (head, body) = posted.recv_timeout(wait_limit()).expect("the webhook should be called");
         assert!(
             head.starts_with("POST /ha ") && head.contains("Authorization: Bearer s3cr3t-token"),
             "{head}"

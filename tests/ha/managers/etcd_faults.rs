@@ -38,7 +38,7 @@ fn an_old_snapshot_with_an_older_epoch_is_detected_by_the_agents() {
     let mut site = Site::pair().start();
     site.etcd.save();
     let epoch = site.cluster.status().epoch;
-    site.cluster.manager("m0").terminate(harness::patience());
+    site.cluster.manager("m0").terminate(harness::wait_limit());
     site.wait_epoch_after(epoch);
     site.wait_running();
     run_ok(&site.cluster, &["stop", "g0"]);

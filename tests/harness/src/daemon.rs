@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::peer::Peer;
 use crate::process::{Process, TEST_VARIABLE};
 use crate::testbed::Testbed;
-use crate::wait::patience;
+use crate::wait::wait_limit;
 
 /// Lines of the configuration file, in addition to the address and directories that the test bed sets. The
 /// daemon, movers and client share one file, as in the C version.
@@ -97,7 +97,7 @@ impl<'bed> Daemon<'bed> {
 
     /// Waits for the daemon to exit.
     pub fn wait_end(&mut self) -> ExitStatus {
-        match self.process.wait(patience()) {
+        match self.process.wait(wait_limit()) {
             Some(status) => status,
             None => self.bed.fail("the daemon did not exit"),
         }
@@ -105,7 +105,7 @@ impl<'bed> Daemon<'bed> {
 
     /// Stops the daemon with SIGTERM and asserts that it exits successfully.
     pub fn stop(&mut self) {
-        let status = self.process.terminate(patience());
+        let status = self.process.terminate(wait_limit());
         assert!(status.success(), "the daemon exited with {status} after SIGTERM");
     }
 

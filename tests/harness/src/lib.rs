@@ -46,4 +46,4 @@ pub use redis::{ASSIGNED, Backup, REQUESTS, Redis};
 pub use rustix::process::Signal;
 pub use serde_json::{Value, json};
 pub use testbed::{Testbed, TestbedSettings};
-pub use wait::{patience, poll};
+pub use wait::{poll, wait_limit};

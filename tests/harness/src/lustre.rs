@@ -15,7 +15,7 @@ use crate::files::Request;
 use crate::ledger::{Entry, Stray};
 use crate::process::{Process, TEST_VARIABLE};
 use crate::programs::Programs;
-use crate::wait::{patience, poll};
+use crate::wait::{poll, wait_limit};
 
 /// The name of the file system.
 pub const FSNAME: &str = "testfs0";
@@ -65,7 +65,7 @@ impl Lustre {
         command.args(arguments).env(TEST_VARIABLE, directory.path()).env("RUST_BACKTRACE", "1");
         let log = directory.join("logs/lustre-sim.log");
         let mut server = Process::spawn("lustre-sim", command, &log);
-        let client = poll(patience(), || {
+        let client = poll(wait_limit(), || {
             assert!(server.is_running(), "the embedded Lustre exited: {}", server.log());
             let client = Client::of(&root).ok()?;
             client.status().ok().map(|_| client)
@@ -256,7 +256,7 @@ pub struct Reader {
 impl Reader {
     /// Waits for the read and returns the data or the error.
     pub fn finish(self) -> Result<Vec<u8>, String> {
-        self.receiver.recv_timeout(patience()).unwrap_or_else(|_| Err("still blocked".to_owned()))
+        self.receiver.recv_timeout(wait_limit()).unwrap_or_else(|_| Err("still blocked".to_owned()))
     }
 
     /// Like [`Self::finish`], but returns text.

@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::journal::{Step, read_journal};
 use crate::process::{Process, TEST_VARIABLE, freeze, processes_of, processes_with};
 use crate::testbed::Testbed;
-use crate::wait::{patience, poll};
+use crate::wait::{poll, wait_limit};
 
 /// Options for starting a mover.
 #[derive(Debug, Clone)]
@@ -173,7 +173,7 @@ impl Mover<'_> {
 
     /// Waits for the mover to exit.
     pub fn wait_end(&mut self) -> ExitStatus {
-        match self.process.wait(patience()) {
+        match self.process.wait(wait_limit()) {
             Some(status) => status,
             None => self.bed.fail(&format!("mover {} did not exit", self.settings.id)),
         }
@@ -181,7 +181,7 @@ impl Mover<'_> {
 
     /// Stops the mover with SIGTERM, like `systemctl stop`.
     pub fn stop(&mut self) -> ExitStatus {
-        self.process.terminate(patience())
+        self.process.terminate(wait_limit())
     }
 
     /// Kills the mover's main process with SIGKILL.
@@ -206,7 +206,7 @@ impl Mover<'_> {
         }
         self.process.kill();
         // Orphaned children cannot be waited for here, so poll until they are gone.
-        poll(patience(), || self.processes().is_empty().then_some(()))
+        poll(wait_limit(), || self.processes().is_empty().then_some(()))
             .expect("killed processes did not exit");
     }
 

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use crate::process::{Process, TEST_VARIABLE};
 use crate::testbed::Testbed;
-use crate::wait::{patience, poll};
+use crate::wait::{poll, wait_limit};
 
 /// A network namespace that is connected to this machine by one link.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ impl FarNetwork {
         let mut holder = Process::spawn("namespace", command, log);
         let own = std::fs::read_link("/proc/self/ns/net").map_err(|error| error.to_string())?;
         let theirs = format!("/proc/{}/ns/net", holder.id());
-        poll(patience(), || {
+        poll(wait_limit(), || {
             let entered = std::fs::read_link(&theirs).is_ok_and(|link| link != own);
             (entered || !holder.is_running()).then_some(())
         });

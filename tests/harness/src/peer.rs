@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use crate::wait::patience;
+use crate::wait::wait_limit;
 
 /// One TCP connection to the daemon.
 #[derive(Debug)]
@@ -20,12 +20,12 @@ pub struct Peer {
 impl Peer {
     /// Connects to a listening daemon.
     pub fn connect(address: SocketAddr) -> std::io::Result<Self> {
-        TcpStream::connect_timeout(&address, patience()).map(Self::on)
+        TcpStream::connect_timeout(&address, wait_limit()).map(Self::on)
     }
 
     /// Wraps an established connection.
     pub fn on(stream: TcpStream) -> Self {
-        stream.set_read_timeout(Some(patience())).expect("cannot set the read timeout");
+        stream.set_read_timeout(Some(wait_limit())).expect("cannot set the read timeout");
         stream.set_nodelay(true).expect("cannot set TCP_NODELAY");
         Self { stream, received: Vec::new() }
     }
@@ -41,13 +41,13 @@ impl Peer {
     }
 
     /// Returns the next JSON object, or `None` after the timeout or if the connection is closed.
-    pub fn receive_within(&mut self, patience: Duration) -> Option<Value> {
-        serde_json::from_str(&self.next_text(patience).ok()?).ok()
+    pub fn receive_within(&mut self, wait_limit: Duration) -> Option<Value> {
+        serde_json::from_str(&self.next_text(wait_limit).ok()?).ok()
     }
 
     /// Returns the exact text of the next JSON object, or `None` if the connection is closed.
     pub fn recv(&mut self) -> Option<String> {
-        match self.next_text(patience()) {
+        match self.next_text(wait_limit()) {
             Ok(text) => Some(text),
             Err(ErrorKind::UnexpectedEof) => {
                 assert!(self.received.is_empty(), "the connection was closed in the middle of a reply");
@@ -58,8 +58,8 @@ impl Peer {
         }
     }
 
-    fn next_text(&mut self, patience: Duration) -> Result<String, ErrorKind> {
-        let deadline = Instant::now() + patience;
+    fn next_text(&mut self, wait_limit: Duration) -> Result<String, ErrorKind> {
+        let deadline = Instant::now() + wait_limit;
         let mut complete = true;
         loop {
             if complete && let Some(value) = self.take_received() {
@@ -97,7 +97,7 @@ impl Peer {
     /// # Panics
     /// If none arrives before the test timeout.
     pub fn receive(&mut self) -> Value {
-        match self.receive_within(patience()) {
+        match self.receive_within(wait_limit()) {
             Some(value) => value,
             None => {
                 panic!("no reply from the daemon; received: {:?}", String::from_utf8_lossy(&self.received))
@@ -166,7 +166,7 @@ impl Peer {
 
     /// Waits for the daemon to close the connection. Returns `false` on timeout.
     pub fn is_closed(&mut self) -> bool {
-        let deadline = Instant::now() + patience();
+        let deadline = Instant::now() + wait_limit();
         let mut buffer = [0; 4096];
         while Instant::now() < deadline {
             self.stream

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::wait::{patience, poll};
+use crate::wait::{poll, wait_limit};
 
 /// An environment variable that holds the test's directory. Every process of a test has it, so that even
 /// reparented processes can be found.
@@ -97,17 +97,17 @@ impl Process {
     }
 
     /// Waits for the process to exit. Returns `None` on timeout.
-    pub fn wait(&mut self, patience: Duration) -> Option<ExitStatus> {
-        poll(patience, || self.status())
+    pub fn wait(&mut self, wait_limit: Duration) -> Option<ExitStatus> {
+        poll(wait_limit, || self.status())
     }
 
     /// Sends SIGTERM and waits for the process to exit.
     ///
     /// # Panics
     /// If it does not exit in time.
-    pub fn terminate(&mut self, patience: Duration) -> ExitStatus {
+    pub fn terminate(&mut self, wait_limit: Duration) -> ExitStatus {
         self.signal(Signal::TERM);
-        match self.wait(patience) {
+        match self.wait(wait_limit) {
             Some(status) => status,
             None => panic!("{} did not exit after SIGTERM; see {}", self.name, self.log.display()),
         }
@@ -192,7 +192,8 @@ pub fn freeze(list: impl Fn() -> Vec<Pid>) {
             let _ = kill_process(pid, Signal::STOP);
         }
         for &pid in &new {
-            poll(patience(), || is_stopped(pid).then_some(())).expect("a process did not stop after SIGSTOP");
+            poll(wait_limit(), || is_stopped(pid).then_some(()))
+                .expect("a process did not stop after SIGSTOP");
         }
         stopped.extend(new);
     }
@@ -227,10 +228,11 @@ mod tests {
         let mut command = Command::new("setsid");
         command.args(["--fork", "sleep", "1000"]).env(TEST_VARIABLE, directory.path());
         let mut process = Process::spawn("setsid", command, &log);
-        assert!(process.wait(patience()).is_some_and(|status| status.success()));
-        let left = poll(patience(), || Some(processes_of(directory.path())).filter(|left| !left.is_empty()));
+        assert!(process.wait(wait_limit()).is_some_and(|status| status.success()));
+        let left =
+            poll(wait_limit(), || Some(processes_of(directory.path())).filter(|left| !left.is_empty()));
         assert_eq!(left.map(|left| left.len()), Some(1));
         kill_processes_of(directory.path());
-        assert_eq!(poll(patience(), || processes_of(directory.path()).is_empty().then_some(())), Some(()));
+        assert_eq!(poll(wait_limit(), || processes_of(directory.path()).is_empty().then_some(())), Some(()));
     }
 }

@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use crate::process::{Process, TEST_VARIABLE};
 use crate::resp::{self, Answer, FromAnswer};
 use crate::testbed::Testbed;
-use crate::wait::{patience, poll};
+use crate::wait::{poll, wait_limit};
 
 /// The hash in which the C version stores requests.
 pub const REQUESTS: &str = "coordinatool_requests";
@@ -167,8 +167,8 @@ impl<'bed> Redis<'bed> {
 
     /// Waits for the server to exit after a signal.
     pub fn wait_end(&mut self) {
-        assert!(self.process.wait(patience()).is_some(), "redis did not exit");
-        poll(patience(), || self.try_ask(&[b"PING"]).is_err().then_some(()))
+        assert!(self.process.wait(wait_limit()).is_some(), "redis did not exit");
+        poll(wait_limit(), || self.try_ask(&[b"PING"]).is_err().then_some(()))
             .expect("redis still accepts connections");
     }
 }

@@ -8,10 +8,10 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::{Peer, Process, Programs, TestDirectory, patience, poll};
+use crate::{Peer, Process, Programs, TestDirectory, poll, wait_limit};
 
 /// A timeout that is long enough for a busy machine. It only delays failing tests.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const WAIT_LIMIT: Duration = Duration::from_secs(60);
 
 /// A running daemon with its own directory.
 pub struct Daemon {
@@ -113,7 +113,7 @@ impl Daemon {
     /// Waits for a line of the log that contains `text`, and returns it.
     pub fn wait_for_log(&self, text: &str) -> String {
         let line =
-            poll(patience(), || self.log().lines().find(|line| line.contains(text)).map(str::to_owned));
+            poll(wait_limit(), || self.log().lines().find(|line| line.contains(text)).map(str::to_owned));
         line.unwrap_or_else(|| panic!("`{text}` did not appear in the log:\n{}", self.log()))
     }
 
@@ -160,7 +160,7 @@ impl Daemon {
 
     /// Waits for the daemon to exit.
     pub fn wait(&mut self) -> ExitStatus {
-        self.process.wait(patience()).unwrap_or_else(|| panic!("the daemon did not exit:\n{}", self.log()))
+        self.process.wait(wait_limit()).unwrap_or_else(|| panic!("the daemon did not exit:\n{}", self.log()))
     }
 
     /// Stops the daemon with a signal, and starts a new one in the same directory.
@@ -181,7 +181,7 @@ impl Daemon {
 
     /// Polls the status until `good` accepts it.
     pub fn wait_for_status(&self, what: &str, good: impl Fn(&Value) -> bool) -> Value {
-        let status = poll(patience(), || Some(self.status()).filter(&good));
+        let status = poll(wait_limit(), || Some(self.status()).filter(&good));
         status.unwrap_or_else(|| panic!("timed out waiting for: {what}\n{}\n{}", self.status(), self.log()))
     }
 }

@@ -16,7 +16,7 @@ use crate::lustre::Lustre;
 use crate::peer::Peer;
 use crate::process::{TEST_VARIABLE, kill_processes_of, read_log};
 use crate::programs::Programs;
-use crate::wait::{patience, poll};
+use crate::wait::{poll, wait_limit};
 
 /// An unprivileged uid, used when tests run as root.
 const USER: u32 = 4242;
@@ -301,7 +301,7 @@ impl Testbed {
     /// # Panics
     /// On timeout, with the report of [`Self::fail`].
     pub fn wait_for<T>(&self, what: &str, probe: impl FnMut() -> Option<T>) -> T {
-        match poll(patience(), probe) {
+        match poll(wait_limit(), probe) {
             Some(found) => found,
             None => self.fail(&format!("timed out waiting for: {what}")),
         }

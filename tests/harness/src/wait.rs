@@ -4,14 +4,14 @@ use std::time::{Duration, Instant};
 
 /// Returns the timeout for waits in tests. It is generous, because it only delays failing tests.
 /// `COORDINATOOL_TEST_PATIENCE` overrides it, in seconds.
-pub fn patience() -> Duration {
+pub fn wait_limit() -> Duration {
     let seconds = std::env::var("COORDINATOOL_TEST_PATIENCE").ok().and_then(|text| text.parse().ok());
     Duration::from_secs(seconds.unwrap_or(60))
 }
 
 /// Calls `probe` repeatedly until it returns a value. Returns `None` on timeout.
-pub fn poll<T>(patience: Duration, mut probe: impl FnMut() -> Option<T>) -> Option<T> {
-    let deadline = Instant::now() + patience;
+pub fn poll<T>(wait_limit: Duration, mut probe: impl FnMut() -> Option<T>) -> Option<T> {
+    let deadline = Instant::now() + wait_limit;
     let mut pause = Duration::from_millis(2);
     loop {
         if let Some(found) = probe() {
@@ -32,7 +32,7 @@ mod tests {
     #[test]
     fn poll_retries_until_the_probe_succeeds() {
         let mut asked = 0;
-        let found = poll(patience(), || {
+        let found = poll(wait_limit(), || {
             asked += 1;
             (asked == 3).then_some(asked)
         });

@@ -5,7 +5,7 @@
 use std::io::{BufReader, Read, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, ExitStatus, Stdio};
 
-use harness::{Signal, TestDirectory, patience, poll, processes_with, send};
+use harness::{Signal, TestDirectory, poll, processes_with, send, wait_limit};
 
 const HSM: &str = env!("CARGO_BIN_EXE_hsm-demo");
 const HA: &str = env!("CARGO_BIN_EXE_ha-demo");
@@ -88,7 +88,7 @@ impl Demo {
             let files = std::fs::read_dir(self.directory.path()).unwrap().flatten();
             (processes_with(&started), files.map(|file| file.path()).collect::<Vec<_>>())
         };
-        let nothing = poll(patience(), || Some(left()).filter(|(p, f)| p.is_empty() && f.is_empty()));
+        let nothing = poll(wait_limit(), || Some(left()).filter(|(p, f)| p.is_empty() && f.is_empty()));
         assert!(nothing.is_some(), "leftover processes and files: {:?}; output: {rest}", left());
         ended
     }

@@ -6,7 +6,7 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use harness::{Redis, patience, poll};
+use harness::{Redis, poll, wait_limit};
 
 /// The faults to inject. Each cut happens once.
 #[derive(Debug, Clone, Default)]
@@ -65,7 +65,7 @@ impl FaultyProxy {
 
     /// Waits until all proxied connections have closed. The client must have disconnected first.
     pub fn wait_empty(&self) {
-        poll(patience(), || (self.open.load(Ordering::SeqCst) == 0).then_some(()))
+        poll(wait_limit(), || (self.open.load(Ordering::SeqCst) == 0).then_some(()))
             .expect("the proxied connections close");
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use coordinatool_hsm_store::redis::spill::SpillFile;
-use harness::{Random, Redis, Settings, Signal, json, patience};
+use harness::{Random, Redis, Settings, Signal, json, wait_limit};
 
 use super::{c_reader, item, queue, serve_all, small_bed, start_without_lustre};
 
@@ -289,7 +289,7 @@ fn random_kills_lose_no_acknowledged_request() {
             // After a random number of acknowledgements, kill the victim in the middle of its work.
             for _ in 0..after {
                 acknowledged.extend(
-                    received.recv_timeout(patience()).expect("the daemon keeps acknowledging requests"),
+                    received.recv_timeout(wait_limit()).expect("the daemon keeps acknowledging requests"),
                 );
             }
             if victim != 0 {

@@ -9,7 +9,7 @@ use coordinatool_hsm_protocol::store_op::StoreOp;
 use coordinatool_hsm_store::redis::values::{Place, item_text, place_of};
 use coordinatool_hsm_store::redis::{Options, RedisStore, Server};
 use coordinatool_hsm_store::{Snapshot, Store};
-use harness::{Random, Redis, patience, poll};
+use harness::{Random, Redis, poll, wait_limit};
 use lustreapi_sys::Fid;
 
 use super::faulty::{FaultyProxy, Plan};
@@ -142,7 +142,7 @@ impl<'bed> Run<'bed> {
         let address = self.proxy.address();
         let host = address.ip().to_string();
         let port = address.port();
-        let found = poll(patience(), || {
+        let found = poll(wait_limit(), || {
             self.runs += 1;
             let server = Server { host: host.clone(), port, user: None, password: None };
             let namespace = "coordinatool".to_owned();
@@ -332,7 +332,7 @@ impl<'bed> Run<'bed> {
     fn heal(&mut self) {
         self.note("heal");
         self.clear_faults();
-        let healed = poll(patience(), || {
+        let healed = poll(wait_limit(), || {
             self.append();
             self.settle();
             self.tend();
@@ -440,7 +440,7 @@ fn late_transaction_of_a_killed_daemon_is_undone() {
     };
     store.recover(&mut found).unwrap();
     assert_eq!((known.len(), redis.requests().len()), (2, 1));
-    let healed = poll(patience(), || {
+    let healed = poll(wait_limit(), || {
         store.tend();
         if let Some(number) = store.wants_snapshot() {
             store.snapshot(&Snapshot { number, requests: known.clone(), last: true }).unwrap();

@@ -201,7 +201,7 @@ fn embedded_store_is_the_default_if_no_redis_is_running() {
     let warning = format!("no redis at localhost:{port}");
     assert!(process.log().contains(&warning), "{}", process.log());
     assert!(process.log().contains("requests are kept in the embedded store"));
-    process.terminate(harness::patience());
+    process.terminate(harness::wait_limit());
 
     // If an earlier run stored requests in redis, the daemon refuses to start without it.
     let spill = bed.directory().join("state/redis-spill");

@@ -4,7 +4,7 @@
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 
-use harness::standalone::{Daemon, PATIENCE, Setup, item};
+use harness::standalone::{Daemon, Setup, WAIT_LIMIT, item};
 
 use super::witness::{MIB, Witness, peak, reset_peak, resident};
 
@@ -12,7 +12,7 @@ use super::witness::{MIB, Witness, peak, reset_peak, resident};
 /// sending side is shut down first, which the API treats as a disconnect.
 fn raw(daemon: &Daemon, bytes: &[u8], stop: bool) -> Vec<u8> {
     let mut stream = UnixStream::connect(daemon.dir().join("hsm.sock")).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
     // The daemon may already have closed the connection.
     let _ = stream.write_all(bytes);
     if stop {

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use harness::standalone::{Daemon, PATIENCE, Setup, client, item_of};
+use harness::standalone::{Daemon, Setup, WAIT_LIMIT, client, item_of};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::witness::{MIB, Witness, peak, reset_peak, resident, ticks};
@@ -160,7 +160,7 @@ fn the_api_waits_for_descriptors() {
     drop(crowd);
     for client in &mut clients {
         let mut answer = [0; 12];
-        client.set_read_timeout(Some(PATIENCE)).unwrap();
+        client.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
         std::io::Read::read_exact(client, &mut answer).unwrap();
         assert_eq!(&answer, b"HTTP/1.1 200");
     }

@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use harness::Peer;
-use harness::standalone::{Daemon, EHLO, PATIENCE, item_of, oids};
+use harness::standalone::{Daemon, EHLO, WAIT_LIMIT, item_of, oids};
 
 /// An archive id that only the witness uses, so that it receives no other requests.
 const ARCHIVE_ID: u32 = 77;
@@ -56,7 +56,7 @@ impl Witness {
     /// Waits until the peers have completed three more rounds. `when` labels a failure.
     pub fn assert_served(&self, daemon: &Daemon, when: &str) {
         let before = self.rounds.load(Ordering::SeqCst);
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + WAIT_LIMIT;
         while self.rounds.load(Ordering::SeqCst) < before + 3 {
             let failed = self.thread.as_ref().is_none_or(JoinHandle::is_finished);
             assert!(!failed, "{when}: an honest peer got a wrong answer or none\n{}", daemon.log());

@@ -14,7 +14,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use coordinatool_hsm_protocol::wire::{Decoder, Limits};
-use harness::{Client, Random, Value, json, patience, poll};
+use harness::{Client, Random, Value, json, poll, wait_limit};
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HSMA_ARCHIVE, HSMA_REMOVE};
 use lustreapi_sys::ioctl::{HSM_COPY_END, HSM_COPY_START};
@@ -104,7 +104,7 @@ impl CMover {
         state.gone = false;
         drop(state);
         let gone = || self.state.lock().expect("the mover thread has not panicked").gone.then_some(());
-        poll(patience(), gone).expect("a killed mover closes its connection");
+        poll(wait_limit(), gone).expect("a killed mover closes its connection");
     }
 
     /// Restarts the mover after a kill.

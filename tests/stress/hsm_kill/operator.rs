@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use coordinatool_hsm_protocol::wire::client::QueueWriter;
 use coordinatool_lustre::active_requests::{Line, parse_line};
-use harness::{Client, Peer, Random, patience};
+use harness::{Client, Peer, Random, wait_limit};
 
 use super::marks::Key;
 
@@ -116,7 +116,7 @@ fn queue_some(
         }
         writer.end(&mut message);
         peer.send_bytes(&message).ok()?;
-        let answer = peer.receive_within(patience())?;
+        let answer = peer.receive_within(wait_limit())?;
         if answer["status"] == STORE_FULL_STATUS {
             std::thread::sleep(Duration::from_millis(20));
             continue;

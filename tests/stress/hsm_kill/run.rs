@@ -182,7 +182,7 @@ impl<'bed> Run<'bed> {
     /// If the copytools make no progress.
     pub fn run_steps(&mut self, steps: usize) {
         let until = self.marks.copytool_steps() + steps;
-        let deadline = Instant::now() + harness::patience();
+        let deadline = Instant::now() + harness::wait_limit();
         while self.marks.copytool_steps() < until {
             self.step(&[]);
             if Instant::now() > deadline {
@@ -196,7 +196,7 @@ impl<'bed> Run<'bed> {
     /// # Panics
     /// On timeout.
     pub fn run_until(&mut self, what: &str, mut condition: impl FnMut(&mut Self) -> bool) {
-        let deadline = Instant::now() + harness::patience();
+        let deadline = Instant::now() + harness::wait_limit();
         while !condition(self) {
             self.step(&[]);
             if Instant::now() > deadline {
@@ -409,7 +409,7 @@ impl<'bed> Run<'bed> {
             self.revive(mover);
         }
         self.users.wind_down();
-        let deadline = Instant::now() + 2 * harness::patience();
+        let deadline = Instant::now() + 2 * harness::wait_limit();
         loop {
             let ledger = self.bed.lustre().ledger();
             self.step(&ledger);

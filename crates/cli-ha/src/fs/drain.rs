@@ -65,9 +65,9 @@ async fn status(coordinator: &Api) -> Result<Status, String> {
 
 async fn set_lock(coordinator: &Api, name: &str, lock: Lock) -> Result<(), String> {
     let answer = coordinator.post::<Value>("/api/v1/hsm/lock", &json!({ "lock": lock })).await;
-    answer
-        .map(drop)
-        .map_err(|error| format!("cannot change the lock of the HSM coordinator of {name}: {error}"))
+    answer.map(drop).map_err(|error| {
+        format!("cannot pause or resume dispatching on the HSM coordinator of {name}: {error}")
+    })
 }
 
 /// Unlocks all coordinators, even if unlocking one of them fails.

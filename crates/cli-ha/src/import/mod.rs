@@ -132,8 +132,8 @@ fn read_all(
             }
             _ => {
                 return Err(vec![format!(
-                    "cannot import {file}: more than one input file is empty or a hactl file; pass \
-                         exactly one hactl file"
+                    "cannot import {file}: only one OpenMosix::HA hactl file can be imported, and an \
+                         empty file counts as one"
                 )]);
             }
         };

@@ -107,7 +107,7 @@ async fn replace_nids(
     // The MGS rejects `replace_nids` while any node is connected (`only_mgs_is_running` in
     // `lustre/mgs/mgs_llog.c`). `noclient` blocks connections, but only recent versions have it (LU-19746).
     if mount("nosvc,noclient").await.is_err() {
-        step.note("this Lustre version may not support noclient; retrying without it");
+        step.note("this Lustre version may not support the mount option noclient; mounting without it");
         mount("nosvc").await?;
     }
     let replaced = async {

@@ -54,7 +54,8 @@ pub struct PendingEnds {
     of: BTreeMap<RequestKey, PendingEnd>,
     /// The completions to send when the timer expires, because they failed or were recovered from the store.
     again: BTreeSet<RequestKey>,
-    /// Recovered records that are to be deleted, because the store still contained their requests.
+    /// Recovered records of pending completions that are to be deleted. Their requests were still in the store,
+    /// so they continue as ordinary requests.
     obsolete_records: Vec<RequestKey>,
     /// The (file, cookie) of each completion that would damage its file if the file were archived before the
     /// MDT accepts it.

@@ -55,9 +55,9 @@ mod tests {
     #[test]
     fn invalid_ranges_are_rejected() {
         for (text, want) in [
-            ("m[0-3", "`m[0-3`: a bracket is not closed"),
-            ("m[a-b]", "\"a\" is no number"),
-            ("m[3-1]", "\"3-1\" is no range"),
+            ("m[0-3", "`m[0-3`: missing closing bracket"),
+            ("m[a-b]", "\"a\" is not a number"),
+            ("m[3-1]", "\"3-1\" is not a valid range"),
             ("m[0-9999]n[0-9999]", "more than"),
         ] {
             let error = names(text).unwrap_err();

@@ -177,7 +177,7 @@ mod tests {
     fn invalid_values_are_explained() {
         let cases = [
             (FIELD, "", "not JSON"),
-            (FIELD, "[]", "not an object"),
+            (FIELD, "[]", "not a JSON object"),
             (FIELD, r#"{"hai_action":22}"#, "`hai_fid` is missing"),
             ("1", TEXT, FIELD),
         ];

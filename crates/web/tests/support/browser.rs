@@ -99,7 +99,7 @@ impl Browser {
     /// Waits until the elements that match `selector` contain `text`.
     #[track_caller]
     pub fn wait_for_text(&self, selector: &str, text: &str) {
-        let seen = harness::poll(harness::patience(), || self.text(selector).contains(text).then_some(()));
+        let seen = harness::poll(harness::wait_limit(), || self.text(selector).contains(text).then_some(()));
         assert!(
             seen.is_some(),
             "{text:?} not found in {selector} at {}: {}",

@@ -27,7 +27,7 @@ pub fn spawn(name: &str, mut command: Command, directory: &Path) -> Process {
 
 #[track_caller]
 pub fn wait<T>(description: &str, probe: impl FnMut() -> Option<T>) -> T {
-    let Some(found) = harness::poll(harness::patience(), probe) else {
+    let Some(found) = harness::poll(harness::wait_limit(), probe) else {
         panic!("timed out waiting for {description}")
     };
     found

@@ -110,7 +110,7 @@ impl WebUi {
     #[track_caller]
     pub fn wait_for_all(&self, path: &str, texts: &[&str]) -> String {
         let is_complete = |page: &String| texts.iter().all(|text| page.contains(text));
-        let found = harness::poll(harness::patience(), || Some(self.get(path)).filter(is_complete));
+        let found = harness::poll(harness::wait_limit(), || Some(self.get(path)).filter(is_complete));
         let Some(page) = found else { panic!("{texts:?} not found in {path}: {}", self.get(path)) };
         page
     }

@@ -12,7 +12,7 @@ use std::sync::OnceLock;
 use std::sync::mpsc::{Receiver, channel};
 
 use coordinatool_hsm_protocol::wire::{Decoder, Limits};
-use harness::{patience, poll};
+use harness::{poll, wait_limit};
 use serde_json::{Value, json};
 
 fn programs() -> &'static Path {
@@ -133,7 +133,7 @@ impl Puppet {
             return self.pending.remove(at).unwrap();
         }
         loop {
-            let line = self.lines.recv_timeout(patience()).unwrap_or_else(|error| {
+            let line = self.lines.recv_timeout(wait_limit()).unwrap_or_else(|error| {
                 panic!(
                     "the copytool printed no `{word}` line ({error}); log:\n{}\n{}",
                     self.log(),
@@ -172,7 +172,7 @@ impl Puppet {
 
     /// Waits until `text` appears on the copytool's standard error.
     pub fn wait_error(&self, text: &str) {
-        let found = poll(patience(), || self.errors().contains(text).then_some(()));
+        let found = poll(wait_limit(), || self.errors().contains(text).then_some(()));
         assert!(found.is_some(), "expected `{text}` on standard error, got: {}", self.errors());
     }
 
@@ -190,7 +190,7 @@ impl Puppet {
 
     /// Waits for the process to exit. Returns its exit code, or `None` if a signal killed it.
     pub fn exit(&mut self) -> Option<i32> {
-        let status = poll(patience(), || self.child.try_wait().unwrap());
+        let status = poll(wait_limit(), || self.child.try_wait().unwrap());
         status.expect("the copytool did not exit").code()
     }
 
@@ -232,14 +232,14 @@ impl Server {
     /// Accepts the next connection.
     pub fn accept(&self) -> Peer {
         self.listener.set_nonblocking(true).unwrap();
-        let accepted = poll(patience(), || match self.listener.accept() {
+        let accepted = poll(wait_limit(), || match self.listener.accept() {
             Ok((stream, _)) => Some(stream),
             Err(error) if error.kind() == ErrorKind::WouldBlock => None,
             Err(error) => panic!("{error}"),
         });
         let stream = accepted.expect("the copytool did not connect");
         stream.set_nonblocking(false).unwrap();
-        stream.set_read_timeout(Some(patience())).unwrap();
+        stream.set_read_timeout(Some(wait_limit())).unwrap();
         stream.set_nodelay(true).unwrap();
         Peer { stream, decoder: Decoder::new(Limits::default()), pending: VecDeque::new() }
     }

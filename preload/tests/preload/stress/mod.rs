@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use harness::ledger::Status;
 use harness::{
-    Daemon, FileSet, Mover, MoverSettings, Random, Request, Settings, Signal, Testbed, patience, poll, seed,
+    Daemon, FileSet, Mover, MoverSettings, Random, Request, Settings, Signal, Testbed, poll, seed, wait_limit,
 };
 use proxy::Proxy;
 
@@ -66,7 +66,7 @@ fn stop(mover: &mut Mover<'_>, wrapped: bool, left_behind: &mut usize) {
     }
     mover.signal(Signal::TERM);
     let mut seen = 0;
-    let over = poll(patience(), || {
+    let over = poll(wait_limit(), || {
         if !mover.is_running() {
             return Some(true);
         }

@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::cluster::Cluster;
 use super::port_blocker::blocked_marker;
 use crate::process::{Process, TEST_VARIABLE, processes_of, processes_with, read_log};
-use crate::wait::{patience, poll};
+use crate::wait::{poll, wait_limit};
 
 /// The port of the first host's agent. Further hosts use the following ports, on the cluster's own address.
 pub(super) const PORT: u16 = 8000;
@@ -30,7 +30,7 @@ impl Cluster {
         }
         let dark = blocked_marker(&directory, host);
         assert!(
-            poll(patience(), || (!dark.exists()).then_some(())).is_some(),
+            poll(wait_limit(), || (!dark.exists()).then_some(())).is_some(),
             "the port of {host} is still blocked after power-on"
         );
         let announced = directory.join(format!("{host}.address"));
@@ -56,7 +56,7 @@ impl Cluster {
         command.env("PATH", format!("{}:{path}", self.fence_path().join("bin").display()));
         let log = self.agent_log(host);
         let mut process = Process::spawn(host, command, &log);
-        let listens = poll(patience(), || {
+        let listens = poll(wait_limit(), || {
             assert!(process.is_running(), "the agent of {host} exited: {}", read_log(&log));
             announced.exists().then_some(())
         });
@@ -78,7 +78,7 @@ impl Cluster {
 
     /// Stops an agent with SIGTERM and asserts that it exits successfully. Its resources keep running.
     pub fn stop_agent(&mut self, host: &str) {
-        let status = self.agent(host).terminate(patience());
+        let status = self.agent(host).terminate(wait_limit());
         assert!(status.success(), "the agent of {host} exited with {status}");
     }
 
@@ -127,7 +127,7 @@ impl Cluster {
         }
         let dark = blocked_marker(self.directory(), host);
         assert!(
-            poll(patience(), || dark.exists().then_some(())).is_some(),
+            poll(wait_limit(), || dark.exists().then_some(())).is_some(),
             "the port of {host} was not blocked after power-off"
         );
     }

@@ -18,7 +18,7 @@ use crate::directory::TestDirectory;
 use crate::network::FarNetwork;
 use crate::process::Process;
 use crate::programs::Programs;
-use crate::wait::{patience, poll};
+use crate::wait::{poll, wait_limit};
 
 /// A cluster of agents and managers. Dropping it kills all its processes.
 #[derive(Debug)]
@@ -253,13 +253,13 @@ impl Cluster {
 
     /// Like [`Self::wait`], for the manager with this name.
     pub fn wait_as(&self, name: &str, what: &str, mut is: impl FnMut(&Status) -> bool) -> Status {
-        let found = poll(patience(), || self.try_status(name).filter(|status| is(status)));
+        let found = poll(wait_limit(), || self.try_status(name).filter(|status| is(status)));
         found.unwrap_or_else(|| self.fail(&format!("timed out waiting for: {what}")))
     }
 
     /// Waits for a condition that is not part of the manager's status.
     pub fn wait_until(&self, what: &str, mut is: impl FnMut(&Self) -> bool) {
-        if poll(patience(), || is(self).then_some(())).is_none() {
+        if poll(wait_limit(), || is(self).then_some(())).is_none() {
             self.fail(&format!("timed out waiting for: {what}"));
         }
     }

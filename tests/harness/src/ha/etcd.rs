@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::process::{Process, TEST_VARIABLE};
-use crate::wait::{patience, poll};
+use crate::wait::{poll, wait_limit};
 
 /// An etcd cluster, whose members are killed on drop.
 #[derive(Debug)]
@@ -95,7 +95,7 @@ impl Etcd {
             self.members.push(Process::spawn("etcd", command, &self.data(member).with_extension("log")));
         }
         assert!(
-            poll(patience(), || self.ctl(&["get", "x"]).ok()).is_some(),
+            poll(wait_limit(), || self.ctl(&["get", "x"]).ok()).is_some(),
             "etcd does not answer: {}",
             self.members[0].log()
         );
@@ -118,7 +118,7 @@ impl Etcd {
 
     /// Returns the process of the current etcd leader.
     pub fn leader(&mut self) -> &mut Process {
-        let found = poll(patience(), || {
+        let found = poll(wait_limit(), || {
             let all: Vec<Value> =
                 serde_json::from_str(&self.ctl(&["endpoint", "status", "--cluster", "-w", "json"]).ok()?)
                     .ok()?;

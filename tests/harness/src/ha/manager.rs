@@ -10,7 +10,7 @@ use super::cluster::Cluster;
 use super::http::{self, Answer};
 use super::status::{self, Event, Status};
 use crate::process::{Process, TEST_VARIABLE, read_log};
-use crate::wait::{patience, poll};
+use crate::wait::{poll, wait_limit};
 
 /// The name of the default manager.
 pub(super) const MANAGER: &str = "manager";
@@ -26,7 +26,7 @@ impl Cluster {
         let command = self.manager_command(name);
         let process = Process::spawn(name, command, &self.manager_log_as(name));
         self.managers.insert(name.to_owned(), process);
-        let ready = poll(patience(), || {
+        let ready = poll(wait_limit(), || {
             let ended = self.managers.get_mut(name).and_then(Process::status);
             assert!(ended.is_none(), "{name} exited: {}", read_log(&self.manager_log_as(name)));
             self.ask_as(name, "GET", "/api/v1/ha/status", "").ok()
@@ -88,7 +88,7 @@ impl Cluster {
 
     /// Stops the manager with SIGTERM and asserts that it exits successfully.
     pub fn stop_manager(&mut self) {
-        let status = self.manager(MANAGER).terminate(patience());
+        let status = self.manager(MANAGER).terminate(wait_limit());
         assert!(status.success(), "the manager exited with {status}");
     }
 
@@ -169,7 +169,7 @@ impl Cluster {
 
     /// Waits for an event about an object, and returns the event's comment.
     pub fn wait_event(&self, event: &str, object: &str) -> String {
-        let found = poll(patience(), || {
+        let found = poll(wait_limit(), || {
             self.events().into_iter().find(|one| one.event == event && one.object == object)
         });
         match found {
@@ -209,7 +209,7 @@ impl Cluster {
     /// Returns the reason if the command is rejected or fails.
     pub fn command_with(&self, what: &str, body: &Value) -> Result<String, String> {
         let id = self.order(what, body).map_err(|(_, errors)| errors)?;
-        let ended = poll(patience(), || {
+        let ended = poll(wait_limit(), || {
             let answer = self.ask("GET", &format!("/api/v1/ha/commands/{id}?wait=5"), "");
             let command: status::Command = answer.response();
             (command.progress["state"] != "running").then_some(command.progress)

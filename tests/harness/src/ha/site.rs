@@ -9,7 +9,7 @@ use std::process::{Command, Output, Stdio};
 
 use crate::process::read_log;
 use crate::programs::Programs;
-use crate::wait::{patience, poll};
+use crate::wait::{poll, wait_limit};
 
 const PROGRAM: &str = "lustre-sim-site";
 
@@ -114,7 +114,7 @@ impl Site {
 
     /// Waits until a program has reached the point, and returns its host.
     pub fn wait_held(&self, serial: &str, point: &str) -> String {
-        let host = poll(patience(), || self.reached(serial, point));
+        let host = poll(wait_limit(), || self.reached(serial, point));
         host.unwrap_or_else(|| panic!("no program reached {point} on disk {serial}: {:#?}", self.ledger()))
     }
 

@@ -216,7 +216,7 @@ pub(super) fn check_state(primitive: &Primitive, group: &str, report: &mut Repor
     if differs(&primitive.meta, "is-managed", true) || differs(&primitive.meta, "maintenance", false) {
         report.error(format!(
             "resource {id}: the unmanaged state cannot be set in the configuration; remove group \
-                 {group} until the HA manager should control it"
+                 {group} from the generated file until the HA manager should control it"
         ));
     }
 }

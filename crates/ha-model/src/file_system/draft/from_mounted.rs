@@ -38,9 +38,9 @@ pub fn from_mounted(site: Site<'_>, name: &str, registered: &Registered) -> Resu
         is_same
     });
     let missing = registered.keys().filter(|known| mounts.iter().all(|mount| mount.target.label != **known));
-    warnings.extend(
-        missing.map(|target| format!("{target} is registered with the MGS but not mounted; add it manually")),
-    );
+    warnings.extend(missing.map(|target| {
+        format!("{target} is registered with the MGS but not mounted; add it to the configuration manually")
+    }));
     let nodes = service_nodes(site, name, &mounts, registered);
     warnings
         .extend(mounts.iter().flat_map(|mount| failover_warnings(site, mount, &mount.name(name), &nodes)));

@@ -399,7 +399,7 @@ impl Movers {
                 tracing::error!(
                     name,
                     value,
-                    "cannot parse the store record of a paused archive; ignoring it"
+                    "cannot parse the store record of a paused archive id; ignoring it"
                 );
                 return true;
             }

@@ -26,7 +26,8 @@ pub fn queries(address: &Address) -> Vec<Query> {
     vec![query(address)]
 }
 
-/// Renders the parameter list. Parameters with differences come first, followed by those that are set.
+/// Renders the parameter list. Parameters whose live value differs from their setting come first, followed by
+/// the others that are set.
 pub fn all(view: &View<'_>) -> Option<Page> {
     let system = view.address.get("name");
     let query = query(view.address);

@@ -7,7 +7,7 @@ use std::process::{Command, ExitCode};
 
 use harness::captured::{self, Captured};
 use harness::demo::{self, Step};
-use harness::{Ask, Daemon, MoverSettings, RELEASED, Request, Settings, Testbed, patience, poll};
+use harness::{Ask, Daemon, MoverSettings, RELEASED, Request, Settings, Testbed, poll, wait_limit};
 
 use crate::summary::{self, Expected, Row, digests};
 
@@ -187,7 +187,7 @@ fn cancel_one(bed: &Testbed, daemon: &Daemon<'_>, rows: &mut Vec<Row>) {
 /// Waits until `wanted` requests have completed in total, and shows the progress of the current step.
 fn wait_ended(bed: &Testbed, step: &mut Step, wanted: usize) {
     let total = step.total();
-    let done = poll(patience(), || {
+    let done = poll(wait_limit(), || {
         let ended = bed.lustre().ledger().iter().filter(|entry| entry.has_ended()).count();
         step.show((ended + total).saturating_sub(wanted));
         (ended >= wanted).then_some(())
