@@ -178,7 +178,7 @@ fn a_copytool_does_not_start_without_its_files() {
     for (variables, want) in [
         (
             &[("COORDINATOOL_TLS", "on")][..],
-            "invalid TLS configuration: `tls on` needs tls_ca, tls_cert and tls_key, or psk_file",
+            "tls: `tls on` needs tls_ca, tls_cert and tls_key, or psk_file",
         ),
         (
             &[("COORDINATOOL_TLS", "on"), ("COORDINATOOL_PSK_FILE", "/no/such")],
