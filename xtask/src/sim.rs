@@ -15,7 +15,7 @@ struct Run {
 
 /// Few enough seeds for the unoptimized build.
 const SHORT_RUNS: [Run; 3] = [
-    Run { simulator: "hsm", seeds: 30, fingerprint: "0x49cf99ffd5063b4f" },
+    Run { simulator: "hsm", seeds: 30, fingerprint: "0xbf91963c22c8160e" },
     Run { simulator: "ha", seeds: 30, fingerprint: "0x75a863910b06672" },
     Run { simulator: "jobs", seeds: 30, fingerprint: "0x9cfadea9530f6ad0" },
 ];

@@ -104,7 +104,7 @@ fn format(reader: &mut Reader, fields: &Field<'_>) -> Option<Vec<String>> {
             Some(hint),
         )
     } else if !fields.has("serial") {
-        let hint = "find the serial with `ctool fs discover --devices`";
+        let hint = "find the serial with `ctool fs discover --devices FSNAME`";
         reader.refuse(&field.at, "cannot format a device without its `serial`", Some(hint))
     } else {
         Some(options)

@@ -43,7 +43,7 @@ pub fn page(view: &View<'_>) -> Option<Page> {
                 } @else {
                     p {
                         "On the manager's host, run "
-                        code { "ctool fs discover --devices " (name) @if extends { " --append" } }
+                        code { (format!("ctool fs discover --devices {name}")) @if extends { " --append" } }
                         @if extends { " to append this text to the file system's file." } @else { " to write this file." }
                     }
                     p { "Review and edit the file on that host. The draft then appears in the list of " (systems) ", where you can start formatting its devices." }
