@@ -76,7 +76,7 @@ fn each_old_hsm_verb_parses_to_its_new_command() {
         ("retry --all", "request retry --all"),
         ("forget --all", "request forget --all"),
         ("--server h movers", "--server h mover list"),
-        ("drain m --wait", "mover drain m --wait"),
+        ("drain m --wait", "mover drain m --wait --allow-absent"),
         ("undrain m", "mover undrain m"),
         ("limit m off", "mover limit m off"),
         ("release m", "mover unquarantine m"),
@@ -239,6 +239,19 @@ fn typos_get_suggestions() {
     for (line, suggestion) in [("ctool mvoer", "'mover'"), ("ctool mover drian", "'drain'")] {
         let result = run_on(&site(), line);
         assert!(result.code == Some(2) && result.err.contains(suggestion), "{result:?}");
+    }
+}
+
+#[test]
+fn waiting_for_an_absent_mover_fails_unless_it_is_allowed() {
+    for (line, code) in [
+        ("ctool mover drain typo --wait", 3),
+        ("ctool mover drain typo --wait --allow-absent", 0),
+        ("ctool mover drain typo", 0),
+        ("coordinatool-client drain typo --wait", 0),
+    ] {
+        let result = run_on(&site(), line);
+        assert_eq!(result.code, Some(code), "{line}: {result:?}");
     }
 }
 

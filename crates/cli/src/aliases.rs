@@ -114,7 +114,10 @@ impl From<Options> for tree::Command {
             Command::Retry(options) => request(RequestCommand::Retry(options)),
             Command::Forget(options) => request(RequestCommand::Forget(options)),
             Command::Movers(options) => mover(MoverCommand::List(options)),
-            Command::Drain(options) => mover(MoverCommand::Drain(options)),
+            // The older form has always succeeded for a mover that is not connected.
+            Command::Drain(options) => {
+                mover(MoverCommand::Drain(DrainOptions { allow_absent: true, ..options }))
+            }
             Command::Undrain(options) => mover(MoverCommand::Undrain(options)),
             Command::Limit(options) => mover(MoverCommand::Limit(options)),
             Command::Status(options) => hsm(DaemonCommand::Status(options)),

@@ -13,7 +13,8 @@ use coordinatool_http_client::address::segment;
 use serde_json::{Value, json};
 
 use super::options::{
-    CancelOptions, LettersOptions, LimitOptions, MoverOptions, Plain, ResumeOptions, RetryOptions,
+    CancelOptions, DrainOptions, LettersOptions, LimitOptions, MoverOptions, Plain, ResumeOptions,
+    RetryOptions,
 };
 use super::selection::query;
 use super::{Outcome, Run, Stop, parse_response, print_json};
@@ -189,6 +190,20 @@ pub async fn mover(api: &Api, verb: &str, options: &MoverOptions, wait: bool) ->
     };
     print(&format!("{text}\n"));
     Ok(Outcome::Done)
+}
+
+/// Runs `ctool mover drain`. Scripts stop the mover once `--wait` succeeds, so a mistyped id must not succeed.
+pub async fn drain(api: &Api, options: &DrainOptions) -> Run {
+    let outcome = mover(api, "drain", &options.mover, options.wait).await?;
+    let id = &options.mover.mover;
+    if options.wait && !options.allow_absent && running(api, id).await?.is_none() {
+        print_error(&format!(
+            "cannot confirm that mover {id} is idle: no mover with this id is connected; check the id with \
+             `ctool mover list`, and undo a mistake with `ctool mover undrain {id}`"
+        ));
+        return Ok(Outcome::Nothing);
+    }
+    Ok(outcome)
 }
 
 /// Runs `ctool hsm lock` or `ctool hsm unlock`.

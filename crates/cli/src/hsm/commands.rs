@@ -102,7 +102,7 @@ impl MoverCommand {
         let api = &daemon.api(&[])?;
         match self {
             Self::List(plain) => block_on(queries::movers(api, plain)),
-            Self::Drain(options) => block_on(actions::mover(api, "drain", &options.mover, options.wait)),
+            Self::Drain(options) => block_on(actions::drain(api, &options)),
             Self::Undrain(options) => block_on(actions::mover(api, "undrain", &options, false)),
             Self::Limit(options) => block_on(actions::limit(api, &options)),
             Self::Unquarantine(options) => block_on(actions::mover(api, "release", &options, false)),

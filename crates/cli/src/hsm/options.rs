@@ -246,6 +246,9 @@ pub struct DrainOptions {
     /// Wait until the mover has completed its running requests
     #[arg(long)]
     pub wait: bool,
+    /// With --wait, succeed even if no mover with this id is connected, instead of exiting with 3
+    #[arg(long)]
+    pub allow_absent: bool,
 }
 
 /// The arguments of a command that acts on one mover.
