@@ -42,7 +42,11 @@ impl View<'_> {
             }
             let why: Vec<String> = obstacles.iter().take(MAX_LISTED).map(ToString::to_string).collect();
             let text = format!("no failover host is available for {}: {}", names.join(", "), why.join(", "));
-            let since = self.hosts.get(&host).map_or(self.leadership.begun_at(), |host| host.since.0);
+            // The alert began no earlier than the last state change of any host that could run these groups.
+            let hosts =
+                groups.iter().filter_map(|id| self.config.groups.get(*id)).flat_map(|group| group.hosts());
+            let changes = hosts.filter_map(|id| self.hosts.get(id)).map(|entry| entry.since.0);
+            let since = changes.max().unwrap_or(self.leadership.begun_at());
             Alert::new(AlertKind::NoFailoverHost, host.as_str(), text, since)
                 .with_command(obstacles.iter().find_map(Obstacle::command))
         };
