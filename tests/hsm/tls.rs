@@ -176,10 +176,7 @@ fn a_copytool_does_not_start_without_its_files() {
     let bed = Testbed::start("tls-files");
     let _daemon = Daemon::start(&bed, &Settings::new());
     for (variables, want) in [
-        (
-            &[("COORDINATOOL_TLS", "on")][..],
-            "tls: `tls on` needs tls_ca, tls_cert and tls_key, or psk_file",
-        ),
+        (&[("COORDINATOOL_TLS", "on")][..], "tls: `tls on` needs tls_ca, tls_cert and tls_key, or psk_file"),
         (
             &[("COORDINATOOL_TLS", "on"), ("COORDINATOOL_PSK_FILE", "/no/such")],
             "ERROR: invalid TLS configuration: /no/such: No such file",

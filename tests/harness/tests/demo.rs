@@ -151,7 +151,7 @@ fn the_ha_shell_runs_its_suggested_commands() {
     let mut demo = Demo::start(HA);
     let greeting = demo.read_to_prompt();
     let suggested = suggested(&greeting);
-    let [status, crash, events, power, failback] = suggested[..] else { panic!("{greeting}") };
+    let [status, crash, events, power, reset, failback] = suggested[..] else { panic!("{greeting}") };
     let moved = |host: &str| {
         let there = format!("\"id\":\"pool-ost1\",\"location\":\"{host}\"");
         format!("until {status} --json | tr -d ' \\n' | grep -q '{there}'; do sleep 0.1; done")
@@ -161,6 +161,7 @@ fn the_ha_shell_runs_its_suggested_commands() {
     demo.expect(&moved("oss1"), "");
     demo.expect(events, "oss2");
     demo.expect(power, "oss2");
+    demo.expect(reset, "");
     demo.expect(&format!("until {failback}; do sleep 0.1; done"), "");
     demo.expect(&moved("oss2"), "");
     demo.press("\x04");

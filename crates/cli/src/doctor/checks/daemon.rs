@@ -142,7 +142,8 @@ fn movers_of<'a>(archive: &str, movers: impl Iterator<Item = &'a Mover>) -> Find
         }
         (true, true) => Check::Movers.failed(
             "no mover is connected",
-            "start a mover, for /mnt/lustre with `systemctl start coordinatool-mover@mnt-lustre`",
+            "start a mover that serves this archive id, for example with `systemctl start \
+             coordinatool-mover@mnt-lustre` if Lustre is mounted on /mnt/lustre",
         ),
     };
     Finding { detail: format!("{archive}: {}", finding.detail), ..finding }

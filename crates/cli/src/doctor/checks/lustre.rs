@@ -51,9 +51,10 @@ pub(super) fn mount(facts: &MountFacts) -> Finding {
             format!("{path} did not respond within {}", span(*timeout)),
             "run `lctl get_param mdc.*.mds_server_uuid`; start or fail over each MDT whose state is not FULL",
         ),
-        MountState::Error(error) => {
-            Check::Mount.failed(error, "mount the file system, or give a path that `findmnt -t lustre` lists")
-        }
+        MountState::Error(error) => Check::Mount.failed(
+            error,
+            "give an existing directory in Lustre; `findmnt -t lustre` lists the mounted file systems",
+        ),
     }
 }
 

@@ -73,7 +73,7 @@ impl View<'_> {
     pub fn describe_group(&self, group: &GroupId) -> String {
         let Some(entry) = self.groups.get(group) else { return format!("{group} no longer exists") };
         let phase = match entry.phase {
-            Phase::Unknown => "is in an unknown state",
+            Phase::Unknown => "is waiting for probes of its state",
             Phase::Stopped => "is stopped",
             Phase::Planned => "is waiting to start",
             Phase::Starting => "is starting",

@@ -16,7 +16,8 @@ Try a failover and a failback:
   crash oss2                     cut a server's power; its target moves to oss1
   ctool ha events                show what the manager did, and why
   ctool ha power on oss2         boot the server again
-  ctool ha failback --onto oss2  move its target back
+  ctool ha reset oss2            allow it to be fenced automatically again
+  ctool ha failback --onto oss2  once it is connected, move its target back
 
 `ctool --help` lists all commands, and docs/ha/install.md has more examples.
 Type `exit` to stop the demo and remove its files.
