@@ -8,16 +8,10 @@
 #[cfg(feature = "agent")]
 pub mod agent {
     pub use coordinatool_ha_agent::main;
-    pub mod mounts {
-        pub use coordinatool_ha_agent::mounts::Mount;
-    }
+    pub mod mounts { pub use coordinatool_ha_agent::mounts::Mount; }
     pub mod task {
-        pub mod plugin {
-            pub use coordinatool_ha_agent::task::plugin::parse_plan;
-        }
-        pub mod signature {
-            pub use coordinatool_ha_agent::task::signature::parse;
-        }
+        pub mod plugin { pub use coordinatool_ha_agent::task::plugin::parse_plan; }
+        pub mod signature { pub use coordinatool_ha_agent::task::signature::parse; }
     }
 }
 
@@ -33,15 +27,9 @@ pub mod client {
     }
     pub mod complete {
         pub use coordinatool_cli::complete::{ASK, FILES, answer, client, halo, script};
-        pub mod names {
-            pub use coordinatool_cli::complete::names::{Kind, names};
-        }
-        pub mod scripts {
-            pub use coordinatool_cli::complete::scripts::script;
-        }
-        pub mod words {
-            pub use coordinatool_cli::complete::words::{Given, Next, next};
-        }
+        pub mod names { pub use coordinatool_cli::complete::names::{Kind, names}; }
+        pub mod scripts { pub use coordinatool_cli::complete::scripts::script; }
+        pub mod words { pub use coordinatool_cli::complete::words::{Given, Next, next}; }
     }
     pub mod connection {
         pub use coordinatool_cli::connection::{Connection, ConnectionError, Peer, Target, Way};
@@ -51,12 +39,8 @@ pub mod client {
     }
     pub mod files {
         pub use coordinatool_cli::aliases::run_file_verb as run;
-        pub mod list {
-            pub use coordinatool_cli::files::list::{Named, below, read};
-        }
-        pub mod operation {
-            pub use coordinatool_cli::files::operation::Aim;
-        }
+        pub mod list { pub use coordinatool_cli::files::list::{Named, below, read}; }
+        pub mod operation { pub use coordinatool_cli::files::operation::Aim; }
         pub mod options {
             pub use coordinatool_cli::files::options::{
                 ArchiveOptions, AskOptions, Files, Patience, ReleaseOptions, WaitOptions,
@@ -67,46 +51,35 @@ pub mod client {
     pub mod ha {
         pub use coordinatool_cli::ha_programs::{halo_main, main};
         pub use coordinatool_cli_ha::{Outcome, manager_socket};
-        pub mod act {
-            pub use coordinatool_cli_ha::act::{End, Order, carry_out, wait, wait_for};
-        }
+        pub mod act { pub use coordinatool_cli_ha::act::{End, Order, carry_out, wait, wait_for}; }
         pub use crate::client::api;
         pub use crate::client::ha::confirmation as asking;
-        pub mod ca {
-            pub use coordinatool_cli_ha::ca::{CaCommand, Issue, RoleName, run};
+        pub mod ca { pub use coordinatool_cli_ha::ca::{CaCommand, Issue, RoleName, run}; }
+        pub mod confirmation {
         }
-        pub mod confirmation {}
         pub mod discover {
             pub use coordinatool_cli_ha::discover::{DiscoverOptions, run};
-            pub mod layout {
-                pub use coordinatool_cli_ha::discover::layout::{Group, Resource, groups};
-            }
+            pub mod layout { pub use coordinatool_cli_ha::discover::layout::{Group, Resource, groups}; }
             pub mod parse {
                 pub use coordinatool_cli_ha::discover::parse::{
                     Disk, Found, Ldev, LdevLine, Mount, SCRIPT, is_mgs, ldev_conf, mount, output, pool,
                 };
             }
-            pub mod yaml {
-                pub use coordinatool_cli_ha::discover::yaml::render;
-            }
+            pub mod yaml { pub use coordinatool_cli_ha::discover::yaml::render; }
         }
         pub mod draft {
             pub use coordinatool_cli_ha::draft::{
                 Cloned, Device, Draft, Group, Host, Process, ProcessGroup, Resource, render,
             };
         }
-        pub mod events {
-            pub use coordinatool_cli_ha::events::{history, run};
-        }
+        pub mod events { pub use coordinatool_cli_ha::events::{history, run}; }
         pub mod fs {
             pub use coordinatool_cli_ha::fs::{FsCommand, run};
             pub mod drafts {
-                pub use crate::client::ha::discover;
                 pub use coordinatool_cli_ha::fs::drafts::{Discover, ImportOptions};
+                pub use crate::client::ha::discover;
             }
-            pub mod drain {
-                pub use coordinatool_cli_ha::fs::drain::HsmOptions;
-            }
+            pub mod drain { pub use coordinatool_cli_ha::fs::drain::HsmOptions; }
             pub mod orders {
                 pub use coordinatool_cli_ha::fs::commands::{FsOrder, Make, SiteOrder, Stopping, run, site};
             }
@@ -124,58 +97,39 @@ pub mod client {
         }
         pub mod import {
             pub use coordinatool_cli_ha::import::{ImportOptions, run};
-            pub mod openmosix {
-                pub use coordinatool_cli_ha::import::openmosix::{Levels, cltab, hactl};
-            }
+            pub mod openmosix { pub use coordinatool_cli_ha::import::openmosix::{Levels, cltab, hactl}; }
         }
-        pub mod jobs {
-            pub use coordinatool_cli_ha::jobs::{CommandOptions, Verb, run};
-        }
+        pub mod jobs { pub use coordinatool_cli_ha::jobs::{CommandOptions, Verb, run}; }
         pub mod options {
-            pub use coordinatool_base::sockets::HA_SOCKET as SOCKET;
             pub use coordinatool_cli_ha::options::{
                 Acting, Anything, Asking, COMMON, Command, EtcdCommand, EventsCommand, EventsOptions, Groups,
                 Hosts, Options, PowerAction, StatusOptions, Target, ValidateOptions,
             };
+            pub use coordinatool_base::sockets::HA_SOCKET as SOCKET;
         }
-        pub mod overview {
-            pub use coordinatool_cli_ha::overview::render;
-        }
-        pub mod param {
-            pub use coordinatool_cli_ha::param::{ParamOptions, run};
-        }
-        pub mod status {
-            pub use coordinatool_cli_ha::status::run;
-        }
-        pub mod storage {
-            pub use coordinatool_cli_ha::storage::StorageOptions;
-        }
+        pub mod overview { pub use coordinatool_cli_ha::overview::render; }
+        pub mod param { pub use coordinatool_cli_ha::param::{ParamOptions, run}; }
+        pub mod status { pub use coordinatool_cli_ha::status::run; }
+        pub mod storage { pub use coordinatool_cli_ha::storage::StorageOptions; }
         pub use crate::client::text;
-        pub mod validate {
-            pub use coordinatool_cli_ha::validate::{file, run, usual};
-        }
+        pub mod validate { pub use coordinatool_cli_ha::validate::{file, run, usual}; }
     }
-    pub mod help {
-        pub use coordinatool_cli::help::{about, text};
-    }
+    pub mod help { pub use coordinatool_cli::help::{about, text}; }
     pub mod hsm {
-        pub use crate::client::hsm::orders as act;
         pub use coordinatool_cli::aliases::{
             completion, hsm_verbs as subcommands, is_hsm_verb as is_subcommand, main,
         };
         pub use coordinatool_cli::hsm::{Outcome, Stop};
-        pub mod events {
-            pub use coordinatool_cli::hsm::events::events;
-        }
-        pub mod live {
-            pub use coordinatool_cli::hsm::live::{overview, status, top};
-        }
+        pub use crate::client::hsm::orders as act;
+        pub mod events { pub use coordinatool_cli::hsm::events::events; }
+        pub mod live { pub use coordinatool_cli::hsm::live::{overview, status, top}; }
         pub mod options {
             pub use coordinatool_cli::aliases::{Command, Options};
             pub use coordinatool_cli::hsm::options::{
-                CancelOptions, DrainOptions, EventsOptions, ExplainOptions, HistoryOptions, LettersOptions,
-                Limit, LimitOptions, MoverOptions, Place, Plain, ReconcileOptions, RequestsOptions,
-                ResumeOptions, RetryOptions, RoomOptions, Selection, StatusOptions, TopOptions,
+                CancelOptions, DrainOptions, EventsOptions, ExplainOptions, HistoryOptions,
+                LettersOptions, Limit, LimitOptions, MoverOptions, Place, Plain, ReconcileOptions,
+                RequestsOptions, ResumeOptions, RetryOptions, RoomOptions, Selection, StatusOptions,
+                TopOptions,
             };
         }
         pub mod orders {
@@ -185,12 +139,8 @@ pub mod client {
         pub mod questions {
             pub use coordinatool_cli::hsm::queries::{dead_letters, explain, history, movers, requests};
         }
-        pub mod reconcile {
-            pub use coordinatool_cli::hsm::reconcile::reconcile;
-        }
-        pub mod record {
-            pub use coordinatool_cli::hsm::record::{USUAL, history, moment};
-        }
+        pub mod reconcile { pub use coordinatool_cli::hsm::reconcile::reconcile; }
+        pub mod record { pub use coordinatool_cli::hsm::record::{USUAL, history, moment}; }
         pub mod render {
             pub use coordinatool_cli::hsm::render::{
                 data, errno, history, letters, movers, remembered, report, request_header, request_line,
@@ -198,46 +148,26 @@ pub mod client {
             };
             pub use coordinatool_cli_common::text::count;
         }
-        pub mod room {
-            pub use coordinatool_cli::hsm::capacity::room;
-        }
-        pub mod selection {
-            pub use coordinatool_cli::hsm::selection::{file, query, user};
-        }
+        pub mod room { pub use coordinatool_cli::hsm::capacity::room; }
+        pub mod selection { pub use coordinatool_cli::hsm::selection::{file, query, user}; }
         pub mod which_daemon {
-            pub use coordinatool_base::sockets::{DIRECTORY, HSM_PREFIX as PREFIX};
             pub use coordinatool_cli::hsm::which_daemon::{settings, socket};
+            pub use coordinatool_base::sockets::{DIRECTORY, HSM_PREFIX as PREFIX};
         }
         pub use crate::client::hsm::render as words;
     }
-    pub mod local {
-        pub use coordinatool_cli::local::{LocalSocket, find};
-    }
-    pub mod mover {
-        pub use coordinatool_cli::mover::{MoverError, run, show};
-    }
-    pub mod output {
-        pub use coordinatool_cli::output::Output;
-    }
-    pub mod psk {
-        pub use coordinatool_cli::psk::{command, main};
-    }
-    pub mod queue {
-        pub use coordinatool_cli::queue::{ITEMS, QueueError, Queuer, Summary, TRUNCATED};
-    }
+    pub mod local { pub use coordinatool_cli::local::{LocalSocket, find}; }
+    pub mod mover { pub use coordinatool_cli::mover::{MoverError, run, show}; }
+    pub mod output { pub use coordinatool_cli::output::Output; }
+    pub mod psk { pub use coordinatool_cli::psk::{command, main}; }
+    pub mod queue { pub use coordinatool_cli::queue::{ITEMS, QueueError, Queuer, Summary, TRUNCATED}; }
     pub mod remote {
         pub use coordinatool_cli_common::remote::{Remote, RemoteOptions};
         pub use coordinatool_http_client::address::{HA_PORT, HSM_PORT, split};
     }
-    pub mod settings {
-        pub use coordinatool_cli::settings::{MAX_FILE, Settings, Surroundings};
-    }
-    pub mod stream {
-        pub use coordinatool_cli::stream::{Stream, distrust};
-    }
-    pub mod table {
-        pub use coordinatool_cli_common::table::{Table, columns, folded, page, screen};
-    }
+    pub mod settings { pub use coordinatool_cli::settings::{MAX_FILE, Settings, Surroundings}; }
+    pub mod stream { pub use coordinatool_cli::stream::{Stream, distrust}; }
+    pub mod table { pub use coordinatool_cli_common::table::{Table, columns, folded, page, screen}; }
     pub mod text {
         pub use coordinatool_cli_common::text::{
             Table, ago, duration, fold, hosts, lasting, moment, now, one_line, size, span,
@@ -248,9 +178,7 @@ pub mod client {
 #[cfg(any(feature = "ha", feature = "hsm-daemon"))]
 pub mod commit {
     pub use coordinatool_base::commit::Gate;
-    pub mod hsm {
-        pub use coordinatool_hsm_core::commit::Peers;
-    }
+    pub mod hsm { pub use coordinatool_hsm_core::commit::Peers; }
 }
 
 pub mod config {
@@ -259,18 +187,10 @@ pub mod config {
         Problem, THIS_HOST, Verbosity, decode, instead_of, lines, parse_int, parse_limit, parse_port,
         parse_size, parse_switch, unknown_key,
     };
-    pub mod host {
-        pub use coordinatool_base::config::host::{THIS_HOST, instead_of, listener};
-    }
-    pub mod keys {
-        pub use coordinatool_base::config::keys::{KEYS, Key, Owner, find, nearest, nearest_of};
-    }
-    pub mod nodeset {
-        pub use coordinatool_base::config::nodeset::NodeSet;
-    }
-    pub mod reader {
-        pub use coordinatool_base::config::reader::{Line, LineKind, decode, lines};
-    }
+    pub mod host { pub use coordinatool_base::config::host::{THIS_HOST, instead_of, listener}; }
+    pub mod keys { pub use coordinatool_base::config::keys::{KEYS, Key, Owner, find, nearest, nearest_of}; }
+    pub mod nodeset { pub use coordinatool_base::config::nodeset::NodeSet; }
+    pub mod reader { pub use coordinatool_base::config::reader::{Line, LineKind, decode, lines}; }
     pub mod value {
         pub use coordinatool_base::config::value::{
             Verbosity, parse_int, parse_limit, parse_port, parse_size, parse_switch,
@@ -281,9 +201,7 @@ pub mod config {
 #[cfg(feature = "ha")]
 pub mod ha {
     pub mod agent {
-        pub use coordinatool_ha_core::agent::{
-            Agent, Effect, Effects, Event, Identity, Intent, IntentRecord,
-        };
+        pub use coordinatool_ha_core::agent::{Agent, Effect, Effects, Event, Identity, Intent, IntentRecord};
         pub mod event {
             pub use coordinatool_ha_core::agent::event::{
                 Effect, Effects, Event, Identity, Intent, IntentRecord,
@@ -302,17 +220,17 @@ pub mod ha {
             Secret, Settings, Test, Topic, check_host, check_installed, check_mode, check_unique, is_secret,
             load_with,
         };
-        pub mod difference {}
-        pub mod halo_state {
-            pub use coordinatool_ha_model::config::halo_state::{Imported, import};
+        pub mod difference {
         }
+        pub mod halo_state { pub use coordinatool_ha_model::config::halo_state::{Imported, import}; }
         pub mod keys {
             pub use coordinatool_ha_model::config::keys::{
                 CLONE, CLUSTER, FAILURES, FENCE_ATTEMPTS, FENCE_DEVICE, FILE_SYSTEM, GROUP, HOST, MONITOR,
                 MONITORS, NOTIFY, OPERATION, OPERATIONS, PROCESS, RESOURCE, SECTIONS, Section, TARGET, TOP,
             };
         }
-        pub mod load {}
+        pub mod load {
+        }
         pub mod model {
             pub use coordinatool_ha_model::config::model::{
                 Config, Etcd, FailurePolicy, FenceAttempts, FenceDevice, FenceLevel, Group, Host, Notify,
@@ -327,10 +245,9 @@ pub mod ha {
                 Answer, Change, Condition, Error, Request, Transaction, patience,
             };
         }
-        pub mod gateway {
-            pub use coordinatool_ha_core::election::gateway::{decode, encode, quota_used};
+        pub mod gateway { pub use coordinatool_ha_core::election::gateway::{decode, encode, quota_used}; }
+        pub mod restore {
         }
-        pub mod restore {}
     }
     pub mod engine {
         pub use coordinatool_ha_core::engine::{
@@ -345,15 +262,13 @@ pub mod ha {
     pub mod fencing {
         pub use coordinatool_ha_core::power_change::PowerChange;
         pub use coordinatool_ha_model::fencing::{
-            DeviceAction, DeviceAnswer, Goal, KnownAction, KnownParameter, Metadata, Step, Unfencing,
-            Verdict, guid_of_ipmitool, same_machine,
+            DeviceAction, DeviceAnswer, Goal, KnownAction, KnownParameter, Metadata, Step, Unfencing, Verdict,
+            guid_of_ipmitool, same_machine,
         };
     }
     pub mod file_system {
         pub use coordinatool_ha_model::file_system::{FileSystem, Role, Target, migration};
-        pub mod clients {
-            pub use coordinatool_ha_model::file_system::clients::nids;
-        }
+        pub mod clients { pub use coordinatool_ha_model::file_system::clients::nids; }
         pub mod device {
             pub use coordinatool_ha_model::file_system::device::{
                 Device, DeviceName, HostSurvey, MountedTarget, Signature, Survey, Surveys,
@@ -361,9 +276,12 @@ pub mod ha {
         }
         pub mod draft {
             pub use coordinatool_ha_model::file_system::draft::{Draft, Registered, scalar, why_not};
-            pub mod append {}
-            pub mod from_devices {}
-            pub mod from_mounted {}
+            pub mod append {
+            }
+            pub mod from_devices {
+            }
+            pub mod from_mounted {
+            }
         }
         pub mod format {
             pub use coordinatool_ha_model::file_system::format::{
@@ -397,9 +315,7 @@ pub mod ha {
                 };
             }
         }
-        pub mod site {
-            pub use coordinatool_ha_model::file_system::site::{Mount, Site};
-        }
+        pub mod site { pub use coordinatool_ha_model::file_system::site::{Mount, Site}; }
         pub mod status {
             pub use coordinatool_ha_model::file_system::status::{
                 FileSystemStatus, Listing, TargetState, TargetStatus,
@@ -408,22 +324,18 @@ pub mod ha {
     }
     pub mod ids {
         pub use coordinatool_ha_model::ids::{
-            AgentRun, BootId, CallId, CommandId, Epoch, FenceId, GroupId, HostId, Identity, LinkId,
-            ManagerId, ManagerRun, OrderId, ReplyToken, ResourceId,
+            AgentRun, BootId, CallId, CommandId, Epoch, FenceId, GroupId, HostId, Identity, LinkId, ManagerId,
+            ManagerRun, OrderId, ReplyToken, ResourceId,
         };
     }
     pub mod jobs {
-        pub mod job {
-            pub use coordinatool_ha_model::jobs::job::{Fact, Job, JobGoal, Jobs, Place, STEPS};
-        }
+        pub mod job { pub use coordinatool_ha_model::jobs::job::{Fact, Job, JobGoal, Jobs, Place, STEPS}; }
         pub mod order {
             pub use coordinatool_ha_model::jobs::order::{
                 JobOrder, ParameterChange, ParameterOrder, Retirement, Setting, Steering,
             };
         }
-        pub mod plan {
-            pub use coordinatool_ha_model::jobs::plan::{Planned, create_limit, is_new, plan};
-        }
+        pub mod plan { pub use coordinatool_ha_model::jobs::plan::{Planned, create_limit, is_new, plan}; }
         pub mod status {
             pub use coordinatool_ha_model::jobs::status::{
                 Control, JobState, JobStatus, JobsStatus, Step, StepEnd,
@@ -436,20 +348,14 @@ pub mod ha {
             };
         }
     }
-    pub mod notices {
-        pub use coordinatool_ha_model::notices::{Happening, Message, Notices};
-    }
+    pub mod notices { pub use coordinatool_ha_model::notices::{Happening, Message, Notices}; }
     pub mod ocf {
         pub use coordinatool_ha_model::ocf::{Monitored, Outcome, Recovery};
         pub mod environment {
             pub use coordinatool_ha_model::ocf::environment::{argument, exit_reason, script, variables};
         }
-        pub mod metadata {
-            pub use coordinatool_ha_model::ocf::metadata::{MAX_METADATA, Metadata};
-        }
-        pub mod outcome {
-            pub use coordinatool_ha_model::ocf::outcome::{Monitored, Outcome, Recovery};
-        }
+        pub mod metadata { pub use coordinatool_ha_model::ocf::metadata::{MAX_METADATA, Metadata}; }
+        pub mod outcome { pub use coordinatool_ha_model::ocf::outcome::{Monitored, Outcome, Recovery}; }
     }
     pub mod process {
         pub use coordinatool_ha_model::process::{
@@ -465,9 +371,7 @@ pub mod ha {
             pub use coordinatool_ha_model::protocol::frame::{Decoder, FrameError, MAX_FRAME, encode};
         }
     }
-    pub mod records {
-        pub use coordinatool_ha_model::records::{Read, line, read};
-    }
+    pub mod records { pub use coordinatool_ha_model::records::{Read, line, read}; }
     pub mod state {
         pub use coordinatool_ha_model::state::{Event, JobRecord, Lineage, Position, Record, State};
         pub mod log {
@@ -501,24 +405,16 @@ pub mod hsm {
     pub use coordinatool_hsm_protocol::lustre_call::{FileState, LustreAnswer, LustreCall};
     pub use coordinatool_hsm_protocol::message::StatusCursor;
     pub use coordinatool_hsm_protocol::store_op::SETTLING;
-    pub mod action {
-        pub use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
-    }
-    pub mod bucket {
-        pub use coordinatool_hsm_core::bucket::Rate;
-    }
+    pub mod action { pub use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey}; }
+    pub mod bucket { pub use coordinatool_hsm_core::bucket::Rate; }
     pub mod config {
         pub use coordinatool_hsm_core::config::{
             Ageing, BatchConfig, HostChoice, HostMapping, HostRule, HsmConfig, Lane, Limit, Limits, Locating,
             Priorities, Priority, QuarantineConfig, Rate, ShareBy, TapeRules,
         };
-        pub mod limits {
-            pub use coordinatool_hsm_core::config::limits::{Limit, Limits};
-        }
+        pub mod limits { pub use coordinatool_hsm_core::config::limits::{Limit, Limits}; }
     }
-    pub mod counters {
-        pub use coordinatool_hsm_core::counters::Counters;
-    }
+    pub mod counters { pub use coordinatool_hsm_core::counters::Counters; }
     pub mod effect {
         pub use coordinatool_hsm_core::effect::{Effect, Effects};
         pub use coordinatool_hsm_protocol::message::{EhloReply, Reply, StatusCursor, WorkList};
@@ -528,35 +424,27 @@ pub mod hsm {
         pub use coordinatool_hsm_core::event::{ConnId, Event};
         pub use coordinatool_hsm_protocol::message::{Done, Ehlo, Features, Lock, Message, Queue, Recv};
     }
-    pub use crate::hsm::config::limits;
     pub use crate::hsm::views::feed;
+    pub use crate::hsm::config::limits;
     pub use crate::hsm::views::listing;
     pub mod lustre_call {
         pub use coordinatool_hsm_protocol::lustre_call::{FileState, LustreAnswer, LustreCall};
     }
-    pub mod missing {
-        pub use coordinatool_hsm_core::missing::MissingCopies;
-    }
+    pub mod missing { pub use coordinatool_hsm_core::missing::MissingCopies; }
     pub use crate::hsm::views::mover_views;
     pub mod operator {
         pub use coordinatool_hsm_core::operator::{AskId, CancelReport, OperatorReply, Order};
     }
     pub use crate::hsm::views::overview;
-    pub mod paused {
-        pub use coordinatool_hsm_core::paused::PausedArchive;
-    }
-    pub mod quarantine {
-        pub use coordinatool_hsm_core::quarantine::QuarantineConfig;
-    }
+    pub mod paused { pub use coordinatool_hsm_core::paused::PausedArchive; }
+    pub mod quarantine { pub use coordinatool_hsm_core::quarantine::QuarantineConfig; }
     pub use crate::hsm::views::reason;
     pub mod reconcile {
         pub use coordinatool_hsm_protocol::reconcile::{
             Adopt, Listed, ListedStatus, Listing, Reconcile, Reconciled,
         };
     }
-    pub mod refused {
-        pub use coordinatool_hsm_core::refused::RefusedMover;
-    }
+    pub mod refused { pub use coordinatool_hsm_core::refused::RefusedMover; }
     pub mod restore_ahead {
         pub use coordinatool_hsm_core::restore_ahead::{HINT, MAX_FILES, Pace, Plan, archived_with, is_read};
     }
@@ -577,18 +465,12 @@ pub mod hsm {
                 DeadLetter, FailedRequest, Flow, Histogram, Load, MoverView, OwnerLoad, TagLoad, Top,
             };
         }
-        pub mod overview {
-            pub use coordinatool_hsm_core::views::overview::Overview;
-        }
-        pub mod reason {
-            pub use coordinatool_hsm_core::views::reason::Reason;
-        }
+        pub mod overview { pub use coordinatool_hsm_core::views::overview::Overview; }
+        pub mod reason { pub use coordinatool_hsm_core::views::reason::Reason; }
     }
 }
 
-pub mod json {
-    pub use coordinatool_base::json::{ObjectWriter, push_int, push_string};
-}
+pub mod json { pub use coordinatool_base::json::{ObjectWriter, push_int, push_string}; }
 
 #[cfg(any(feature = "hsm-daemon", feature = "hsm-client", feature = "sim"))]
 pub mod lustre {
@@ -597,33 +479,19 @@ pub mod lustre {
             Data, Line, LineError, Lines, LogStatus, PRINTED_DATA, Record, State, parse_line,
         };
     }
-    pub mod calls {
-        pub use coordinatool_lustre::calls::Calls;
-    }
-    pub mod feed {
-        pub use coordinatool_lustre::feed::Feed;
-    }
+    pub mod calls { pub use coordinatool_lustre::calls::Calls; }
+    pub mod feed { pub use coordinatool_lustre::feed::Feed; }
     pub mod file {
         pub use coordinatool_lustre::file::{HsmFile, LookError, Mounts, look, most_files, text, under_way};
     }
-    pub mod kuc {
-        pub use coordinatool_lustre::kuc::Copytool;
-    }
-    pub mod link {
-        pub use coordinatool_lustre::link::{CurrentMount, FromLustre, Tell};
-    }
-    pub mod list {
-        pub use coordinatool_lustre::list::read;
-    }
-    pub mod listing {
-        pub use coordinatool_lustre::listing::{MAX_LINE, Reader, Summary};
-    }
+    pub mod kuc { pub use coordinatool_lustre::kuc::Copytool; }
+    pub mod link { pub use coordinatool_lustre::link::{CurrentMount, FromLustre, Tell}; }
+    pub mod list { pub use coordinatool_lustre::list::read; }
+    pub mod listing { pub use coordinatool_lustre::listing::{MAX_LINE, Reader, Summary}; }
     pub mod mount {
         pub use coordinatool_lustre::mount::{Mount, MountError, by_fid, end_registration, mounted_name};
     }
-    pub mod path {
-        pub use coordinatool_lustre::path::{PathError, fid_of};
-    }
+    pub mod path { pub use coordinatool_lustre::path::{PathError, fid_of}; }
     pub mod tunables {
         pub use coordinatool_lustre::tunables::{Control, MdtSettings, Remark, SYSFS, Tunables};
     }
@@ -632,13 +500,14 @@ pub mod lustre {
 #[cfg(any(feature = "hsm-daemon", feature = "hsm-client"))]
 pub mod ops {
     pub use coordinatool_hsm_core::ops::{
-        Alert, AtMdt, Attempt, ByteCount, CancelReport, ClassLoad, Cookie, Counters, Counts, Data,
-        DeadLetter, Ended, ErrorCount, Event, EventKind, Explanation, Facts, FidText, FileReport, History,
-        Load, Lock, MdtLoad, Mover, NamedLoad, OwnerLoad, PausedArchive, Position, Reason, Request, Select,
-        Severity, Status, Store, Stranded, TagLoad, Top, action, store_alerts,
+        Alert, AtMdt, Attempt, ByteCount, CancelReport, ClassLoad, Cookie, Counters, Counts, Data, DeadLetter,
+        Ended, ErrorCount, Event, EventKind, Explanation, Facts, FidText, FileReport, History, Load, Lock,
+        MdtLoad, Mover, NamedLoad, OwnerLoad, PausedArchive, Position, Reason, Request, Select, Severity,
+        Status, Store, Stranded, TagLoad, Top, action, store_alerts,
     };
     pub use coordinatool_hsm_protocol::reconcile::Reconciled;
-    pub mod alerts {}
+    pub mod alerts {
+    }
     pub mod record {
         pub use coordinatool_hsm_core::ops::record::{LOST, RecordFile, name};
         /// The record's files in a directory, the oldest first. Defined here because the core performs no I/O.
@@ -651,34 +520,30 @@ pub mod ops {
 
 #[cfg(feature = "secure")]
 pub mod security {
-    pub use coordinatool_base::sockets::DIRECTORY as SOCKETS;
     pub use coordinatool_tls::mover::{
         ALPN_CERTIFICATE, ALPN_PSK, Asking, ClientSettings, Credentials, DEFAULT_TLS_PORT, FileError, Keys,
         OUR_URIS, PREFIX, Psk, SERVER_URI, Session, explain, provider, server_name,
     };
+    pub use coordinatool_base::sockets::DIRECTORY as SOCKETS;
     pub mod files {
         pub use coordinatool_tls::mover::files::{
             FileError, Stamp, certificates, read, read_key, read_secret, stamp,
         };
     }
-    pub mod psk {
-        pub use coordinatool_tls::mover::psk::{BYTES, Psk, create};
-    }
+    pub mod psk { pub use coordinatool_tls::mover::psk::{BYTES, Psk, create}; }
 }
 
 #[cfg(feature = "hsm-daemon")]
 pub mod server {
     pub use crate::dispatch::main;
     pub mod api {
-        pub use coordinatool_base::sockets::DIRECTORY;
         #[cfg(feature = "daemon")]
         pub use coordinatool_ha_manager::api::{Context, router, serve, serve_metrics};
         pub use coordinatool_hsm_daemon::api::sockets::{Api, Parts, Wanted};
         pub use coordinatool_hsm_daemon::handle::{Loop, Stopping};
+        pub use coordinatool_base::sockets::DIRECTORY;
         pub use coordinatool_http::local_socket::{Place, usual_socket};
-        pub mod caller {
-            pub use coordinatool_http::caller::{Caller, Groups, guard};
-        }
+        pub mod caller { pub use coordinatool_http::caller::{Caller, Groups, guard}; }
         pub mod hsm {
             pub use coordinatool_hsm_daemon::api::{Context, run};
             pub mod events {
@@ -686,62 +551,46 @@ pub mod server {
             }
         }
     }
-    pub mod attributes {
-        pub use coordinatool_hsm_daemon::attributes::{Found, Lookups};
-    }
-    pub mod committer {
-        pub use coordinatool_hsm_daemon::committer::{Committer, Report};
-    }
+    pub mod attributes { pub use coordinatool_hsm_daemon::attributes::{Found, Lookups}; }
+    pub mod committer { pub use coordinatool_hsm_daemon::committer::{Committer, Report}; }
     pub mod config {
         pub use coordinatool_hsm_daemon::config::{
             Limits, Loaded, Lustre, Note, Problems, Redis, RedisServer, Settings, Sources, StoreKind, System,
             instance, load,
         };
-        pub mod work_limits {
-            pub use coordinatool_hsm_daemon::config::work_limits::{hint, mover, user};
-        }
+        pub mod work_limits { pub use coordinatool_hsm_daemon::config::work_limits::{hint, mover, user}; }
     }
     pub mod connection {
         pub use coordinatool_hsm_daemon::connection::{
-            Address, Connection, PeerIdentity as Badge, PeerIdentity, address, serve,
+            Address, PeerIdentity as Badge, Connection, PeerIdentity, address, serve,
         };
     }
-    pub mod daemon {
-        pub use coordinatool_hsm_daemon::daemon::{DaemonError, end_registrations, run};
-    }
-    pub mod files {
-        pub use coordinatool_hsm_daemon::files::Files;
-    }
+    pub mod daemon { pub use coordinatool_hsm_daemon::daemon::{DaemonError, end_registrations, run}; }
+    pub mod files { pub use coordinatool_hsm_daemon::files::Files; }
     #[cfg(feature = "daemon")]
     pub mod ha {
         pub use crate::server::ha_child as child;
-        pub mod fence_agent {
-            pub use coordinatool_ha_manager::fence_agent::{call, stand_in_for_ipmitool};
-        }
+        pub mod fence_agent { pub use coordinatool_ha_manager::fence_agent::{call, stand_in_for_ipmitool}; }
         pub mod handle {
             pub use coordinatool_ha_manager::handle::{EventFilter, Manager, Order, Snapshot, Stopping};
         }
         pub mod options {
-            pub use coordinatool_base::sockets::HA_SOCKET as SOCKET;
             pub use coordinatool_ha_manager::options::{
                 CONFIG, HALO_CONFIG, HALO_STATE, HaOptions, Options, STATE_DIR,
             };
+            pub use coordinatool_base::sockets::HA_SOCKET as SOCKET;
         }
         pub mod process {
             pub use coordinatool_ha_manager::process::{main, run};
             pub use coordinatool_system::service::{EXIT_USAGE, Failure};
         }
-        pub mod reload {
-            pub use coordinatool_ha_manager::reload::{Reloaded, load, read, reload};
-        }
+        pub mod reload { pub use coordinatool_ha_manager::reload::{Reloaded, load, read, reload}; }
     }
     pub mod ha_child {
-        pub use coordinatool_base::sockets::HA_SOCKET as SOCKET;
         pub use coordinatool_hsm_daemon::ha_child::HaChild;
+        pub use coordinatool_base::sockets::HA_SOCKET as SOCKET;
     }
-    pub mod inputs {
-        pub use coordinatool_hsm_daemon::inputs::{Holding, Inputs};
-    }
+    pub mod inputs { pub use coordinatool_hsm_daemon::inputs::{Holding, Inputs}; }
     pub mod listener {
         pub use coordinatool_hsm_daemon::listener::{
             Acceptor, Acceptor as Hall, accept, adopt_or_bind, bind, close_others, hosts,
@@ -755,12 +604,8 @@ pub mod server {
     }
     pub mod locator {
         pub use coordinatool_hsm_daemon::locator::{Found, Locator};
-        pub mod command {
-            pub use coordinatool_hsm_daemon::locator::command::run;
-        }
-        pub mod http {
-            pub use coordinatool_hsm_daemon::locator::http::post;
-        }
+        pub mod command { pub use coordinatool_hsm_daemon::locator::command::run; }
+        pub mod http { pub use coordinatool_hsm_daemon::locator::http::post; }
         pub mod lines {
             pub use coordinatool_hsm_daemon::locator::lines::{
                 Answers, Question, read, read_json, write, write_json,
@@ -769,13 +614,9 @@ pub mod server {
         pub mod phobos {
             pub use coordinatool_hsm_daemon::locator::phobos::{COMMAND, NO_LIBRARY, command, main};
         }
-        pub mod settings {
-            pub use coordinatool_hsm_daemon::locator::settings::{LocatorSettings, Means};
-        }
+        pub mod settings { pub use coordinatool_hsm_daemon::locator::settings::{LocatorSettings, Means}; }
     }
-    pub mod names {
-        pub use coordinatool_hsm_daemon::names::Names;
-    }
+    pub mod names { pub use coordinatool_hsm_daemon::names::Names; }
     pub mod options {
         pub use coordinatool_hsm_daemon::options::{Command, Options, long_options, parse, version};
     }
@@ -783,19 +624,11 @@ pub mod server {
     pub mod reconcile {
         pub use coordinatool_hsm_daemon::reconcile::{Intake, Settings, Whose};
         pub use coordinatool_lustre::feed::Feed;
-        pub mod command {
-            pub use coordinatool_hsm_daemon::reconcile::command::{CommandError, run};
-        }
-        pub mod periodic {
-            pub use coordinatool_hsm_daemon::reconcile::periodic::Periodic;
-        }
+        pub mod command { pub use coordinatool_hsm_daemon::reconcile::command::{CommandError, run}; }
+        pub mod periodic { pub use coordinatool_hsm_daemon::reconcile::periodic::Periodic; }
     }
-    pub mod record {
-        pub use coordinatool_hsm_daemon::record::{Record, Settings};
-    }
-    pub mod reporting {
-        pub use coordinatool_hsm_daemon::reporting::Reporting;
-    }
+    pub mod record { pub use coordinatool_hsm_daemon::record::{Record, Settings}; }
+    pub mod reporting { pub use coordinatool_hsm_daemon::reporting::Reporting; }
     pub mod restore_ahead {
         pub use coordinatool_hsm_daemon::restore_ahead::{Grouping, RestoreAhead, Settings};
     }
@@ -816,9 +649,7 @@ pub mod server {
         pub mod listeners {
             pub use coordinatool_hsm_daemon::security::listeners::{ListenError, Listeners, Open};
         }
-        pub mod local {
-            pub use coordinatool_hsm_daemon::security::local::{Gate, Local, accept};
-        }
+        pub mod local { pub use coordinatool_hsm_daemon::security::local::{Gate, Local, accept}; }
         pub mod policy {
             pub use coordinatool_hsm_daemon::security::policy::{Policy, Principal, Refusal};
             pub use coordinatool_http::access::Access;
@@ -833,47 +664,27 @@ pub mod server {
     pub mod shell {
         pub use coordinatool_hsm_daemon::shell::{FileCalls, LustreCalls, Said, Shell, StoreState};
     }
-    pub mod space {
-        pub use coordinatool_hsm_daemon::space::{used, watch};
-    }
-    pub mod stores {
-        pub use coordinatool_hsm_daemon::stores::{OpenError, Opened, open, read};
-    }
-    pub mod transport {
-        pub use coordinatool_hsm_daemon::transport::Transport;
-    }
+    pub mod space { pub use coordinatool_hsm_daemon::space::{used, watch}; }
+    pub mod stores { pub use coordinatool_hsm_daemon::stores::{OpenError, Opened, open, read}; }
+    pub mod transport { pub use coordinatool_hsm_daemon::transport::Transport; }
 }
 
 pub mod shim {
     pub use coordinatool_hsm_protocol::shim::{Effect, End, Event, Level, Shim, ShimConfig};
-    pub mod event {
-        pub use coordinatool_hsm_protocol::shim::event::{Effect, End, Event, Level};
-    }
+    pub mod event { pub use coordinatool_hsm_protocol::shim::event::{Effect, End, Event, Level}; }
 }
 
 #[cfg(feature = "sim")]
 pub mod sim {
-    pub mod cli {
-        pub use coordinatool_sim::cli::{check_ha_seed, check_jobs_seed, check_seed, main};
-    }
+    pub mod cli { pub use coordinatool_sim::cli::{check_ha_seed, check_jobs_seed, check_seed, main}; }
     pub mod ha {
         pub use coordinatool_sim::ha::{Report, run};
-        pub mod jobs {
-            pub use coordinatool_sim::ha::jobs::{Report, run};
-        }
+        pub mod jobs { pub use coordinatool_sim::ha::jobs::{Report, run}; }
     }
-    pub mod hsm {
-        pub use coordinatool_sim::hsm::{Options, Report, run};
-    }
-    pub mod network {
-        pub use coordinatool_sim::network::{Arrival, End, LinkId, Network};
-    }
-    pub mod rng {
-        pub use coordinatool_sim::rng::Rng;
-    }
-    pub mod seeds {
-        pub use coordinatool_sim::seeds::Seeds;
-    }
+    pub mod hsm { pub use coordinatool_sim::hsm::{Options, Report, run}; }
+    pub mod network { pub use coordinatool_sim::network::{Arrival, End, LinkId, Network}; }
+    pub mod rng { pub use coordinatool_sim::rng::Rng; }
+    pub mod seeds { pub use coordinatool_sim::seeds::Seeds; }
 }
 
 #[cfg(any(feature = "hsm-daemon", feature = "sim"))]
@@ -881,24 +692,12 @@ pub mod store {
     pub use coordinatool_hsm_store::{
         EmbeddedStore, Health, NoStore, PART, Recovered, Recovery, Snapshot, Store, StoreError, UnderWay,
     };
-    pub mod disk {
-        pub use coordinatool_hsm_store::disk::{DirSegments, open_private};
-    }
-    pub mod embedded {
-        pub use coordinatool_hsm_store::embedded::{EmbeddedStore, SEGMENT_BYTES};
-    }
-    pub mod journal {
-        pub use coordinatool_hsm_store::journal::{Journal, JournalOptions};
-    }
-    pub mod memory_disk {
-        pub use coordinatool_hsm_store::memory_disk::{Crash, MemoryDisk};
-    }
-    pub mod none {
-        pub use coordinatool_hsm_store::none::NoStore;
-    }
-    pub mod notes {
-        pub use coordinatool_hsm_store::notes::{from_item, key, to_op};
-    }
+    pub mod disk { pub use coordinatool_hsm_store::disk::{DirSegments, open_private}; }
+    pub mod embedded { pub use coordinatool_hsm_store::embedded::{EmbeddedStore, SEGMENT_BYTES}; }
+    pub mod journal { pub use coordinatool_hsm_store::journal::{Journal, JournalOptions}; }
+    pub mod memory_disk { pub use coordinatool_hsm_store::memory_disk::{Crash, MemoryDisk}; }
+    pub mod none { pub use coordinatool_hsm_store::none::NoStore; }
+    pub mod notes { pub use coordinatool_hsm_store::notes::{from_item, key, to_op}; }
     pub mod record {
         pub use coordinatool_hsm_store::record::{
             FIRST_FRAME, FRAME_HEAD, FrameAt, HeadFound, Kind, MAX_PAYLOAD, Record, RecordError, Scan,
@@ -910,12 +709,8 @@ pub mod store {
         pub use coordinatool_hsm_store::redis::{
             C_NAMESPACE, Options, RedisError, RedisStore, Server, check_namespace, nobody_listens,
         };
-        pub mod batch {
-            pub use coordinatool_hsm_store::redis::batch::{Batch, Places};
-        }
-        pub mod durability {
-            pub use coordinatool_hsm_store::redis::durability::Durability;
-        }
+        pub mod batch { pub use coordinatool_hsm_store::redis::batch::{Batch, Places}; }
+        pub mod durability { pub use coordinatool_hsm_store::redis::durability::Durability; }
         pub mod link {
             pub use coordinatool_hsm_store::redis::link::{
                 Connecting, Link, Server, nobody_listens, once_loaded, takes_nothing,
@@ -926,34 +721,26 @@ pub mod store {
         }
         pub mod meta {
             pub use coordinatool_hsm_store::redis::meta::{
-                Meta, Stamp, process, read_stamp, read_stamp_of_all, stamp_of_all_read, stamp_read,
-                write_all, write_clean, write_stamp,
+                Meta, Stamp, process, read_stamp, read_stamp_of_all, stamp_of_all_read, stamp_read, write_all,
+                write_clean, write_stamp,
             };
         }
         pub mod names {
             pub use coordinatool_hsm_store::redis::names::{
-                C_NAMESPACE, CANARY, FIELD_BYTES, Hash, Names, check_namespace, field, field_bytes,
-                own_field, parse_field,
+                CANARY, C_NAMESPACE, FIELD_BYTES, Hash, Names, check_namespace, field, field_bytes, own_field,
+                parse_field,
             };
         }
-        pub mod resp {
-            pub use coordinatool_hsm_store::redis::resp::read_all;
-        }
-        pub mod spill {
-            pub use coordinatool_hsm_store::redis::spill::{Spill, SpillFile, SpillHead};
-        }
-        pub mod transaction {
-            pub use coordinatool_hsm_store::redis::transaction::Transaction;
-        }
+        pub mod resp { pub use coordinatool_hsm_store::redis::resp::read_all; }
+        pub mod spill { pub use coordinatool_hsm_store::redis::spill::{Spill, SpillFile, SpillHead}; }
+        pub mod transaction { pub use coordinatool_hsm_store::redis::transaction::Transaction; }
         pub mod values {
             pub use coordinatool_hsm_store::redis::values::{
                 Place, item_text, mover_is_readable, place_of, read_item, read_mover, write_item_text,
             };
         }
     }
-    pub mod segments {
-        pub use coordinatool_hsm_store::segments::{Segments, is_full};
-    }
+    pub mod segments { pub use coordinatool_hsm_store::segments::{Segments, is_full}; }
 }
 
 #[cfg(any(feature = "hsm-daemon", feature = "agent", feature = "hsm-client"))]
@@ -963,23 +750,15 @@ pub mod system {
         pub use coordinatool_base::wwid::plain_wwid;
         pub use coordinatool_system::block::{SECTOR, entries, text};
     }
-    pub mod clock {
-        pub use coordinatool_system::clock::Clock;
-    }
-    pub mod fence_path {
-        pub use coordinatool_system::fence_path::{AgentPath, PATH_VARIABLE};
-    }
+    pub mod clock { pub use coordinatool_system::clock::Clock; }
+    pub mod fence_path { pub use coordinatool_system::fence_path::{AgentPath, PATH_VARIABLE}; }
     pub mod files {
         pub use coordinatool_system::files::{lock_directory, read_up_to, read_whole, remove_if_there};
     }
     #[cfg(any(feature = "daemon", feature = "agent", feature = "client"))]
-    pub mod framed {
-        pub use coordinatool_ha_io::framed::{Stream, read, write};
-    }
+    pub mod framed { pub use coordinatool_ha_io::framed::{Stream, read, write}; }
     #[cfg(any(feature = "daemon", feature = "agent", feature = "client"))]
-    pub mod ha_config {
-        pub use coordinatool_ha_io::config_files::{directory, file_of, further, load};
-    }
+    pub mod ha_config { pub use coordinatool_ha_io::config_files::{directory, file_of, further, load}; }
     #[cfg(feature = "hsm-daemon")]
     pub mod handover {
         pub use coordinatool_hsm_daemon::handover::{Inherited, Passed, Registration, keep, possible};
@@ -995,17 +774,13 @@ pub mod system {
             Keep, Output, Run, RunError, Running, Sink, command, output, run,
         };
     }
-    pub mod records_file {
-        pub use coordinatool_system::records_file::RecordsFile;
-    }
+    pub mod records_file { pub use coordinatool_system::records_file::RecordsFile; }
     pub mod supervisor {
         pub use coordinatool_system::supervisor::{alive, ready, stopping, watchdog_interval};
     }
 }
 
-pub mod time {
-    pub use coordinatool_base::time::{Mono, Now, Wall};
-}
+pub mod time { pub use coordinatool_base::time::{Mono, Now, Wall}; }
 
 #[cfg(feature = "tls-psk")]
 pub mod tls {
@@ -1013,9 +788,7 @@ pub mod tls {
     pub use coordinatool_tls::pki::Authority;
     pub use coordinatool_tls::pki::{Endpoint, Error, Identity, Paths, Peer, Role, Trust, is_distrust};
     #[cfg(feature = "tls")]
-    pub mod authority {
-        pub use coordinatool_tls::pki::authority::{Authority, Request};
-    }
+    pub mod authority { pub use coordinatool_tls::pki::authority::{Authority, Request}; }
 }
 
 pub mod wire {
@@ -1035,19 +808,11 @@ pub mod wire {
         pub use coordinatool_hsm_protocol::wire::decoder::{DecodeError, Decoder, Found, Limits};
     }
     pub mod item {
-        pub use coordinatool_hsm_protocol::wire::item::{
-            Accept, ItemError, ItemStyle, parse_item, write_item,
-        };
+        pub use coordinatool_hsm_protocol::wire::item::{Accept, ItemError, ItemStyle, parse_item, write_item};
     }
-    pub mod layout {
-        pub use coordinatool_hsm_protocol::wire::layout::{compact, indented, spaced};
-    }
-    pub mod outbox {
-        pub use coordinatool_hsm_protocol::wire::outbox::{Next, Outbox, SLICE};
-    }
-    pub mod reply {
-        pub use coordinatool_hsm_protocol::wire::reply::{write_reply, write_work};
-    }
+    pub mod layout { pub use coordinatool_hsm_protocol::wire::layout::{compact, indented, spaced}; }
+    pub mod outbox { pub use coordinatool_hsm_protocol::wire::outbox::{Next, Outbox, SLICE}; }
+    pub mod reply { pub use coordinatool_hsm_protocol::wire::reply::{write_reply, write_work}; }
     pub mod request {
         pub use coordinatool_hsm_protocol::wire::request::{
             RequestError, next_known, parse_message, parse_message_with,

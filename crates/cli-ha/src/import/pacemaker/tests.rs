@@ -305,7 +305,7 @@ fn a_dropped_restriction_is_an_error() {
         ("node n4 attributes maintenance=true", "node n4: maintenance"),
         ("node n4:remote", "type remote"),
         ("primitive c Dummy meta target-role=stopped", "remove c until"),
-        ("group g a b meta is-managed=no", "remove group a until"),
+        ("group g a b meta is-managed=no", "remove group a from"),
         ("primitive c Dummy meta requires=unfencing", "unfencing is not supported"),
         ("primitive c Dummy meta novel=1", "meta attribute novel"),
         ("primitive c Dummy params rule #uname eq n1 device=/dev/c", "that a rule selects"),
