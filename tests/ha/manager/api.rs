@@ -61,6 +61,8 @@ fn responses_have_the_right_status_codes() {
 #[test]
 fn errors_have_a_kind() {
     let cluster = Cluster::start(Shape::pair());
+    // While h0 is being unfenced at the start, a reset is not a conflict.
+    cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
     for (path, body, kind) in [
         ("/api/v1/ha/no/such/route", "{}", "unknown_path"),
         ("/api/v1/ha/groups/g0/explode", "{}", "unknown_verb"),
