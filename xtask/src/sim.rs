@@ -21,7 +21,7 @@ const SHORT_RUNS: [Run; 3] = [
 ];
 
 const FULL_RUNS: [Run; 3] = [
-    Run { simulator: "hsm", seeds: 20_000, fingerprint: "0xabfc5d6268b1a43d" },
+    Run { simulator: "hsm", seeds: 20_000, fingerprint: "0x618a4b2d853c65df" },
     Run { simulator: "ha", seeds: 10_000, fingerprint: "0x9dd7e8624c504b8e" },
     Run { simulator: "jobs", seeds: 3_000, fingerprint: "0xf4640faa7381ed0c" },
 ];
