@@ -34,7 +34,12 @@ fn on_call_workflow_works_with_the_mouse() {
             browser.open(path);
             let state = browser
                 .eval("[document.documentElement.scrollWidth <= 380, document.scripts.length].join()", "");
-            assert_eq!(state, "true,1", "{path} must fit a phone screen and load only live.js");
+            let too_wide = browser.eval(
+                "[...document.querySelectorAll('main *')].filter(e => e.getBoundingClientRect().right > 380)\
+                 .slice(0, 8).map(e => e.outerHTML.slice(0, 200))",
+                "",
+            );
+            assert_eq!(state, "true,1", "{path} must fit a phone screen and load only live.js: {too_wide}");
         }
         browser.open("/jobs");
         browser.wait_for_text("#jobs", &HOSTILE.replace('\u{1b}', "␛"));
