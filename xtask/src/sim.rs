@@ -22,7 +22,7 @@ const SHORT_RUNS: [Run; 3] = [
 
 const FULL_RUNS: [Run; 3] = [
     Run { simulator: "hsm", seeds: 20_000, fingerprint: "0x618a4b2d853c65df" },
-    Run { simulator: "ha", seeds: 10_000, fingerprint: "0x9dd7e8624c504b8e" },
+    Run { simulator: "ha", seeds: 10_000, fingerprint: "0xee19150d915b118e" },
     Run { simulator: "jobs", seeds: 3_000, fingerprint: "0xf4640faa7381ed0c" },
 ];
 
