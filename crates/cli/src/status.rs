@@ -127,7 +127,7 @@ async fn query(api: &Api, path: &str) -> Result<Value, ApiError> {
 
 /// Returns whether a remote host does not offer this API: the port is closed, or belongs to the other service.
 /// The host's configuration is not visible from here, so such a service counts as not configured.
-fn is_not_served(error: &ApiError) -> bool {
+pub(crate) fn is_not_served(error: &ApiError) -> bool {
     match error {
         ApiError::NoManager { why, .. } => why.kind() == io::ErrorKind::ConnectionRefused,
         ApiError::Refused { status, .. } => *status == StatusCode::NOT_FOUND,

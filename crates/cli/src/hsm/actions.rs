@@ -158,6 +158,18 @@ pub async fn cancel(api: &Api, options: CancelOptions) -> Run {
 /// Sends the API command `verb` (`drain`, `undrain` or `release`) for a mover. With `wait`, also waits until
 /// the mover is idle.
 pub async fn mover(api: &Api, verb: &str, options: &MoverOptions, wait: bool) -> Run {
+    command_mover(api, verb, options, wait).await?;
+    Ok(Outcome::Done)
+}
+
+/// Implements [`mover`]. Returns the number of requests that the mover is still running, or `None` if it is not
+/// connected.
+async fn command_mover(
+    api: &Api,
+    verb: &str,
+    options: &MoverOptions,
+    wait: bool,
+) -> Result<Option<u64>, Stop> {
     let path = format!("/api/v1/hsm/movers/{}/{verb}", segment(&options.mover));
     let order = async || api.post_waiting::<Value>(&path, &json!({}), COMMAND_TIMEOUT).await;
     if !wait {
@@ -176,7 +188,7 @@ pub async fn mover(api: &Api, verb: &str, options: &MoverOptions, wait: bool) ->
     let running = running(api, &options.mover).await?;
     if options.plain.json {
         print_json(&json!({"mover": options.mover, "order": verb, "running": running}))?;
-        return Ok(Outcome::Done);
+        return Ok(running);
     }
     let id = &options.mover;
     let text = match (verb, running) {
@@ -189,21 +201,21 @@ pub async fn mover(api: &Api, verb: &str, options: &MoverOptions, wait: bool) ->
         _ => format!("mover {id} is no longer quarantined"),
     };
     print(&format!("{text}\n"));
-    Ok(Outcome::Done)
+    Ok(running)
 }
 
 /// Runs `ctool mover drain`. Scripts stop the mover once `--wait` succeeds, so a mistyped id must not succeed.
 pub async fn drain(api: &Api, options: &DrainOptions) -> Run {
-    let outcome = mover(api, "drain", &options.mover, options.wait).await?;
+    let running = command_mover(api, "drain", &options.mover, options.wait).await?;
     let id = &options.mover.mover;
-    if options.wait && !options.allow_absent && running(api, id).await?.is_none() {
+    if options.wait && !options.allow_absent && running.is_none() {
         print_error(&format!(
             "cannot confirm that mover {id} is idle: no mover with this id is connected; check the id with \
              `ctool mover list`, and undo a mistake with `ctool mover undrain {id}`"
         ));
         return Ok(Outcome::Nothing);
     }
-    Ok(outcome)
+    Ok(Outcome::Done)
 }
 
 /// Runs `ctool hsm lock` or `ctool hsm unlock`.

@@ -16,6 +16,7 @@ use super::{DaemonStatus, ManagerStatus};
 use crate::doctor::Options;
 use crate::hsm::which_daemon;
 use crate::settings::Settings;
+use crate::status::is_not_served;
 
 const HA_SOCKET_VARIABLES: [&str; 2] = ["COORDINATOOL_HA_SOCKET", "HALO_SOCKET"];
 const HA_CONFIG: &str = "/etc/coordinatool/ha.yaml";
@@ -131,12 +132,7 @@ async fn query<T: DeserializeOwned>(api: &Api, path: &str, options: &Options) ->
     };
     match response {
         Ok(status) => Service::Running(status),
-        Err(ApiError::NoManager { why, .. })
-            if is_optional && why.kind() == io::ErrorKind::ConnectionRefused =>
-        {
-            Service::NoSign
-        }
-        Err(ApiError::Refused { status: StatusCode::NOT_FOUND, .. }) if is_optional => Service::NoSign,
+        Err(error) if is_optional && is_not_served(&error) => Service::NoSign,
         Err(ApiError::Forbidden { socket, .. }) => {
             Service::OutOfReach(format!("this user may not connect to {}", socket.display()))
         }
