@@ -5,10 +5,36 @@ use std::path::Path;
 use coordinatool_cli_ha::draft::{Draft, Host, render};
 use coordinatool_cli_ha::import::{openmosix, translate_pacemaker};
 use coordinatool_ha_core::election::gateway;
+use coordinatool_ha_model::config::replication::{
+    Base, Document, FileId, LocalFile, Stamp, UpdateMode, VersionNumber, plan_update,
+};
 use coordinatool_ha_model::config::{check_host, check_mode, difference, halo_state, load};
 use coordinatool_ha_model::file_system::draft::append;
 use coordinatool_ha_model::ocf::environment;
 use coordinatool_ha_model::state::record::State;
+
+/// Checks that a valid file has exactly the wanted content after an update, whatever its layout.
+fn updated_file(text: &str) {
+    let parse = |text: &str| LocalFile::parse(&FileId::Main, text.to_owned(), Stamp(0));
+    let files = std::collections::BTreeMap::from([(FileId::Main, parse(text).unwrap())]);
+    let last_line = text.trim_end().rfind('\n').unwrap_or(0);
+    for edited in
+        [text.replacen('1', "2", 1), text.replacen("hostname", "address", 1), text[..last_line].to_owned()]
+    {
+        let Ok(wanted) = Document::parse(&edited) else { continue };
+        if load(&edited, "f").is_err() {
+            continue;
+        }
+        let in_force = (VersionNumber(1), &wanted);
+        let update =
+            plan_update(&files, &Base::unconfirmed(&files), in_force, UpdateMode::DiscardEdits).unwrap();
+        let mut after = files.clone();
+        for (id, text) in update.writes {
+            after.insert(id.clone(), LocalFile::parse(&id, text.unwrap(), Stamp(0)).unwrap());
+        }
+        assert_eq!(Document::join(after.values().map(|file| &file.content)), wanted);
+    }
+}
 
 /// Checks that a configuration is either rejected with valid line numbers, or has no dangling references and
 /// is acceptable to agents.
@@ -51,6 +77,7 @@ pub fn config(data: &[u8]) {
         }
     }
     assert!(difference(config, config).is_empty());
+    updated_file(&text);
     check_mode(&loaded, 0o644);
     for host in config.hosts.keys() {
         check_host(config, host, &Default::default());

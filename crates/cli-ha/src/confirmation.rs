@@ -124,9 +124,10 @@ pub(super) struct Difference {
     accepted: Accepted,
 }
 
-/// Runs `ha reload`: shows the configuration changes, prompts, and makes the manager load them.
-pub(super) async fn reload(api: &Api, asking: Asking) -> Outcome {
-    let order = Order::at("reload", "configuration");
+/// Runs `ha reload`: shows the configuration changes, prompts, and makes the manager load them. With
+/// `force`, the files need not be based on the configuration in force.
+pub(super) async fn reload(api: &Api, asking: Asking, force: bool) -> Outcome {
+    let order = Order::at("reload", "configuration").with_some("force", force.then_some(true));
     let show = !asking.acting.json;
     if asking.acting.dry_run || !asking.yes {
         let answer = order.clone().with("dry_run", true).post::<serde_json::Value>(api).await;

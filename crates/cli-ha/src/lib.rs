@@ -10,6 +10,7 @@
 pub mod act;
 
 pub mod ca;
+pub mod config;
 pub mod confirmation;
 pub mod discover;
 pub mod draft;
@@ -175,7 +176,8 @@ async fn run_subcommand(api: &Api, command: Command, script: CompletionScript) -
         }
         Command::Param(options) => return param::run(api, options).await,
         Command::Ca(command) => return ca::run(&command),
-        Command::Reload(options) => return confirmation::reload(api, options).await,
+        Command::Reload(options) => return confirmation::reload(api, options, false).await,
+        Command::Config(command) => return config::run(api, command).await,
         Command::Takeover(options) => return confirmation::takeover(api, options).await,
         Command::Storage(options) => return storage::run(api, options).await,
         Command::Etcd(command) => return confirmation::etcd(api, command).await,

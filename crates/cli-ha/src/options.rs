@@ -167,8 +167,13 @@ pub enum Command {
     },
     /// Reload the configuration files, after showing the changes
     ///
-    /// An invalid configuration changes nothing. With -y, the changes are not shown.
+    /// An invalid configuration changes nothing. With -y, the changes are not shown. With etcd, the command
+    /// loads the files of the manager on this host for all managers, and refuses files that are not based on
+    /// the configuration in force.
     Reload(Asking),
+    /// Show the configuration in force and its history, and compare the files with it
+    #[command(subcommand)]
+    Config(super::config::ConfigCommand),
     /// Make this manager take control of all agents from a previous manager
     ///
     /// Use this after the previous manager's state was lost, after moving the manager to another machine, or

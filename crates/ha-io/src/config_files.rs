@@ -27,8 +27,15 @@ pub fn file_of(config: &Path, name: &str) -> PathBuf {
 /// # Errors
 /// Returns all errors found in the configuration.
 pub fn load(text: &str, config: &Path) -> Result<Loaded, Vec<Problem>> {
-    let files = further(config).map_err(|problem| vec![problem])?;
-    let mut loaded = config::load_with(text, &config.display().to_string(), &files)?;
+    load_with(text, config, &further(config).map_err(|problem| vec![problem])?)
+}
+
+/// Like [`load`], with the files of `ha.d` already read.
+///
+/// # Errors
+/// Returns all errors found in the configuration.
+pub fn load_with(text: &str, config: &Path, files: &[File]) -> Result<Loaded, Vec<Problem>> {
+    let mut loaded = config::load_with(text, &config.display().to_string(), files)?;
     for path in list(config, "yml").unwrap_or_default() {
         let message = "this file is ignored because its name ends in .yml; rename it to NAME.yaml";
         loaded.warnings.push(Problem::of_file(&path.display().to_string(), message));
@@ -44,11 +51,19 @@ pub fn load(text: &str, config: &Path) -> Result<Loaded, Vec<Problem>> {
 pub fn further(config: &Path) -> Result<Vec<File>, Problem> {
     let problem =
         |path: &Path, error: io::Error| Problem::of_file(&path.display().to_string(), error.to_string());
-    let paths = list(config, "yaml").map_err(|error| problem(&directory(config), error))?;
+    let paths = paths(config).map_err(|error| problem(&directory(config), error))?;
     let file = |path: &PathBuf| {
         Ok(File { name: path.display().to_string(), text: text(path).map_err(|error| problem(path, error))? })
     };
     paths.iter().map(file).collect()
+}
+
+/// Lists the files in `ha.d`, sorted by name.
+///
+/// # Errors
+/// Fails if the directory cannot be read, or has too many files.
+pub fn paths(config: &Path) -> io::Result<Vec<PathBuf>> {
+    list(config, "yaml")
 }
 
 /// Lists the visible files with the given extension. This skips the leftovers of editors and package

@@ -15,6 +15,8 @@ use coordinatool_ha_model::status::{CommandStatus, Status};
 use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::configuration::Keeper;
+
 /// The error that all requests return once the manager is shutting down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the manager is stopping")]
@@ -101,11 +103,21 @@ pub struct Order {
 pub struct Manager {
     requests: mpsc::Sender<LoopRequest>,
     changes: watch::Receiver<u64>,
+    keeper: Option<Arc<Keeper>>,
 }
 
 impl Manager {
     pub(super) fn new(requests: mpsc::Sender<LoopRequest>, changes: watch::Receiver<u64>) -> Self {
-        Self { requests, changes }
+        Self { requests, changes, keeper: None }
+    }
+
+    pub(super) fn with_keeper(self, keeper: Keeper) -> Self {
+        Self { keeper: Some(Arc::new(keeper)), ..self }
+    }
+
+    /// Returns the record of the configuration in force, through which every reload must pass.
+    pub(crate) fn keeper(&self) -> Result<Arc<Keeper>, Stopping> {
+        self.keeper.clone().ok_or(Stopping)
     }
 
     async fn ask<T>(&self, question: impl FnOnce(oneshot::Sender<T>) -> LoopRequest) -> Result<T, Stopping> {

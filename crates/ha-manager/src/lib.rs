@@ -18,6 +18,7 @@
 
 pub mod api;
 mod batching;
+mod configuration;
 mod etcd;
 pub mod fence_agent;
 pub mod handle;

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Parser;
@@ -24,6 +25,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::LocalSet;
 
+use super::configuration::{Keeper, WorkingCopy};
 use super::etcd::leader::EtcdStore;
 use super::etcd::{Client, CopyFile};
 use super::handle::{Manager, Order};
@@ -58,9 +60,12 @@ pub fn main(arguments: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
 pub fn run(options: &HaOptions) -> Result<(), Failure> {
     coordinatool_system::file_limit::raise_file_limit();
     coordinatool_system::keep_secrets();
+    let file = options.config_file()?;
+    let host = options.advertise.clone().unwrap_or_else(coordinatool_system::hostname);
     let process = Process {
         options,
-        file: options.config_file()?,
+        files: Arc::new(WorkingCopy::new(file.clone(), &options.state_dir, host)),
+        file,
         switch: EtcdSwitch::new(&options.state_dir),
         run: ManagerRun(coordinatool_system::random().map_err(failed)?),
         clock: Clock::new(),
@@ -86,6 +91,7 @@ pub fn run(options: &HaOptions) -> Result<(), Failure> {
 struct Process<'a> {
     options: &'a HaOptions,
     file: PathBuf,
+    files: Arc<WorkingCopy>,
     switch: EtcdSwitch,
     run: ManagerRun,
     clock: Clock,
@@ -115,7 +121,10 @@ impl Process<'_> {
         }
         let config = match config.settings.etcd {
             None => config,
-            Some(_) if self.switch.is_detached() => self.active_config(&state, None)?,
+            Some(_) if self.switch.is_detached() => {
+                self.files.follow();
+                self.active_config(&state, None)?
+            }
             Some(etcd) => {
                 let summary =
                     StandbySummary { cluster: config.settings.cluster, etcd, copy: LocalCopy::of(&state) };
@@ -141,6 +150,7 @@ impl Process<'_> {
     ) -> Result<End, Failure> {
         let mut client = Client::new(&cluster, &etcd)?;
         let mut file = CopyFile::open(&self.options.state_dir).map_err(failed)?;
+        self.files.follow();
         let endpoint = endpoint(self.options)?;
         let listeners = Listeners::bind(self.options)?;
         let me = listeners.member(self.run, self.options);
@@ -151,8 +161,16 @@ impl Process<'_> {
                 let (seen, leadership) = watch::channel(Default::default());
                 let stored = LocalSet::new()
                     .run_until(async {
-                        listeners.sockets()?.serve_standby(leadership, endpoint.clone(), self.switch.clone());
-                        tokio::task::spawn_local(ignore_hangup(signal(SignalKind::hangup())?));
+                        listeners.sockets()?.serve_standby(
+                            leadership,
+                            endpoint.clone(),
+                            self.switch.clone(),
+                            self.files.clone(),
+                        );
+                        tokio::task::spawn_local(forward_hangup(
+                            signal(SignalKind::hangup())?,
+                            self.options.socket.clone(),
+                        ));
                         supervisor::ready("standing by");
                         etcd::standby::wait(&mut standby, self.clock, &mut client, &mut file, seen).await
                     })
@@ -234,17 +252,20 @@ impl Process<'_> {
     /// Runs the engine and its API, and returns the reason why they had to stop.
     async fn lead(
         &self,
-        start: Start,
+        mut start: Start,
         (store, reports): (Store, mpsc::UnboundedReceiver<Report>),
         endpoint: Option<Endpoint>,
         listeners: &Listeners,
     ) -> Result<String, Failure> {
+        let keeper =
+            Keeper::start(self.files.clone(), &mut start.config, &start.state).map_err(Failure::User)?;
         coordinatool_system::stay_in_memory();
         let switch = start.config.source.is_some().then(|| self.switch.clone());
         let detaches = switch.as_ref().is_some_and(EtcdSwitch::is_detached) && !start.state.detached;
         let agents = AgentPath::from_environment();
         let clock = self.clock;
         let (run, manager) = shell::start(shell::Parts { start, endpoint, agents, store, clock, reports });
+        let manager = manager.with_keeper(keeper);
         listeners
             .sockets()
             .map_err(failed)?
@@ -315,12 +336,14 @@ async fn reload_on_hangup(mut hangup: Signal, manager: Manager, file: PathBuf) {
     }
 }
 
-async fn ignore_hangup(mut hangup: Signal) {
+async fn forward_hangup(mut hangup: Signal, socket: PathBuf) {
     while hangup.recv().await.is_some() {
-        tracing::warn!(
-            "ignoring SIGHUP because this manager is a standby; run `ctool ha reload` to make the \
-                 leader reload its configuration"
-        );
+        match crate::api::sent_files::reload_through(&socket, "SIGHUP").await {
+            Ok(()) => {
+                tracing::info!(target: NOTICE, "the leader has loaded this manager's configuration files")
+            }
+            Err(why) => tracing::error!("cannot reload the configuration: {why}"),
+        }
     }
 }
 

@@ -115,6 +115,9 @@ async fn guard<R: Rules>(
     mut request: Request,
     next: Next,
 ) -> Response {
+    if let Some(role) = peer.role {
+        request.extensions_mut().insert(role);
+    }
     let grant = match rules.decide(&peer).await {
         Decision::Grant(grant) => Ok(grant),
         Decision::Refuse(why) => Err(why),

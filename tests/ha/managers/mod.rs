@@ -1,5 +1,6 @@
 //! Tests several managers with a real etcd.
 
+mod configuration;
 mod etcd_faults;
 mod paused;
 mod takeovers;

@@ -7,14 +7,16 @@ use axum::extract::{ConnectInfo, Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use coordinatool_base::api_error::ErrorKind;
-use coordinatool_ha_model::command::{Command, PowerCommand, Progress};
+use coordinatool_ha_model::command::{Accepted, Command, Denied, PowerCommand, Progress};
 use coordinatool_ha_model::ids::CommandId;
 use coordinatool_http::envelope::{Problem, envelope, good, no_such_verb, written};
 use coordinatool_http::revision;
 use coordinatool_http::revision::Revised;
 use serde::{Deserialize, Serialize};
 
+use super::sent_files::Sent;
 use super::{Context, Operator, refusals};
+use crate::configuration::Change;
 use crate::handle::Order;
 use crate::reload;
 
@@ -28,7 +30,7 @@ pub struct Body {
     pub reason: Option<String>,
     /// Only report the consequences, without executing the command.
     pub dry_run: bool,
-    /// Override the checks that would refuse the command (`deactivate`, `fence`).
+    /// Override the checks that would refuse the command (`deactivate`, `fence`, `reload`).
     pub force: bool,
     /// The destination host (`move`).
     pub to: Option<String>,
@@ -101,10 +103,18 @@ pub(super) async fn order_with_notes(
     command: Command,
     reason: Option<String>,
     dry_run: bool,
-    Notes { before, after }: Notes,
+    notes: Notes,
 ) -> Answer {
     let order = Order { command, by: caller.to_string(), reason, dry_run };
-    let mut accepted = context.manager.order(order).await?.map_err(refusals::problem)?;
+    respond(context.manager.order(order).await?, dry_run, notes)
+}
+
+pub(super) fn respond(
+    answer: Result<Accepted, Denied>,
+    dry_run: bool,
+    Notes { before, after }: Notes,
+) -> Answer {
+    let mut accepted = answer.map_err(refusals::problem)?;
     accepted.consequences = [before, accepted.consequences, after].concat();
     Ok(good(if dry_run { StatusCode::OK } else { StatusCode::ACCEPTED }, accepted))
 }
@@ -202,7 +212,7 @@ pub async fn host(operator: Operator, Path((id, verb)): Path<(String, String)>, 
 }
 
 /// `POST /api/v1/ha/{verb}`
-pub async fn cluster(operator: Operator, Path(verb): Path<String>, bytes: Bytes) -> Answer {
+pub async fn cluster(operator: Operator, Path(verb): Path<String>, sent: Sent, bytes: Bytes) -> Answer {
     let body = Body::parse(&bytes)?;
     let command = match verb.as_str() {
         "start" => Command::Start { target: body.target("start")? },
@@ -211,7 +221,7 @@ pub async fn cluster(operator: Operator, Path(verb): Path<String>, bytes: Bytes)
         "maintenance" => Command::Maintenance { target: body.target.clone(), time: body.time()? },
         "takeover" => Command::Takeover,
         "clear_events" => Command::ClearEvents,
-        "reload" => return reload_config(&operator, body).await,
+        "reload" => return reload_config(&operator, sent, body).await,
         other => {
             let known = "start, stop, clear, maintenance, takeover, clear_events, reload";
             return Err(no_such_verb(other, known));
@@ -220,12 +230,9 @@ pub async fn cluster(operator: Operator, Path(verb): Path<String>, bytes: Bytes)
     order(&operator, body, command).await
 }
 
-async fn reload_config((context, ConnectInfo(caller)): &Operator, body: Body) -> Answer {
-    let Body { reason, dry_run, .. } = body;
-    let manager = &context.manager;
-    let file = &context.config_file;
-    match reload::reload(manager, file, caller.to_string(), reason, dry_run).await {
-        Ok(reloaded) => Ok(good(if dry_run { StatusCode::OK } else { StatusCode::ACCEPTED }, reloaded)),
-        Err(errors) => Err(Problem { kind: ErrorKind::InvalidConfiguration, errors }),
-    }
+async fn reload_config((context, ConnectInfo(caller)): &Operator, Sent(sent): Sent, body: Body) -> Answer {
+    let Body { reason, dry_run, force, .. } = body;
+    let change = Change { by: caller.to_string(), reason, dry_run, force };
+    let reloaded = reload::reload_files(&context.manager, sent, change).await?;
+    Ok(good(if dry_run { StatusCode::OK } else { StatusCode::ACCEPTED }, reloaded))
 }

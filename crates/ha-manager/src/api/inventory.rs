@@ -26,6 +26,8 @@ use coordinatool_http::envelope::{Problem, good};
 use serde::Deserialize;
 
 use super::Context;
+use super::sent_files::Sent;
+use crate::configuration::{blocking, invalid};
 use crate::handle::Manager;
 use crate::reload;
 
@@ -48,9 +50,13 @@ pub struct Wanted {
 }
 
 /// `GET /api/v1/ha/file-systems`
-pub async fn list(State(context): State<Context>, asked: Result<UrlQuery<Wanted>, QueryRejection>) -> Answer {
+pub async fn list(
+    State(context): State<Context>,
+    sent: Sent,
+    asked: Result<UrlQuery<Wanted>, QueryRejection>,
+) -> Answer {
     let wanted = parameters(asked)?;
-    let listing = listing(&context).await?;
+    let listing = listing(&context, sent).await?;
     Ok(if wanted.warnings {
         good(StatusCode::OK, listing)
     } else {
@@ -59,8 +65,8 @@ pub async fn list(State(context): State<Context>, asked: Result<UrlQuery<Wanted>
 }
 
 /// `GET /api/v1/ha/file-systems/{name}`
-pub async fn one(State(context): State<Context>, Path(name): Path<String>) -> Answer {
-    let listing = listing(&context).await?;
+pub async fn one(State(context): State<Context>, sent: Sent, Path(name): Path<String>) -> Answer {
+    let listing = listing(&context, sent).await?;
     let found = listing.find(&name).map_err(|error| Problem {
         kind: ErrorKind::NotFound,
         errors: [vec![error], listing.warnings.clone()].concat(),
@@ -113,6 +119,7 @@ pub struct Drafting {
 pub async fn draft(
     State(context): State<Context>,
     Path(name): Path<String>,
+    sent: Sent,
     asked: Result<UrlQuery<Drafting>, QueryRejection>,
 ) -> Answer {
     let Drafting { from, hosts } = parameters(asked)?;
@@ -124,7 +131,7 @@ pub async fn draft(
         let hint = did_you_mean(host.as_str(), active.hosts.keys().map(HostId::as_str));
         return Err(Problem::new(ErrorKind::NotFound, format!("there is no host {host}{hint}")));
     }
-    let config = with_drafts(&context, &active).await;
+    let config = with_drafts(&context, sent, &active).await;
     let config = config.map_err(|errors| Problem { kind: ErrorKind::InvalidConfiguration, errors })?;
     let surveys = surveys(manager, &active, from == Source::Devices, QUERY_TIME).await;
     let site = Site { config: &config, surveys: &surveys };
@@ -152,11 +159,11 @@ async fn registered(manager: &Manager, site: Site<'_>, name: &str) -> Result<Reg
     if printed.code == 0 { Ok(llog::targets(&printed.output)) } else { Err(printed.errors.trim().to_owned()) }
 }
 
-async fn listing(context: &Context) -> Result<Listing, Problem> {
+async fn listing(context: &Context, sent: Sent) -> Result<Listing, Problem> {
     let manager = &context.manager;
     let active = manager.config().await?;
     let (config, surveys) =
-        tokio::join!(with_drafts(context, &active), surveys(manager, &active, false, LISTING_TIMEOUT));
+        tokio::join!(with_drafts(context, sent, &active), surveys(manager, &active, false, LISTING_TIMEOUT));
     let (config, mut warnings) =
         config.map_or_else(|problems| (active.clone(), problems), |config| (config, Vec::new()));
     let drafted = config.clone();
@@ -203,8 +210,13 @@ fn known(engine: &Engine, drafted: &Config) -> Vec<FileSystemStatus> {
 
 /// Merges the configuration files into the active configuration. The files alone are not enough, because a
 /// manager that took over may not have all of them.
-async fn with_drafts(context: &Context, active: &Config) -> Result<Config, Vec<String>> {
-    let written = reload::read(&context.config_file).await?.config;
+async fn with_drafts(context: &Context, Sent(sent): Sent, active: &Config) -> Result<Config, Vec<String>> {
+    let written = match sent {
+        Some(sent) => {
+            blocking(move || sent.config().map_err(invalid)).await.map_err(|problem| problem.errors)?
+        }
+        None => reload::read(&context.config_file).await?.config,
+    };
     let mut config = active.clone();
     config.file_systems.extend(written.file_systems);
     config.resources.extend(written.resources);

@@ -20,10 +20,11 @@ use coordinatool_http::envelope::{Problem, no_such_verb};
 use serde::Deserialize;
 
 use super::Operator;
-use super::commands::{Notes, check_reason, order_with_notes};
+use super::commands::{Notes, check_reason, order_with_notes, respond};
+use super::sent_files::Sent;
 use crate::api::parameters;
+use crate::configuration::{Change, Proposal};
 use crate::handle::Manager;
-use crate::reload;
 
 type Answer = Result<Response, Problem>;
 
@@ -51,9 +52,11 @@ struct PendingCommand<'a> {
     operator: &'a Operator,
     manager: &'a Manager,
     body: Body,
-    /// The configuration that the command is based on, and whether it differs from the active one.
-    config: (Config, bool),
+    /// The configuration that the command is based on, and its proposal if it differs from the active one.
+    config: (Config, Option<Proposal>),
     notes: Notes,
+    /// Names the files that the command has read, in case it is refused.
+    source_note: Option<String>,
 }
 
 impl<'a> PendingCommand<'a> {
@@ -61,19 +64,22 @@ impl<'a> PendingCommand<'a> {
         let manager = &operator.0.manager;
         let body: Body = coordinatool_http::body::parse(bytes)?;
         check_reason(body.reason.as_deref())?;
-        let config = (manager.config().await?, false);
-        Ok(Self { operator, manager, body, config, notes: Notes::default() })
+        let config = (manager.config().await?, None);
+        Ok(Self { operator, manager, body, config, notes: Notes::default(), source_note: None })
     }
 
     /// Reads the configuration files again, and adds their changes to the notes that the operator sees.
-    async fn reload(&mut self) -> Result<(), Problem> {
-        let loaded = reload::read(&self.operator.0.config_file).await;
-        let loaded = loaded.map_err(|errors| Problem { kind: ErrorKind::InvalidConfiguration, errors })?;
-        if loaded.config != self.config.0 {
-            let difference = config::difference(&self.config.0, &loaded.config);
+    async fn reload(&mut self, Sent(sent): Sent) -> Result<(), Problem> {
+        let keeper = self.manager.keeper()?;
+        self.source_note = keeper.source_note(sent.as_deref());
+        let proposal = keeper.propose(sent, self.config.0.clone()).await?;
+        let (proposal, compared) = keeper.compare(proposal).await?;
+        keeper.check(&compared)?;
+        if !compared.changes.is_empty() {
+            let difference = config::difference(&self.config.0, &proposal.config);
             self.notes.before.extend(difference.into_iter().map(|line| format!("configuration: {line}")));
-            self.notes.before.extend(loaded.warnings.iter().map(|warning| format!("warning: {warning}")));
-            self.config = (loaded.config, true);
+            self.notes.before.extend(proposal.warnings.iter().map(|warning| format!("warning: {warning}")));
+            self.config = (proposal.config.clone(), Some(proposal));
         }
         Ok(())
     }
@@ -216,9 +222,21 @@ impl<'a> PendingCommand<'a> {
     }
 
     async fn submit(self, order: JobOrder) -> Answer {
-        let (config, is_new) = self.config;
-        let command = Command::Jobs { order: Box::new(order), config: is_new.then(|| Box::new(config)) };
-        order_with_notes(self.operator, command, self.body.reason, self.body.dry_run, self.notes).await
+        let Self { operator, manager, body: Body { reason, dry_run, .. }, config, notes, source_note } = self;
+        let command = |config| Command::Jobs { order: Box::new(order), config };
+        let answer = match config.1 {
+            None => order_with_notes(operator, command(None), reason, dry_run, notes).await,
+            Some(proposal) => {
+                let change = Change { by: operator.1.0.to_string(), reason, dry_run, force: false };
+                let applied =
+                    manager.keeper()?.apply(manager.clone(), proposal, change, |new| command(Some(new)));
+                respond(applied.await?, dry_run, notes)
+            }
+        };
+        answer.map_err(|mut problem| {
+            problem.errors.extend(source_note);
+            problem
+        })
     }
 }
 
@@ -226,6 +244,7 @@ impl<'a> PendingCommand<'a> {
 pub async fn file_system(
     operator: Operator,
     Path((name, verb)): Path<(String, String)>,
+    sent: Sent,
     bytes: Bytes,
 ) -> Answer {
     let mut pending = PendingCommand::new(&operator, &bytes).await?;
@@ -238,7 +257,7 @@ pub async fn file_system(
         other => return Err(no_such_verb(other, "create, extend, start, stop, nids")),
     };
     if matches!(order, JobOrder::Create(_) | JobOrder::Extend(_) | JobOrder::Nids { .. }) {
-        pending.reload().await?;
+        pending.reload(sent).await?;
     }
     if matches!(order, JobOrder::Stop(_) | JobOrder::Nids { .. }) {
         pending.check_clients(Some(&name)).await?;

@@ -2,6 +2,7 @@
 //! with HALO's responses.
 
 mod commands;
+mod config;
 mod etcd;
 mod events;
 mod halo;
@@ -13,6 +14,7 @@ mod openapi;
 mod parameters;
 mod refusals;
 mod rules;
+pub(crate) mod sent_files;
 mod standby;
 mod storage;
 
@@ -49,6 +51,9 @@ type Operator = caller::Operator<Context>;
 pub fn router(context: Context) -> Router {
     let ours = Router::new()
         .route("/ha/status", get(commands::status))
+        .route("/ha/config", get(config::show))
+        .route("/ha/config/diff", get(config::diff))
+        .route("/ha/config/history", get(config::history))
         .route("/ha/events", get(events::list))
         .route("/ha/events/stream", get(events::stream))
         .route("/ha/commands/{id}", get(commands::command))
@@ -99,17 +104,21 @@ impl Sockets {
     pub(crate) fn serve_leader(self, context: Context, switch: Option<EtcdSwitch>) {
         let rules = context.manager.clone();
         let all = router(context.clone());
+        let pull = context.manager.keeper().map(|keeper| config::local_router(keeper.files.clone()));
         self.serve(
-            all.clone().merge(etcd::router(switch)),
+            all.clone().merge(etcd::router(switch)).merge(pull.unwrap_or_default()),
             (all, rules),
             get(metrics::metrics).with_state(context),
         );
     }
 
     fn serve(self, local: Router, (remote, rules): (Router, impl remote::Rules), metrics: MethodRouter) {
-        spawn_local(serve::serve(self.local, with_whole_bodies(local), caller::Groups::default()));
+        let local = sent_files::receiving_locally(with_whole_bodies(local));
+        spawn_local(serve::serve(self.local, local, caller::Groups::default()));
         if let Some(listener) = self.remote {
-            spawn_local(listener.serve(with_whole_bodies(remote), rules));
+            spawn_local(
+                listener.serve(sent_files::receiving_from_managers(with_whole_bodies(remote)), rules),
+            );
         }
         if let Some(socket) = self.metrics {
             spawn_local(serve::metrics(socket, metrics));

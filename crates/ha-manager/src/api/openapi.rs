@@ -172,7 +172,18 @@ const OPERATIONS: &[Operation] = &[
         "Make this manager replace the manager that currently controls the agents",
     ),
     command("/api/v1/ha/clear_events", "Clear the list of events"),
-    command("/api/v1/ha/reload", "Reload the configuration"),
+    command(
+        "/api/v1/ha/reload",
+        "Reload the configuration; with `force`, even from files that are not based on the one in force",
+    ),
+    read("/api/v1/ha/config", "Get the configuration in force, without secrets", &[]),
+    read("/api/v1/ha/config/diff", "Compare this manager's files with the configuration in force", &[]),
+    read("/api/v1/ha/config/history", "List the versions of the configuration, oldest first", &[]),
+    act(
+        "/api/v1/ha/config/pull",
+        "Update this manager's files to the configuration in force (Unix socket only)",
+        &[("version", "integer"), ("reason", "string"), ("dry_run", "boolean")],
+    ),
     command(
         "/api/v1/ha/etcd/detach",
         "Continue without etcd, using this manager's local copy of the state (Unix socket only)",

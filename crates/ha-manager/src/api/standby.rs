@@ -3,6 +3,7 @@
 //! permissions.
 
 use std::io;
+use std::sync::Arc;
 
 use axum::Router;
 use axum::body::Body;
@@ -22,7 +23,8 @@ use tokio::sync::watch;
 
 use super::Sockets;
 use super::rules::StandbyRules;
-use crate::api::{etcd, metrics};
+use crate::api::{config, etcd, metrics, sent_files};
+use crate::configuration::WorkingCopy;
 use crate::handle::Leadership;
 use crate::restart::EtcdSwitch;
 
@@ -43,11 +45,13 @@ impl Sockets {
         leadership: watch::Receiver<Leadership>,
         endpoint: Option<Endpoint>,
         switch: EtcdSwitch,
+        files: Arc<WorkingCopy>,
     ) {
         let context = Context { leadership, endpoint };
         let own = Router::new().route("/metrics", get(metrics::of_standby));
         let local =
             own.clone().fallback(forward).with_state(context.clone()).merge(etcd::router(Some(switch)));
+        let local = sent_files::sending(local, Arc::clone(&files)).merge(config::local_router(files));
         let remote = own.fallback(redirect).with_state(context);
         self.serve(local, (remote, StandbyRules), get(metrics::of_standby));
     }

@@ -19,6 +19,7 @@ mod order;
 mod problem;
 mod processes;
 mod read;
+pub mod replication;
 mod resource;
 mod rules;
 mod settings;

@@ -47,6 +47,7 @@ pub fn page(view: &View<'_>) -> Option<Page> {
                         @if extends { " to append this text to the file system's file." } @else { " to write this file." }
                     }
                     p { "Review and edit the file on that host. The draft then appears in the list of " (systems) ", where you can start formatting its devices." }
+                    p { "With several managers, the web UI lists only the drafts on the leader's host." }
                 }
                 @for warning in &warnings { p { (badge("warning", "note")) (warning) } }
             }

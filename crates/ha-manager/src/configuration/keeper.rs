@@ -1,0 +1,246 @@
+//! The leader's record of the configuration in force. Every change is checked and numbered here.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinatool_base::api_error::ErrorKind;
+use coordinatool_ha_model::command::{Accepted, Command, Denied};
+use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::config::replication::{
+    Document, FilesDifference, History, InForce, Stored, Version, changes, undone_changes,
+};
+use coordinatool_ha_model::state::State;
+use coordinatool_http::envelope::Problem;
+use coordinatool_system::clock::Clock;
+use parking_lot::Mutex;
+
+use super::proposal::{Owner, Proposal, SentFiles};
+use super::{WorkingCopy, blocking, invalid, saved};
+use crate::handle::{Manager, Order};
+
+/// Without etcd, the state holds no configuration, so the history needs its own file.
+const HISTORY_FILE: &str = "configuration-history";
+/// How long a change waits for the previous one to be stored.
+const TURN_TIMEOUT: Duration = Duration::from_secs(20);
+/// The maximum number of changes that a refusal lists.
+const MAX_LISTED_CHANGES: usize = 30;
+
+#[derive(Debug)]
+pub(crate) struct Keeper {
+    pub files: Arc<WorkingCopy>,
+    current: Mutex<Arc<Current>>,
+    /// Held from the check of a change until it is stored, so that no other change comes in between.
+    turn: tokio::sync::Mutex<()>,
+}
+
+#[derive(Debug)]
+struct Current {
+    /// The [`Document`] as text, which needs a fraction of the memory.
+    document: String,
+    history: History,
+    /// The configuration is stored with the state, where other managers can find it.
+    is_shared: bool,
+}
+
+impl Current {
+    fn document(&self) -> Result<Document, Problem> {
+        Document::parse(&self.document).map_err(|error| Problem::new(ErrorKind::Internal, error))
+    }
+}
+
+/// The details of an operator's request to load files.
+pub(crate) struct Change {
+    pub by: String,
+    pub reason: Option<String>,
+    pub dry_run: bool,
+    /// Load the files even if they are not based on the configuration in force.
+    pub force: bool,
+}
+
+impl Keeper {
+    /// Continues the history with the configuration that a new leader starts with, and adds it to `config`.
+    pub fn start(files: Arc<WorkingCopy>, config: &mut Config, state: &State) -> Result<Self, Vec<String>> {
+        let unreadable = |error| vec![format!("cannot read the stored configuration: {error}")];
+        let stored = state.configuration.as_deref().map(Stored::parse).transpose().map_err(unreadable)?;
+        let (document, by) = match (&config.source, &stored) {
+            (Some(_), Some(stored)) => (stored.document.clone(), "unknown (stored by an earlier release)"),
+            (Some(source), None) => (Document::parse(source).map_err(unreadable)?, "manager start"),
+            (None, _) => (Proposal::of_leader(&files)?.document, "manager start"),
+        };
+        let path = files.state_directory.join(HISTORY_FILE);
+        let Stored { document: previous, mut history } =
+            stored.or_else(|| saved::read(&path)).unwrap_or_default();
+        let masked = document.masked();
+        let is_first = history.versions().is_empty();
+        let changes = if is_first { Vec::new() } else { changes(&previous.masked(), &masked) };
+        if is_first || !changes.is_empty() {
+            let host = files.host.clone();
+            history.add(Version { at: now(), by: by.to_owned(), host, changes, ..Version::default() });
+        }
+        saved::write(&path, &Stored { document: masked, history: history.clone() });
+        config.source = config.source.as_ref().map(|source| history.add_to_source(source).into());
+        let current = Current { document: document.into(), history, is_shared: config.source.is_some() };
+        Ok(Self { files, current: Mutex::new(Arc::new(current)), turn: Default::default() })
+    }
+
+    fn current(&self) -> Arc<Current> {
+        Arc::clone(&self.current.lock())
+    }
+
+    pub fn history(&self) -> History {
+        self.current().history.clone()
+    }
+
+    pub async fn in_force(&self) -> Result<InForce, Problem> {
+        let current = self.current();
+        let version = current.history.versions().last().cloned().unwrap_or_default();
+        blocking(move || Ok(InForce { version, text: current.document()?.masked().to_yaml() })).await
+    }
+
+    /// With etcd, returns a line that names the files which a request has used. The operator may have edited
+    /// the files of another manager.
+    pub fn source_note(&self, sent: Option<&SentFiles>) -> Option<String> {
+        let own = self.files.path.display().to_string();
+        let (host, path) = sent.map_or((self.files.host.as_str(), own.as_str()), SentFiles::place);
+        self.current().is_shared.then(|| {
+            format!(
+                "the leader, {}, used {path} on {host} and the ha.d directory next to it",
+                self.files.host
+            )
+        })
+    }
+
+    /// Reads the files that a standby has sent, or else the leader's own.
+    pub async fn propose(&self, sent: Option<Arc<SentFiles>>, active: Config) -> Result<Proposal, Problem> {
+        let files = Arc::clone(&self.files);
+        blocking(move || match sent {
+            Some(sent) => Proposal::of_standby(sent, &active).map_err(invalid),
+            None => Proposal::of_leader(&files).map_err(invalid),
+        })
+        .await
+    }
+
+    pub async fn compare(&self, proposal: Proposal) -> Result<(Proposal, FilesDifference), Problem> {
+        let current = self.current();
+        blocking(move || compare(&current, &proposal).map(|difference| (proposal, difference))).await
+    }
+
+    /// Fails if the files are not based on the configuration in force.
+    pub fn check(&self, difference: &FilesDifference) -> Result<(), Problem> {
+        let FilesDifference { host, version, undone, .. } = difference;
+        if undone.is_empty() {
+            return Ok(());
+        }
+        let mut errors = vec![format!(
+            "cannot load the configuration files on {host}: they are not based on the configuration in force \
+             (version {version}), and these changes would undo newer ones:"
+        )];
+        errors.extend(undone.iter().take(MAX_LISTED_CHANGES).map(|line| format!("  {line}")));
+        if undone.len() > MAX_LISTED_CHANGES {
+            errors
+                .push(format!("  ({} more; see `ctool ha config diff`)", undone.len() - MAX_LISTED_CHANGES));
+        }
+        errors.push(format!(
+            "on {host}, run `ctool ha config pull` and repeat your edit, or run `ctool ha config push` to \
+             load the files anyway"
+        ));
+        Err(Problem { kind: ErrorKind::Conflict, errors })
+    }
+
+    /// Submits the command that `command` builds around the proposed configuration.
+    pub async fn apply(
+        self: Arc<Self>,
+        manager: Manager,
+        proposal: Proposal,
+        change: Change,
+        command: impl FnOnce(Box<Config>) -> Command + Send + 'static,
+    ) -> Result<Result<Accepted, Denied>, Problem> {
+        // A task of its own keeps this record and the engine in step if the caller disconnects.
+        let task = tokio::spawn(async move {
+            let _turn = if change.dry_run { None } else { Some(self.wait_for_turn().await?) };
+            let (proposal, difference) = self.compare(proposal).await?;
+            if !change.force {
+                self.check(&difference)?;
+            }
+            let Change { by, reason, dry_run, .. } = change;
+            let mut history = self.history();
+            if !difference.changes.is_empty() {
+                let FilesDifference { host, changes, .. } = difference;
+                let version = Version {
+                    at: now(),
+                    by: by.clone(),
+                    reason: reason.clone(),
+                    host,
+                    changes,
+                    ..Version::default()
+                };
+                history.add(version);
+            }
+            let Proposal { config, document, owner, .. } = proposal;
+            let added = history.clone();
+            let config = blocking(move || with_history(config, &added)).await?;
+            let is_shared = config.source.is_some();
+            let answer =
+                manager.order(Order { command: command(Box::new(config)), by, reason, dry_run }).await?;
+            if answer.is_ok() && !dry_run {
+                let keeper = Arc::clone(&self);
+                blocking(move || {
+                    keeper.record(Stored { document, history }, is_shared, &owner);
+                    Ok(())
+                })
+                .await?;
+            }
+            Ok(answer)
+        });
+        task.await.map_err(|error| Problem::new(ErrorKind::Internal, error))?
+    }
+
+    async fn wait_for_turn(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, Problem> {
+        tokio::time::timeout(TURN_TIMEOUT, self.turn.lock()).await.map_err(|_| {
+            let why =
+                "cannot change the configuration: an earlier change is not stored yet; see `ctool ha status`";
+            Problem::new(ErrorKind::Conflict, why)
+        })
+    }
+
+    /// Records a change that the engine has stored. Blocks on disk I/O.
+    fn record(&self, Stored { document, history }: Stored, is_shared: bool, owner: &Owner) {
+        let version = history.number();
+        let masked = Stored { document: document.masked(), history: history.clone() };
+        *self.current.lock() = Arc::new(Current { document: document.into(), history, is_shared });
+        saved::write(&self.files.state_directory.join(HISTORY_FILE), &masked);
+        match owner {
+            // Without etcd, the files may contain passwords, and they need no base.
+            Owner::Leader(_) if !is_shared => {}
+            Owner::Leader(files) => self.files.record_loaded(files, version),
+            Owner::Standby(sent) => _ = sent.loaded_as.set(version),
+        }
+    }
+}
+
+fn compare(current: &Current, proposal: &Proposal) -> Result<FilesDifference, Problem> {
+    let in_force = current.document()?;
+    let Proposal { origin, document, .. } = proposal;
+    Ok(FilesDifference {
+        version: current.history.number(),
+        host: proposal.host.clone(),
+        file: proposal.path.clone(),
+        changes: changes(&in_force, document),
+        undone: if current.is_shared { undone_changes(origin, &in_force, document) } else { Vec::new() },
+    })
+}
+
+/// Adds the history to the text that is stored, and checks that the next leader can parse that text.
+fn with_history(mut config: Config, history: &History) -> Result<Config, Problem> {
+    if let Some(source) = &mut config.source {
+        *source = history.add_to_source(source).into();
+        Document::parse(source).map_err(|error| {
+            invalid(vec![format!("cannot store all configuration files in etcd as one document: {error}")])
+        })?;
+    }
+    Ok(config)
+}
+
+fn now() -> i64 {
+    Clock::new().now().wall.0
+}

@@ -1,0 +1,228 @@
+//! A manager's own configuration files. With etcd, they follow the configuration in force.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use coordinatool_ha_model::config::Loaded;
+use coordinatool_ha_model::config::replication::{
+    Base, Document, FileId, LocalFile, Stamp, Stored, Update, UpdateMode, VersionNumber, configuration_line,
+    plan_update,
+};
+use coordinatool_system::files::read_whole;
+use coordinatool_system::logging::NOTICE;
+use parking_lot::Mutex;
+
+use super::file_set::{self, FileSet, Stamps};
+use super::saved;
+use crate::journal;
+
+const BASE_FILE: &str = "configuration-base";
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The delay before a failed update is tried again, unless a file changes earlier.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+/// The longest time for which a standby's copy of the state is expected to lack the standby's own change.
+const COPY_DELAY: Duration = Duration::from_secs(30);
+const MAX_STATE_BYTES: u64 = 1 << 30;
+const AUTOMATIC_BACKUP_SUFFIX: &str = ".previous";
+const PULL_BACKUP_SUFFIX: &str = ".edited";
+
+pub(super) type Files = BTreeMap<FileId, LocalFile>;
+
+/// The configuration files of this manager. Except for [`Self::follow`], its methods block on disk I/O.
+#[derive(Debug)]
+pub(crate) struct WorkingCopy {
+    /// The main file.
+    pub path: PathBuf,
+    /// The name of this manager's host.
+    pub host: String,
+    pub(super) state_directory: PathBuf,
+    /// The lock also keeps the files and their base consistent with each other.
+    memory: Mutex<Memory>,
+}
+
+#[derive(Debug, Default)]
+struct Memory {
+    /// The state file and the configuration files at the last poll.
+    polled: Option<(Option<Stamp>, Stamps)>,
+    /// The checksum of the stored configuration, and the files that were last compared with it.
+    compared: Option<(u32, Stamps)>,
+    failed_at: Option<Instant>,
+    /// The version that these files last became, and when.
+    loaded: Option<(VersionNumber, Instant)>,
+    /// The last warning, which is not logged again.
+    warning: Option<String>,
+}
+
+/// The valid content of the files.
+pub(super) struct Reading {
+    pub loaded: Loaded,
+    pub files: Files,
+    /// The configuration from which the files were derived.
+    pub origin: Document,
+}
+
+impl WorkingCopy {
+    pub fn new(path: PathBuf, state_directory: &Path, host: String) -> Self {
+        Self { path, host, state_directory: state_directory.to_owned(), memory: Mutex::default() }
+    }
+
+    pub(super) fn read(&self) -> Result<Reading, Vec<String>> {
+        let _lock = self.memory.lock();
+        let set = FileSet::read(&self.path)?;
+        let loaded = set.load()?;
+        let files = set.parse()?;
+        Ok(Reading { loaded, origin: self.base(&files).origin_of(&files), files })
+    }
+
+    fn base_path(&self) -> PathBuf {
+        self.state_directory.join(BASE_FILE)
+    }
+
+    fn base(&self, files: &Files) -> Base {
+        saved::read(&self.base_path()).unwrap_or_else(|| Base::unconfirmed(files))
+    }
+
+    /// Records that `files` have become the configuration in force, as `version`.
+    pub(crate) fn record_loaded(&self, files: &Files, version: VersionNumber) {
+        let mut memory = self.memory.lock();
+        memory.loaded = Some((version, Instant::now()));
+        let document = Document::join(files.values().map(|file| &file.content));
+        if let Ok(update) = plan_update(files, &self.base(files), (version, &document), UpdateMode::Automatic)
+        {
+            saved::write(&self.base_path(), &update.base);
+        }
+    }
+
+    /// Starts the task that keeps the files up to date. Call this with the state directory locked.
+    pub fn follow(self: &Arc<Self>) {
+        // Record the files before the API is served, so that a later edit is recognized as one.
+        if !self.base_path().exists()
+            && let Ok(files) = FileSet::read(&self.path).and_then(|set| set.parse())
+        {
+            saved::write(&self.base_path(), &Base::unconfirmed(&files));
+        }
+        let copy = Arc::clone(self);
+        tokio::spawn(async move {
+            loop {
+                let copy = Arc::clone(&copy);
+                let _ = tokio::task::spawn_blocking(move || copy.poll()).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        });
+    }
+
+    /// Compares the files with the configuration in the local copy of the state, if either has changed.
+    fn poll(&self) {
+        let mut memory = self.memory.lock();
+        if memory.failed_at.take_if(|at| at.elapsed() > RETRY_INTERVAL).is_some() {
+            memory.polled = None;
+            memory.compared = None;
+        }
+        let stamps = file_set::stamps(&self.path);
+        let polled = Some((file_set::stamp(&self.state_directory.join(journal::FILE)), stamps.clone()));
+        if std::mem::replace(&mut memory.polled, polled.clone()) == polled {
+            return;
+        }
+        let Some(line) = self.stored_line() else { return };
+        let compared = Some((crc32fast::hash(&line), stamps));
+        if memory.compared == compared {
+            return;
+        }
+        let Some(stored) = Stored::from_line(&line) else { return };
+        let version = stored.history.number();
+        if memory.loaded.is_some_and(|(loaded, at)| version < loaded && at.elapsed() < COPY_DELAY) {
+            return;
+        }
+        memory.compared = compared;
+        let warning = match self.update(&stored, UpdateMode::Automatic, false) {
+            Ok((done, outdated)) => {
+                done.iter().for_each(|line| tracing::info!(target: NOTICE, "{line}"));
+                (!outdated.is_empty()).then(|| {
+                    format!(
+                        "not updating {} to configuration version {version}, to preserve possible local \
+                         edits; run `ctool ha config diff` on this host",
+                        outdated.join(", ")
+                    )
+                })
+            }
+            Err(errors) => {
+                memory.failed_at = Some(Instant::now());
+                Some(errors.join("; "))
+            }
+        };
+        if let Some(warning) = warning.as_ref().filter(|_| warning != memory.warning) {
+            tracing::warn!("{warning}");
+        }
+        memory.warning = warning;
+    }
+
+    fn stored_line(&self) -> Option<Vec<u8>> {
+        let state = read_whole(&self.state_directory.join(journal::FILE), MAX_STATE_BYTES).ok()?;
+        configuration_line(&state).map(<[u8]>::to_vec)
+    }
+
+    /// Returns the configuration in the local copy of the state. A manager without etcd has none.
+    pub fn stored(&self) -> Option<Stored> {
+        Stored::from_line(&self.stored_line()?)
+    }
+
+    /// Makes the files match `stored`, even if they were edited. Returns a line for each file.
+    pub fn pull(&self, stored: &Stored, dry_run: bool) -> Result<Vec<String>, Vec<String>> {
+        let _lock = self.memory.lock();
+        self.update(stored, UpdateMode::DiscardEdits, dry_run).map(|(done, _)| done)
+    }
+
+    /// Returns a line for each changed file, and the paths of the files that remain outdated.
+    fn update(
+        &self,
+        stored: &Stored,
+        mode: UpdateMode,
+        dry_run: bool,
+    ) -> Result<(Vec<String>, Vec<String>), Vec<String>> {
+        let version = stored.history.number();
+        let failed = |causes: Vec<String>| {
+            let first =
+                format!("cannot update the configuration files on {} to version {version}", self.host);
+            [vec![first], causes].concat()
+        };
+        let plan = |base: Option<&Base>, mode| -> Result<(FileSet, Files, Update), Vec<String>> {
+            let set = FileSet::read(&self.path)?;
+            let files = set.parse()?;
+            let base = base.cloned().unwrap_or_else(|| self.base(&files));
+            let update = plan_update(&files, &base, (version, &stored.document), mode);
+            Ok((set, files, update.map_err(|error| vec![error.to_string()])?))
+        };
+        let (set, files, Update { writes, outdated, mut base }) = plan(None, mode).map_err(failed)?;
+        let suffix = if mode == UpdateMode::Automatic { AUTOMATIC_BACKUP_SUFFIX } else { PULL_BACKUP_SUFFIX };
+        if !writes.is_empty() {
+            // The manager could not start again with files that are invalid in combination.
+            set.load_after(&writes).map_err(failed)?;
+        }
+        if !dry_run {
+            if !writes.is_empty() {
+                set.write(&writes, suffix).map_err(|error| failed(vec![error.to_string()]))?;
+                if let Ok((.., written)) = plan(Some(&base), UpdateMode::Automatic) {
+                    base = written.base;
+                }
+            }
+            if saved::read(&self.base_path()).as_ref() != Some(&base) {
+                saved::write(&self.base_path(), &base);
+            }
+        }
+        let shown = |id: &FileId| set.path_of(id).display().to_string();
+        let line = |(id, text): (&FileId, &Option<String>)| {
+            let path = shown(id);
+            let verb = if text.is_some() { "update" } else { "remove" };
+            if files.contains_key(id) {
+                format!(
+                    "configuration version {version}: {verb} {path}, and keep the old text in {path}{suffix}"
+                )
+            } else {
+                format!("configuration version {version}: create {path}")
+            }
+        };
+        Ok((writes.iter().map(line).collect(), outdated.iter().map(shown).collect()))
+    }
+}

@@ -1,0 +1,123 @@
+//! The record of the content that a manager's files are based on.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::document::{Document, DocumentError};
+use super::history::VersionNumber;
+
+const MARKER_PREFIX: &str = "# The HA manager updated this file to configuration version ";
+
+/// Identifies a configuration file independently of its directory.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub enum FileId {
+    Main,
+    /// `ha.d/NAME.yaml`
+    FileSystem(String),
+}
+
+impl From<String> for FileId {
+    fn from(name: String) -> Self {
+        if name.is_empty() { Self::Main } else { Self::FileSystem(name) }
+    }
+}
+
+impl From<FileId> for String {
+    fn from(id: FileId) -> Self {
+        match id {
+            FileId::Main => String::new(),
+            FileId::FileSystem(name) => name,
+        }
+    }
+}
+
+/// A file's modification time in nanoseconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stamp(pub i64);
+
+/// A configuration file as it is on a manager's disk.
+#[derive(Debug, Clone)]
+pub struct LocalFile {
+    pub text: String,
+    pub content: Document,
+    pub stamp: Stamp,
+}
+
+impl LocalFile {
+    pub fn parse(id: &FileId, text: String, stamp: Stamp) -> Result<Self, DocumentError> {
+        let content = match id {
+            FileId::Main => Document::parse(&text)?,
+            FileId::FileSystem(name) => Some(Document::parse_file_system(&text)?)
+                .filter(|content| content.systems.contains_key(name))
+                .ok_or(DocumentError::FileSystemName)?,
+        };
+        Ok(Self { text, content, stamp })
+    }
+
+    fn has_marker(&self, version: VersionNumber) -> bool {
+        let marker = marker(version);
+        self.text.lines().any(|line| line == marker)
+    }
+}
+
+/// Returns the comment that the manager puts into each file that it writes.
+pub(super) fn marker(version: VersionNumber) -> String {
+    format!("{MARKER_PREFIX}{version}. Keep this line when you edit the file.")
+}
+
+pub(super) fn without_marker(text: &str) -> String {
+    let lines = text.trim_start_matches('\u{feff}').split_inclusive('\n');
+    lines.filter(|line| !line.starts_with(MARKER_PREFIX)).collect()
+}
+
+/// The content of each of a manager's files when it last matched the configuration in force.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Base {
+    /// The version that the files were last compared with.
+    pub version: VersionNumber,
+    pub(super) files: BTreeMap<FileId, BaseFile>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct BaseFile {
+    pub content: Document,
+    /// `None` if the file has never matched. It may then hold edits, and is not updated automatically.
+    pub stamp: Option<Stamp>,
+    pub rewritten: Option<Rewritten>,
+}
+
+/// The manager has changed a file. An editor or a configuration management tool may still hold the earlier
+/// text and write it back. That text is recognized because it lacks the [`marker`].
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Rewritten {
+    pub version: VersionNumber,
+    /// The content before the manager first changed the file.
+    pub before: Document,
+}
+
+impl BaseFile {
+    /// Returns the record of the manager's change, if `file` is the result of that change or was edited from it.
+    pub fn rewritten_in(&self, file: &LocalFile) -> Option<&Rewritten> {
+        self.rewritten.as_ref().filter(|rewritten| file.has_marker(rewritten.version))
+    }
+}
+
+impl Base {
+    /// Returns the base for a manager that has none yet: its files as they are now.
+    pub fn unconfirmed(files: &BTreeMap<FileId, LocalFile>) -> Self {
+        let unconfirmed =
+            |file: &LocalFile| BaseFile { content: file.content.clone(), stamp: None, rewritten: None };
+        let files = files.iter().map(|(id, file)| (id.clone(), unconfirmed(file))).collect();
+        Self { version: VersionNumber::default(), files }
+    }
+
+    /// Returns the configuration from which an administrator has derived `files`.
+    pub fn origin_of(&self, files: &BTreeMap<FileId, LocalFile>) -> Document {
+        Document::join(self.files.iter().map(|(id, base)| match (&base.rewritten, files.get(id)) {
+            (Some(rewritten), Some(file)) if base.rewritten_in(file).is_none() => &rewritten.before,
+            _ => &base.content,
+        }))
+    }
+}

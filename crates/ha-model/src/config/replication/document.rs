@@ -1,0 +1,163 @@
+//! The content of a configuration that all managers share.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::tree::{self, Entry};
+use super::{render, secrets};
+use crate::config::read::Reader;
+use crate::config::yaml::{self, Node, Value};
+use crate::config::{etcd, halo_pairs};
+use crate::file_system::names::check_fsname;
+
+const CLUSTER: &str = "cluster";
+const FILE_SYSTEMS: &str = "file_systems";
+/// The keys under `cluster` with this prefix are local to each manager.
+const LOCAL_PREFIX: &str = "etcd";
+
+/// A configuration, or the part of it that one file holds, without comments, `x-` keys and the keys that are
+/// local to a manager. It does not record whether a file system is defined in the main file or in `ha.d`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Document {
+    /// The top-level keys, except `file_systems`.
+    pub(super) main: Vec<Entry>,
+    /// The file systems. Each name is valid, and therefore safe as a file name.
+    pub(super) systems: BTreeMap<String, Node>,
+}
+
+/// The reason why a text is not a [`Document`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum DocumentError {
+    #[error("line {line}: {message}")]
+    Yaml { line: usize, message: String },
+    #[error("the top level is not a mapping")]
+    NotAMapping,
+    #[error("the name of a file system is missing, invalid or not unique")]
+    FileSystemName,
+}
+
+impl Document {
+    /// Parses a main configuration file, or [`crate::config::Config::source`].
+    pub fn parse(text: &str) -> Result<Self, DocumentError> {
+        let root = halo_pairs::current(&mut Reader::new(vec![String::new()]), parse(text)?);
+        let Value::Map(entries) = without_extensions(&root)?.value else {
+            return Err(DocumentError::NotAMapping);
+        };
+        let mut document = Self::default();
+        for (key, node) in entries {
+            match (key.text.as_str(), node.entries()) {
+                (FILE_SYSTEMS, _) => {
+                    for system in node.items().unwrap_or_default() {
+                        document.add_system(system.clone())?;
+                    }
+                }
+                (CLUSTER, Some(settings)) => {
+                    let shared: Vec<Entry> = settings.iter().filter(|one| !is_local(one)).cloned().collect();
+                    if !shared.is_empty() {
+                        document.main.push((key, tree::map(shared)));
+                    }
+                }
+                _ => document.main.push((key, node)),
+            }
+        }
+        Ok(document)
+    }
+
+    /// Parses a file of `ha.d`.
+    pub(super) fn parse_file_system(text: &str) -> Result<Self, DocumentError> {
+        let mut document = Self::default();
+        document.add_system(without_extensions(&parse(text)?)?)?;
+        Ok(document)
+    }
+
+    fn add_system(&mut self, system: Node) -> Result<(), DocumentError> {
+        let name = system.get("name").and_then(Node::text);
+        let name = name.filter(|name| check_fsname(name).is_ok() && !self.systems.contains_key(*name));
+        self.systems.insert(name.ok_or(DocumentError::FileSystemName)?.to_owned(), system);
+        Ok(())
+    }
+
+    /// Joins the parts of several files.
+    pub fn join<'a>(parts: impl IntoIterator<Item = &'a Self>) -> Self {
+        let mut whole = Self::default();
+        for part in parts {
+            whole.main.extend(part.main.iter().cloned());
+            whole.systems.extend(part.systems.clone());
+        }
+        whole
+    }
+
+    /// Returns a copy in which a placeholder replaces each value that may be a secret.
+    #[must_use]
+    pub fn masked(&self) -> Self {
+        let main = self.main.iter().map(|(key, node)| (key.clone(), secrets::mask(&key.text, node)));
+        let systems = self.systems.iter().map(|(name, node)| (name.clone(), secrets::mask("", node)));
+        Self { main: main.collect(), systems: systems.collect() }
+    }
+
+    /// Formats the document as one YAML file.
+    pub fn to_yaml(&self) -> String {
+        render::file(&self.root())
+    }
+
+    pub(super) fn root(&self) -> Node {
+        let mut entries = self.main.clone();
+        if !self.systems.is_empty() {
+            entries.push(tree::entry(FILE_SYSTEMS, tree::list(self.systems.values().cloned().collect())));
+        }
+        tree::map(entries)
+    }
+
+    /// Returns the tree of a main file with this content, and with the local keys of the main file `text`.
+    pub(super) fn root_with_local_keys(&self, text: &str) -> Result<Node, DocumentError> {
+        let file = parse(text)?;
+        let settings = file.get(CLUSTER).and_then(Node::entries).unwrap_or_default();
+        let local: Vec<Entry> = settings.iter().filter(|one| is_local(one)).cloned().collect();
+        let mut whole = self.clone();
+        match whole.main.iter_mut().find(|(key, _)| key.text == CLUSTER) {
+            _ if local.is_empty() => {}
+            Some((_, shared)) => *shared = tree::map([shared.entries().unwrap_or_default(), &local].concat()),
+            None => whole.main.insert(0, tree::entry(CLUSTER, tree::map(local))),
+        }
+        Ok(whole.root())
+    }
+}
+
+fn is_local((key, _): &Entry) -> bool {
+    key.text.starts_with(LOCAL_PREFIX)
+}
+
+pub(super) fn parse(text: &str) -> Result<Node, DocumentError> {
+    yaml::parse(text, 0).map_err(|faults| {
+        let first = faults.into_iter().next().map(|fault| (fault.place.line, fault.message));
+        let (line, message) = first.unwrap_or_default();
+        DocumentError::Yaml { line, message }
+    })
+}
+
+/// Removes the `x-` keys, by the same rules as for the copy in etcd.
+pub(super) fn without_extensions(root: &Node) -> Result<Node, DocumentError> {
+    parse(&etcd::source(root, &[]))
+}
+
+impl PartialEq for Document {
+    fn eq(&self, other: &Self) -> bool {
+        tree::same(&self.root(), &other.root())
+    }
+}
+
+impl TryFrom<String> for Document {
+    type Error = DocumentError;
+
+    fn try_from(text: String) -> Result<Self, DocumentError> {
+        Self::parse(&text)
+    }
+}
+
+impl From<Document> for String {
+    fn from(document: Document) -> Self {
+        etcd::source(&document.root(), &[])
+    }
+}

@@ -1,0 +1,24 @@
+//! The rules by which several managers share one configuration, and its version history.
+//!
+//! The configuration in force is a [`Document`] that is stored with the state. The files of each manager are
+//! a working copy of it. A manager's [`Base`] records which content its files are based on. This determines
+//! whether they may be loaded ([`undone_changes`]), and whether they may be updated ([`plan_update`]).
+
+mod base;
+mod changes;
+mod document;
+mod history;
+mod render;
+mod rewrite;
+mod secrets;
+mod tree;
+mod update;
+
+pub use base::{Base, FileId, LocalFile, Stamp};
+pub use changes::{changes, undone_changes};
+pub use document::{Document, DocumentError};
+pub use history::{FilesDifference, History, InForce, Stored, Version, VersionNumber, configuration_line};
+pub use update::{Update, UpdateMode, plan_update};
+
+#[cfg(test)]
+mod tests;

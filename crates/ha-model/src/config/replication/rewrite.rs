@@ -1,0 +1,149 @@
+//! Changes the content of a YAML file, and keeps the comments and layout of its unchanged parts.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use super::document::{parse, without_extensions};
+use super::{render, tree};
+use crate::config::yaml::{Node, Value};
+
+/// Returns `text` changed so that its content is `wanted`.
+///
+/// The edit works on lines, which fails for some layouts, such as JSON or a changed anchor. The result is
+/// therefore parsed and compared, and the whole file is formatted again if it is wrong.
+pub(super) fn rewrite(text: &str, wanted: &Node) -> String {
+    let content = |text: &str| without_extensions(&parse(text).ok()?).ok();
+    let edit = || {
+        let lines: Vec<String> = text.lines().map(str::to_owned).collect();
+        let edited = block(&lines, 0..lines.len(), &parse(text).ok()?, &content(text)?, wanted)?;
+        let edited = edited.join("\n") + "\n";
+        tree::same(&content(&edited)?, wanted).then_some(edited)
+    };
+    edit().unwrap_or_else(|| render::file(wanted))
+}
+
+/// An entry of a mapping or an item of a list, as it is written in the file.
+struct Part<'a> {
+    label: String,
+    written: &'a Node,
+    /// The index of its first line.
+    line: usize,
+}
+
+/// Edits the mapping or list that occupies `range`. `written` is its tree with positions, and `old` is the
+/// same tree without `x-` keys. Returns `None` unless each entry or item starts its own line.
+fn block(
+    lines: &[String],
+    range: Range<usize>,
+    written: &Node,
+    old: &Node,
+    new: &Node,
+) -> Option<Vec<String>> {
+    let is_list = written.items().is_some();
+    let parts = parts(written)?;
+    let old: BTreeMap<String, &Node> = children(old, is_list)?.into_iter().collect();
+    let new = children(new, is_list).filter(|new| !new.is_empty())?;
+    let wanted: BTreeMap<&str, &Node> = new.iter().map(|(label, node)| (label.as_str(), *node)).collect();
+    let first = parts.first()?.line;
+    let indent = indentation(lines.get(first)?);
+    let starts_line = |part: &Part<'_>| {
+        let line = lines.get(part.line).filter(|_| range.contains(&part.line));
+        line.is_some_and(|line| indentation(line) == indent && line[indent..].starts_with('-') == is_list)
+    };
+    if !parts.iter().all(starts_line) || !parts.is_sorted_by(|one, next| one.line < next.line) {
+        return None;
+    }
+
+    // The comments above the first part describe the whole block. Other comments belong to the next part.
+    let mut edited: Vec<(&str, Vec<String>)> = Vec::new();
+    let mut done = first;
+    for (index, part) in parts.iter().enumerate() {
+        let next = parts.get(index + 1).map_or(range.end, |next| next.line);
+        let end = (part.line..next).rfind(|line| !is_comment(&lines[*line]))? + 1;
+        let body = match (old.get(&part.label), wanted.get(part.label.as_str())) {
+            (Some(_), None) => None,
+            (Some(old), Some(new)) if !tree::same(old, new) && is_list => {
+                Some(changed_item(lines, end, part, old, new))
+            }
+            (Some(old), Some(new)) if !tree::same(old, new) => {
+                Some(changed_entry(lines, end, part, old, new))
+            }
+            _ => Some(lines[part.line..end].to_vec()),
+        };
+        edited.extend(body.map(|body| (part.label.as_str(), [&lines[done..part.line], &body].concat())));
+        done = end;
+    }
+    for (label, node) in new.iter().filter(|(label, _)| !old.contains_key(label)) {
+        let added = if is_list { render::item(node, indent) } else { render::entry(label, node, indent) };
+        edited.push((label, added));
+    }
+    if is_list {
+        let order: BTreeMap<&str, usize> = new.iter().map(|(label, _)| label.as_str()).zip(0..).collect();
+        edited.sort_by_key(|(label, _)| order.get(label).copied());
+    }
+    let middle: Vec<String> = edited.into_iter().flat_map(|(_, lines)| lines).collect();
+    Some([&lines[range.start..first], &middle, &lines[done..range.end]].concat())
+}
+
+fn changed_entry(lines: &[String], end: usize, part: &Part<'_>, old: &Node, new: &Node) -> Vec<String> {
+    let key_line = &lines[part.line];
+    let indent = indentation(key_line);
+    if end == part.line + 1 {
+        return vec![render::inline_entry(&part.label, new, indent)];
+    }
+    match block(lines, part.line + 1..end, part.written, old, new) {
+        Some(below) => [vec![key_line.clone()], below].concat(),
+        None => render::entry(&part.label, new, indent),
+    }
+}
+
+fn changed_item(lines: &[String], end: usize, part: &Part<'_>, old: &Node, new: &Node) -> Vec<String> {
+    let indent = indentation(&lines[part.line]);
+    if end == part.line + 1
+        && !lines[part.line].trim_start_matches([' ', '-']).starts_with(char::is_alphabetic)
+    {
+        return vec![render::inline_item(new, indent)];
+    }
+    // Without its dash, the item is an ordinary mapping. The lines before it only keep the indexes valid.
+    let mut without_dash = vec![String::new(); part.line];
+    without_dash.extend_from_slice(&lines[part.line..end]);
+    without_dash[part.line].replace_range(indent..=indent, " ");
+    let edit = || {
+        let mut edited = block(&without_dash, part.line..end, part.written, old, new)?;
+        let first = edited.iter_mut().find(|line| !is_comment(line))?;
+        (indentation(first) > indent).then(|| first.replace_range(indent..=indent, "-"))?;
+        Some(edited)
+    };
+    edit().unwrap_or_else(|| render::item(new, indent))
+}
+
+fn parts(written: &Node) -> Option<Vec<Part<'_>>> {
+    let part = |label, written, line: usize| Part { label, written, line: line.saturating_sub(1) };
+    match &written.value {
+        Value::Map(entries) => {
+            Some(entries.iter().map(|(key, node)| part(key.text.clone(), node, key.place.line)).collect())
+        }
+        Value::List(items) => {
+            let items = tree::labeled(items).into_iter();
+            Some(items.map(|(label, node)| part(label, node, node.place.line)).collect())
+        }
+        Value::Scalar { .. } => None,
+    }
+}
+
+fn children(node: &Node, is_list: bool) -> Option<Vec<(String, &Node)>> {
+    if is_list {
+        node.items().map(tree::labeled)
+    } else {
+        Some(node.entries()?.iter().map(|(key, node)| (key.text.clone(), node)).collect())
+    }
+}
+
+fn indentation(line: &str) -> usize {
+    line.len() - line.trim_start_matches(' ').len()
+}
+
+/// Blank lines count as comments.
+fn is_comment(line: &str) -> bool {
+    line.trim_start().chars().next().is_none_or(|first| first == '#')
+}
