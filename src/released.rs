@@ -705,6 +705,7 @@ pub mod store {
             read_frame, scan, sequence_of,
         };
     }
+    #[allow(deprecated)]
     pub mod redis {
         pub use coordinatool_hsm_store::redis::{
             C_NAMESPACE, Options, RedisError, RedisStore, Server, check_namespace, nobody_listens,
@@ -712,17 +713,18 @@ pub mod store {
         pub mod batch { pub use coordinatool_hsm_store::redis::batch::{Batch, Places}; }
         pub mod durability { pub use coordinatool_hsm_store::redis::durability::Durability; }
         pub mod link {
-            pub use coordinatool_hsm_store::redis::link::{
-                Connecting, Link, Server, nobody_listens, once_loaded, takes_nothing,
-            };
+            pub use coordinatool_hsm_store::redis::Server;
+            pub use coordinatool_hsm_store::redis::error::{nobody_listens, once_loaded, takes_nothing};
+            pub use coordinatool_hsm_store::redis::link::{Connecting, Link};
         }
         pub mod message {
-            pub use coordinatool_hsm_store::redis::message::{Command, FromValue, Pipe, RedisError, Value};
+            pub use coordinatool_hsm_store::redis::RedisError;
+            pub use coordinatool_hsm_store::redis::released::{Command, FromValue, Pipe, Value};
         }
         pub mod meta {
-            pub use coordinatool_hsm_store::redis::meta::{
-                Meta, Stamp, process, read_stamp, read_stamp_of_all, stamp_of_all_read, stamp_read, write_all,
-                write_clean, write_stamp,
+            pub use coordinatool_hsm_store::redis::meta::{Meta, Stamp, process};
+            pub use coordinatool_hsm_store::redis::released::{
+                read_stamp, read_stamp_of_all, stamp_of_all_read, stamp_read, write_all, write_clean, write_stamp,
             };
         }
         pub mod names {
@@ -731,9 +733,9 @@ pub mod store {
                 parse_field,
             };
         }
-        pub mod resp { pub use coordinatool_hsm_store::redis::resp::read_all; }
+        pub mod resp { pub use coordinatool_hsm_store::redis::released::read_all; }
         pub mod spill { pub use coordinatool_hsm_store::redis::spill::{Spill, SpillFile, SpillHead}; }
-        pub mod transaction { pub use coordinatool_hsm_store::redis::transaction::Transaction; }
+        pub mod transaction { pub use coordinatool_hsm_store::redis::released::Transaction; }
         pub mod values {
             pub use coordinatool_hsm_store::redis::values::{
                 Place, item_text, mover_is_readable, place_of, read_item, read_mover, write_item_text,

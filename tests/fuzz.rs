@@ -186,6 +186,7 @@ targets! {
     mgs_logs
     mdt_tunables
     redis_stamp
+    redis_url
     redis_answers
     locator_answer
     api_selection

@@ -57,6 +57,7 @@ pub const TARGETS: &[Target] = &[
     ("mgs_logs", parameters::logs),
     ("mdt_tunables", lustre::tunables),
     ("redis_stamp", store::redis_stamp),
+    ("redis_url", store::redis_url),
     ("redis_answers", store::redis_answers),
     ("locator_answer", operators::locator),
     ("api_selection", operators::selection),

@@ -6,7 +6,6 @@ use coordinatool_hsm_store::memory_disk::{Crash, MemoryDisk};
 use coordinatool_hsm_store::record::{
     FIRST_FRAME, Kind, SegmentHead, decode, push_frame, push_payload, scan,
 };
-use coordinatool_hsm_store::redis::resp::read_all;
 use coordinatool_hsm_store::segments::Segments;
 
 /// The segment header that the corpus was generated for.
@@ -118,6 +117,21 @@ pub fn redis_stamp(data: &[u8]) {
     }
 }
 
+/// Checks that a redis URL selects TLS only by its scheme, and that an error never quotes the URL.
+pub fn redis_url(data: &[u8]) {
+    use coordinatool_hsm_store::redis::Url;
+
+    const SECRET: &str = "made-up-secret";
+    let text = String::from_utf8_lossy(data);
+    if let Ok(url) = Url::parse(&text) {
+        assert!(!url.host.is_empty() && !url.host.starts_with('/'));
+        assert!(url.tls || !text.starts_with("rediss:"));
+        assert!(!url.tls || !text.starts_with("redis:"));
+    }
+    let error = Url::parse(&format!("redis://user:{SECRET}@{text}")).expect_err("a password is rejected");
+    assert!(!error.contains(SECRET));
+}
+
 const KINDS: [Kind; 10] = [
     Kind::Put,
     Kind::Assign,
@@ -161,7 +175,10 @@ pub fn spill_frames(data: &[u8]) {
 }
 
 /// Checks that redis replies parse identically however the input is split.
+#[allow(deprecated)]
 pub fn redis_answers(data: &[u8]) {
+    use coordinatool_hsm_store::redis::released::read_all;
+
     /// A reader that returns only a few bytes per call.
     struct Parts<'a>(&'a [u8], usize);
 

@@ -14,7 +14,7 @@ use super::config::{Examined, Loaded, Lustre, Note, Redis, Settings, StoreKind};
 use super::host_checks::Finding;
 use super::options::Options;
 use super::security::Credentials;
-use crate::{config, host_checks};
+use crate::{config, host_checks, stores};
 
 /// Runs all checks and prints every problem. The exit code is 1 if there is at least one error.
 pub fn run(options: &Options) -> ExitCode {
@@ -156,8 +156,8 @@ fn api_socket(settings: &Settings) -> String {
 }
 
 fn store(settings: &Settings) -> String {
-    let server = &settings.redis_server;
-    let redis = || format!("redis at {} (keys `{}_...`)", server.address(), server.namespace);
+    let namespace = &settings.redis_server.namespace;
+    let redis = || format!("{} (keys `{namespace}_...`)", stores::describe_redis(settings));
     let state = || match &settings.state_dir {
         Some(dir) => format!("journal in {}", dir.display()),
         None => "journal on this host".to_owned(),

@@ -4,6 +4,7 @@
 use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
 
 use coordinatool_base::config::{THIS_HOST, instead_of};
+use coordinatool_hsm_store::redis::Address;
 use coordinatool_http::local_socket;
 use coordinatool_tls::pki::{Endpoint, Role, Trust};
 use dns_lookup::{LookupError, LookupErrorKind};
@@ -145,14 +146,47 @@ fn redis(settings: &Settings) -> Vec<Finding> {
     if !used {
         return found;
     }
-    let named = !server.host.starts_with('/') && !server.host.eq_ignore_ascii_case("localhost");
-    if named && let Err(error) = listener::look_up(&server.host, None, false) {
-        found.push(unresolved_finding("redis_host", &server.host, "redis_port", &error));
+    let access = &settings.redis_access;
+    let sentinels = access.sentinels.as_ref();
+    match sentinels {
+        Some(sentinels) => {
+            let addresses = &sentinels.addresses;
+            let mut unresolved: Vec<_> =
+                addresses.iter().filter_map(|at| resolve("redis_sentinel", at)).collect();
+            // One Sentinel is enough to start.
+            if unresolved.len() < addresses.len() {
+                unresolved.iter_mut().for_each(|finding| finding.is_warning = true);
+            }
+            found.extend(unresolved);
+        }
+        None => found.extend(resolve("redis_host", &Address::new(&server.host, server.port))),
     }
-    if let Some(Err(error)) = server.password_file.as_deref().map(stores::read_password) {
-        found.push(error_finding("redis_password_file", error.to_string()));
+    let password_files = [
+        ("redis_password_file", server.password_file.as_deref()),
+        ("redis_sentinel_password_file", sentinels.and_then(|sentinels| sentinels.password_file.as_deref())),
+    ];
+    for (key, path) in password_files {
+        if let Some(path) = path
+            && let Err(reason) = stores::read_password(path)
+        {
+            found.push(error_finding(key, format!("cannot use {}: {reason}", path.display())));
+        }
+    }
+    if let Some(Err(error)) = access.tls.as_ref().map(|files| files.check()) {
+        found.push(error_finding(error.key, error.to_string()));
     }
     found
+}
+
+/// Checks that the host name of a redis server or a Sentinel resolves.
+fn resolve(key: &'static str, address: &Address) -> Option<Finding> {
+    match address {
+        Address::Tcp { host, .. } if !host.eq_ignore_ascii_case("localhost") => {
+            let error = listener::look_up(host, None, false).err()?;
+            Some(unresolved_finding(key, host, "redis_port", &error))
+        }
+        _ => None,
+    }
 }
 
 #[cfg(test)]

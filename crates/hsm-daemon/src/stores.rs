@@ -7,10 +7,12 @@ use std::path::{Path, PathBuf};
 
 use coordinatool_hsm_core::Event;
 use coordinatool_hsm_protocol::store_op::StoreOp;
-use coordinatool_hsm_store::redis::{RedisStore, Server};
-use coordinatool_hsm_store::{EmbeddedStore, PART, Recovered, Store, StoreError, redis};
+use coordinatool_hsm_store::redis::{
+    Access, Address, ConnectError, Endpoint, Login, RedisStore, SentinelSettings,
+};
+use coordinatool_hsm_store::{EmbeddedStore, PART, Recovered, Store, StoreError};
 
-use super::config::{Redis, RedisServer, Settings, StoreKind};
+use super::config::{Redis, Settings, StoreKind};
 use crate::config;
 
 /// Size limit of the password file.
@@ -19,6 +21,8 @@ const MAX_PASSWORD_FILE_BYTES: u64 = 4096;
 const SPILL_DIR: &str = "redis-spill";
 /// File in the spill directory that names the redis server that a previous run used.
 const USED_MARKER_FILE: &str = "used";
+/// The advice for errors whose message already names the fix.
+const SEE_MANUAL: &str = "see docs/hsm/redis.md";
 
 /// An error from opening the store.
 #[derive(Debug, thiserror::Error)]
@@ -85,16 +89,19 @@ pub fn open(settings: &Settings, fsname: &str) -> Result<Option<Opened>, OpenErr
         (StoreKind::Embedded, _) | (StoreKind::Auto, Redis::Disabled) => embedded(),
         (StoreKind::Redis, _) | (StoreKind::Auto, Redis::Configured) => {
             open_redis(settings, fsname, &state)?.map(Some).map_err(|error| {
-                let advice = "start redis, or set `redis_host` to an empty value to store requests in a \
-                         local journal";
+                let advice = match error {
+                    ConnectError::Io(_) => {
+                        "start redis, or set `redis_host` to an empty value to store requests in a local journal"
+                    }
+                    _ => SEE_MANUAL,
+                };
                 refused(settings, &error, advice)
             })
         }
         (StoreKind::Auto, Redis::Unset) => match open_redis(settings, fsname, &state)? {
             Ok(opened) => Ok(Some(opened)),
-            Err(error) if !redis::nobody_listens(&error) => {
-                let advice = "set `redis_user` and `redis_password_file`, or set `redis_host` to an empty value \
-                     to run without redis";
+            Err(error) if !error.nobody_listens() => {
+                let advice = "to run without redis, set `redis_host` to an empty value";
                 Err(refused(settings, &error, advice))
             }
             Err(error) if state.join(SPILL_DIR).join(USED_MARKER_FILE).exists() => {
@@ -115,28 +122,68 @@ pub fn open(settings: &Settings, fsname: &str) -> Result<Option<Opened>, OpenErr
     }
 }
 
-fn refused(settings: &Settings, error: &redis::RedisError, advice: &'static str) -> OpenError {
-    let server = format!("redis at {}", settings.redis_server.address());
-    OpenError::Redis { server, reason: error.to_string(), advice }
+fn refused(settings: &Settings, error: &ConnectError, advice: &'static str) -> OpenError {
+    OpenError::Redis { server: describe_redis(settings), reason: error.to_string(), advice }
+}
+
+/// Returns the configured way to reach the redis master. Does not connect.
+///
+/// # Errors
+/// Fails if a password file cannot be used.
+pub(crate) fn redis_endpoint(settings: &Settings) -> Result<Endpoint, OpenError> {
+    let password = settings.redis_server.password_file.as_deref().map(|path| {
+        read_password(path).map_err(|reason| OpenError::Password { path: path.to_owned(), reason })
+    });
+    let sentinels = settings.redis_access.sentinels.as_ref();
+    let sentinel_password = sentinels.and_then(|sentinels| sentinels.password_file.as_deref()).map(|path| {
+        let server = format!("redis_sentinel_password_file {}", path.display());
+        read_password(path).map_err(|reason| OpenError::Redis { server, reason, advice: SEE_MANUAL })
+    });
+    Ok(endpoint_with_passwords(settings, password.transpose()?, sentinel_password.transpose()?))
+}
+
+/// Describes the configured redis for messages, without reading any file.
+pub(crate) fn describe_redis(settings: &Settings) -> String {
+    endpoint_with_passwords(settings, None, None).to_string()
+}
+
+fn endpoint_with_passwords(
+    settings: &Settings,
+    password: Option<String>,
+    sentinel_password: Option<String>,
+) -> Endpoint {
+    let server = &settings.redis_server;
+    let access = Access {
+        login: Login { user: server.user.clone(), password },
+        database: settings.redis_access.database,
+        tls: settings.redis_access.tls.clone(),
+    };
+    let Some(sentinels) = &settings.redis_access.sentinels else {
+        return Endpoint::direct(Address::new(&server.host, server.port), access);
+    };
+    let sentinels = SentinelSettings {
+        addresses: sentinels.addresses.clone(),
+        master: sentinels.master.clone(),
+        login: Login { user: sentinels.user.clone(), password: sentinel_password },
+    };
+    Endpoint::through_sentinels(sentinels, access)
 }
 
 fn open_redis(
     settings: &Settings,
     fsname: &str,
     state: &Path,
-) -> Result<Result<Opened, redis::RedisError>, OpenError> {
-    let RedisServer { host, port, user, password_file, namespace } = settings.redis_server.clone();
-    let password = password_file.as_deref().map(read_password).transpose()?;
-    let server = Server { host, port, user, password };
-    let shown = server.to_string();
+) -> Result<Result<Opened, ConnectError>, OpenError> {
+    let endpoint = redis_endpoint(settings)?;
+    let shown = endpoint.to_string();
     let run = coordinatool_system::random().map_err(|source| StoreError::Io {
         store: shown.clone(),
         context: "cannot generate a random run id".to_owned(),
         source,
     })?;
-    let options = redis::Options { server, namespace, fsname: fsname.to_owned(), run };
+    let namespace = &settings.redis_server.namespace;
     let spill = state.join(SPILL_DIR);
-    Ok(RedisStore::open(options, &spill)?.map(|store| {
+    Ok(RedisStore::connect(endpoint, namespace, fsname, run, &spill)?.map(|store| {
         if let Err(error) = std::fs::write(spill.join(USED_MARKER_FILE), format!("{shown}\n")) {
             tracing::debug!("cannot record the redis server in {}: {error}", spill.display());
         }
@@ -157,26 +204,23 @@ fn warn_about_previous_redis(state: &Path) {
 }
 
 /// Returns the first line of the password file. Rejects a file that the group or others can access.
-pub(super) fn read_password(path: &Path) -> Result<String, OpenError> {
-    let wrong = |reason: String| OpenError::Password { path: path.to_owned(), reason };
-    let failed = |error: io::Error| wrong(error.to_string());
+pub(super) fn read_password(path: &Path) -> Result<String, String> {
+    let failed = |error: io::Error| error.to_string();
     let file = std::fs::File::open(path).map_err(failed)?;
     let (mode, len) = file.metadata().map(|about| (about.mode(), about.len())).map_err(failed)?;
     let text = io::read_to_string(io::Read::take(file, MAX_PASSWORD_FILE_BYTES)).map_err(failed)?;
     if mode & 0o077 != 0 {
-        return Err(wrong(format!(
+        return Err(format!(
             "the file is accessible to other users (mode {:o}); run chmod 600 on it",
             mode & 0o777
-        )));
+        ));
     }
     if len >= MAX_PASSWORD_FILE_BYTES {
-        return Err(wrong(format!(
-            "the file is too long; it must be shorter than {MAX_PASSWORD_FILE_BYTES} bytes"
-        )));
+        return Err(format!("the file is too long; it must be shorter than {MAX_PASSWORD_FILE_BYTES} bytes"));
     }
     match text.lines().next() {
         Some(password) if !password.is_empty() => Ok(password.to_owned()),
-        _ => Err(wrong("the first line is empty; it must contain the password".to_owned())),
+        _ => Err("the first line is empty; it must contain the password".to_owned()),
     }
 }
 
@@ -285,7 +329,7 @@ mod tests {
         let read = |text: &str, mode: u32| {
             std::fs::write(&path, text).unwrap();
             std::fs::set_permissions(&path, PermissionsExt::from_mode(mode)).unwrap();
-            read_password(&path).map_err(|error| error.to_string())
+            read_password(&path)
         };
         assert_eq!(read("secret word\nmore\n", 0o600), Ok("secret word".to_owned()));
         assert_eq!(read("x", 0o400), Ok("x".to_owned()));

@@ -26,6 +26,7 @@ macro_rules! reference {
     };
 }
 
+#[allow(deprecated)]
 mod names;
 
 #[test]

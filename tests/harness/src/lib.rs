@@ -24,6 +24,7 @@ mod process;
 mod programs;
 mod random;
 mod redis;
+mod redis_group;
 pub mod resp;
 pub mod standalone;
 mod testbed;
@@ -43,6 +44,7 @@ pub use process::{Process, TEST_VARIABLE, kill_processes_of, processes_of, proce
 pub use programs::{Programs, current_test_name};
 pub use random::{Random, seed};
 pub use redis::{ASSIGNED, Backup, REQUESTS, Redis};
+pub use redis_group::{RedisCertificates, RedisGroup, RedisGroupSettings, RedisMember, RedisNode};
 pub use rustix::process::Signal;
 pub use serde_json::{Value, json};
 pub use testbed::{Testbed, TestbedSettings};

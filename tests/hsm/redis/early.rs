@@ -88,6 +88,22 @@ fn start_behind_slow<'bed>(bed: &'bed Testbed, redis: &Redis<'_>) -> (Daemon<'be
     (daemon, proxy)
 }
 
+/// SIGSTOP interrupts the daemon's read of a reply.
+#[test]
+fn a_pause_during_recovery_does_not_fail_the_start() {
+    let bed = small_bed("redis-early-pause");
+    let redis = Redis::start(&bed);
+    queue(&start_without_lustre(&bed, &redis, &Settings::new()), 0..10);
+    let scans = || redis.ask::<String>(&["INFO", "commandstats"]).contains("cmdstat_hscan");
+    redis.ask::<()>(&["CONFIG", "RESETSTAT"]);
+    let (mut daemon, proxy) = start_behind_slow(&bed, &redis);
+    bed.wait("the daemon scans", scans);
+    daemon.freeze();
+    daemon.signal(harness::Signal::CONT);
+    proxy.slow.store(false, Ordering::SeqCst);
+    daemon.wait_known(10);
+}
+
 #[test]
 fn movers_are_accepted_during_recovery() {
     let bed = small_bed("redis-early");

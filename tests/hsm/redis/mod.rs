@@ -2,12 +2,16 @@
 
 mod c_reader;
 mod early;
+mod eviction;
 mod faulty;
 mod outages;
 mod rows;
+mod sentinel;
 mod store;
 mod takeover;
+mod tls;
 mod wiring;
+mod wrong_server;
 
 use harness::{Daemon, Redis, Settings, Testbed, Value, json};
 

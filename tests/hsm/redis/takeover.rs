@@ -170,8 +170,9 @@ fn requests_are_held_back_unless_we_stopped_cleanly_and_no_c_version_ran_since()
     // The settle period has not ended, so it continues after a clean restart.
     daemon.restart();
     is_held_back(&bed, &daemon, 1);
+    daemon.stop();
     assert_eq!(redis.ask::<u64>(&["HDEL", "coordinatool_rs_notes", "settling"]), 1);
-    daemon.restart();
+    daemon.start_again();
     assert_eq!(
         serve_all(&daemon, "mover1", 1),
         [1002],

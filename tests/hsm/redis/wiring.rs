@@ -8,7 +8,7 @@ use harness::{Daemon, Redis, Settings, Testbed, Value, json};
 use super::{queue, serve_all, small_bed, start_without_lustre};
 
 /// Runs a daemon that is expected to exit. Returns its exit code and stderr.
-fn fails(bed: &Testbed, settings: &Settings, arguments: &[&str]) -> (Option<i32>, String) {
+pub fn fails(bed: &Testbed, settings: &Settings, arguments: &[&str]) -> (Option<i32>, String) {
     bed.configure(settings);
     let output = Command::new(bed.programs().path("coordinatool"))
         .arg("--config")

@@ -29,6 +29,7 @@ const REQUIREMENTS: &[Requirement] = &[
     Program("mount", "mount"),
     Program("nft", "nftables"),
     Program("powermand", "powerman"),
+    Program("redis-sentinel", "redis-sentinel"),
     Program("redis-server", "redis-server"),
     Program("script", "bsdutils"),
     Program("w3m", "w3m"),

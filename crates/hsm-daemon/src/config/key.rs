@@ -4,13 +4,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use coordinatool_base::config::{parse_int, parse_port, parse_size, parse_switch};
-use coordinatool_hsm_store::redis;
 
 use super::values::{
     INT_MAX, absolute, adopt, api_socket, at_least, command, fsname, hint_prefix, host_mapping, hosts,
     seconds, store, text,
 };
-use super::{Loader, Lustre, Note, Redis};
+use super::{Loader, Lustre, Note};
 use crate::config::{movers, work_limits};
 
 /// `LONG_MAX / NS_IN_SEC`: the largest number of seconds that the C coordinatool accepts.
@@ -30,25 +29,7 @@ impl Loader {
             "host" => settings.host = hosts(value)?,
             "port" => settings.port = parse_port(value)?,
             "verbose" => settings.verbose = value.parse()?,
-            "redis_host" if value.is_empty() || value == "\"\"" => settings.redis = Redis::Disabled,
-            "redis_host" => {
-                settings.redis = Redis::Configured;
-                if let Some((host, port)) = value.split_once(':')
-                    && port.parse::<u16>().is_ok()
-                {
-                    return Err(format!(
-                        "`{value}` includes a port; set `{host}` here and add `redis_port {port}`"
-                    ));
-                }
-                settings.redis_server.host = value.to_owned();
-            }
-            "redis_port" => settings.redis_server.port = parse_int(value, 0, 65535)? as u16,
-            "redis_user" => settings.redis_server.user = Some(text(value)?),
-            "redis_password_file" => settings.redis_server.password_file = Some(absolute(value)?),
-            "redis_namespace" => {
-                redis::check_namespace(value)?;
-                settings.redis_server.namespace = value.to_owned();
-            }
+            _ if key.starts_with("redis_") => self.redis.set(key, value, settings)?,
             "client_grace_ms" => settings.hsm.client_grace = millis(0, INT_MAX)?,
             "archive_id" => {
                 for id in value.split(',') {

@@ -8,14 +8,23 @@ use std::collections::BTreeMap;
 /// Keys whose value is split into words with shell quoting rules.
 const SHELL_QUOTED: [&str; 2] = ["reconcile_command", "restore_ahead"];
 /// Keys for which repeated lines accumulate. Their parsers reject contradictions.
-const CUMULATIVE: [&str; 5] = ["archive_id", "role", "limit_mover", "limit_hint", "limit_user"];
+const CUMULATIVE: [&str; 6] =
+    ["archive_id", "role", "limit_mover", "limit_hint", "limit_user", "redis_sentinel"];
 /// Keys that may be repeated with a different first word in the value.
 const ONE_PER_FIRST_WORD: [&str; 4] =
     ["archive_on_hosts", "archive_on_hosts_ch", "priority_weight", "share_weight"];
 /// Keys whose value is a single name, although their parsers accept spaces in it.
-const ONE_WORD: [&str; 5] = ["client_id", "redis_host", "redis_user", "reporting_hint", "tls_server_name"];
+const ONE_WORD: [&str; 7] = [
+    "client_id",
+    "redis_host",
+    "redis_user",
+    "redis_master",
+    "redis_sentinel_user",
+    "reporting_hint",
+    "tls_server_name",
+];
 /// Keys whose value is never parsed as octal, because it is text or always decimal.
-const NEVER_OCTAL: [&str; 17] = [
+const NEVER_OCTAL: [&str; 20] = [
     "host",
     "port",
     "tls_port",
@@ -30,6 +39,9 @@ const NEVER_OCTAL: [&str; 17] = [
     "local_group",
     "redis_user",
     "redis_namespace",
+    "redis_master",
+    "redis_sentinel",
+    "redis_sentinel_user",
     "reporting_dir",
     "reporting_hint",
     "bulk_hint",

@@ -372,6 +372,54 @@ fn instances_are_named_as_systemd_names_them() {
 }
 
 #[test]
+fn redis_urls_sentinels_and_tls_select_the_endpoint() {
+    let cases = [
+        ("redis_host redis://h\n", "redis at h:6379"),
+        ("redis_port 7\nredis_host redis://h\n", "redis at h:7"),
+        ("redis_host rediss://[::1]:7/2\n", "redis at [::1]:7, database 2 with TLS"),
+        ("redis_host rediss://old:7/2\nredis_host h\n", "redis at h:6379"),
+        ("redis_host redis://h\nredis_tls on\n", "redis at h:6379 with TLS"),
+        ("redis_host h\nredis_tls_ca /ca\n", "redis at h:6379 with TLS"),
+        ("redis_host h\nredis_tls_ca /ca\nredis_tls off\n", "redis at h:6379"),
+        (
+            "redis_sentinel a, b:7 [::1]\nredis_sentinel a c\nredis_master m\nredis_host\n",
+            "redis master `m` of the Sentinels a:26379,b:7,[::1]:26379,c:26379",
+        ),
+        ("redis_sentinel rediss://a\nredis_master m\n", "redis master `m` of the Sentinels a:26379 with TLS"),
+    ];
+    for (file, want) in cases {
+        let s = settings(&["/mnt"], &[], file);
+        assert_eq!((crate::stores::describe_redis(&s).as_str(), s.redis), (want, Redis::Configured));
+    }
+    let s = settings(&["/mnt"], &[], "redis_host redis://u@h\nredis_password_file /p\n");
+    assert_eq!(s.redis_server.user.as_deref(), Some("u"));
+}
+
+#[test]
+fn incomplete_or_contradictory_redis_keys_are_errors() {
+    let cases = [
+        ("redis_host redis://u:secret@h\n", "`redis_password_file`"),
+        ("redis_host redis://u@h\n", "needs `redis_password_file`"),
+        ("redis_host redis://h:1\nredis_port 2\n", ":2: redis_port: the URL"),
+        ("redis_host redis://u@h\nredis_user v\n", ":2: redis_user: the URL"),
+        ("redis_host rediss://h\nredis_tls off\n", "contradicts"),
+        ("redis_host /socket\nredis_tls on\n", "Unix socket"),
+        ("redis_tls maybe\n", "neither `on` nor `off`"),
+        ("redis_tls_cert /c\n", "needs `redis_tls_key`"),
+        ("redis_tls_key /k\n", "needs `redis_tls_cert`"),
+        ("redis_sentinel a\n", "needs `redis_master NAME`"),
+        ("redis_master m\n", "needs `redis_sentinel`"),
+        ("redis_sentinel a,b:x\nredis_master m\n", "entry 2 is not"),
+        ("redis_sentinel :secret@a\nredis_master m\n", "`redis_sentinel_password_file`"),
+        ("redis_sentinel a\nredis_master m\nredis_sentinel_user u\n", "needs `redis_sentinel_password_file`"),
+    ];
+    for (file, want) in cases {
+        let got = error(&["/mnt"], &[], file);
+        assert!(got.contains(want) && !got.contains("secret"), "{file}: {got}");
+    }
+}
+
+#[test]
 fn redis_is_described_by_its_keys() {
     let file = "redis_host /run/redis.sock\nredis_port 7000\nredis_user u\nredis_password_file /etc/p\nredis_namespace scratch\n";
     let s = settings(&["/mnt"], &[], file);

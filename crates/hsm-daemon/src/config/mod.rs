@@ -6,6 +6,7 @@ mod lints;
 #[cfg(test)]
 mod load_tests;
 pub(crate) mod movers;
+mod redis;
 mod scheduling;
 mod settings;
 pub(crate) mod values;
@@ -22,6 +23,8 @@ use coordinatool_base::config::{LineKind, Owner, Problem, keys};
 use coordinatool_hsm_core::config::BatchConfig;
 use coordinatool_system::files::read_up_to;
 
+use self::redis::RedisKeys;
+pub use self::redis::{RedisAccess, RedisSentinels};
 use self::scheduling::Scheduling;
 pub use self::settings::{Limits, Lustre, Redis, RedisServer, Settings, StoreKind, instance};
 use super::locator::settings::LocatorKeys;
@@ -114,6 +117,7 @@ struct Loader {
     slice: Option<(u64, u64)>,
     slots: Option<u64>,
     archive_ids: Vec<u32>,
+    redis: RedisKeys,
     scheduling: Scheduling,
     locator: LocatorKeys,
     record: record::Settings,
@@ -269,6 +273,12 @@ impl Loader {
         // errors.
         let parse_note_count = self.notes.len();
         self.problems.extend(self.settings.security.problems());
+        let (errors, warnings) = std::mem::take(&mut self.redis).finish(&mut self.settings);
+        for (key, text) in errors {
+            let place = self.places.get(key).map_or(key, String::as_str);
+            self.problems.push(Problem::at(place, format!("{key}: {text}")));
+        }
+        self.notes.extend(warnings.into_iter().map(Note::Warn));
         if self.settings.store == StoreKind::Redis && self.settings.redis == Redis::Disabled {
             let text = "`store redis` needs a redis server, but `redis_host` is empty; remove one of the \
                      two settings";

@@ -9,6 +9,7 @@ use coordinatool_hsm_core::HsmConfig;
 use coordinatool_hsm_store::redis;
 use coordinatool_http::local_socket;
 
+use super::RedisAccess;
 use crate::locator::settings::LocatorSettings;
 use crate::security::settings::SecuritySettings;
 use crate::{reconcile, record, restore_ahead};
@@ -32,6 +33,7 @@ pub struct Settings {
     /// Whether `redis_host` is unset, empty or set.
     pub redis: Redis,
     pub redis_server: RedisServer,
+    pub redis_access: RedisAccess,
     /// Directory of the reporting files, relative to the mount point.
     pub reporting_dir: Option<String>,
     /// Settings of the request record, if it is enabled.
@@ -86,7 +88,7 @@ pub enum Redis {
     Unset,
     /// Set to an empty value: do not use redis.
     Disabled,
-    /// Set to a host: redis is required.
+    /// Set to a host, or replaced by `redis_sentinel`: redis is required.
     Configured,
 }
 
@@ -101,13 +103,6 @@ pub struct RedisServer {
     pub password_file: Option<PathBuf>,
     /// Prefix of all redis keys.
     pub namespace: String,
-}
-
-impl RedisServer {
-    /// Returns `host:port`, or the socket path.
-    pub(crate) fn address(&self) -> String {
-        if self.host.starts_with('/') { self.host.clone() } else { format!("{}:{}", self.host, self.port) }
-    }
 }
 
 impl Default for RedisServer {
@@ -164,6 +159,7 @@ impl Default for Settings {
             state_dir: None,
             redis: Redis::Unset,
             redis_server: RedisServer::default(),
+            redis_access: RedisAccess::default(),
             reporting_dir: None,
             record: None,
             restore_ahead: restore_ahead::Settings::default(),

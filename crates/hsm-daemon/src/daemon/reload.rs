@@ -67,7 +67,10 @@ fn needs_restart(old: &Settings, new: &Settings) -> Vec<&'static str> {
         ("store", old.store != new.store),
         ("state_dir", old.state_dir != new.state_dir),
         ("redis_host", old.redis != new.redis),
-        ("a redis connection setting (redis_*)", old.redis_server != new.redis_server),
+        (
+            "a redis connection setting (redis_*)",
+            old.redis_server != new.redis_server || old.redis_access != new.redis_access,
+        ),
         ("archive_id", old.hsm.archive_ids != new.hsm.archive_ids),
         ("reporting_dir", old.reporting_dir != new.reporting_dir),
         ("record_dir", old.record != new.record),

@@ -214,10 +214,10 @@ mod tests {
         for op in ops {
             batch.add(op, places);
         }
-        let mut bytes = Vec::new();
         assert_eq!(batch.is_empty(), ops.is_empty());
-        let count = batch.take(&mut bytes);
-        assert!(batch.is_empty() && batch.take(&mut Vec::new()) == 0);
+        let mut pipeline = redis::pipe();
+        batch.move_to(&mut pipeline);
+        assert!(batch.is_empty());
         let word = |bytes: &[u8]| {
             let text = String::from_utf8_lossy(bytes).replace('\0', "_");
             match text.len() {
@@ -229,28 +229,13 @@ mod tests {
                 _ => text,
             }
         };
-        let mut commands = Vec::new();
-        let mut rest = &bytes[..];
-        let head = |kind: u8, rest: &mut &[u8]| {
-            let end = rest.iter().position(|byte| *byte == b'\r').unwrap();
-            assert_eq!((rest[0], &rest[end..end + 2]), (kind, &b"\r\n"[..]));
-            let number: usize = std::str::from_utf8(&rest[1..end]).unwrap().parse().unwrap();
-            *rest = &rest[end + 2..];
-            number
+        let line = |command: &redis::Cmd| {
+            let words: Vec<Vec<u8>> =
+                redis::from_redis_value(redis::parse_redis_value(&command.get_packed_command()).unwrap())
+                    .unwrap();
+            words.iter().map(|bytes| word(bytes)).collect::<Vec<_>>().join(" ")
         };
-        while !rest.is_empty() {
-            let words = head(b'*', &mut rest);
-            let mut line = Vec::new();
-            for _ in 0..words {
-                let len = head(b'$', &mut rest);
-                line.push(word(&rest[..len]));
-                assert_eq!(rest[len..len + 2], *b"\r\n");
-                rest = &rest[len + 2..];
-            }
-            commands.push(line.join(" "));
-        }
-        assert_eq!(commands.len(), count);
-        commands
+        pipeline.cmd_iter().map(line).collect()
     }
 
     #[test]

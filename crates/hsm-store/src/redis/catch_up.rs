@@ -9,14 +9,17 @@ use std::time::{Duration, Instant};
 use coordinatool_hsm_protocol::store_op::StoreOp;
 
 use super::batch::Batch;
-use super::link::{Connecting, Server};
-use super::message::{Command, FromValue, Pipe, RedisError};
+use super::durability::may_evict;
+use super::endpoint::Endpoint;
+use super::error::RedisError;
+use super::eviction::{EVICTED, hash_lengths};
+use super::link::{Connecting, Link};
+use super::link_threads::SENTINEL_POLL_INTERVAL;
 use super::meta::{self, Meta};
 use super::names::Hash;
 use super::replay::Plan;
 use super::spill::SpillFile;
 use super::store::RedisStore;
-use super::transaction::Transaction;
 use crate::{Snapshot, StoreError};
 
 /// Interval between connection attempts.
@@ -80,7 +83,7 @@ impl Behind {
         Some(wait.max(CONNECT_POLL_INTERVAL))
     }
 
-    pub(super) fn trouble(&self, server: &Server) -> String {
+    pub(super) fn trouble(&self, server: &Endpoint) -> String {
         format!("{server} does not have all requests: {}", self.reason)
     }
 }
@@ -157,6 +160,9 @@ impl RedisStore {
                 wait
             }
             Err(error) => {
+                // The next attempt may reach a newly promoted master.
+                let failover = self.server.uses_sentinels() && !behind.checked;
+                let wait = if failover { SENTINEL_POLL_INTERVAL } else { RECONNECT_INTERVAL };
                 let error = error.to_string();
                 if error != behind.reason {
                     tracing::warn!("{}: {error}", self.server);
@@ -165,9 +171,9 @@ impl RedisStore {
                 self.link = None;
                 self.places.take_back();
                 (behind.checked, behind.replay) = (false, None);
-                behind.next_try = now + RECONNECT_INTERVAL;
+                behind.next_try = now + wait;
                 self.behind = Some(behind);
-                RECONNECT_INTERVAL
+                wait
             }
         }
     }
@@ -207,7 +213,8 @@ impl RedisStore {
             if now < behind.next_try {
                 return Ok(behind.next_try - now);
             }
-            behind.connecting = Some(self.server.connect_beside()?);
+            let endpoint = self.server.clone();
+            behind.connecting = Some(Connecting::start(move || Ok(Link::open(&endpoint)?))?);
             return Ok(CONNECT_POLL_INTERVAL);
         };
         let Some(result) = connecting.poll() else { return Ok(CONNECT_POLL_INTERVAL) };
@@ -243,14 +250,32 @@ impl RedisStore {
             behind.next_try = now + SLOW_RETRY_INTERVAL;
             return Ok(SLOW_RETRY_INTERVAL);
         }
-        behind.checked = true;
-        if behind.rebuild == Rebuild::No && !self.spill_head().follows(found.stamp_of_all()) {
-            behind.reason =
-                "redis came back without data that it had confirmed; rewriting all requests".to_owned();
-            tracing::error!("{}: {}", self.server, behind.reason);
+        if behind.rebuild == Rebuild::No
+            && let Some(reason) = self.loss_during_outage(&found)?
+        {
+            reason.clone_into(&mut behind.reason);
+            tracing::error!("{}: {reason}", self.server);
             behind.rebuild = Rebuild::Due(now);
         }
+        behind.checked = true;
         Ok(Duration::ZERO)
+    }
+
+    /// Returns the reason why replaying the spill would not restore all data, if any.
+    fn loss_during_outage(&mut self, found: &Meta) -> Result<Option<&'static str>, RedisError> {
+        if !self.spill_head().follows(found.stamp_of_all()) {
+            return Ok(Some("redis came back without data that it had confirmed; rewriting all requests"));
+        }
+        let fields = self.count_fields()?;
+        if found.stamp == Some(self.confirmed) && fields < self.fields.expected {
+            return Ok(Some(EVICTED));
+        }
+        // Changes whose replies were lost make the expected number inexact, so it could hide an eviction.
+        if may_evict(self.linked()?)? {
+            return Ok(Some("redis may have evicted keys during the outage; rewriting all requests"));
+        }
+        self.fields.expected = fields;
+        Ok(None)
     }
 
     /// Replays part of the spill. Returns the delay until the next step, or `None` when redis is up to date.
@@ -321,11 +346,9 @@ impl RedisStore {
         if batch.is_empty() {
             return Ok(());
         }
-        let mut transaction = Transaction::default();
-        transaction.begin();
-        transaction.add_batch(batch);
-        transaction.end();
-        self.linked()?.transact(&transaction)?;
+        let mut pipe = redis::pipe();
+        batch.move_to(pipe.atomic());
+        self.execute(&pipe)?;
         Ok(())
     }
 
@@ -333,33 +356,35 @@ impl RedisStore {
     /// deletes the spill.
     fn finish(&mut self, rebuild: bool) -> Result<(), RedisError> {
         let stamp = self.confirmed.at(self.attempted + 1);
-        let mut pipe = Pipe::atomic();
+        let mut pipe = redis::pipe();
+        pipe.atomic();
         if rebuild {
-            let mut exist = Pipe::default();
-            for hash in Hash::ALL {
-                exist.cmd("EXISTS").arg(self.names.hash_in_the_making(hash));
+            let names = self.names.clone();
+            let lengths = hash_lengths(self.linked()?, |hash| names.hash_in_the_making(hash))?;
+            if lengths.iter().sum::<i64>() < self.fields.expected {
+                let why = "redis evicted keys while they were being rewritten; raise `maxmemory` and set \
+                           `maxmemory-policy noeviction` in redis";
+                return Err(std::io::Error::other(why).into());
             }
-            let exist = self.linked()?.send(&exist)?;
-            for (hash, exists) in Hash::ALL.into_iter().zip(exist) {
-                let exists = bool::from_value(exists)?;
+            for (hash, length) in Hash::ALL.into_iter().zip(lengths) {
                 let new = self.names.hash_in_the_making(hash);
                 let old = self.names.hash(hash);
-                if exists {
+                if length > 0 {
                     pipe.cmd("RENAME").arg(new).arg(old);
                 } else {
                     pipe.cmd("UNLINK").arg(old);
                 }
             }
             meta::write_all(&self.names, &self.fsname, stamp, &mut pipe);
-            self.linked()?.send(&pipe)?;
+            self.execute(&pipe)?;
         } else {
             meta::read_stamp_of_all(&self.names, &mut pipe);
             meta::write_stamp(&self.names, stamp, &mut pipe);
-            let before = meta::stamp_of_all_read(self.linked()?.send(&pipe)?);
+            let before = meta::stamp_of_all_read(self.execute(&pipe)?);
             if !self.spill_head().follows(before) {
                 // Delete the stamp just written, because it would hide the data loss.
                 let key = self.names.meta();
-                self.linked()?.ask::<()>(Command::new("DEL").arg(key))?;
+                self.linked()?.query::<()>(redis::cmd("DEL").arg(key))?;
                 let why = "redis lost its data while buffered changes were being replayed";
                 return Err(std::io::Error::other(why).into());
             }

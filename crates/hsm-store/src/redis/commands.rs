@@ -1,69 +1,41 @@
-//! Combines field changes into a few `HSET` and `HDEL` commands with many fields each, and encodes them
-//! incrementally.
+//! Combines field changes into a few `HSET` and `HDEL` commands with many fields each.
 //!
 //! All `HSET` commands are sent before the `HDEL` commands, which gives the right result unless a field is
 //! set after it was removed. In that case the commands so far are finalized, and new ones are started.
 
 use lustreapi_sys::Fid;
+use redis::{Cmd, Pipeline};
 use rustc_hash::FxHashSet;
 
 use super::names::Hash;
-use super::transaction::{push_head, push_word, push_word_with};
 use crate::redis::names;
 
 /// Maximum number of fields per command, so that no command blocks redis for long.
 const MAX_FIELDS_PER_COMMAND: usize = 512;
-/// Buffer capacity that is kept for reuse.
-const RETAINED_CAPACITY_BYTES: usize = 2 << 20;
+/// Approximate size of the protocol's framing around one argument.
+const ARGUMENT_OVERHEAD_BYTES: usize = 8;
 const HASHES: usize = Hash::ALL.len();
 
-/// The field count and end offset of one command's arguments. The last command can still grow.
-#[derive(Debug, Clone, Copy, Default)]
-struct Part {
-    fields: usize,
-    end: usize,
-}
-
-/// The encoded arguments of all commands of one kind on one hash.
+/// All commands of one kind on one hash. The last command can still grow.
 #[derive(Debug, Default)]
-struct Words {
-    bytes: Vec<u8>,
-    parts: Vec<Part>,
+struct Commands {
+    list: Vec<Cmd>,
+    /// Number of fields in the last command.
+    last_fields: usize,
 }
 
-impl Words {
-    /// Adds one field, whose arguments `write` encodes.
-    fn field(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
-        write(&mut self.bytes);
-        let end = self.bytes.len();
-        match self.parts.last_mut() {
-            Some(part) if part.fields < MAX_FIELDS_PER_COMMAND => {
-                *part = Part { fields: part.fields + 1, end }
-            }
-            _ => self.parts.push(Part { fields: 1, end }),
+impl Commands {
+    /// Returns the command to which the arguments of one more field must be added.
+    fn for_next_field(&mut self, name: &str, key: &str) -> &mut Cmd {
+        if self.list.is_empty() || self.last_fields == MAX_FIELDS_PER_COMMAND {
+            let mut command = redis::cmd(name);
+            command.arg(key);
+            self.list.push(command);
+            self.last_fields = 0;
         }
-    }
-
-    /// Moves the finished commands to `out`, and returns their number. `words` is the number of arguments per
-    /// field.
-    fn complete(&mut self, command: &[u8], key: &[u8], words: usize, out: &mut Vec<u8>) -> usize {
-        let mut start = 0;
-        for part in &self.parts {
-            push_head(2 + words * part.fields, out);
-            push_word(command, out);
-            push_word(key, out);
-            out.extend_from_slice(&self.bytes[start..part.end]);
-            start = part.end;
-        }
-        let count = self.parts.len();
-        self.clear();
-        count
-    }
-
-    fn clear(&mut self) {
-        self.bytes.clear();
-        self.bytes.shrink_to(RETAINED_CAPACITY_BYTES);
-        self.parts.clear();
+        self.last_fields += 1;
+        let last = self.list.len() - 1;
+        &mut self.list[last]
     }
 }
 
@@ -77,27 +49,35 @@ pub(super) enum Name {
 }
 
 impl Name {
-    /// Encodes the name as a command argument.
-    fn push(&self, out: &mut Vec<u8>) {
+    /// Adds the name as an argument, and returns its length.
+    fn add_to(&self, command: &mut Cmd) -> usize {
         match self {
-            Self::Request(cookie, fid) => push_word(&names::field_bytes(*cookie, *fid), out),
-            Self::Note(name) => push_word(name.as_bytes(), out),
+            Self::Request(cookie, fid) => {
+                command.arg(names::field_bytes(*cookie, *fid).as_slice());
+                names::FIELD_BYTES
+            }
+            Self::Note(name) => {
+                command.arg(name.as_bytes());
+                name.len()
+            }
         }
     }
 }
 
-/// The hash changes of one transaction, encoded as redis commands.
+/// The hash changes of one transaction, as redis commands.
 #[derive(Debug)]
 pub struct Batch {
     /// The redis key of each hash.
     keys: [String; HASHES],
-    set: [Words; HASHES],
-    removed: [Words; HASHES],
+    set: [Commands; HASHES],
+    removed: [Commands; HASHES],
     /// Fields removed since the commands were last finalized.
     removed_fields: FxHashSet<(Hash, Name)>,
     /// The finalized commands.
-    complete: Vec<u8>,
-    count: usize,
+    complete: Vec<Cmd>,
+    /// A reused buffer for encoding one value.
+    value: Vec<u8>,
+    bytes: usize,
 }
 
 impl Batch {
@@ -109,7 +89,8 @@ impl Batch {
             removed: Default::default(),
             removed_fields: FxHashSet::default(),
             complete: Vec::new(),
-            count: 0,
+            value: Vec::new(),
+            bytes: 0,
         }
     }
 
@@ -119,42 +100,42 @@ impl Batch {
 
     /// Returns the approximate encoded size in bytes.
     pub fn bytes(&self) -> usize {
-        let open = self.set.iter().chain(&self.removed).map(|words| words.bytes.len());
-        self.complete.len() + open.sum::<usize>()
+        self.bytes
     }
 
     /// Sets a field to the value that `write` appends.
     pub(super) fn set(&mut self, hash: Hash, name: Name, write: impl FnOnce(&mut Vec<u8>)) {
         let field = (hash, name);
         if !self.removed_fields.is_empty() && self.removed_fields.contains(&field) {
-            let mut complete = std::mem::take(&mut self.complete);
-            self.complete(&mut complete);
-            self.complete = complete;
+            self.finalize();
         }
-        self.set[hash as usize].field(|out| {
-            field.1.push(out);
-            push_word_with(out, write);
-        });
+        self.value.clear();
+        write(&mut self.value);
+        let command = self.set[hash as usize].for_next_field("HSET", &self.keys[hash as usize]);
+        self.bytes += field.1.add_to(command) + self.value.len() + 2 * ARGUMENT_OVERHEAD_BYTES;
+        command.arg(self.value.as_slice());
     }
 
     pub(super) fn remove(&mut self, hash: Hash, name: Name) {
-        self.removed[hash as usize].field(|out| name.push(out));
+        let command = self.removed[hash as usize].for_next_field("HDEL", &self.keys[hash as usize]);
+        self.bytes += name.add_to(command) + ARGUMENT_OVERHEAD_BYTES;
         self.removed_fields.insert((hash, name));
     }
 
-    /// Finalizes the open commands and appends them to `out`.
-    fn complete(&mut self, out: &mut Vec<u8>) {
-        for (at, key) in self.keys.iter().enumerate() {
-            self.count += self.set[at].complete(b"HSET", key.as_bytes(), 2, out);
-            self.count += self.removed[at].complete(b"HDEL", key.as_bytes(), 1, out);
+    fn finalize(&mut self) {
+        for (set, removed) in self.set.iter_mut().zip(&mut self.removed) {
+            self.complete.append(&mut set.list);
+            self.complete.append(&mut removed.list);
         }
         self.removed_fields.clear();
     }
 
-    /// Moves all encoded commands to `out`, and returns their number.
-    pub fn take(&mut self, out: &mut Vec<u8>) -> usize {
-        out.append(&mut self.complete);
-        self.complete(out);
-        std::mem::take(&mut self.count)
+    /// Moves all commands to the end of `pipeline`.
+    pub(super) fn move_to(&mut self, pipeline: &mut Pipeline) {
+        self.finalize();
+        for command in self.complete.drain(..) {
+            pipeline.add_command(command);
+        }
+        self.bytes = 0;
     }
 }

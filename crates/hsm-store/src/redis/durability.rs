@@ -1,10 +1,11 @@
 //! Checks whether the redis server's settings can cause the loss of acknowledged writes.
 
 use std::collections::HashMap;
+use std::fmt;
 use std::time::{Duration, Instant};
 
-use super::link::{Link, Server, if_allowed};
-use super::message::{Command, RedisError};
+use super::error::{RedisError, if_allowed};
+use super::link::Link;
 
 /// Interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -29,7 +30,12 @@ impl Durability {
     ///
     /// # Errors
     /// Fails on a connection error.
-    pub fn check(&mut self, now: Instant, server: &Server, link: &mut Link) -> Result<(), RedisError> {
+    pub fn check(
+        &mut self,
+        now: Instant,
+        server: &dyn fmt::Display,
+        link: &mut Link,
+    ) -> Result<(), RedisError> {
         if self.checked.is_some_and(|at| now < at + CHECK_INTERVAL) {
             return Ok(());
         }
@@ -52,7 +58,7 @@ impl Durability {
 
 fn ask(link: &mut Link) -> Result<Vec<String>, RedisError> {
     // On a shared server, the user may not be permitted to run `INFO`.
-    let info: String = match link.ask(&Command::new("INFO")) {
+    let info: String = match link.query(&redis::cmd("INFO")) {
         Ok(info) => info,
         Err(error) if error.is_io_error() => return Err(error),
         Err(error) => {
@@ -62,9 +68,25 @@ fn ask(link: &mut Link) -> Result<Vec<String>, RedisError> {
             )]);
         }
     };
-    let info: HashMap<&str, &str> = info.lines().filter_map(|line| line.trim_end().split_once(':')).collect();
-    let config = if_allowed(link.ask(Command::new("CONFIG").arg("GET").arg("append*")))?;
-    Ok(settings_warnings(&info, config.as_ref()))
+    let config = if_allowed(link.query(redis::cmd("CONFIG").arg("GET").arg("append*")))?;
+    Ok(settings_warnings(&info_fields(&info), config.as_ref()))
+}
+
+fn info_fields(info: &str) -> HashMap<&str, &str> {
+    info.lines().filter_map(|line| line.trim_end().split_once(':')).collect()
+}
+
+/// Returns the server's eviction policy if it allows evicting keys without an expiry time.
+fn evicting_policy<'a>(info: &HashMap<&str, &'a str>) -> Option<&'a str> {
+    let policy = info.get("maxmemory_policy").copied().unwrap_or("noeviction");
+    let limited = info.get("maxmemory").is_some_and(|bytes| *bytes != "0");
+    (limited && !policy.starts_with("noeviction") && !policy.starts_with("volatile-")).then_some(policy)
+}
+
+/// Returns whether the server's settings allow evicting the store's keys, as far as `INFO` is permitted.
+pub(super) fn may_evict(link: &mut Link) -> Result<bool, RedisError> {
+    let info: Option<String> = if_allowed(link.query(redis::cmd("INFO").arg("memory")))?;
+    Ok(info.is_some_and(|info| evicting_policy(&info_fields(&info)).is_some()))
 }
 
 /// Returns a warning for each setting that can cause data loss.
@@ -89,9 +111,7 @@ fn settings_warnings(info: &HashMap<&str, &str>, config: Option<&HashMap<String,
             warn("the last write to the redis append-only file failed; check whether its disk is full");
         }
     }
-    let policy = info.get("maxmemory_policy").copied().unwrap_or("noeviction");
-    let limited = info.get("maxmemory").is_some_and(|bytes| *bytes != "0");
-    if limited && !policy.starts_with("noeviction") && !policy.starts_with("volatile-") {
+    if let Some(policy) = evicting_policy(info) {
         warn(&format!(
             "`maxmemory-policy` is `{policy}`, so redis may evict requests when its memory is \
                  full; set `noeviction`"

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use coordinatool_hsm_protocol::store_op::StoreOp;
 
-use super::link::{Answer, REPLY_TIMEOUT, not_connected};
-use super::message::RedisError;
+use super::error::{RedisError, not_connected, timed_out};
+use super::eviction::Signs;
+use super::link::REPLY_TIMEOUT;
 use super::meta::{self, Stamp};
-use super::resp::reply_timeout;
 use super::store::{RedisStore, StampCheck};
 use crate::{StoreError, UnderWay};
 
@@ -40,7 +40,7 @@ struct Sent {
     stamp: Stamp,
     /// The undo log position after the transaction, from [`super::batch::Places::now`].
     places: u64,
-    answer: Answer,
+    signs: Signs,
 }
 
 /// All syncs and transactions in flight.
@@ -82,8 +82,8 @@ impl InFlight {
     }
 
     /// Registers a transaction of the most recent sync.
-    pub fn add(&mut self, stamp: Stamp, places: u64, commands: usize) {
-        self.sent.push_back(Sent { stamp, places, answer: Answer::of_transaction(commands) });
+    pub fn add(&mut self, stamp: Stamp, places: u64, signs: Signs) {
+        self.sent.push_back(Sent { stamp, places, signs });
         if let Some(sync) = self.syncs.back_mut() {
             sync.left += 1;
         }
@@ -145,13 +145,18 @@ impl RedisStore {
     /// Processes the available replies, blocking for input first if `wait` is set. Returns the number of
     /// syncs that finished.
     pub(super) fn process_replies(&mut self, wait: bool) -> Result<usize, StoreError> {
+        if let Some(link) = &self.link {
+            link.clear_wakeup();
+        }
         let before = self.in_flight.begun();
         if before == 0 {
             return Ok(0);
         }
         match self.try_process_replies(wait) {
             Ok(StampCheck::Intact) => {}
-            Ok(found @ StampCheck::DataLost) => self.fall_behind(found.as_reason(), true),
+            Ok(found @ (StampCheck::DataLost | StampCheck::Evicted)) => {
+                self.fall_behind(found.as_reason(), true)
+            }
             Ok(found @ StampCheck::OtherDaemon) => self.spill_in_flight(found.as_reason())?,
             Err(error) => self.spill_in_flight(&error.to_string())?,
         }
@@ -164,9 +169,7 @@ impl RedisStore {
         let lost = self.in_flight.lost;
         let all = self.in_flight.take();
         self.places.take_back();
-        if let Some(link) = self.link.take() {
-            link.abandon();
-        }
+        self.link = None;
         self.fall_behind(reason, lost);
         // Some of these operations may have reached redis. Replaying them is idempotent.
         let spilled = self.sync_to_spill(&all);
@@ -181,26 +184,18 @@ impl RedisStore {
     fn try_process_replies(&mut self, wait: bool) -> Result<StampCheck, RedisError> {
         let Some(link) = &mut self.link else { return Err(not_connected()) };
         let in_flight = &mut self.in_flight;
-        if wait {
-            link.wait()?;
-        } else {
-            link.read_available()?;
-        }
-        while let Some(sent) = in_flight.sent.front_mut() {
+        let mut wait = if wait { REPLY_TIMEOUT } else { Duration::ZERO };
+        while let Some(sent) = in_flight.sent.front() {
             let stamp = sent.stamp;
             let places = sent.places;
-            let left = sent.answer.left();
-            let results = link.next_of(&mut sent.answer)?;
-            // Only a complete value resets the timeout, so that a trickle of bytes cannot extend it forever.
-            if sent.answer.left() < left {
-                in_flight.last_activity = Some(Instant::now());
-            }
-            let Some(results) = results else {
+            let Some(results) = link.next_reply(std::mem::take(&mut wait))? else {
                 let late = in_flight
                     .last_activity
                     .is_some_and(|last_activity| last_activity.elapsed() >= REPLY_TIMEOUT);
-                return if late { Err(reply_timeout().into()) } else { Ok(StampCheck::Intact) };
+                return if late { Err(timed_out()) } else { Ok(StampCheck::Intact) };
             };
+            in_flight.last_activity = Some(Instant::now());
+            self.fields.apply(&sent.signs, &results);
             let found = meta::stamp_read(results);
             let ours = self.confirmed;
             if let Some(other_daemon) = found.filter(|found| found.is_strange_to(ours)) {
@@ -225,9 +220,9 @@ mod tests {
     use std::os::unix::net::{UnixListener, UnixStream};
     use std::thread::JoinHandle;
 
-    use super::super::link::Server;
-    use super::super::message::Value;
-    use super::super::resp::Reader;
+    use redis::{Parser, Value};
+
+    use super::super::endpoint::Server;
     use super::super::store::Options;
     use super::*;
     use crate::Store;
@@ -242,34 +237,36 @@ mod tests {
     }
     use MockAction::{HangUp, Refuse, Run};
 
-    /// Runs a mock server that handles the first client's transactions according to `script`. The thread
+    /// Runs a mock server that handles transactions according to `script`. The thread
     /// returns the numbers of the executed transactions and the last stamp.
     fn mock(
-        listener: UnixListener,
+        mut stream: UnixStream,
         mut stamp: String,
         script: Vec<MockAction>,
     ) -> JoinHandle<(Vec<usize>, String)> {
         let word = |value: &Value| match value {
-            Value::Text(bytes) => String::from_utf8_lossy(bytes).into_owned(),
+            Value::BulkString(bytes) => String::from_utf8_lossy(bytes).into_owned(),
             other => panic!("{other:?}"),
         };
         // Ignore write errors: like redis, the mock executes received commands even if the client has
         // disconnected.
-        let answer = |input: &mut Reader<UnixStream>, text: &[u8]| drop(input.stream().write_all(text));
+        let answer = |stream: &mut UnixStream, text: &[u8]| drop(stream.write_all(text));
         std::thread::spawn(move || {
-            let mut input = Reader::new(listener.accept().unwrap().0);
+            let mut parser = Parser::new();
             let mut run = Vec::new();
             for (number, mock) in script.into_iter().enumerate() {
                 let mut commands = 0;
                 let mut new = String::new();
                 loop {
-                    let Ok(Value::Array(command)) = input.value() else { return (run, stamp) };
+                    let Ok(Value::Array(command)) = parser.parse_value(&mut stream) else {
+                        return (run, stamp);
+                    };
                     match (word(&command[0]).as_str(), command.last().map(word)) {
-                        ("MULTI", _) => answer(&mut input, b"+OK\r\n"),
+                        ("MULTI", _) => answer(&mut stream, b"+OK\r\n"),
                         ("EXEC", _) => break,
                         (_, last) => {
                             (commands, new) = (commands + 1, last.unwrap());
-                            answer(&mut input, b"+QUEUED\r\n");
+                            answer(&mut stream, b"+QUEUED\r\n");
                         }
                     }
                 }
@@ -279,10 +276,10 @@ mod tests {
                         let others = ":1\r\n".repeat(commands - 1);
                         let len = stamp.len();
                         let text = format!("*{commands}\r\n${len}\r\n{stamp}\r\n{others}");
-                        answer(&mut input, text.as_bytes());
+                        answer(&mut stream, text.as_bytes());
                         stamp = new;
                     }
-                    Refuse => answer(&mut input, b"-EXECABORT out of memory\r\n"),
+                    Refuse => answer(&mut stream, b"-EXECABORT out of memory\r\n"),
                     HangUp => break,
                 }
             }
@@ -290,20 +287,26 @@ mod tests {
         })
     }
 
-    /// Opens a store that is connected to the returned listener.
-    fn open(directory: &std::path::Path) -> (RedisStore, UnixListener) {
+    /// Opens a store that is connected to the returned socket.
+    fn open(directory: &std::path::Path) -> (RedisStore, UnixStream) {
         let host = directory.join("socket").to_str().unwrap().to_owned();
         let listener = UnixListener::bind(&host).unwrap();
         let server = Server { host, port: 0, user: None, password: None };
         let options = Options { server, namespace: "n".into(), fsname: "lus".into(), run: 7 };
-        (RedisStore::open(options, &directory.join("spill")).unwrap().unwrap(), listener)
+        let server = std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            Parser::new().parse_value(&mut stream).unwrap();
+            stream.write_all(b"-NOPERM INFO is not permitted\r\n").unwrap();
+            stream
+        });
+        (RedisStore::open(options, &directory.join("spill")).unwrap().unwrap(), server.join().unwrap())
     }
 
     /// A small sync waits for more operations while another is in flight, and briefly after a large one.
     #[test]
     fn small_transactions_wait_for_more_operations() {
         let directory = tempfile::tempdir().unwrap();
-        let (mut store, _listener) = open(directory.path());
+        let (mut store, _stream) = open(directory.path());
         // Postpone the periodic stamp check, which would otherwise take priority.
         store.watched = Some(Instant::now() + Duration::from_secs(3600));
         let now = Instant::now();
@@ -328,7 +331,7 @@ mod tests {
             store.in_flight = InFlight::default();
             for _ in 0..sent {
                 store.in_flight.begin(Vec::new());
-                store.in_flight.add(store.confirmed, 0, 1);
+                store.in_flight.add(store.confirmed, 0, Signs::default());
             }
             (store.in_flight.last_activity, store.in_flight.last, store.pending_ops) =
                 (last_activity, last, pending);
@@ -357,8 +360,8 @@ mod tests {
         ];
         for (script, stamp, run, confirms, rebuild) in cases {
             let directory = tempfile::tempdir().unwrap();
-            let (mut store, listener) = open(directory.path());
-            let server = mock(listener, stamp.to_owned(), script.to_vec());
+            let (mut store, stream) = open(directory.path());
+            let server = mock(stream, stamp.to_owned(), script.to_vec());
             let mut done = 0;
             for cookie in 1..=5 {
                 store.append(&[put(cookie)]).unwrap();

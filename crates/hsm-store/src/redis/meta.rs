@@ -3,8 +3,10 @@
 use std::collections::HashMap;
 use std::fmt;
 
-use super::link::{Link, Server, if_allowed};
-use super::message::{Command, FromValue, Pipe, RedisError, Value};
+use redis::{Pipeline, Value};
+
+use super::error::{RedisError, if_allowed, unexpected_reply};
+use super::link::Link;
 use super::names::{CANARY, Hash, Names};
 use crate::StoreError;
 
@@ -81,13 +83,14 @@ impl Meta {
     /// # Errors
     /// Fails on a connection error or if a key has the wrong type.
     pub fn read(link: &mut Link, names: &Names) -> Result<Self, RedisError> {
-        let mut pipe = Pipe::default();
+        let mut pipe = redis::pipe();
         pipe.cmd("HGETALL").arg(names.meta());
         pipe.cmd("HEXISTS").arg(names.hash(Hash::Assigned)).arg(CANARY);
-        let mut results = link.send(&pipe)?.into_iter();
-        let mut next = || results.next().unwrap_or(Value::Nil);
-        let fields: HashMap<String, String> = FromValue::from_value(next())?;
-        let canary: bool = FromValue::from_value(next())?;
+        let Ok([fields @ Value::Array(_), Value::Int(canary)]) = <[Value; 2]>::try_from(link.run(&pipe)?)
+        else {
+            return Err(unexpected_reply("the metadata is not a hash"));
+        };
+        let fields: HashMap<String, String> = redis::from_redis_value(fields)?;
         let stamp = |field| fields.get(field).and_then(|text: &String| Stamp::parse(text));
         Ok(Self {
             version: fields.get(FIELD_VERSION).cloned(),
@@ -95,7 +98,7 @@ impl Meta {
             stamp: stamp(FIELD_STAMP),
             clean: stamp(FIELD_CLEAN),
             clean_on: fields.get(FIELD_CLEAN_ON).cloned(),
-            canary,
+            canary: canary != 0,
         })
     }
 
@@ -110,7 +113,7 @@ impl Meta {
     ///
     /// # Errors
     /// Fails if the namespace has a newer format or belongs to another file system.
-    pub fn check(&self, server: &Server, names: &Names, fsname: &str) -> Result<(), StoreError> {
+    pub fn check(&self, server: &dyn fmt::Display, names: &Names, fsname: &str) -> Result<(), StoreError> {
         let no = |reason: String| Err(StoreError::Incompatible { store: server.to_string(), reason });
         if let Some(version) = &self.version
             && version.parse::<u64>().map_or(true, |version| version > VERSION)
@@ -149,7 +152,7 @@ impl Meta {
 /// # Errors
 /// Fails on a connection error.
 pub fn process(link: &mut Link) -> Result<Option<String>, RedisError> {
-    let info: Option<String> = if_allowed(link.ask(Command::new("INFO").arg("server")))?;
+    let info: Option<String> = if_allowed(link.query(redis::cmd("INFO").arg("server")))?;
     Ok(info.as_deref().and_then(run_id))
 }
 
@@ -159,18 +162,18 @@ fn run_id(info: &str) -> Option<String> {
 }
 
 /// Adds the command that reads the stamp.
-pub fn read_stamp(names: &Names, pipe: &mut Pipe) {
+pub fn read_stamp(names: &Names, pipe: &mut Pipeline) {
     pipe.cmd("HGET").arg(names.meta()).arg(FIELD_STAMP);
 }
 
 /// Returns the stamp from the result of a transaction's first command.
 pub fn stamp_read(results: Vec<Value>) -> Option<Stamp> {
-    let text = String::from_value(results.into_iter().next()?).ok()?;
+    let text: String = redis::from_redis_value(results.into_iter().next()?).ok()?;
     Stamp::parse(&text)
 }
 
 /// Adds the commands that read [`Meta::stamp_of_all`].
-pub fn read_stamp_of_all(names: &Names, pipe: &mut Pipe) {
+pub fn read_stamp_of_all(names: &Names, pipe: &mut Pipeline) {
     read_stamp(names, pipe);
     for field in [FIELD_VERSION, FIELD_FSNAME] {
         pipe.cmd("HEXISTS").arg(names.meta()).arg(field);
@@ -185,12 +188,12 @@ pub fn stamp_of_all_read(results: Vec<Value>) -> Option<Stamp> {
 }
 
 /// Adds the command that writes the stamp.
-pub fn write_stamp(names: &Names, stamp: Stamp, pipe: &mut Pipe) {
+pub fn write_stamp(names: &Names, stamp: Stamp, pipe: &mut Pipeline) {
     pipe.cmd("HSET").arg(names.meta()).arg(FIELD_STAMP).arg(stamp.to_string());
 }
 
 /// Adds the commands that take over the namespace and clear the clean shutdown markers.
-pub fn write_all(names: &Names, fsname: &str, stamp: Stamp, pipe: &mut Pipe) {
+pub fn write_all(names: &Names, fsname: &str, stamp: Stamp, pipe: &mut Pipeline) {
     let set = pipe.cmd("HSET").arg(names.meta());
     set.arg(FIELD_VERSION).arg(VERSION.to_string()).arg(FIELD_FSNAME).arg(fsname);
     set.arg(FIELD_STAMP).arg(stamp.to_string());
@@ -199,7 +202,7 @@ pub fn write_all(names: &Names, fsname: &str, stamp: Stamp, pipe: &mut Pipe) {
 }
 
 /// Adds the commands that record a clean shutdown, along with the server's `run_id`.
-pub fn write_clean(names: &Names, stamp: Stamp, process: Option<&str>, pipe: &mut Pipe) {
+pub fn write_clean(names: &Names, stamp: Stamp, process: Option<&str>, pipe: &mut Pipeline) {
     let set = pipe.cmd("HSET").arg(names.meta()).arg(FIELD_CLEAN).arg(stamp.to_string());
     if let Some(process) = process {
         set.arg(FIELD_CLEAN_ON).arg(process);
@@ -223,7 +226,7 @@ mod tests {
 
     #[test]
     fn other_file_systems_and_newer_versions_are_refused() {
-        let server = Server { host: "h".into(), port: 1, user: None, password: None };
+        let server = "redis at h:1";
         let names = Names::new("coordinatool");
         let meta = |version: Option<&str>, fsname: Option<&str>| Meta {
             version: version.map(str::to_owned),
@@ -254,7 +257,7 @@ mod tests {
         assert_eq!(Meta { version: None, ..meta.clone() }.stamp_of_all(), None);
         assert_eq!(Meta { fsname: None, ..meta }.stamp_of_all(), None);
         let read = |version, fsname| {
-            let text = Value::Text(stamp.to_string().into_bytes());
+            let text = Value::BulkString(stamp.to_string().into_bytes());
             stamp_of_all_read(vec![text, Value::Int(version), Value::Int(fsname)])
         };
         assert_eq!((read(1, 1), read(1, 0), read(0, 1)), (Some(stamp), None, None));

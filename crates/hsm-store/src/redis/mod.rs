@@ -1,27 +1,41 @@
 //! The redis store. It uses the two hashes of the C coordinatool, and separate keys for data that the C
 //! version does not support.
 
+mod address;
 pub mod batch;
 mod catch_up;
 mod commands;
+mod connect_error;
+mod dial;
 pub mod durability;
+mod endpoint;
+pub mod error;
+mod eviction;
+mod exchange;
 mod in_flight;
 pub mod link;
-pub mod message;
+mod link_threads;
 pub mod meta;
 pub mod names;
 mod read_only_start;
 mod recovery;
+pub mod released;
 mod replay;
 mod requests;
-pub mod resp;
 mod scan;
+mod sentinel;
 pub mod spill;
 mod store;
-pub mod transaction;
+mod tls;
 pub mod values;
 
-pub use link::{Server, nobody_listens};
-pub use message::RedisError;
+pub use address::{Address, Url};
+pub use connect_error::ConnectError;
+pub use dial::Login;
+pub use endpoint::{Access, Endpoint, Server};
+pub use error::{RedisError, nobody_listens};
+pub use exchange::run_pipeline;
 pub use names::{C_NAMESPACE, check_namespace};
+pub use sentinel::SentinelSettings;
 pub use store::{Options, RedisStore};
+pub use tls::{TlsFileError, TlsFiles};

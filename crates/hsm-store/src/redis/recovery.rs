@@ -4,15 +4,13 @@ use std::collections::HashMap;
 
 use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
 use coordinatool_hsm_protocol::store_op::SETTLING;
-use socket2::Socket;
 
-use super::link::{not_connected, once_loaded, takes_nothing};
-use super::message::{Command, Pipe, RedisError};
+use super::error::{RedisError, not_connected, once_loaded, takes_nothing};
 use super::meta::{self, Meta, Stamp};
 use super::names::{CANARY, Hash, parse_field};
 use super::replay::Earlier;
 use super::requests::Requests;
-use super::resp::Reader;
+use super::scan::Page;
 use super::store::RedisStore;
 use super::values::Place;
 use crate::redis::values;
@@ -22,12 +20,6 @@ use crate::{Recovery, StoreError};
 const DELETE_BATCH_SIZE: usize = 2000;
 /// Maximum number of invalid values that are logged individually.
 const MAX_LOGGED_VALUES: u64 = 100;
-
-/// The connection for scanning hashes, and the recovery summary to update.
-struct Source<'a> {
-    scanner: Reader<Socket>,
-    recovery: &'a mut Recovery,
-}
 
 impl RedisStore {
     /// Reads all data and takes over the namespace. The third argument of `found` is [`Recovery::suspect`].
@@ -73,10 +65,11 @@ impl RedisStore {
     fn take_over(&mut self, meta: &Meta, spilled: Option<u64>) -> Result<(), StoreError> {
         let generation = meta.stamp.map_or(0, |stamp| stamp.generation).max(spilled.unwrap_or(0)) + 1;
         let stamp = Stamp { generation, sequence: 0, ..self.confirmed };
-        let mut pipe = Pipe::atomic();
+        let mut pipe = redis::pipe();
+        pipe.atomic();
         meta::read_stamp(&self.names, &mut pipe);
         meta::write_all(&self.names, &self.fsname, stamp, &mut pipe);
-        match self.linked().and_then(|link| link.send(&pipe)) {
+        match self.execute(&pipe) {
             Ok(found) => {
                 (self.confirmed, self.attempted) = (stamp, 0);
                 // A transaction from a killed daemon may have been executed during the recovery.
@@ -109,11 +102,11 @@ impl RedisStore {
         recovery: &mut Recovery,
         found: &mut dyn FnMut(ActionItem, Option<String>, bool),
     ) -> Result<(), RedisError> {
-        let mut from = Source { scanner: self.server.scanner()?, recovery };
-        let mut movers = self.read_assigned(&mut from, Hash::Assigned)?;
-        let mut own = self.read_assigned(&mut from, Hash::OwnAssigned)?;
-        let requests = self.read_all_requests(&mut from)?;
-        self.read_notes(&mut from)?;
+        self.fields.expected = self.count_fields()?;
+        let mut movers = self.read_assigned(recovery, Hash::Assigned)?;
+        let mut own = self.read_assigned(recovery, Hash::OwnAssigned)?;
+        let requests = self.read_all_requests(recovery)?;
+        self.read_notes(recovery)?;
         recovery.suspect |= self.notes.contains_key(SETTLING);
         // A request can be stored twice, if redis rejected the transaction that removed it from its old place
         // but executed the one that stored it in the new place.
@@ -161,7 +154,7 @@ impl RedisStore {
     /// Deletes stale copies of requests from places where they no longer belong.
     fn drop_stale(&mut self, stale: &[(RequestKey, Place)]) -> Result<(), RedisError> {
         for part in stale.chunks(DELETE_BATCH_SIZE) {
-            let mut pipe = Pipe::default();
+            let mut pipe = redis::pipe();
             for (key, place) in part {
                 let (requests, assigned) = place.hashes();
                 pipe.cmd("HDEL").arg(self.names.hash(requests)).arg(place.field(key));
@@ -171,7 +164,7 @@ impl RedisStore {
                     pipe.cmd("HDEL").arg(self.names.hash(assigned)).arg(place.field(key));
                 }
             }
-            match self.linked()?.send(&pipe) {
+            match self.execute(&pipe) {
                 // The next start deletes them.
                 Err(error) if takes_nothing(&error) => return Ok(()),
                 result => drop(result?),
@@ -184,16 +177,16 @@ impl RedisStore {
     fn drop_orphans(&mut self, hash: Hash, orphans: HashMap<String, String>) -> Result<(), RedisError> {
         let orphans: Vec<_> = orphans.into_iter().collect();
         for part in orphans.chunks(DELETE_BATCH_SIZE) {
-            let mut command = Command::new("HDEL");
-            command.arg(self.names.hash(hash));
+            let mut command = redis::pipe();
+            command.cmd("HDEL").arg(self.names.hash(hash));
             for (field, mover) in part {
                 tracing::info!(field, mover, "removing an assignment whose request does not exist");
                 command.arg(field);
             }
-            match self.linked()?.ask::<()>(&command) {
+            match self.execute(&command) {
                 // The next start deletes them.
                 Err(error) if takes_nothing(&error) => return Ok(()),
-                result => result?,
+                result => drop(result?),
             }
         }
         Ok(())
@@ -201,11 +194,11 @@ impl RedisStore {
 
     fn read_assigned(
         &mut self,
-        from: &mut Source<'_>,
+        recovery: &mut Recovery,
         hash: Hash,
     ) -> Result<HashMap<String, String>, RedisError> {
         let mut movers = HashMap::new();
-        self.scan(from, hash, |field, value| {
+        self.scan(recovery, hash, |field, value| {
             if field == CANARY.as_bytes() {
                 return Ok(());
             }
@@ -222,13 +215,13 @@ impl RedisStore {
 
     fn read_requests(
         &mut self,
-        from: &mut Source<'_>,
+        recovery: &mut Recovery,
         hash: Hash,
         requests: &mut Requests,
     ) -> Result<(), RedisError> {
         let key = self.names.hash(hash);
-        requests.expect(self.linked()?.ask(Command::new("HLEN").arg(key))?);
-        self.scan(from, hash, |field, value| {
+        requests.expect(self.linked()?.query(redis::cmd("HLEN").arg(key))?);
+        self.scan(recovery, hash, |field, value| {
             let item = values::read_item(hash == Hash::OwnRequests, field, value)?;
             // A request in the wrong hash could never be found for removal. An earlier version may have
             // stored it there, or it is a value that the C coordinatool could not have written.
@@ -241,19 +234,18 @@ impl RedisStore {
     }
 
     /// Reads the requests from both request hashes.
-    fn read_all_requests(&mut self, from: &mut Source<'_>) -> Result<Requests, RedisError> {
+    fn read_all_requests(&mut self, recovery: &mut Recovery) -> Result<Requests, RedisError> {
         let mut requests = Requests::default();
-        self.read_requests(from, Hash::Requests, &mut requests)?;
-        self.read_requests(from, Hash::OwnRequests, &mut requests)?;
+        self.read_requests(recovery, Hash::Requests, &mut requests)?;
+        self.read_requests(recovery, Hash::OwnRequests, &mut requests)?;
         Ok(requests)
     }
 
     /// Finds the requests that are not in their default place. Replaying a previous run's spill needs this,
     /// because spilled changes do not record the place.
     pub(super) fn learn_places(&mut self, recovery: &mut Recovery) -> Result<(), RedisError> {
-        let mut from = Source { scanner: self.server.scanner()?, recovery };
-        let requests = self.read_all_requests(&mut from)?;
-        let kept_apart = self.read_assigned(&mut from, Hash::OwnAssigned)?;
+        let requests = self.read_all_requests(recovery)?;
+        let kept_apart = self.read_assigned(recovery, Hash::OwnAssigned)?;
         for item in requests.in_order() {
             let key = item.key();
             let place = values::place_of(&item);
@@ -268,9 +260,9 @@ impl RedisStore {
         Ok(())
     }
 
-    fn read_notes(&mut self, from: &mut Source<'_>) -> Result<(), RedisError> {
+    fn read_notes(&mut self, recovery: &mut Recovery) -> Result<(), RedisError> {
         let mut notes = Vec::new();
-        self.scan(from, Hash::Notes, |field, value| {
+        self.scan(recovery, Hash::Notes, |field, value| {
             let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).map_err(|error| error.to_string());
             notes.push((text(field)?, text(value)?));
             Ok(())
@@ -283,34 +275,36 @@ impl RedisStore {
     /// that both this daemon and the C coordinatool can start.
     fn scan(
         &mut self,
-        from: &mut Source<'_>,
+        recovery: &mut Recovery,
         hash: Hash,
         mut take: impl FnMut(&[u8], &[u8]) -> Result<(), String>,
     ) -> Result<(), RedisError> {
         let key = self.names.hash(hash);
-        let mut bad = Vec::new();
-        let mut moved = Ok(());
-        let Source { scanner, recovery } = from;
-        scanner.scan(&key, |field, value| {
-            let (true, Err(reason)) = (moved.is_ok(), take(field, value)) else { return };
-            bad.push((field.to_vec(), value.to_vec(), reason));
-            if bad.len() >= DELETE_BATCH_SIZE {
-                moved = self.set_aside(&key, std::mem::take(&mut bad), recovery);
+        let mut next = Some(Page::first(self.linked()?, &key)?);
+        while let Some(page) = next {
+            let mut bad = Vec::new();
+            next = page.read(self.linked()?, &key, |field, value| {
+                if let Err(reason) = take(field, value) {
+                    bad.push((field.to_vec(), value.to_vec(), reason));
+                }
+            })?;
+            for part in bad.chunks(DELETE_BATCH_SIZE) {
+                self.set_aside(&key, part, recovery)?;
             }
-        })?;
-        moved?;
-        if bad.is_empty() { Ok(()) } else { self.set_aside(&key, bad, recovery) }
+        }
+        Ok(())
     }
 
     fn set_aside(
         &mut self,
         key: &str,
-        bad: Vec<(Vec<u8>, Vec<u8>, String)>,
+        bad: &[(Vec<u8>, Vec<u8>, String)],
         recovery: &mut Recovery,
     ) -> Result<(), RedisError> {
         let quarantine = self.names.quarantine();
-        let mut pipe = Pipe::atomic();
-        for (field, value, reason) in &bad {
+        let mut pipe = redis::pipe();
+        pipe.atomic();
+        for (field, value, reason) in bad {
             let mut name = format!("{key}:").into_bytes();
             name.extend_from_slice(field);
             pipe.cmd("HSET").arg(&quarantine).arg(&name).arg(value);
@@ -327,7 +321,7 @@ impl RedisStore {
         if self.quarantined > MAX_LOGGED_VALUES {
             tracing::error!("{}: moved {} invalid values to `{quarantine}`", self.server, self.quarantined);
         }
-        match self.linked()?.send(&pipe) {
+        match self.execute(&pipe) {
             // The values stay in place, and the next start finds them again.
             Err(error) if takes_nothing(&error) => tracing::error!("{}: {error}", self.server),
             result => drop(result?),

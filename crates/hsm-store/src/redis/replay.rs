@@ -2,8 +2,7 @@
 
 use coordinatool_hsm_protocol::store_op::StoreOp;
 
-use super::link::takes_nothing;
-use super::message::RedisError;
+use super::error::{RedisError, takes_nothing};
 use super::meta::Meta;
 use super::spill::{SpillFile, SpillHead};
 use super::store::{BATCH_BYTES, RedisStore};

@@ -7,17 +7,22 @@ use std::time::{Duration, Instant};
 
 use coordinatool_hsm_protocol::action::ActionItem;
 use coordinatool_hsm_protocol::store_op::StoreOp;
+use redis::Pipeline;
 
 use super::batch::{Batch, Places};
 use super::catch_up::Behind;
+use super::connect_error::ConnectError;
 use super::durability::Durability;
+use super::endpoint::{Endpoint, Server};
+use super::error::{RedisError, not_connected};
+use super::eviction::{EVICTED, FieldCount, hash_lengths};
+use super::exchange::Reply;
 use super::in_flight::{InFlight, OPS_PER_TRANSACTION};
-use super::link::{Link, Server, not_connected};
-use super::message::{Command, Pipe, RedisError};
+use super::link::Link;
+use super::link_threads::SENTINEL_POLL_INTERVAL;
 use super::meta::{self, Stamp};
 use super::names::{Hash, Names};
 use super::spill::{Spill, SpillHead};
-use super::transaction::Transaction;
 use crate::{Health, PART, Recovered, Recovery, Snapshot, Store, StoreError, UnderWay, record};
 
 /// Size at which a transaction is closed and the next one is started. A single large request can exceed it.
@@ -26,7 +31,7 @@ pub(super) const BATCH_BYTES: usize = 1 << 20;
 /// Interval between checks of the stamp in redis, which also run while the store is idle.
 const STAMP_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Settings of the redis store.
+/// Settings of a redis store on a server without TLS and Sentinels.
 #[derive(Debug, Clone)]
 pub struct Options {
     pub server: Server,
@@ -40,7 +45,7 @@ pub struct Options {
 /// Stores requests in redis, and buffers changes on the local disk while redis is unavailable.
 #[derive(Debug)]
 pub struct RedisStore {
-    pub(super) server: Server,
+    pub(super) server: Endpoint,
     pub(super) names: Names,
     pub(super) fsname: String,
     pub(super) link: Option<Link>,
@@ -52,8 +57,9 @@ pub struct RedisStore {
     pub(super) pending: Vec<Arc<Vec<StoreOp>>>,
     pub(super) pending_ops: usize,
     pub(super) in_flight: InFlight,
-    /// Buffers that are reused for building transactions.
-    buffers: Option<(Batch, Transaction)>,
+    /// The batch that is reused for building transactions.
+    spare_batch: Option<Batch>,
+    pub(super) fields: FieldCount,
     /// The hash and field in which each request is stored.
     pub(super) places: Places,
     /// A copy of all notes, for snapshots.
@@ -78,6 +84,8 @@ pub(super) enum StampCheck {
     DataLost,
     /// It belongs to another daemon that started later.
     OtherDaemon,
+    /// It is intact, but fields of the hashes are missing.
+    Evicted,
 }
 
 impl StampCheck {
@@ -86,34 +94,54 @@ impl StampCheck {
             Self::Intact => "the data in redis is intact",
             Self::DataLost => "redis has lost stored data; rewriting all requests",
             Self::OtherDaemon => "another daemon has written to the same redis keys",
+            Self::Evicted => EVICTED,
         }
     }
 }
 
 impl RedisStore {
-    /// Connects to the server and opens the spill directory.
+    /// Like [`RedisStore::connect`], for a server without TLS and Sentinels.
+    ///
+    /// # Errors
+    /// See [`RedisStore::connect`].
+    pub fn open(options: Options, spill: &Path) -> Result<Result<Self, RedisError>, StoreError> {
+        let Options { server, namespace, fsname, run } = &options;
+        let store = Self::connect(server.into(), namespace, fsname, *run, spill)?;
+        Ok(store.map_err(super::released::connect_error))
+    }
+
+    /// Connects to the master and opens the spill directory. `namespace` is the prefix of all keys, and `run`
+    /// is a random id of this run.
     ///
     /// # Errors
     /// The inner error means that the server is unreachable or rejects the connection. The outer error means
     /// that the directory cannot be used.
-    pub fn open(options: Options, spill: &Path) -> Result<Result<Self, RedisError>, StoreError> {
-        let link = match options.server.connect() {
+    pub fn connect(
+        server: Endpoint,
+        namespace: &str,
+        fsname: &str,
+        run: u64,
+        spill: &Path,
+    ) -> Result<Result<Self, ConnectError>, StoreError> {
+        let link = match Link::open(&server) {
             Ok(link) => link,
             Err(error) => return Ok(Err(error)),
         };
-        let store = || format!("spill directory {} of {}", spill.display(), options.server);
+        let store = || format!("spill directory {} of {server}", spill.display());
         let failed = |source| StoreError::from_io(store(), "cannot open the directory", source);
-        let spill = Spill::open(spill, options.run).map_err(failed)?;
+        let spill = Spill::open(spill, run).map_err(failed)?;
+        let names = Names::new(namespace);
         Ok(Ok(Self {
-            names: Names::new(&options.namespace),
-            fsname: options.fsname,
+            fields: FieldCount::new(&names),
+            names,
+            fsname: fsname.to_owned(),
             link: Some(link),
-            confirmed: Stamp { generation: 0, run: options.run, sequence: 0 },
+            confirmed: Stamp { generation: 0, run, sequence: 0 },
             attempted: 0,
             pending: Vec::new(),
             pending_ops: 0,
             in_flight: InFlight::default(),
-            buffers: None,
+            spare_batch: None,
             places: Places::default(),
             notes: BTreeMap::new(),
             spill,
@@ -123,7 +151,7 @@ impl RedisStore {
             durability: Durability::default(),
             watched: None,
             other_daemon: None,
-            server: options.server,
+            server,
         }))
     }
 
@@ -138,6 +166,19 @@ impl RedisStore {
 
     pub(super) fn linked(&mut self) -> Result<&mut Link, RedisError> {
         self.link.as_mut().ok_or_else(not_connected)
+    }
+
+    /// Runs a pipeline that changes the hashes, and updates their expected number of fields.
+    pub(super) fn execute(&mut self, pipeline: &Pipeline) -> Reply {
+        let results = self.linked()?.run(pipeline)?;
+        self.fields.apply(&self.fields.signs(pipeline), &results);
+        Ok(results)
+    }
+
+    /// Returns the total number of fields that the hashes have in redis.
+    pub(super) fn count_fields(&mut self) -> Result<i64, RedisError> {
+        let link = self.link.as_mut().ok_or_else(not_connected)?;
+        Ok(hash_lengths(link, |hash| self.names.hash(hash))?.iter().sum())
     }
 
     /// Deletes the spill after redis has received all of it.
@@ -169,17 +210,18 @@ impl RedisStore {
 
     /// Deletes the real hashes, or the temporary ones if `rebuild` is set.
     pub(super) fn unlink_all(&mut self, rebuild: bool) -> Result<(), RedisError> {
-        let mut unlink = Command::new("UNLINK");
+        let mut unlink = redis::cmd("UNLINK");
         for hash in Hash::ALL {
             unlink.arg(self.key(hash, rebuild));
         }
-        self.linked()?.ask(&unlink)
+        self.linked()?.query::<()>(&unlink)?;
+        self.fields.expected = 0;
+        Ok(())
     }
 
     /// Sends operations in one or more transactions, without waiting for the replies.
     fn send(&mut self, ops: &[Arc<Vec<StoreOp>>]) -> Result<(), RedisError> {
-        let (mut batch, mut transaction) =
-            self.buffers.take().unwrap_or_else(|| (self.batch(false), Transaction::default()));
+        let mut batch = self.spare_batch.take().unwrap_or_else(|| self.batch(false));
         let mut rest = ops.iter().flat_map(|ops| ops.iter()).peekable();
         while rest.peek().is_some() {
             while batch.bytes() < BATCH_BYTES
@@ -189,19 +231,14 @@ impl RedisStore {
             }
             self.attempted += 1;
             let stamp = self.confirmed.at(self.attempted);
-            let mut before = Pipe::default();
-            let mut after = Pipe::default();
-            meta::read_stamp(&self.names, &mut before);
-            meta::write_stamp(&self.names, stamp, &mut after);
-            transaction.begin();
-            transaction.add_pipe(&before);
-            transaction.add_batch(&mut batch);
-            transaction.add_pipe(&after);
-            transaction.end();
-            self.in_flight.add(stamp, self.places.now(), transaction.commands());
-            self.linked()?.begin(&transaction)?;
+            let mut transaction = redis::pipe();
+            meta::read_stamp(&self.names, transaction.atomic());
+            batch.move_to(&mut transaction);
+            meta::write_stamp(&self.names, stamp, &mut transaction);
+            self.in_flight.add(stamp, self.places.now(), self.fields.signs(&transaction));
+            self.linked()?.begin((&transaction).into());
         }
-        self.buffers = Some((batch, transaction));
+        self.spare_batch = Some(batch);
         Ok(())
     }
 
@@ -210,16 +247,19 @@ impl RedisStore {
         self.watched.is_none_or(|at| at.elapsed() >= STAMP_CHECK_INTERVAL)
     }
 
-    /// Periodically checks the stamp and the server's settings, so that data loss is also detected while the
+    /// Periodically checks the stamp, the number of fields and the server's settings, so that data loss is also detected while the
     /// store is idle.
     fn watch(&mut self, now: Instant) -> Result<StampCheck, RedisError> {
+        self.linked()?.check_master()?;
         if self.watched.is_some_and(|at| now < at + STAMP_CHECK_INTERVAL) {
             return Ok(StampCheck::Intact);
         }
         self.watched = Some(now);
-        let mut pipe = Pipe::default();
+        // Count first. If another daemon has removed fields, the stamp that is read afterwards is its stamp.
+        let fields = self.count_fields()?;
+        let mut pipe = redis::pipe();
         meta::read_stamp(&self.names, &mut pipe);
-        let found = meta::stamp_read(self.linked()?.send(&pipe)?);
+        let found = meta::stamp_read(self.linked()?.run(&pipe)?);
         if found != Some(self.confirmed) {
             self.other_daemon = found.filter(|found| found.is_strange_to(self.confirmed));
             return Ok(if self.other_daemon.is_some() {
@@ -228,6 +268,10 @@ impl RedisStore {
                 StampCheck::DataLost
             });
         }
+        if fields < self.fields.expected {
+            return Ok(StampCheck::Evicted);
+        }
+        self.fields.expected = fields;
         if let Some(link) = &mut self.link {
             self.durability.check(now, &self.server, link)?;
         }
@@ -360,9 +404,11 @@ impl Store for RedisStore {
             return Some(STAMP_CHECK_INTERVAL);
         }
         match self.watch(now) {
-            Ok(StampCheck::Intact) => Some(self.watched.map_or(STAMP_CHECK_INTERVAL, |at| {
-                (at + STAMP_CHECK_INTERVAL).saturating_duration_since(now)
-            })),
+            Ok(StampCheck::Intact) => {
+                let next_check = self.watched.unwrap_or(now) + STAMP_CHECK_INTERVAL;
+                let wait = next_check.saturating_duration_since(now);
+                Some(if self.server.uses_sentinels() { wait.min(SENTINEL_POLL_INTERVAL) } else { wait })
+            }
             Ok(found) => {
                 self.fall_behind(found.as_reason(), true);
                 Some(Duration::ZERO)
@@ -401,15 +447,18 @@ impl Store for RedisStore {
             );
             return Ok(());
         }
-        let Some(link) = &mut self.link else { return Ok(()) };
         let mut note = || {
-            let process = meta::process(link)?;
-            let mut pipe = Pipe::atomic();
-            meta::write_clean(&self.names, self.confirmed, process.as_deref(), &mut pipe);
-            link.send(&pipe)
+            if self.count_fields()? < self.fields.expected {
+                let why = "redis has evicted stored keys; reconcile with the MDTs after the next start";
+                return Err(std::io::Error::other(why).into());
+            }
+            let process = meta::process(self.linked()?)?;
+            let mut pipe = redis::pipe();
+            meta::write_clean(&self.names, self.confirmed, process.as_deref(), pipe.atomic());
+            self.execute(&pipe)
         };
         if let Err(error) = note() {
-            // No data is lost. The next run only delays dispatching briefly, as after a crash.
+            // The next run delays dispatching briefly, as after a crash.
             tracing::warn!("{}: cannot record the clean shutdown: {error}", self.server);
         }
         Ok(())

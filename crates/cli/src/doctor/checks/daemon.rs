@@ -75,7 +75,10 @@ fn store(status: &DaemonStatus) -> Vec<Finding> {
     let fix = |alert: &Alert| match alert.kind.as_str() {
         "store_full" => "free space on the store's disk, or in redis",
         "store_behind" => "check the latency of the store's disk, or of redis",
-        "store_trouble" => "check that redis is running and reachable from the daemon's host",
+        "store_trouble" => {
+            "check that redis and its Sentinels are running and reachable from the daemon's host; \
+             `coordinatool --check-config` checks the password and TLS files"
+        }
         "store_settings" => "change this setting of redis; see docs/hsm/redis.md",
         _ => READ_LOG,
     };

@@ -1,0 +1,222 @@
+//! The `redis_*` configuration keys.
+
+use std::path::PathBuf;
+
+use coordinatool_base::config::{parse_int, parse_switch};
+use coordinatool_hsm_store::redis::{Address, TlsFiles, Url, check_namespace};
+
+use super::values::{absolute, text};
+use super::{Redis, Settings};
+
+const DEFAULT_SENTINEL_PORT: u16 = 26379;
+/// Each query of the Sentinels takes one thread per Sentinel.
+const MAX_SENTINELS: usize = 16;
+
+/// The settings for Sentinels, TLS and the database number.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RedisAccess {
+    /// If set, these replace the host and port of [`super::RedisServer`].
+    pub sentinels: Option<RedisSentinels>,
+    pub database: u32,
+    pub tls: Option<TlsFiles>,
+}
+
+/// The Sentinels that report the redis master.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RedisSentinels {
+    pub addresses: Vec<Address>,
+    /// The name under which they monitor the master.
+    pub master: String,
+    pub user: Option<String>,
+    pub password_file: Option<PathBuf>,
+}
+
+/// A configuration error: the key at which it is reported, and the message.
+type KeyError = (&'static str, String);
+
+/// The keys parsed so far whose meaning depends on other keys.
+#[derive(Debug, Default)]
+pub(super) struct RedisKeys {
+    /// The value of `redis_host`, if it is a URL.
+    url: Option<Url>,
+    port: Option<u16>,
+    sentinels: Vec<Address>,
+    /// Whether a Sentinel was given as a `rediss://` URL.
+    sentinel_needs_tls: bool,
+    master: Option<String>,
+    sentinel_user: Option<String>,
+    sentinel_password_file: Option<PathBuf>,
+    tls: Option<bool>,
+    ca: Option<PathBuf>,
+    certificate: Option<PathBuf>,
+    key: Option<PathBuf>,
+}
+
+impl RedisKeys {
+    pub(super) fn set(&mut self, key: &str, value: &str, settings: &mut Settings) -> Result<(), String> {
+        let server = &mut settings.redis_server;
+        match key {
+            "redis_host" => return self.set_host(value, settings),
+            "redis_port" => self.port = Some(parse_int(value, 0, 65535)? as u16),
+            "redis_user" => server.user = Some(text(value)?),
+            "redis_password_file" => server.password_file = Some(absolute(value)?),
+            "redis_namespace" => {
+                check_namespace(value)?;
+                server.namespace = value.to_owned();
+            }
+            "redis_sentinel" => self.add_sentinels(value)?,
+            "redis_master" => self.master = Some(text(value)?),
+            "redis_sentinel_user" => self.sentinel_user = Some(text(value)?),
+            "redis_sentinel_password_file" => self.sentinel_password_file = Some(absolute(value)?),
+            "redis_tls" => self.tls = Some(parse_switch(value)?),
+            "redis_tls_ca" => self.ca = Some(absolute(value)?),
+            "redis_tls_cert" => self.certificate = Some(absolute(value)?),
+            "redis_tls_key" => self.key = Some(absolute(value)?),
+            other => return Err(format!("`{other}` is not a key of the daemon")),
+        }
+        Ok(())
+    }
+
+    fn set_host(&mut self, value: &str, settings: &mut Settings) -> Result<(), String> {
+        self.url = None;
+        if value.is_empty() || value == "\"\"" {
+            settings.redis = Redis::Disabled;
+            return Ok(());
+        }
+        settings.redis = Redis::Configured;
+        if value.contains("://") {
+            let url = Url::parse(value)?;
+            settings.redis_server.host.clone_from(&url.host);
+            self.url = Some(url);
+            return Ok(());
+        }
+        if let Some((host, port)) = value.split_once(':')
+            && port.parse::<u16>().is_ok()
+        {
+            return Err(format!("`{value}` includes a port; set `{host}` here and add `redis_port {port}`"));
+        }
+        settings.redis_server.host = value.to_owned();
+        Ok(())
+    }
+
+    fn add_sentinels(&mut self, value: &str) -> Result<(), String> {
+        let entries: Vec<_> = value.split([',', ' ', '\t']).filter(|entry| !entry.is_empty()).collect();
+        if entries.is_empty() {
+            return Err("must not be empty".to_owned());
+        }
+        if value.contains('@') {
+            return Err(
+                "set the login with `redis_sentinel_user` and `redis_sentinel_password_file`".to_owned()
+            );
+        }
+        for (number, entry) in (1..).zip(entries) {
+            let url = if entry.contains("://") {
+                Url::parse(entry)
+            } else {
+                Url::parse(&format!("redis://{entry}"))
+            };
+            let url = url.ok().filter(|url| url.database == 0).ok_or_else(|| {
+                format!("entry {number} is not HOST, HOST:PORT or [IPV6]:PORT, with an optional redis:// or rediss://")
+            })?;
+            self.sentinel_needs_tls |= url.tls;
+            let address = Address::Tcp { host: url.host, port: url.port.unwrap_or(DEFAULT_SENTINEL_PORT) };
+            if !self.sentinels.contains(&address) {
+                self.sentinels.push(address);
+            }
+        }
+        if self.sentinels.len() > MAX_SENTINELS {
+            return Err(format!("more than {MAX_SENTINELS} Sentinels"));
+        }
+        Ok(())
+    }
+
+    /// Combines the keys, and returns the errors and the warnings.
+    pub(super) fn finish(self, settings: &mut Settings) -> (Vec<KeyError>, Vec<String>) {
+        let mut warnings = Vec::new();
+        if !self.sentinels.is_empty() && settings.redis != Redis::Unset {
+            warnings
+                .push("`redis_host` does not select the server, because `redis_sentinel` is set".to_owned());
+        }
+        let results = [self.apply_url(settings), self.apply_sentinels(settings), self.apply_tls(settings)];
+        (results.into_iter().filter_map(Result::err).collect(), warnings)
+    }
+
+    fn apply_url(&self, settings: &mut Settings) -> Result<(), KeyError> {
+        let server = &mut settings.redis_server;
+        server.port = self.port.unwrap_or(server.port);
+        let Some(url) = &self.url else { return Ok(()) };
+        let conflict =
+            |key| Err((key, "the URL in `redis_host` has a different value; remove one".to_owned()));
+        if url.port.is_some() && self.port.is_some() && url.port != self.port {
+            return conflict("redis_port");
+        }
+        if url.user.is_some() && server.user.is_some() && url.user != server.user {
+            return conflict("redis_user");
+        }
+        if url.user.is_some() && server.password_file.is_none() {
+            return Err(("redis_host", "the user in the URL needs `redis_password_file`".to_owned()));
+        }
+        server.port = url.port.unwrap_or(server.port);
+        server.user = url.user.clone().or(server.user.take());
+        settings.redis_access.database = url.database;
+        Ok(())
+    }
+
+    fn apply_sentinels(&self, settings: &mut Settings) -> Result<(), KeyError> {
+        if self.sentinels.is_empty() {
+            let dependents = [
+                ("redis_master", self.master.is_some()),
+                ("redis_sentinel_user", self.sentinel_user.is_some()),
+                ("redis_sentinel_password_file", self.sentinel_password_file.is_some()),
+            ];
+            return match dependents.into_iter().find(|(_, is_set)| *is_set) {
+                Some((key, _)) => {
+                    Err((key, "this key needs `redis_sentinel`, the list of Sentinels".to_owned()))
+                }
+                None => Ok(()),
+            };
+        }
+        settings.redis = Redis::Configured;
+        let Some(master) = self.master.clone() else {
+            let text = "this key needs `redis_master NAME`, with the name from the Sentinels' `sentinel monitor` line";
+            return Err(("redis_sentinel", text.to_owned()));
+        };
+        if self.sentinel_user.is_some() && self.sentinel_password_file.is_none() {
+            return Err(("redis_sentinel_user", "this key needs `redis_sentinel_password_file`".to_owned()));
+        }
+        settings.redis_access.sentinels = Some(RedisSentinels {
+            addresses: self.sentinels.clone(),
+            master,
+            user: self.sentinel_user.clone(),
+            password_file: self.sentinel_password_file.clone(),
+        });
+        Ok(())
+    }
+
+    /// Any setting that mentions TLS enables it, so that a forgotten `redis_tls on` cannot expose a password.
+    fn apply_tls(&self, settings: &mut Settings) -> Result<(), KeyError> {
+        let certificate_and_key = match (&self.certificate, &self.key) {
+            (Some(certificate), Some(key)) => Some((certificate.clone(), key.clone())),
+            (Some(_), None) => return Err(("redis_tls_cert", "this key needs `redis_tls_key`".to_owned())),
+            (None, Some(_)) => return Err(("redis_tls_key", "this key needs `redis_tls_cert`".to_owned())),
+            (None, None) => None,
+        };
+        let files = TlsFiles { ca: self.ca.clone(), certificate_and_key };
+        let url_needs_tls = self.sentinel_needs_tls || self.url.as_ref().is_some_and(|url| url.tls);
+        if url_needs_tls && self.tls == Some(false) {
+            return Err((
+                "redis_tls",
+                "`off` contradicts the `rediss://` URL; remove one of them".to_owned(),
+            ));
+        }
+        if !self.tls.unwrap_or(url_needs_tls || files != TlsFiles::default()) {
+            return Ok(());
+        }
+        if self.sentinels.is_empty() && settings.redis_server.host.starts_with('/') {
+            let text = "TLS is not available on a Unix socket; remove the `redis_tls` settings";
+            return Err(("redis_host", text.to_owned()));
+        }
+        settings.redis_access.tls = Some(files);
+        Ok(())
+    }
+}

@@ -1,0 +1,112 @@
+//! The daemon follows the failovers of Redis Sentinel.
+
+use std::time::{Duration, Instant};
+
+use coordinatool_hsm_store::redis::{Access, Address, Endpoint, Login, SentinelSettings};
+use harness::RedisMember::{Sentinel, Server};
+use harness::{Daemon, REQUESTS, RedisGroup, RedisGroupSettings, Testbed};
+
+use super::tls::certificates;
+use super::{queue, small_bed};
+
+fn start<'bed>(bed: &'bed Testbed, group: &RedisGroup<'_>) -> Daemon<'bed> {
+    Daemon::start_with(bed, &group.daemon_settings(), &["--lustre", "none", "--fsname", "testfs0"])
+}
+
+/// Returns settings for a group that fails over only on request.
+fn manual(bed: &Testbed, nodes: usize) -> RedisGroupSettings {
+    RedisGroupSettings { down_after: Duration::from_secs(600), ..RedisGroupSettings::local(bed, nodes) }
+}
+
+fn stored(group: &RedisGroup<'_>, node: usize) -> Option<u64> {
+    group.try_ask(Server(node), &["HLEN", REQUESTS])?.parse().ok()
+}
+
+#[test]
+fn a_killed_master_is_replaced_with_tls_and_passwords() {
+    let bed = small_bed("redis-sentinel-kill");
+    let tls = Some(certificates(&bed, "good"));
+    let password = Some("made-up".to_owned());
+    let mut group =
+        RedisGroup::start(&bed, RedisGroupSettings { tls, password, ..RedisGroupSettings::local(&bed, 3) });
+    let mut daemon = start(&bed, &group);
+    queue(&daemon, 0..10);
+    assert_eq!(stored(&group, 0), Some(10));
+    group.process(Server(0)).kill();
+    assert_eq!(queue(&daemon, 10..20)["enqueued"], 10);
+    let master = group.wait_new_master(1, 0);
+    bed.wait("the new master has all requests", || stored(&group, master) == Some(20));
+    group.process(Sentinel(0)).kill();
+    daemon.crash_and_restart();
+    daemon.wait_known(20);
+    assert!(!daemon.log().contains("made-up"));
+}
+
+/// The old master is cut off from its replica and keeps accepting writes, which the new master lacks.
+#[test]
+fn a_replaced_master_that_still_accepts_writes_is_left() {
+    let bed = small_bed("redis-sentinel-two");
+    let group = RedisGroup::start(&bed, manual(&bed, 2));
+    let daemon = start(&bed, &group);
+    queue(&daemon, 0..10);
+    bed.wait("the replica has the requests", || stored(&group, 1) == Some(10));
+    let ask = |words: &[&str]| group.try_ask(Server(0), words).unwrap();
+    assert_eq!(ask(&["ACL", "SETUSER", "default", "-psync", "-sync", "-slaveof", "-replicaof"]), "OK");
+    assert_eq!(ask(&["CLIENT", "KILL", "TYPE", "replica"]), "1");
+    queue(&daemon, 10..20);
+    assert_eq!((stored(&group, 0), stored(&group, 1)), (Some(20), Some(10)));
+
+    let master = group.fail_over(0);
+    let promoted = Instant::now();
+    bed.wait("the new master has all requests", || stored(&group, master) == Some(20));
+    println!("followed the promotion after {:?}", promoted.elapsed());
+    queue(&daemon, 20..25);
+    bed.wait("the new master has the new requests", || stored(&group, master) == Some(25));
+    assert_eq!(stored(&group, 0), Some(20));
+    assert!(ask(&["ROLE"]).starts_with("master"));
+}
+
+#[test]
+fn a_silent_master_is_left_without_waiting_for_a_timeout() {
+    let bed = small_bed("redis-sentinel-silent");
+    let mut group = RedisGroup::start(&bed, manual(&bed, 2));
+    let daemon = start(&bed, &group);
+    queue(&daemon, 0..10);
+    group.process(Sentinel(0)).freeze();
+    group.process(Server(0)).freeze();
+    let mut client = daemon.connect();
+    let request = harness::json!({"command": "queue", "hsm_action_items": [super::item(20, 10, "")]});
+    client.send_bytes(request.to_string().as_bytes()).unwrap();
+
+    let master = group.fail_over(1);
+    let promoted = Instant::now();
+    assert_eq!(client.receive()["enqueued"], 1);
+    bed.wait("the new master has all requests", || stored(&group, master) == Some(11));
+    println!("followed the promotion after {:?}", promoted.elapsed());
+    let log = daemon.log();
+    assert!(log.contains("Sentinel has promoted") && !log.contains("timed out"), "{log}");
+}
+
+/// A separate group plays the part of a partitioned Sentinel and its old master.
+#[test]
+fn the_highest_epoch_wins_and_a_silent_sentinel_causes_no_delay() {
+    const TIMEOUT: Duration = Duration::from_secs(60);
+    let bed = small_bed("redis-sentinel-epoch");
+    let stale = RedisGroup::start(&bed, RedisGroupSettings { first_port: 7100, ..manual(&bed, 1) });
+    let mut current = RedisGroup::start(&bed, manual(&bed, 2));
+    current.process(Sentinel(1)).freeze();
+    let master = current.fail_over(0);
+    let want = Some(current.address(Server(master)).to_string());
+
+    let addresses = [current.address(Sentinel(1)), stale.address(Sentinel(0)), current.address(Sentinel(0))];
+    let addresses = addresses.map(|address| Address::new(&address.ip().to_string(), address.port())).into();
+    let sentinels = SentinelSettings { addresses, master: "hsm".to_owned(), login: Login::default() };
+    let endpoint = Endpoint::through_sentinels(sentinels, Access::default());
+    let started = Instant::now();
+    assert_eq!(endpoint.master_address(TIMEOUT).unwrap(), want);
+    endpoint.connect(TIMEOUT).unwrap();
+    // Now only the stale Sentinel responds.
+    current.process(Sentinel(0)).freeze();
+    assert_eq!(endpoint.master_address(TIMEOUT).unwrap(), want);
+    assert!(started.elapsed() < TIMEOUT / 2);
+}
