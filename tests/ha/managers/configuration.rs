@@ -128,8 +128,7 @@ fn outdated_files_are_refused_until_they_are_pulled_or_pushed() {
     assert_contains(&read(file(cluster, STANDBY, "ha.yaml.edited")), &["22m"]);
 
     // The same key changes twice in a row, in files that exceed the limit of an ordinary request.
-    let programs =
-        format!("notify: [{{program: [/bin/true, {}], about: []}}]\ncluster:", "x".repeat(600_000));
+    let programs = format!("notify: [{{program: [/bin/true, {}], about: []}}]\ncluster:", "x".repeat(70_000));
     edit(cluster, STANDBY, "cluster:", &programs);
     edit(cluster, LEADER, "12m", "15m");
     for (old, new) in [("21m", "22m"), ("22m", "23m")] {

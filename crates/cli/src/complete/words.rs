@@ -159,7 +159,7 @@ mod tests {
             ("request cancel --action re", &["restore", "remove"]),
             ("file explain ", &["(files)"]),
             ("fs param d", &["diff"]),
-            ("ha c", &["confirm-off", "clear"]),
+            ("ha c", &["confirm-off", "clear", "config"]),
             ("--lo", &["--lock", "--lock-quit"]),
             ("-Q --fsn", &["--fsname"]),
             ("-Q --time", &["--timeout"]),

@@ -99,6 +99,11 @@ pub(super) fn source(root: &Node, extra_files: &[Node]) -> String {
     json(&Node::new(root.place, Value::Map(entries.collect())), true)
 }
 
+/// Returns false if the administrator chooses the keys below `key`, so that `x-` has no special meaning there.
+pub(super) fn holds_known_keys(key: &Key) -> bool {
+    !matches!(key.text.as_str(), "parameters" | "fence_parameters" | "secrets" | "nids")
+}
+
 /// Serializes a node as JSON. `x-` keys are dropped only if `has_known_keys` is set, which means that the
 /// keys come from [`super::keys`] and are not agent parameters or host names.
 fn json(node: &Node, has_known_keys: bool) -> String {
@@ -111,11 +116,8 @@ fn json(node: &Node, has_known_keys: bool) -> String {
         }
         Value::Map(entries) => {
             let kept = entries.iter().filter(|(key, _)| !(has_known_keys && key.text.starts_with("x-")));
-            let written = kept.map(|(key, value)| {
-                let has_known_keys =
-                    !matches!(key.text.as_str(), "parameters" | "fence_parameters" | "secrets" | "nids");
-                format!("{}: {}", quoted(&key.text), json(value, has_known_keys))
-            });
+            let written = kept
+                .map(|(key, value)| format!("{}: {}", quoted(&key.text), json(value, holds_known_keys(key))));
             format!("{{{}}}", written.collect::<Vec<_>>().join(","))
         }
     }

@@ -42,7 +42,7 @@ impl Document {
     /// Parses a main configuration file, or [`crate::config::Config::source`].
     pub fn parse(text: &str) -> Result<Self, DocumentError> {
         let root = halo_pairs::current(&mut Reader::new(vec![String::new()]), parse(text)?);
-        let Value::Map(entries) = without_extensions(&root)?.value else {
+        let Value::Map(entries) = without_extensions(&root).value else {
             return Err(DocumentError::NotAMapping);
         };
         let mut document = Self::default();
@@ -68,7 +68,7 @@ impl Document {
     /// Parses a file of `ha.d`.
     pub(super) fn parse_file_system(text: &str) -> Result<Self, DocumentError> {
         let mut document = Self::default();
-        document.add_system(without_extensions(&parse(text)?)?)?;
+        document.add_system(without_extensions(&parse(text)?))?;
         Ok(document)
     }
 
@@ -138,8 +138,21 @@ pub(super) fn parse(text: &str) -> Result<Node, DocumentError> {
 }
 
 /// Removes the `x-` keys, by the same rules as for the copy in etcd.
-pub(super) fn without_extensions(root: &Node) -> Result<Node, DocumentError> {
-    parse(&etcd::source(root, &[]))
+pub(super) fn without_extensions(root: &Node) -> Node {
+    fn filter(node: &Node, has_known_keys: bool) -> Node {
+        match &node.value {
+            Value::Scalar { .. } => node.clone(),
+            Value::List(items) => tree::list(items.iter().map(|item| filter(item, has_known_keys)).collect()),
+            Value::Map(entries) => {
+                let kept = entries.iter().filter(|(key, _)| !(has_known_keys && key.text.starts_with("x-")));
+                tree::map(
+                    kept.map(|(key, node)| (key.clone(), filter(node, etcd::holds_known_keys(key))))
+                        .collect(),
+                )
+            }
+        }
+    }
+    filter(root, true)
 }
 
 impl PartialEq for Document {

@@ -12,10 +12,11 @@ use crate::config::yaml::{Node, Value};
 /// The edit works on lines, which fails for some layouts, such as JSON or a changed anchor. The result is
 /// therefore parsed and compared, and the whole file is formatted again if it is wrong.
 pub(super) fn rewrite(text: &str, wanted: &Node) -> String {
-    let content = |text: &str| without_extensions(&parse(text).ok()?).ok();
+    let content = |text: &str| parse(text).ok().as_ref().map(without_extensions);
     let edit = || {
         let lines: Vec<String> = text.lines().map(str::to_owned).collect();
-        let edited = block(&lines, 0..lines.len(), &parse(text).ok()?, &content(text)?, wanted)?;
+        let written = parse(text).ok()?;
+        let edited = block(&lines, 0..lines.len(), &written, &without_extensions(&written), wanted)?;
         let edited = edited.join("\n") + "\n";
         tree::same(&content(&edited)?, wanted).then_some(edited)
     };
