@@ -68,7 +68,10 @@ pub fn listing(data: &[u8]) {
 
     let mut feed = Feed::new("testfs0");
     let mut steps: Vec<Reconcile> = text.chunks(piece).flat_map(|piece| feed.push(piece)).collect();
-    let (last, again) = feed.finish();
+    let (last, again) = feed.end();
+    let copytools = &feed.contents().copytools;
+    assert!(copytools.uuids().all(|uuid| !copytools.is_absent(uuid)));
+    assert!(summary.bad == 0 || !copytools.is_absent("any"), "an invalid line may hide a copytool");
     assert_eq!(again, summary);
     steps.extend(last);
     let (end, parts) = steps.split_last().unwrap();

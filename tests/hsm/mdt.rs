@@ -16,7 +16,7 @@ fn count(mover: &Mover<'_>, step: &str, action: &str) -> usize {
 
 /// Returns a `reconcile_command` line that reads these parameters from the MDTs, as `ssh MDS lctl get_param`
 /// would.
-fn reconcile_command(bed: &Testbed, names: &[&str]) -> String {
+pub(crate) fn reconcile_command(bed: &Testbed, names: &[&str]) -> String {
     let names: Vec<String> = names.iter().map(|name| format!("mdt.*.hsm.{name}")).collect();
     let lustre_sim = bed.programs().path("lustre-sim");
     let mount = bed.mount(0).display();

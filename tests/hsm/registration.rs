@@ -143,7 +143,7 @@ fn a_listing_without_a_copytool_raises_an_alert_until_the_registration_is_renewe
 }
 
 /// Starts a second daemon on the test bed's mount 2, with its own address and store.
-fn other_daemon(bed: &Testbed, lines: &str) -> Process {
+pub(crate) fn other_daemon(bed: &Testbed, lines: &str) -> Process {
     let directory = bed.directory().join("other");
     std::fs::create_dir_all(&directory).unwrap();
     let configuration = directory.join("coordinatool.conf");

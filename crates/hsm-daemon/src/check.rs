@@ -110,6 +110,10 @@ fn summary(settings: &Settings) -> Vec<(&'static str, String)> {
     if let Some(address) = &settings.metrics_listen {
         summary.push(("metrics", address.clone()));
     }
+    if !settings.security.observers().is_empty() {
+        let observers: Vec<String> = settings.security.observers().iter().map(ToString::to_string).collect();
+        summary.push(("observers", observers.join(" ")));
+    }
     if !settings.reconcile.command.is_empty() {
         let text = format!(
             "every {}: {}",

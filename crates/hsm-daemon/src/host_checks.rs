@@ -73,6 +73,11 @@ pub(super) fn check(settings: &mut Settings) -> Vec<Finding> {
     {
         found.push(error_finding("api_listen", error.to_string()));
     }
+    if let Some(files) = security.certificate_files().filter(|_| !security.observers().is_empty())
+        && let Err(error) = Endpoint::open(Role::Server, files, Trust::default())
+    {
+        found.push(error_finding("observers", error.to_string()));
+    }
     if let Some(Grouping::Command(argv)) = &settings.restore_ahead.grouping
         && let Some(program) = argv.first()
         && let Err(error) = rustix::fs::access(program, rustix::fs::Access::EXEC_OK)

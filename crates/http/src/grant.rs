@@ -90,6 +90,7 @@ fn needed(path: &[&str]) -> Permission {
         | ["hsm", "movers", _, "drain" | "undrain" | "limit" | "release"]
         | ["hsm", "archives", _, "resume"]
         | ["hsm", "dead-letters", "retry"]
+        | ["hsm", "reconcile", "run"]
         | ["hsm", "cancel"] => Permission::Operate,
         _ => Permission::Administer,
     }
@@ -131,6 +132,9 @@ mod tests {
             (Administer, "/api/v1/ha/hosts/h/confirm_off", "anna", "lustre", false),
             (Administer, "/api/v1/ha/takeover", "anna", "", false),
             (Administer, "/api/v1/ha/takeover", "anna", "lustre", true),
+            (Read, "/api/v1/hsm/reconcile/run", "anna", "", false),
+            (Operate, "/api/v1/hsm/reconcile/run", "anna", "", true),
+            (Operate, "/api/v1/hsm/reconcile", "anna", "lustre", false),
             (Administer, "/hosts/h", "anna", "lustre", false),
             (Read, "/api/v1/ha/commands/7/pause", "anna", "", false),
             (Operate, "/api/v1/ha/commands/7/pause", "anna", "", true),

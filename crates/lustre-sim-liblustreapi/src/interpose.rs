@@ -56,6 +56,7 @@ unsafe fn argument(request: u64, arg: *const u8) -> Option<Argument> {
         num::FUTIMES_3 => Argument::In(48),
         protocol::ioctl::PATH2FID => Argument::Out(16),
         protocol::ioctl::GETMDNAME => Argument::Out(128),
+        protocol::ioctl::GETUUID => Argument::Out(40),
         protocol::ioctl::GET_MDTIDX => Argument::Out(4),
         protocol::ioctl::OBD_STATFS => Argument::In(word(0).min(MAX_ARGUMENT_BYTES)),
         protocol::ioctl::GETOBDCOUNT => Argument::Both(4),

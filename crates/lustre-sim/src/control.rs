@@ -54,6 +54,13 @@ pub enum Command {
         /// The MDT that evicts the client, or `None` for all MDTs.
         mdt: Option<u32>,
     },
+    /// Cuts a client's host off from the MDTs. An MDT that sends it an action list waits for the reply, and sends nothing
+    /// to other copytools, until [`Command::Unmount`] evicts the client. The client's own calls are not affected, so stop
+    /// or kill its processes next.
+    Silence {
+        /// The client's UUID, as shown in `hsm.agents`.
+        uuid: String,
+    },
     /// Unmounts a client. Its copytool's pipe receives a shutdown message and is closed.
     Unmount {
         /// The client's UUID, as shown in `hsm.agents`.

@@ -308,6 +308,9 @@ pub mod ioctl {
     pub const PATH2FID: u64 = ioc(2, 173, 8);
     /// `OBD_IOC_GETMDNAME`: 128 bytes with the name of the client's metadata device, `FSNAME-clilmv-...`.
     pub const GETMDNAME: u64 = ioc(2, 131, 128);
+    /// `OBD_IOC_GETUUID`: 40 bytes with the UUID of the client mount. It is served for every Lustre version, because it
+    /// replaces `/sys/fs/lustre/llite/*/uuid`.
+    pub const GETUUID: u64 = ioc(2, 127, 40);
     /// `LL_IOC_GET_MDTIDX`: returns the MDT index of an open file as an `int`.
     pub const GET_MDTIDX: u64 = ioc(2, 175, 4);
     /// `IOC_OBD_STATFS`: `struct obd_ioctl_data` with a target's type and index. Only the result code is modelled.

@@ -3,7 +3,7 @@
 use coordinatool_hsm_protocol::reconcile::{Listed, ListedStatus, Reconcile};
 
 use super::active_requests::{Data, LogStatus, Record, State};
-use super::listing::{Reader, Summary};
+use super::listing::{Contents, Reader, Summary};
 
 /// Maximum number of records that are passed to the coordinator in one event, so that a long listing does not
 /// hold up the daemon's event loop.
@@ -34,11 +34,22 @@ impl Feed {
         steps
     }
 
+    /// Returns the contents of the lines that have been parsed so far.
+    #[doc(hidden)]
+    pub fn contents(&self) -> &Contents {
+        self.reader.contents()
+    }
+
     /// Ends the input. The last step is [`Reconcile::End`], or [`Reconcile::Abort`] if the listing is
     /// truncated or invalid.
     pub fn finish(mut self) -> (Vec<Reconcile>, Summary) {
-        let (summary, whole) = self.reader.finish(&mut self.records);
-        self.reader = Reader::new("");
+        self.end()
+    }
+
+    /// Like [`Self::finish`], but [`Self::contents`] stays available.
+    #[doc(hidden)]
+    pub fn end(&mut self) -> (Vec<Reconcile>, Summary) {
+        let (summary, whole) = self.reader.end(&mut self.records);
         let mut steps = Vec::new();
         self.flush_records(1, &mut steps);
         if summary.elsewhere > 0 {

@@ -1,6 +1,7 @@
 //! The state of the copytool registration and of the guard against a second daemon, as `ctool hsm status`
 //! reports it.
 
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 use super::guard::Claim;
@@ -12,6 +13,10 @@ pub struct Health {
     pub unregistered: Option<Unregistered>,
     /// When the latest successful registration began.
     pub registered_at: Option<Instant>,
+    /// Indexes of the file system's MDTs. Empty until all of them have responded once.
+    pub mdts: BTreeSet<u32>,
+    /// The claims that this daemon deleted when it started: daemons on other client mounts that did not stop cleanly.
+    pub predecessors: Vec<Claim>,
     /// Indexes of the MDTs whose HSM coordinator is stopped.
     pub stopped_mdts: Vec<u32>,
     /// Set to the cause if the guard cannot currently detect a second daemon.

@@ -11,6 +11,7 @@
 pub mod active_requests;
 mod call;
 pub mod calls;
+pub mod copytools;
 pub mod feed;
 pub mod file;
 #[doc(hidden)]

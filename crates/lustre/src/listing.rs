@@ -4,7 +4,9 @@
 //! Only an incomplete line is buffered, so a listing can have any length.
 
 use super::active_requests::{Line, Lines, Record};
-use super::tunables::Tunables;
+use super::copytools::Copytools;
+use super::lctl_prefix;
+use super::tunables::{Tunables, is_mdt_of};
 
 /// Maximum line length in bytes. A record has about 400 bytes regardless of its user data.
 pub const MAX_LINE: usize = 64 << 10;
@@ -21,6 +23,15 @@ pub struct Reader {
     /// The current line is too long and is being skipped.
     skipping: bool,
     summary: Summary,
+    contents: Contents,
+}
+
+/// The parts of a listing that decide which requests may be adopted.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Contents {
+    pub copytools: Copytools,
+    /// Whether the listing has a request list of this file system, even an empty one.
+    pub has_request_list: bool,
 }
 
 /// Statistics about a parsed listing.
@@ -46,7 +57,13 @@ impl Reader {
     pub fn new(fsname: &str) -> Self {
         let summary = Summary::default();
         let lines = Lines::default();
-        Self { fsname: fsname.to_owned(), lines, rest: Vec::new(), skipping: false, summary }
+        let contents = Contents::default();
+        Self { fsname: fsname.to_owned(), lines, rest: Vec::new(), skipping: false, summary, contents }
+    }
+
+    /// Returns the contents of the lines that have been parsed so far.
+    pub(super) fn contents(&self) -> &Contents {
+        &self.contents
     }
 
     /// Parses the next bytes and appends the requests of all completed lines to `records`.
@@ -84,13 +101,18 @@ impl Reader {
     /// Ends the input. Returns the summary and whether the listing is complete, which requires that an
     /// unterminated last line is valid.
     pub fn finish(mut self, records: &mut Vec<Record>) -> (Summary, bool) {
+        self.end(records)
+    }
+
+    /// Like [`Self::finish`], but [`Self::contents`] stays available.
+    pub(super) fn end(&mut self, records: &mut Vec<Record>) -> (Summary, bool) {
         let last = std::mem::take(&mut self.rest);
         let before = self.summary.bad;
         if !last.is_empty() {
             self.line(&last, records);
         }
         let whole = !self.skipping && self.summary.bad == before;
-        (self.summary, whole)
+        (std::mem::take(&mut self.summary), whole)
     }
 
     fn line(&mut self, line: &[u8], records: &mut Vec<Record>) {
@@ -102,11 +124,16 @@ impl Reader {
             Ok((Line::Empty, _)) => {
                 if let Ok(text) = std::str::from_utf8(line) {
                     self.summary.tunables.line(text, &self.fsname);
+                    self.contents.copytools.line(text, &self.fsname);
+                    let heading = lctl_prefix::Line::split(text).parameter;
+                    self.contents.has_request_list |= heading
+                        .is_some_and(|heading| heading.is_list() && is_mdt_of(heading.mdt, &self.fsname));
                 }
             }
             Ok((Line::Record(_), Some(fsname))) if fsname != self.fsname => self.summary.elsewhere += 1,
             Ok((Line::Record(record), _)) => {
                 self.summary.records += 1;
+                self.contents.has_request_list = true;
                 records.push(*record);
             }
             Err(error) => self.record_error(error.to_string()),
@@ -115,6 +142,7 @@ impl Reader {
 
     fn record_error(&mut self, error: String) {
         self.summary.bad += 1;
+        self.contents.copytools.note_invalid_line();
         if self.summary.complaints.len() < MAX_REPORTED_ERRORS {
             self.summary.complaints.push((self.summary.lines, error));
         }

@@ -214,7 +214,8 @@ impl Mount {
                 Err(error) => last = io::Error::new(error.kind(), format!("{path}: {error}")),
             }
         }
-        Err(last)
+        // A container may have neither directory.
+        sys::client_uuid(self.root()).ok().filter(|uuid| !uuid.is_empty()).ok_or(last)
     }
 
     /// Returns whether other clients see the `flock` locks of this mount.

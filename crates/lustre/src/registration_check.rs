@@ -51,6 +51,8 @@ impl RegistrationWatch {
             let mut policy = RenewalPolicy::default();
             let mut directories = Directories::default();
             let start = Instant::now();
+            let first_mdts = active_mdts(&mount.get()).unwrap_or_default();
+            mount.health().mdts = first_mdts;
             while dropped.recv_timeout(PROBE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 let current = mount.get();
                 let mdts = match active_mdts(&current) {
@@ -60,6 +62,7 @@ impl RegistrationWatch {
                         continue;
                     }
                 };
+                mount.health().mdts.clone_from(&mdts);
                 let stopped = directories.stopped_mdts(&current, &mdts);
                 let known = std::mem::replace(&mut mount.health().stopped_mdts, stopped.clone());
                 for mdt in stopped.iter().filter(|mdt| !known.contains(mdt)) {

@@ -14,6 +14,10 @@ use lustreapi_sys::{Fid, ioctl};
 const MAX_OBD_NAME: usize = 128;
 /// Reads the name of the metadata device: `_IOR('f', 131, char[128])`.
 const OBD_IOC_GETMDNAME: u64 = 0x8080_6683;
+/// `UUID_MAX`: the length of a UUID, including its NUL.
+const UUID_MAX: usize = 40;
+/// Reads the UUID of the client mount: `_IOR('f', 127, char[UUID_MAX])`. Lustre 2.15 and earlier do not have it.
+const OBD_IOC_GETUUID: u64 = 0x8028_667f;
 
 /// Issues an ioctl. The caller must ensure that `argument` is as large as the kernel expects for `request`.
 fn call<T>(fd: BorrowedFd<'_>, request: u64, argument: *mut T) -> io::Result<i32> {
@@ -30,6 +34,14 @@ pub(super) fn metadata_device(root: BorrowedFd<'_>) -> io::Result<String> {
     call(root, OBD_IOC_GETMDNAME, name.as_mut_ptr())?;
     let len = name.iter().position(|byte| *byte == 0).unwrap_or(name.len());
     Ok(String::from_utf8_lossy(&name[..len]).into_owned())
+}
+
+/// Returns the UUID of a client mount (Lustre llite_lib.c `ll_get_sb_uuid`).
+pub(super) fn client_uuid(root: BorrowedFd<'_>) -> io::Result<String> {
+    let mut uuid = [0u8; UUID_MAX];
+    call(root, OBD_IOC_GETUUID, uuid.as_mut_ptr())?;
+    let len = uuid.iter().position(|byte| *byte == 0).unwrap_or(uuid.len());
+    Ok(String::from_utf8_lossy(&uuid[..len]).into_owned())
 }
 
 /// Registers a copytool whose action lists the kernel writes to `write_end`. An empty `archive_ids` means all

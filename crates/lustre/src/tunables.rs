@@ -285,7 +285,7 @@ const PARAMETER_FILES: [&str; 4] =
     ["hsm/active_request_timeout", "hsm/max_requests", "hsm_control", "hsm/agents"];
 
 /// Parses the hexadecimal index from an MDT name: 26 for `testfs0-MDT001a`.
-fn index_of(mdt: &str) -> Option<u32> {
+pub(super) fn index_of(mdt: &str) -> Option<u32> {
     u32::from_str_radix(mdt.rsplit_once("-MDT")?.1, 16).ok()
 }
 
@@ -303,7 +303,7 @@ impl Remark {
 
 /// Returns whether `name`, such as `testfs0-MDT001a`, is an MDT of `fsname`. File system names may contain
 /// dashes.
-fn is_mdt_of(name: &str, fsname: &str) -> bool {
+pub(super) fn is_mdt_of(name: &str, fsname: &str) -> bool {
     let index = name.strip_prefix(fsname).and_then(|rest| rest.strip_prefix("-MDT"));
     index.is_some_and(|index| index.len() == 4 && index.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }

@@ -7,10 +7,14 @@
 //! are lost, and no second child is started for that source. Each of the storage [`plugins`] is an additional
 //! source.
 //!
+//! The HSM lists of the MDTs are too long to store, so they are read on demand and streamed ([`hsm_stream`]).
+//!
 //! The metric names and labels are the same as in lustrefs-exporter.
 
 pub mod component;
 pub mod formats;
+pub mod hsm_lists;
+pub mod hsm_stream;
 pub mod metrics;
 pub mod options;
 pub mod parameters;

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
+use coordinatool_observer::hsm_stream::HsmStreams;
 use coordinatool_observer::options::{Command, Options};
 use coordinatool_observer::reader::{self, Readings};
 use coordinatool_observer::{plugins, server};
@@ -17,6 +18,9 @@ fn main() -> ExitCode {
     let options = Options::parse();
     let result = match &options.command {
         Some(Command::Read { source }) => reader::print(*source, &options.root, options.run_dir.as_deref()),
+        Some(Command::Hsm { fsname, list }) => {
+            reader::print_hsm(fsname, *list, &options.root, options.run_dir.as_deref())
+        }
         Some(Command::Plugin { name }) => try_plugin(name, &options),
         None => run(&options),
     };
@@ -48,6 +52,7 @@ fn run(options: &Options) -> Result<(), String> {
     runtime()?.block_on(async {
         let mut stop = signal(SignalKind::terminate()).map_err(|error| error.to_string())?;
         let readings = Readings::default();
+        let hsm = HsmStreams::new(options);
         let mut first = None;
         for address in &options.listen {
             let failed = |error| format!("cannot listen on {address}: {error}; check --listen");
@@ -61,7 +66,7 @@ fn run(options: &Options) -> Result<(), String> {
                 ),
             }
             first.get_or_insert(address);
-            tokio::spawn(server::serve(listener, tls.clone(), readings.clone()));
+            tokio::spawn(server::serve(listener, tls.clone(), readings.clone(), hsm.clone()));
         }
         readings.start_polling(options);
         if let (Some(path), Some(address)) = (&options.address_file, first) {

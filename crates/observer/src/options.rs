@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
 
+use crate::hsm_lists::HsmList;
 use crate::sources::Source;
 
 /// Options of `coordinatool-observer`.
@@ -22,11 +23,13 @@ pub struct Options {
     /// read job names and client NIDs
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "0.0.0.0:32221")]
     pub listen: Vec<SocketAddr>,
-    /// Require TLS and a client certificate with the role web, viewer or admin. FILE is this host's NAME.crt
+    /// Require TLS and a client certificate with the role web, viewer or admin. The roles server and admin may
+    /// read the HSM lists, which are not served without this option. FILE is this host's NAME.crt
     /// (role agent); NAME.key and ca.crt must be in the same directory
     #[arg(long, value_name = "FILE")]
     pub certificate: Option<PathBuf>,
-    /// Kill a reader process or storage plugin that runs for longer than this
+    /// Kill a reader process or storage plugin that runs for longer than this. An HSM list may take longer, but must
+    /// not stall for this long
     #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..), global = true)]
     pub deadline: u64,
     /// Directory that contains the storage plugins
@@ -54,6 +57,13 @@ pub enum Command {
     Read {
         /// Source to read
         source: Source,
+    },
+    /// Print the HSM settings and lists of a file system's MDTs on this server, as `lctl get_param` does
+    Hsm {
+        /// Name of the file system
+        fsname: String,
+        /// Content of the listing
+        list: HsmList,
     },
     /// Run a storage plugin once and print its validated output in the same format as `read`
     Plugin {

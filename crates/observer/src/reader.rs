@@ -19,6 +19,7 @@ use serde_json::value::RawValue;
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
 
+use crate::hsm_lists::{self, HsmList};
 use crate::options::Options;
 use crate::plugins;
 use crate::sources::Source;
@@ -247,13 +248,18 @@ async fn read(source: Source, options: &Options, since: Instant) -> Result<Reade
 }
 
 fn start(source: Source, options: &Options) -> io::Result<Child> {
+    command(options).args(["read", source.name()]).spawn()
+}
+
+/// Returns the command for a reader process, without its subcommand.
+pub(crate) fn command(options: &Options) -> Command {
     let mut command = Command::new("/proc/self/exe");
     command.arg("--root").arg(&options.root);
     if let Some(directory) = &options.run_dir {
         command.arg("--run-dir").arg(directory);
     }
-    command.args(["read", source.name()]);
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command
 }
 
 /// Runs in the reader process: reads `source` and prints one line of JSON followed by the metrics.
@@ -261,16 +267,29 @@ fn start(source: Source, options: &Options) -> io::Result<Child> {
 /// # Errors
 /// Fails if another process is still reading the same source, or if standard output is closed.
 pub fn print(source: Source, root: &Path, run_dir: Option<&Path>) -> Result<(), String> {
+    let _lock = become_reader(source.name(), run_dir)?;
+    source.read(root).print()
+}
+
+/// Runs in the reader process: prints the HSM settings and lists of the MDTs of `fsname`.
+///
+/// # Errors
+/// Fails if another process is still reading the same list, or if the listing is incomplete.
+pub fn print_hsm(fsname: &str, list: HsmList, root: &Path, run_dir: Option<&Path>) -> Result<(), String> {
+    let _lock = become_reader(&format!("hsm_{}", list.name()), run_dir)?;
+    hsm_lists::print(root, fsname, list)
+}
+
+fn become_reader(source: &str, run_dir: Option<&Path>) -> Result<Option<File>, String> {
     // Do not outlive the parent process.
     let _ = set_parent_process_death_signal(Some(Signal::KILL));
-    let _lock = run_dir.map(|directory| lock(source, directory)).transpose()?;
-    source.read(root).print()
+    run_dir.map(|directory| lock(source, directory)).transpose()
 }
 
 /// Takes the lock of a source. The lock is held until this process exits, so a restarted observer cannot
 /// start a second reader while the first one hangs.
-fn lock(source: Source, directory: &Path) -> Result<File, String> {
-    let path = directory.join(format!("{}.lock", source.name()));
+fn lock(source: &str, directory: &Path) -> Result<File, String> {
+    let path = directory.join(format!("{source}.lock"));
     let failed = |error: io::Error| format!("cannot create the lock file {}: {error}", path.display());
     fs::create_dir_all(directory).map_err(failed)?;
     let file = File::create(&path).map_err(failed)?;

@@ -1,4 +1,4 @@
-//! The HTTP server. It responds from the latest stored readings and never waits for a source.
+//! The HTTP server. It serves metrics from the latest stored readings and never waits for a source.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -9,18 +9,19 @@ use std::time::{Duration, Instant};
 use coordinatool_base::prometheus;
 use coordinatool_system::accept;
 use coordinatool_tls::pki::{Endpoint, Role};
-use http_body_util::Full;
+use http_body_util::{Either, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{Method, Request, Response, StatusCode, Version};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 
+use crate::hsm_stream::{self, HsmStreams, ListingBody};
 use crate::metrics::{Family, Metrics, merge};
 use crate::reader::Readings;
 
@@ -28,6 +29,7 @@ use crate::reader::Readings;
 const MAX_CLIENTS: usize = 64;
 /// Timeout for the TLS handshake, for the request headers and for an idle connection.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
+const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 
 static AGE: Family = Family::gauge(
     "coordinatool_observer_age_seconds",
@@ -42,15 +44,43 @@ static FAILING: Family = Family::gauge(
     "1 if the last reading of a source failed completely or in part, otherwise 0",
 );
 
+/// The data that clients can request.
+#[derive(Clone)]
+struct Content {
+    readings: Readings,
+    hsm: HsmStreams,
+}
+
+/// The paths that a client may request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Access {
+    Metrics,
+    /// Reading an HSM list puts load on the MDT and reveals the users' requests, so it needs a certificate.
+    HsmLists,
+    All,
+}
+
+impl Access {
+    fn of(role: Option<Role>) -> Option<Self> {
+        match role? {
+            Role::Web | Role::ReadOnly => Some(Self::Metrics),
+            Role::Server => Some(Self::HsmLists),
+            Role::Admin => Some(Self::All),
+            Role::Agent | Role::Manager | Role::Mover => None,
+        }
+    }
+}
+
 /// Accepts and serves connections until the process exits.
-pub async fn serve(listener: TcpListener, tls: Option<Endpoint>, readings: Readings) {
+pub async fn serve(listener: TcpListener, tls: Option<Endpoint>, readings: Readings, hsm: HsmStreams) {
+    let content = Content { readings, hsm };
     let mut incoming = accept::Incoming::new(listener, "cannot accept a client").max_connections(MAX_CLIENTS);
     loop {
         let (stream, _, slot) = incoming.accept().await;
         let tls = tls.clone();
-        let readings = readings.clone();
+        let content = content.clone();
         tokio::spawn(async move {
-            if let Err(error) = serve_client(stream, tls, &readings).await {
+            if let Err(error) = serve_client(stream, tls, &content).await {
                 tracing::debug!("client connection failed: {error}");
             }
             drop(slot);
@@ -58,28 +88,70 @@ pub async fn serve(listener: TcpListener, tls: Option<Endpoint>, readings: Readi
     }
 }
 
-async fn serve_client(stream: TcpStream, tls: Option<Endpoint>, readings: &Readings) -> io::Result<()> {
+async fn serve_client(stream: TcpStream, tls: Option<Endpoint>, content: &Content) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let Some(tls) = tls else { return serve_http(stream, readings).await };
+    let Some(tls) = tls else { return serve_http(stream, Access::Metrics, content).await };
     let (stream, peer) = tokio::time::timeout(HEADER_TIMEOUT, tls.accept_any_role(stream)).await??;
-    if !matches!(peer.role, Some(Role::Web | Role::ReadOnly | Role::Admin)) {
+    let Some(access) = Access::of(peer.role) else {
         tracing::warn!(
-            "rejected the connection: the certificate of {peer} has none of the roles web, viewer and \
+            "rejected the connection: the certificate of {peer} has none of the roles web, viewer, server and \
              admin"
         );
         return Ok(());
-    }
-    serve_http(stream, readings).await
+    };
+    serve_http(stream, access, content).await
 }
 
-async fn serve_http(stream: impl AsyncRead + AsyncWrite + Unpin, readings: &Readings) -> io::Result<()> {
-    let respond = service_fn(|request: Request<Incoming>| {
-        let response = respond(&request, readings);
-        async { Ok::<_, Infallible>(response) }
+async fn serve_http(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    access: Access,
+    content: &Content,
+) -> io::Result<()> {
+    let respond = service_fn(|request: Request<Incoming>| async move {
+        let response = if request.uri().path().starts_with(hsm_stream::PATH_PREFIX) {
+            match respond_with_listing(&request, access, &content.hsm).await {
+                Ok(listing) => {
+                    response(StatusCode::OK, PLAIN_TEXT, String::new()).map(|_| Either::Right(listing))
+                }
+                Err((code, text)) => plain(code, format!("{text}\n")).map(Either::Left),
+            }
+        } else if access == Access::HsmLists {
+            let text = "Forbidden. A certificate with the role server may only read the HSM lists.\n";
+            plain(StatusCode::FORBIDDEN, text.into()).map(Either::Left)
+        } else {
+            respond(&request, &content.readings).map(Either::Left)
+        };
+        Ok::<_, Infallible>(response)
     });
     let mut server = http1::Builder::new();
     server.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
     server.serve_connection(TokioIo::new(stream), respond).await.map_err(io::Error::other)
+}
+
+async fn respond_with_listing(
+    request: &Request<Incoming>,
+    access: Access,
+    hsm: &HsmStreams,
+) -> Result<ListingBody, (StatusCode, String)> {
+    let refuse = |code, text: &str| Err((code, text.to_owned()));
+    if access == Access::Metrics {
+        let text = "Forbidden. The HSM lists require an observer with --certificate, and a client certificate with the role \
+                    server or admin.";
+        return refuse(StatusCode::FORBIDDEN, text);
+    }
+    if request.method() != Method::GET {
+        return refuse(StatusCode::METHOD_NOT_ALLOWED, "Method not allowed. Use GET.");
+    }
+    if request.version() != Version::HTTP_11 {
+        let text = "Use HTTP/1.1. With HTTP/1.0, a truncated list would look complete.";
+        return refuse(StatusCode::HTTP_VERSION_NOT_SUPPORTED, text);
+    }
+    let Some((fsname, list)) = hsm_stream::parse_path(request.uri().path()) else {
+        let text =
+            "Not found. The paths are /api/v1/hsm/FSNAME/ followed by settings, active_requests or actions.";
+        return refuse(StatusCode::NOT_FOUND, text);
+    };
+    hsm.open(fsname, list).await.map_err(|cause| (StatusCode::SERVICE_UNAVAILABLE, cause))
 }
 
 fn respond<B>(request: &Request<B>, readings: &Readings) -> Response<Full<Bytes>> {
@@ -101,7 +173,7 @@ fn respond<B>(request: &Request<B>, readings: &Readings) -> Response<Full<Bytes>
 }
 
 fn plain(code: StatusCode, text: String) -> Response<Full<Bytes>> {
-    response(code, "text/plain; charset=utf-8", text)
+    response(code, PLAIN_TEXT, text)
 }
 
 fn response(code: StatusCode, kind: &'static str, text: String) -> Response<Full<Bytes>> {
@@ -172,4 +244,20 @@ struct SourceReport {
     /// The error of the last reading, if it failed completely.
     problem: Option<String>,
     facts: Option<Arc<RawValue>>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hsm_daemon_gets_only_the_hsm_lists() {
+        let roles = |access| {
+            Role::ALL.into_iter().filter(|role| Access::of(Some(*role)) == Some(access)).collect::<Vec<_>>()
+        };
+        assert_eq!(roles(Access::HsmLists), [Role::Server]);
+        assert_eq!(roles(Access::All), [Role::Admin]);
+        assert_eq!(roles(Access::Metrics), [Role::ReadOnly, Role::Web]);
+        assert_eq!(Access::of(None), None);
+    }
 }

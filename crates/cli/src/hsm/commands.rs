@@ -163,9 +163,10 @@ pub enum DaemonCommand {
     /// Compare the daemon's requests with a listing from the MDTs, and fix the differences
     ///
     /// The daemon verifies each difference with the MDT before it acts. It adopts unknown requests that the MDT
-    /// dispatched to this Lustre client, and resubmits requests that the MDT has lost. A truncated listing
-    /// changes nothing.
+    /// dispatched to this Lustre client, to an earlier daemon or to a copytool that is no longer registered. It
+    /// resubmits requests that the MDT has lost. A truncated listing changes nothing.
     #[command(after_help = examples(&[
+        ("Reconcile with the daemon's observers or reconcile_command", "ctool hsm reconcile"),
         ("Reconcile with one MDS", "ssh mds1 lctl get_param 'mdt.*.hsm.actions' | ctool hsm reconcile"),
     ]))]
     Reconcile(ReconcileOptions),

@@ -318,13 +318,15 @@ pub struct RetryOptions {
 /// Options of `ctool hsm reconcile`.
 #[derive(Debug, Clone, Args)]
 pub struct ReconcileOptions {
-    /// Output of `lctl get_param mdt.*.hsm.actions` or `active_requests`; `-` is standard input
+    /// Output of `lctl get_param mdt.*.hsm.actions` or `active_requests`; `-` is standard input. If that is a
+    /// terminal or empty, the daemon reads the listing from its `observers` or `reconcile_command`
     #[arg(value_name = "FILE", default_value = "-")]
     pub file: PathBuf,
     /// The listing is complete and covers all MDTs, so a request that it lacks counts as missing
     #[arg(long)]
     pub all_mdts: bool,
-    /// Which unknown requests to adopt: those dispatched to this daemon's Lustre client, all (if there is no
+    /// Which unknown requests to adopt: those dispatched to this daemon's Lustre client or to a copytool
+    /// that is gone, all (if there is no
     /// other copytool), or none [default: the daemon's reconcile_adopt]
     #[arg(long, value_name = "SCOPE", value_parser = ["own", "all", "none"])]
     pub adopt: Option<String>,

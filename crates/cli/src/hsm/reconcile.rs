@@ -1,16 +1,19 @@
-//! `ctool hsm reconcile`: uploads an MDT's request listing and prints the differences.
+//! `ctool hsm reconcile`: uploads an MDT's request listing, or lets the daemon read one, and prints the differences.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, BufRead, IsTerminal, Read};
 use std::path::Path;
+use std::time::Duration;
 
+use coordinatool_base::api_error::ErrorKind;
 use coordinatool_cli_common::api::Api;
-use coordinatool_cli_common::console::print;
+use coordinatool_cli_common::console::{print, print_error};
 use coordinatool_cli_common::text::{count, one_line};
 use coordinatool_hsm_core::ops::Select;
 use coordinatool_hsm_protocol::reconcile::Reconciled;
+use hyper::Method;
 use hyper::body::Bytes;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
 use super::options::ReconcileOptions;
@@ -19,9 +22,52 @@ use super::{Outcome, Run, Stop, parse_response, print_json};
 
 /// The listing is uploaded in chunks of this size.
 const CHUNK_BYTES: usize = 64 << 10;
+/// The daemon limits a reconciliation itself (`reconcile_timeout_sec`), but may have to finish an earlier one first.
+const RUN_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Runs `ctool hsm reconcile`. The outcome is a failure if an MDT could not be queried about a difference.
 pub async fn reconcile(api: &Api, options: &ReconcileOptions) -> Run {
+    let value = match run_configured_source(api, options).await? {
+        Some(value) => value,
+        None => upload(api, options).await?,
+    };
+    let found: Reconciled = parse_response(&value)?;
+    if options.plain.json {
+        print_json(&value)?;
+    } else {
+        print(&describe(&found));
+    }
+    Ok(if found.undecided > 0 { Outcome::Failed } else { Outcome::Done })
+}
+
+/// If the command has no input, lets the daemon reconcile from its configured source and returns the report.
+async fn run_configured_source(api: &Api, options: &ReconcileOptions) -> Result<Option<Value>, Stop> {
+    if options.file != Path::new("-") || options.all_mdts || options.adopt.is_some() {
+        return Ok(None);
+    }
+    let is_terminal = io::stdin().is_terminal();
+    if !is_terminal && !io::stdin().lock().fill_buf().is_ok_and(<[u8]>::is_empty) {
+        return Ok(None);
+    }
+    match api
+        .request(Method::POST, "/api/v1/hsm/reconcile/run", Some(&json!({"wait": true})), RUN_TIMEOUT)
+        .await
+    {
+        Ok(report) => Ok(Some(report)),
+        // Without a source, an empty input is an empty listing: `cat` prints nothing for an idle MDT.
+        Err(failure)
+            if !is_terminal && matches!(failure.kind, Some(ErrorKind::Conflict | ErrorKind::UnknownPath)) =>
+        {
+            print_error(
+                "warning: the input is empty, and the daemon has neither `observers` nor `reconcile_command`",
+            );
+            Ok(None)
+        }
+        Err(failure) => Err(failure.error.into()),
+    }
+}
+
+async fn upload(api: &Api, options: &ReconcileOptions) -> Result<Value, Stop> {
     let (input, source): (Box<dyn Read + Send>, _) = if options.file == Path::new("-") {
         (Box::new(io::stdin()), "standard input".to_owned())
     } else {
@@ -36,14 +82,7 @@ pub async fn reconcile(api: &Api, options: &ReconcileOptions) -> Run {
     // Read on a separate thread, because reading from a pipe can block indefinitely.
     std::thread::spawn(move || read(input, &send));
     let path = format!("/api/v1/hsm/reconcile{}", query(&Select::default(), &more));
-    let value: Value = api.post_text(&path, parts).await?;
-    let found: Reconciled = parse_response(&value)?;
-    if options.plain.json {
-        print_json(&value)?;
-    } else {
-        print(&describe(&found));
-    }
-    Ok(if found.undecided > 0 { Outcome::Failed } else { Outcome::Done })
+    Ok(api.post_text(&path, parts).await?)
 }
 
 fn name(path: &Path) -> String {

@@ -12,6 +12,7 @@ mod metrics;
 mod openapi;
 mod queries;
 mod reconcile;
+mod reconcile_alerts;
 mod requests;
 mod rules;
 pub mod sockets;
@@ -95,6 +96,7 @@ pub(crate) fn router(context: Context) -> Router {
         .route("/hsm/movers/{id}/{verb}", post(commands::mover))
         .route("/hsm/archives/{id}/resume", post(commands::resume))
         .route("/hsm/dead-letters/{verb}", post(commands::letters))
+        .route("/hsm/reconcile/run", post(reconcile::run))
         .route("/openapi.json", get(openapi::document));
     // A listing is processed as a stream, so the size limit of other bodies does not apply to it.
     let streamed = Router::new().route("/api/v1/hsm/reconcile", post(reconcile::reconcile));

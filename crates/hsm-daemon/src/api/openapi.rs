@@ -104,6 +104,11 @@ const OPERATIONS: &[Operation] = &[
     )
     .with_query(&[("source", "string"), ("all_mdts", "boolean"), ("adopt", "string")]),
     act(
+        "/api/v1/hsm/reconcile/run",
+        "Start a reconciliation from `observers` or `reconcile_command`, and return 202; with `wait`, return its report",
+        &[("wait", "boolean")],
+    ),
+    act(
         "/api/v1/hsm/lock",
         "Stop or resume dispatching: `lock` is unlocked, locked, or quit (lock, then exit when no \
              request is running)",

@@ -16,6 +16,7 @@ use coordinatool_lustre::tunables::Remark;
 use serde_json::Value;
 
 use super::lustre_alerts::lustre_alerts;
+use super::reconcile_alerts::reconcile_alerts;
 use super::{Answer, Context};
 use crate::api::mdts;
 use crate::handle::Stopping;
@@ -148,6 +149,7 @@ pub async fn gather(context: &Context) -> Result<Status, Stopping> {
     status.alerts.extend(store_alerts(&status.store));
     status.alerts.extend(unconfirmed_copies_alert(unconfirmed.count, &unconfirmed.files));
     status.alerts.extend(lustre_alerts(&context.intake.health(), &context.fsname, std::time::Instant::now()));
+    status.alerts.extend(reconcile_alerts(&context.intake.condition(), &context.fsname));
     status.alerts.sort_by_key(|alert| alert.severity);
     Ok(status)
 }

@@ -149,6 +149,7 @@ pub fn run(
         old_roots,
         inherited,
         credentials: None,
+        intake: None,
     };
     runtime.block_on(local.run_until(daemon.serve()))
 }
@@ -200,6 +201,8 @@ struct Daemon<'a> {
     old_roots: Vec<OwnedFd>,
     /// The credentials and access policy. Set once the listeners are bound.
     credentials: Option<Credentials>,
+    /// The state of reconciliation. Set once the daemon is connected to Lustre.
+    intake: Option<Intake>,
 }
 
 impl Daemon<'_> {
@@ -273,6 +276,8 @@ impl Daemon<'_> {
         let (reconcile, told) = watch::channel(self.settings.reconcile.clone());
         let ahead = RestoreAhead::start(&self.settings.restore_ahead, mount.clone())?;
         let intake = Intake::new(&self.fsname, mount, told);
+        intake.configure(&self.settings.security, &self.settings.hsm.archive_ids);
+        self.intake = Some(intake.clone());
         let periodic = Periodic::new(Rc::clone(&shell), intake.clone());
         tokio::task::spawn_local(periodic.run(self.settings.hsm.settle));
         let closed = tokio::task::spawn_local(feed(Rc::clone(&shell), self.fsname.clone(), ahead, received));

@@ -44,6 +44,9 @@ impl Daemon<'_> {
         // Opening or closing the TLS port needs a restart, but credentials and roles can be reloaded.
         let mut security = new.security;
         security.tls = self.settings.security.tls;
+        if let Some(intake) = &self.intake {
+            intake.configure(&security, &self.settings.hsm.archive_ids);
+        }
         if let Some(credentials) = &self.credentials {
             match credentials.reconfigure(security.sources(), security.policy) {
                 Ok(()) => shell.apply(&credentials.policy()),

@@ -1,19 +1,25 @@
 //! Reconciles the daemon's requests with the listings of the MDTs.
 //!
-//! A listing comes from a periodic command ([`periodic`]) or from an administrator, possibly on another
-//! thread, and reaches the core in steps. [`Intake::begin`] describes the listing, and
-//! [`super::shell::Shell::reconcile`] starts the comparison. [`Feed`] then parses the bytes into steps for
-//! [`super::shell::Shell::reconcile_step`].
+//! A listing comes from the observers or from a command ([`periodic`]), or from an administrator, possibly on another
+//! thread. It reaches the core in steps: [`super::shell::Shell::reconcile`] starts the comparison, and a `Session` parses
+//! the bytes into steps for [`super::shell::Shell::reconcile_step`]. The module `adoption` decides which unknown requests
+//! the core may adopt, in particular those of the [`predecessors`].
 
+mod adoption;
 pub mod command;
+pub(crate) mod condition;
+pub(crate) mod observers;
 pub mod periodic;
+pub mod predecessors;
+mod schedule;
+pub(crate) mod session;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use coordinatool_hsm_protocol::action::Action;
-use coordinatool_hsm_protocol::reconcile::{Adopt, Listing};
+use coordinatool_hsm_protocol::reconcile::{Adopt, Listing, Reconciled};
 use coordinatool_lustre::feed::Feed;
 use coordinatool_lustre::health::Health;
 use coordinatool_lustre::link::CurrentMount;
@@ -21,7 +27,13 @@ use coordinatool_lustre::mount::Mount;
 use coordinatool_lustre::tunables::{Remark, Tunables};
 use lustreapi_sys::Fid;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, oneshot, watch};
+
+use self::adoption::Departures;
+use self::condition::{Condition, Coverage, Unadopted};
+use self::observers::Observers;
+use self::predecessors::Predecessors;
+use crate::security::settings::SecuritySettings;
 
 /// Settings of periodic reconciliation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,7 +51,7 @@ pub struct Settings {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Whose {
     None,
-    /// Requests that the MDT sent to this client mount.
+    /// Requests that the MDT sent to this client mount, to a predecessor, or to a copytool that is no longer registered.
     Own,
     /// All requests. Only safe if the file system has no other copytool.
     All,
@@ -65,16 +77,19 @@ impl Whose {
             (Self::Own, Some(mount)) => match mount.uuid() {
                 Ok(uuid) => Adopt::Agent(uuid.into()),
                 Err(error) => {
-                    tracing::warn!(
-                        "cannot read the UUID of this Lustre client: {error}; requests that only \
-                             the MDT has will not be adopted (if no other copytool is registered, \
-                             `reconcile_adopt all` adopts them)"
-                    );
+                    log_uuid_error(&error);
                     Adopt::Nothing
                 }
             },
         }
     }
+}
+
+fn log_uuid_error(error: &std::io::Error) {
+    tracing::warn!(
+        "cannot read the UUID of this Lustre client: {error}; requests that only the MDT has will not be adopted (if no \
+         other copytool is registered, `reconcile_adopt all` adopts them)"
+    );
 }
 
 /// Shared state for processing MDT listings and for querying the MDTs.
@@ -88,7 +103,41 @@ pub struct Intake {
     /// When an MDT last listed no registered copytool.
     no_agent_at: Arc<Mutex<Option<Instant>>>,
     sequences: Arc<Sequences>,
+    predecessors: Predecessors,
+    state: Arc<Mutex<State>>,
+    /// Makes the periodic task read a listing soon.
+    wake: Arc<Notify>,
 }
+
+/// The result of a reconciliation from the configured source.
+pub(crate) type RunResult = Result<Reconciled, String>;
+
+/// The state that outlasts one reconciliation.
+#[derive(Debug, Default)]
+struct State {
+    observers: Option<Arc<Observers>>,
+    /// The archives that this daemon serves. Empty means all.
+    archive_ids: Vec<u32>,
+    coverage: Coverage,
+    departures: Departures,
+    unadopted: Option<Unadopted>,
+    /// The error of the latest reconciliation from the configured source.
+    failure: Option<String>,
+    /// The callers that wait for the next reconciliation from the configured source.
+    waiters: Vec<oneshot::Sender<RunResult>>,
+    lacks_request_list: bool,
+    has_logged_uuid_error: bool,
+    /// Each upload of a listing holds a clone while it lasts.
+    uploads: Arc<()>,
+}
+
+/// A reconciliation was requested, but the daemon has no source of listings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "cannot reconcile: the daemon has no source for the MDTs' request lists; set `observers` or `reconcile_command` in \
+     coordinatool.conf, or pipe a listing into `ctool hsm reconcile`"
+)]
+pub(crate) struct NoSource;
 
 /// A cache that maps FID sequences to MDT indexes. A sequence never moves to another MDT.
 #[derive(Debug, Default)]
@@ -110,6 +159,116 @@ impl Intake {
             mdts: Arc::default(),
             no_agent_at: Arc::default(),
             sequences: Arc::default(),
+            predecessors: Predecessors::default(),
+            state: Arc::default(),
+            wake: Arc::default(),
+        }
+    }
+
+    /// Applies the key `observers` and the archives that the daemon serves. Call it at startup and after each reload.
+    pub(crate) fn configure(&self, security: &SecuritySettings, archive_ids: &[u32]) {
+        let addresses = security.observers();
+        let certificate = security.certificate_files().filter(|_| !addresses.is_empty());
+        let mut state = self.state.lock();
+        state.archive_ids = archive_ids.to_vec();
+        match (&state.observers, &certificate) {
+            (Some(observers), Some(certificate)) if observers.has_settings(addresses, certificate) => return,
+            (None, None) => return,
+            _ => {}
+        }
+        let observers = |paths| Arc::new(Observers::new(addresses.to_vec(), paths, Arc::clone(&self.fsname)));
+        state.observers = certificate.map(observers);
+        state.coverage = Coverage::default();
+        self.wake.notify_one();
+    }
+
+    /// Returns the handle through which earlier daemons are reported.
+    pub fn predecessors(&self) -> Predecessors {
+        self.predecessors.clone()
+    }
+
+    /// Returns the UUID under which the MDTs list this daemon's mount, or `None` if there is no mount or the UUID cannot
+    /// be read. Does the same I/O as [`Intake::begin`].
+    pub fn client_uuid(&self) -> Option<String> {
+        let uuid = self.mount.as_ref()?.get().uuid();
+        if let Err(error) = &uuid
+            && !std::mem::replace(&mut self.state.lock().has_logged_uuid_error, true)
+        {
+            log_uuid_error(error);
+        }
+        uuid.ok()
+    }
+
+    /// Adds the predecessors whose claims the guard has deleted.
+    fn collect_claims(&self) {
+        let Some(mount) = &self.mount else { return };
+        let claims = std::mem::take(&mut mount.health().predecessors);
+        for claim in claims {
+            tracing::warn!(
+                "{claim} did not stop cleanly; reconciliation recovers the requests that the MDTs sent to it"
+            );
+            self.predecessors.add_claim(&claim);
+        }
+    }
+
+    fn observers(&self) -> Option<Arc<Observers>> {
+        self.state.lock().observers.clone()
+    }
+
+    fn has_source(&self) -> bool {
+        self.observers().is_some() || !self.settings.borrow().command.is_empty()
+    }
+
+    /// Returns whether `listed` includes every MDT of the file system. It is false while the MDTs are not known.
+    fn covers_all_mdts(&self, listed: &BTreeSet<u32>) -> bool {
+        let mdts = self.health().mdts;
+        !mdts.is_empty() && mdts.is_subset(listed)
+    }
+
+    /// Requests a reconciliation from the configured source. Its listing begins after this call, and not before the
+    /// movers have had `settle_ms` to reconnect. The receiver may be dropped.
+    pub(crate) fn request_run(&self) -> Result<oneshot::Receiver<RunResult>, NoSource> {
+        if !self.has_source() {
+            return Err(NoSource);
+        }
+        let (sender, receiver) = oneshot::channel();
+        let mut state = self.state.lock();
+        state.waiters.retain(|waiter| !waiter.is_closed());
+        state.waiters.push(sender);
+        self.wake.notify_one();
+        Ok(receiver)
+    }
+
+    fn take_waiters(&self) -> Vec<oneshot::Sender<RunResult>> {
+        std::mem::take(&mut self.state.lock().waiters)
+    }
+
+    /// Postpones the listings from the configured source until the result is dropped.
+    pub(crate) fn start_upload(&self) -> Arc<()> {
+        Arc::clone(&self.state.lock().uploads)
+    }
+
+    fn has_upload(&self) -> bool {
+        Arc::strong_count(&self.state.lock().uploads) > 1
+    }
+
+    pub(crate) fn condition(&self) -> Condition {
+        let mdts = self.health().mdts;
+        let has_source = self.has_source();
+        let predecessors = self.predecessors.list();
+        let state = self.state.lock();
+        Condition {
+            has_source,
+            failure: state.failure.clone(),
+            lacks_request_list: state.lacks_request_list,
+            predecessors,
+            unadopted: state.unadopted.clone(),
+            unserved_mdts: if state.observers.is_some() {
+                state.coverage.unserved(&mdts)
+            } else {
+                Vec::new()
+            },
+            observer_errors: state.coverage.errors.clone(),
         }
     }
 

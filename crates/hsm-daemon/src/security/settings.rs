@@ -11,6 +11,7 @@ use coordinatool_tls::pki::Paths;
 use super::credentials::Sources;
 use super::policy::Policy;
 use crate::config::{movers, values};
+use crate::reconcile::observers::{Address, parse_addresses};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SecuritySettings {
@@ -31,6 +32,8 @@ pub struct SecuritySettings {
     /// The address on which the API listens with TLS.
     pub api_listen: Option<String>,
     pub policy: Policy,
+    /// The observers to which the daemon connects with its certificate.
+    observers: Vec<Address>,
     /// Where `tls` and `plain` were set, for errors that are only detected after all keys have been read.
     tls_place: String,
     plain_place: String,
@@ -68,6 +71,7 @@ impl Default for SecuritySettings {
             local: LocalSocket::default(),
             api_listen: None,
             policy: Policy::default(),
+            observers: Vec::new(),
             tls_place: String::new(),
             plain_place: String::new(),
         }
@@ -95,6 +99,7 @@ impl SecuritySettings {
             "api_listen" => {
                 coordinatool_http::address::listen_address(value).map(|address| self.api_listen = address)
             }
+            "observers" => parse_addresses(value).map(|addresses| self.observers = addresses),
             "web" => value.parse().map(|ceiling| self.policy.web = ceiling),
             "role" => self.role(value),
             "local_socket" => self.local_socket(value),
@@ -160,6 +165,11 @@ impl SecuritySettings {
                 format!("serving the API over TCP needs a certificate; missing: {}", missing.join(", ")),
             ));
         }
+        if !self.observers.is_empty() && !missing.is_empty() {
+            let text =
+                format!("reading from the observers needs a certificate; missing: {}", missing.join(", "));
+            problems.push(Problem::at("observers", text));
+        }
         if !self.plain && !self.tls {
             let text = "plain: with `plain off`, movers cannot connect unless you set `tls on`";
             problems.push(Problem::at(&self.plain_place, text));
@@ -175,6 +185,10 @@ impl SecuritySettings {
         let keys = self.psk.iter().zip(PSK_ACCESS);
         let keys = keys.filter_map(|(path, access)| Some((path.clone()?, access))).collect();
         Sources { certificate: self.certificate_files(), keys }
+    }
+
+    pub(crate) fn observers(&self) -> &[Address] {
+        &self.observers
     }
 
     /// Returns the files of the daemon's certificate if all three are configured.
@@ -232,6 +246,10 @@ mod tests {
             (
                 &["plain off"],
                 "file:1: plain: with `plain off`, movers cannot connect unless you set `tls on`",
+            ),
+            (
+                &["tls_ca /a", "observers mds1"],
+                "observers: reading from the observers needs a certificate; missing: tls_cert, tls_key",
             ),
             (&["tls_ca a"], "`a` is not an absolute path"),
             (&["role mover0"], "`mover0` is not valid; expected NAME ROLE, for example `mover0 mover`"),

@@ -214,6 +214,11 @@ enum Verb {
         /// The client's UUID, as shown in hsm.agents.
         uuid: String,
     },
+    /// Make a client's host silent: an MDT that sends it requests blocks until `unmount` evicts the client.
+    Silence {
+        /// The client's UUID, as shown in hsm.agents.
+        uuid: String,
+    },
     /// Unmount a client; its copytool receives a shutdown message.
     Unmount {
         /// The client's UUID, as shown in hsm.agents.
@@ -429,6 +434,7 @@ fn run(arguments: Arguments) -> Result<ExitCode, Failure> {
         }
         Verb::Redeliver => drop(here()?.command(&Command::Redeliver, &[])?),
         Verb::Evict { mdt, uuid } => drop(here()?.command(&Command::Evict { uuid, mdt }, &[])?),
+        Verb::Silence { uuid } => drop(here()?.command(&Command::Silence { uuid }, &[])?),
         Verb::Unmount { uuid } => drop(here()?.command(&Command::Unmount { uuid }, &[])?),
         Verb::Faults { deliver_twice, fail_deliveries, delay_ms } => {
             let faults = Faults { deliver_twice, fail_deliveries, delay_ms };

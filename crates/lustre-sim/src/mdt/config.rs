@@ -66,11 +66,15 @@ pub struct Behaviour {
     /// (llite/file.c, `ll_hsm_agent_deregister`; LU-18238, after 2.17.0). Earlier MDTs detect a dead copytool
     /// only by a broken pipe.
     pub close_deregisters: bool,
+    /// An eviction or unmount removes the client's agent (mdt_handler.c, `mdt_export_cleanup`; LU-18238, after 2.17.0).
+    /// Earlier MDTs list the agent until they next try to send it a list (`mdt_hsm_agent_send`).
+    pub disconnect_deregisters: bool,
 }
 
 impl Behaviour {
     /// Lustre 2.17.57, the development version of 2.18, against which the model was validated.
-    pub const NEXT: Behaviour = Behaviour { close_deregisters: true, ..Behaviour::V2_17 };
+    pub const NEXT: Behaviour =
+        Behaviour { close_deregisters: true, disconnect_deregisters: true, ..Behaviour::V2_17 };
     /// Lustre 2.17.
     pub const V2_17: Behaviour = Behaviour {
         cancel_marks_waiting: false,
@@ -78,6 +82,7 @@ impl Behaviour {
         list_flags_of_last: true,
         failed_archive_dirties: true,
         close_deregisters: false,
+        disconnect_deregisters: false,
     };
     /// Lustre 2.12 to 2.16.
     pub const V2_16: Behaviour = Behaviour {
@@ -86,6 +91,7 @@ impl Behaviour {
         list_flags_of_last: false,
         failed_archive_dirties: false,
         close_deregisters: false,
+        disconnect_deregisters: false,
     };
 }
 

@@ -125,8 +125,9 @@ pub enum Event {
         /// The UUID that `agents` and `active_requests` show for the client.
         uuid: String,
     },
-    /// A client has unmounted, died or been evicted. Its agent is unregistered, its blocked calls fail and
-    /// its open files are closed. Its running requests stay STARTED until they time out or another client
+    /// A client has unmounted, died or been evicted. Its blocked calls fail, its open files are closed, and
+    /// [`super::Behaviour::disconnect_deregisters`] decides whether its agent is unregistered.
+    /// Its running requests stay STARTED until they time out or another client
     /// completes them.
     Disconnect { client: ClientId },
     /// A call from a client. [`Effect::Reply`] follows, immediately or later. While the MDT is down, calls

@@ -201,7 +201,9 @@ impl Mdt {
     /// Removes a disconnected client's agent, open files and pending calls (`mdt_export_cleanup`).
     fn disconnect(&mut self, now: Time, client: ClientId, effects: &mut Vec<Effect>) {
         self.clients.remove(&client);
-        self.agents.remove(client);
+        if self.config.behaviour.disconnect_deregisters {
+            self.agents.remove(client);
+        }
         let mut lost: Vec<CallId> =
             self.blocked.iter().filter(|b| b.client == client).map(|b| b.id).collect();
         lost.extend(self.held.iter().filter(|held| held.client == client).map(|held| held.id));

@@ -182,6 +182,12 @@ impl<'a> Server<'a> {
                 out.resize(128, 0);
                 Ok((0, out))
             }
+            protocol::ioctl::GETUUID => {
+                let state = self.shared.lock();
+                let mut out = state.clients.get(&client).ok_or(Errno::NOENT)?.uuid.clone().into_bytes();
+                out.resize(40, 0);
+                Ok((0, out))
+            }
             protocol::ioctl::GETOBDCOUNT => {
                 // A non-zero argument selects the MDT table. The model has no OSTs.
                 let mdts = if body.u32(0)? == 0 { 0 } else { self.mdt_table_size() };
@@ -589,6 +595,7 @@ fn name(op: u64, body: &[u8]) -> String {
         num::FUTIMES_3 => "FUTIMES_3",
         protocol::ioctl::PATH2FID => "PATH2FID",
         protocol::ioctl::GETMDNAME => "GETMDNAME",
+        protocol::ioctl::GETUUID => "GETUUID",
         protocol::ioctl::GET_MDTIDX => "GET_MDTIDX",
         protocol::ioctl::GETOBDCOUNT => "GETOBDCOUNT",
         protocol::ioctl::OBD_STATFS => "OBD_STATFS",

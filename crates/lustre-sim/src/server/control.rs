@@ -122,6 +122,12 @@ pub fn execute(
             state.feed(FsEvent::Evict { client, mdt });
             Ok(Value::Null)
         }
+        Command::Silence { uuid } => {
+            let mut state = shared.lock();
+            let client = client_of_uuid(&state, &uuid)?;
+            state.clients.entry(client).and_modify(|client| client.is_silent = true);
+            Ok(Value::Null)
+        }
         Command::Unmount { uuid } => {
             let mut state = shared.lock();
             let client = client_of_uuid(&state, &uuid)?;

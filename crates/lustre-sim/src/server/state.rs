@@ -38,6 +38,8 @@ pub struct Client {
     pub uuid: String,
     /// The client's mount point, if known.
     pub mount: Option<PathBuf>,
+    /// The client's host no longer responds to the MDTs.
+    pub is_silent: bool,
     /// The copytools registered through this client, as its kernel lists them (`kkuc_groups`).
     receivers: Vec<Receiver>,
     /// The marks of the open mount roots. Closing one of these roots removes all of the client's
@@ -168,6 +170,7 @@ impl State {
                 identity,
                 uuid: uuid.clone(),
                 mount,
+                is_silent: false,
                 receivers: Vec::new(),
                 roots: Vec::new(),
                 last: None,
@@ -265,6 +268,10 @@ impl State {
         let Some(receiving) = self.clients.get_mut(&client) else {
             return self.report_later(delivery, Outcome::Failed(Errno::PIPE));
         };
+        if receiving.is_silent {
+            // The MDT repeats its RPC until the client is evicted (ptlrpc/client.c, `ptlrpc_expire_one_request`).
+            return;
+        }
         let pipes: Vec<_> = receiving.pipes().cloned().collect();
         if pipes.is_empty() {
             // If only broken pipes remain, the list is lost but the MDT sees success. The first MDT that
@@ -425,7 +432,7 @@ impl State {
         for (id, client) in &mut self.clients {
             let before = client.roots.len();
             client.roots.retain(|mark| lease::is_marked(self.root_fd.as_fd(), *mark));
-            if client.roots.len() < before {
+            if client.roots.len() < before && !client.is_silent {
                 closed.push(*id);
             }
         }

@@ -436,3 +436,19 @@ fn the_same_events_give_the_same_effects() {
     };
     assert_eq!(run(), run());
 }
+
+#[test]
+fn released_versions_list_an_evicted_agent_until_they_try_to_use_it() {
+    let behaviour = lustre_sim::mdt::Behaviour::V2_17;
+    let mut world = World::new(FsConfig { mdts: 1, behaviour, ..FsConfig::default() }, 0);
+    let dead = ClientId(2);
+    world.event(FsEvent::Mount { client: dead, uuid: "dead".to_owned() });
+    world.call_as(dead, &Cred::root(), Call::Register { receiver: 1, archives: Vec::new() }).unwrap();
+    world.event(FsEvent::Unmount { client: dead });
+    assert_eq!(world.fs.mdts()[0].agents().len(), 1);
+    let fid = world.create();
+    world.request(Action::Archive, &[fid], b"").unwrap();
+    world.wait(1_000);
+    assert!(world.fs.mdts()[0].agents().is_empty());
+    assert!(world.fs.get_param("mdt.*.hsm.actions").unwrap().contains("status=WAITING"));
+}

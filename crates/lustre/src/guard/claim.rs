@@ -1,12 +1,16 @@
 //! A daemon's claim on a file system, encoded in a file name.
 //!
 //! The name holds the whole claim, so creating it is atomic, needs no OST, and `ls` shows which daemon is serving:
-//! `host=hsm1,pid=812,archives=all,lock=flock,machine=1a2b3c4d`. Daemons of different versions read each other's claims, so
-//! these keys must stay. Unknown keys are ignored, and unknown values are read in the way that makes a conflict more likely.
+//! `host=hsm1,pid=812,archives=all,lock=flock,machine=1a2b3c4d,client=UUID`. Daemons of different versions read each
+//! other's claims, so these keys must stay.
+//! Unknown keys are ignored, and unknown values are read in the way that makes a conflict more likely.
 
 use std::fmt;
 use std::ops::RangeInclusive;
 
+use crate::copytools::MAX_UUID_BYTES;
+
+const NAME_MAX: usize = 255;
 /// Keeps the file name below `NAME_MAX` (255) with a host name of 64 bytes.
 const MAX_ARCHIVES_BYTES: usize = 120;
 
@@ -21,11 +25,14 @@ pub struct Claim {
     pub(super) locked: bool,
     /// Identifies one boot and one PID namespace of the host: the scope in which `pid` is meaningful.
     pub(super) machine: String,
+    /// The UUID of the daemon's Lustre client mount. The claims of earlier versions do not have it.
+    client: Option<String>,
 }
 
 impl Claim {
     pub(super) fn new(host: &str, pid: i32, archive_ids: &[u32], machine: String) -> Self {
-        let mut claim = Self { host: sanitize(host), pid, archives: Vec::new(), locked: false, machine };
+        let mut claim =
+            Self { host: sanitize(host), pid, archives: Vec::new(), locked: false, machine, client: None };
         // Lustre treats archive id 0 as "any".
         if !archive_ids.contains(&0) {
             claim.archives = archive_ids.iter().map(|id| *id..=*id).collect();
@@ -48,14 +55,40 @@ impl Claim {
             archives: archives.unwrap_or_default(),
             locked: value("lock") == Some("flock"),
             machine: sanitize(value("machine").unwrap_or_default()),
+            client: value("client").filter(|uuid| is_uuid(uuid)).map(str::to_owned),
         })
+    }
+
+    /// Sets the UUID of the client mount, unless the file name would become too long.
+    pub(super) fn set_client(&mut self, uuid: Option<String>) {
+        self.client = uuid.filter(|uuid| is_uuid(uuid));
+        if self.file_name().len() > NAME_MAX {
+            self.client = None;
+        }
+    }
+
+    /// Returns the UUID under which the MDTs list this daemon in `hsm.agents`, if the claim has it.
+    pub fn client(&self) -> Option<&str> {
+        self.client.as_deref()
+    }
+
+    /// Returns whether both daemons use the same client mount. Without UUIDs, that is assumed within one boot of a host.
+    pub(super) fn shares_mount_with(&self, other: &Self) -> bool {
+        match (&self.client, &other.client) {
+            (Some(own), Some(other)) => own == other,
+            _ => self.host == other.host && self.machine == other.machine,
+        }
     }
 
     /// Returns the name of the claim file.
     pub fn file_name(&self) -> String {
         let lock = if self.locked { "flock" } else { "none" };
         let Self { host, pid, machine, .. } = self;
-        format!("host={host},pid={pid},archives={},lock={lock},machine={machine}", self.archives_text())
+        let client = self.client.as_ref().map(|uuid| format!(",client={uuid}")).unwrap_or_default();
+        format!(
+            "host={host},pid={pid},archives={},lock={lock},machine={machine}{client}",
+            self.archives_text()
+        )
     }
 
     /// Returns whether Lustre could send the same request to either daemon. Daemons with disjoint archive ids
@@ -94,6 +127,10 @@ fn parse_range(text: &str) -> Option<RangeInclusive<u32>> {
     Some(first.parse().ok()?..=last.parse().ok()?).filter(|range| !range.is_empty())
 }
 
+fn is_uuid(text: &str) -> bool {
+    (1..=MAX_UUID_BYTES).contains(&text.len()) && sanitize(text) == text
+}
+
 /// Replaces characters that would break the file name or a log line.
 fn sanitize(text: &str) -> String {
     text.chars().map(|c| if c.is_ascii_alphanumeric() || ".-".contains(c) { c } else { '_' }).collect()
@@ -119,6 +156,27 @@ mod tests {
             assert_eq!(Claim::parse(&name), Some(claim));
         }
         assert_eq!(claim(&[1, 5]).file_name(), "host=hsm1,pid=812,archives=1+5,lock=none,machine=1a2b3c4d");
+    }
+
+    #[test]
+    fn the_client_is_an_optional_last_key() {
+        const UUID: &str = "5d0c1c5a-9f0e-4a9f-8f0e-0c1c5a9f0e4a";
+        let old = claim(&[]);
+        let mut new = old.clone();
+        new.set_client(Some(UUID.into()));
+        assert_eq!(new.file_name(), format!("{},client={UUID}", old.file_name()));
+        assert_eq!(Claim::parse(&new.file_name()).unwrap().client(), Some(UUID));
+        assert_eq!(Claim::parse(&old.file_name()).unwrap().client(), None);
+        assert_eq!(Claim::parse("host=h,pid=1,client=a b").unwrap().client(), None);
+
+        let mut remounted = old.clone();
+        remounted.set_client(Some("other".into()));
+        assert!(new.shares_mount_with(&old) && !new.shares_mount_with(&remounted));
+
+        let ids: Vec<u32> = (4_000_000_000..4_000_000_010).collect();
+        let mut long = Claim::new(&"h".repeat(64), i32::MAX, &ids, "ffffffff".into());
+        long.set_client(Some(UUID.into()));
+        assert!(long.client().is_none() && long.file_name().len() <= NAME_MAX);
     }
 
     #[test]

@@ -51,11 +51,25 @@ pub(super) struct Claims {
     own: Claim,
     /// The open claim file, which carries the lock.
     file: Option<OwnedFd>,
+    /// Once this daemon serves, a deleted claim belongs to a daemon that was refused, not to a predecessor.
+    is_serving: bool,
 }
 
 impl Claims {
     pub(super) fn new(mount: CurrentMount, own: Claim) -> Self {
-        Self { mount, own, file: None }
+        Self { mount, own, file: None, is_serving: false }
+    }
+
+    /// Ends the period in which deleted claims count as predecessors.
+    pub(super) fn start_serving(&mut self) {
+        self.is_serving = true;
+    }
+
+    /// Reports the daemon of a deleted claim, so that its requests can be adopted.
+    fn note_predecessor(&self, claim: &Claim) {
+        if !self.is_serving && !claim.shares_mount_with(&self.own) {
+            self.mount.health().predecessors.push(claim.clone());
+        }
     }
 
     /// Creates and locks this daemon's claim file.
@@ -63,7 +77,13 @@ impl Claims {
         self.file = None;
         let mount = self.mount.get();
         let directory = open_directory(&mount)?;
+        let old_name = self.own.file_name();
         self.own.locked = mount.has_coherent_flock();
+        self.own.set_client(mount.uuid().ok());
+        if self.is_serving && old_name != self.own.file_name() {
+            // A remount has changed the name. The old claim would look like a rival.
+            unlink(&directory, &old_name)?;
+        }
         let file =
             rustix::fs::openat(&directory, self.own.file_name(), OPEN_CLAIM | OFlags::CREATE, Mode::RUSR)?;
         if self.own.locked {
@@ -82,6 +102,7 @@ impl Claims {
 
     /// Deletes a rival's claim file, which signals to that daemon that it must not serve.
     pub(super) fn remove(&self, rival: &Rival) -> io::Result<()> {
+        self.note_predecessor(&rival.claim);
         unlink(&open_directory(&self.mount.get())?, &rival.file_name)
     }
 
@@ -100,7 +121,10 @@ impl Claims {
             }
             let Some(claim) = Claim::parse(name).filter(|claim| claim.overlaps(&self.own)) else { continue };
             match self.liveness(&directory, name, &claim)? {
-                Liveness::Dead => unlink(&directory, name)?,
+                Liveness::Dead => {
+                    unlink(&directory, name)?;
+                    self.note_predecessor(&claim);
+                }
                 liveness => {
                     let holds_lock = liveness == Liveness::Locked;
                     snapshot.rivals.push(Rival { claim, holds_lock, file_name: name.to_owned() });

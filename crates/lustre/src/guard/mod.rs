@@ -197,6 +197,7 @@ impl ClaimHolder {
 
     /// Rejects new daemons until this daemon stops. Returns the claim of a daemon that has replaced this one.
     fn defend(&mut self) -> Option<Claim> {
+        self.claims.start_serving();
         while self.sleep(CHECK_INTERVAL) {
             // Retry once: the first call after a Lustre eviction fails, and that is when a replacement is
             // most likely.

@@ -305,3 +305,9 @@ fn the_manual_has_all_options() {
         assert!(manual.contains(option), "{option}");
     }
 }
+
+#[test]
+fn hsm_lists_are_not_served_without_a_certificate() {
+    let response = Observer::start(&[]).get("/api/v1/hsm/testfs0/actions");
+    assert!(response.starts_with("Forbidden.") && response.contains("--certificate"), "{response}");
+}

@@ -1,0 +1,174 @@
+//! Alerts about earlier daemons, their requests, and the source of the MDTs' listings.
+
+use coordinatool_hsm_core::ops::{Alert, Severity};
+
+use crate::reconcile::condition::{Condition, Unadopted};
+use crate::reconcile::predecessors::{Predecessor, Registration};
+
+const LIST: &str = "ssh MDS lctl get_param 'mdt.*.hsm.agents' 'mdt.*.hsm.active_requests'";
+/// Maximum number of observers whose errors one alert quotes.
+const MAX_QUOTED_ERRORS: usize = 3;
+
+pub(super) fn reconcile_alerts(condition: &Condition, fsname: &str) -> Vec<Alert> {
+    // Appends options to the command that reconciles.
+    let reconcile = |options: &str| {
+        Some(if condition.has_source && options.is_empty() {
+            "ctool hsm reconcile".to_owned()
+        } else {
+            format!("{LIST} | ctool hsm reconcile{options}")
+        })
+    };
+    let mut alerts = Vec::new();
+    let mut add = |kind: &str, about: &str, text, command| {
+        alerts.push(Alert {
+            severity: Severity::Warning,
+            kind: kind.to_owned(),
+            about: about.to_owned(),
+            text,
+            command,
+        });
+    };
+    let is_source_working =
+        condition.has_source && condition.failure.is_none() && !condition.lacks_request_list;
+    for predecessor in &condition.predecessors {
+        let host = &predecessor.host;
+        if !predecessor.is_reconciled && !is_source_working {
+            let fix = if condition.has_source {
+                "The configured source has not provided hsm.active_requests; fix it, or reconcile manually"
+            } else {
+                "Reconcile with every MDS, or set `observers` in coordinatool.conf and reload the daemon"
+            };
+            let text = format!(
+                "the previous daemon on {host} did not stop cleanly, and requests that the MDTs sent to it may be stuck. {fix}"
+            );
+            add("takeover_unreconciled", host, text, Some(format!("{LIST} | ctool hsm reconcile")));
+        }
+        if let Some(text) = registration_text(predecessor, condition.has_source, fsname) {
+            add("predecessor_registered", host, text, None);
+        }
+    }
+    if let Some(unadopted) = &condition.unadopted {
+        let (text, options) = unadopted_text(unadopted);
+        add("requests_not_adopted", "", text, options.and_then(reconcile));
+    }
+    for (index, last_observer) in &condition.unserved_mdts {
+        let mdt = format!("{fsname}-MDT{index:04x}");
+        let last = last_observer
+            .as_ref()
+            .map(|observer| format!(" (it was last on {observer})"))
+            .unwrap_or_default();
+        let errors = condition.observer_errors.iter().take(MAX_QUOTED_ERRORS);
+        let errors: String = errors.map(|error| format!("; {error}")).collect();
+        let text = format!(
+            "no reachable observer serves {mdt}{last}, so its lost requests are not recovered. Check that the MDT is \
+             mounted, and that its server runs coordinatool-observer and is listed in `observers`{errors}"
+        );
+        add("mdt_not_observed", &mdt, text, None);
+    }
+    if let Some(failure) = &condition.failure {
+        let text = format!("cannot reconcile with the MDTs, so lost requests are not recovered: {failure}");
+        add("reconcile_failed", "", text, reconcile(""));
+    }
+    alerts
+}
+
+fn registration_text(predecessor: &Predecessor, has_source: bool, fsname: &str) -> Option<String> {
+    let host = &predecessor.host;
+    let uuid = predecessor.uuid.as_deref()?;
+    let fix = format!(
+        "If {host} is up, kill that daemon and unmount {fsname} there. If it is down, run \
+         `lctl set_param mdt.{fsname}-*.evict_client={uuid}` on every MDS"
+    );
+    match predecessor.registration {
+        Registration::Present => {
+            let effect = if has_source {
+                "arrive late and with truncated data"
+            } else {
+                "are stuck until you reconcile"
+            };
+            Some(format!(
+                "the previous daemon on {host} is still registered as a copytool; requests that the MDTs send to it \
+                 {effect}, and an MDT can block on it. {fix}"
+            ))
+        }
+        Registration::Returned => Some(format!(
+            "the mount of the previous daemon on {host} has registered a copytool again, and its requests are not \
+             adopted. If that is the previous daemon, kill it and unmount {fsname} there. If it is another copytool, \
+             restart this daemon to clear the alert"
+        )),
+        Registration::Unknown | Registration::Ending | Registration::Gone => None,
+    }
+}
+
+/// Returns the text of the alert, and the options of the `ctool hsm reconcile` that fixes it, if one does.
+fn unadopted_text(unadopted: &Unadopted) -> (String, Option<&'static str>) {
+    const STUCK: &str = "requests of a copytool that is gone are stuck at the MDTs";
+    match unadopted {
+        Unadopted::AdoptionOff => {
+            (format!("{STUCK}, because adoption is off; set `reconcile_adopt own`"), Some(" --adopt own"))
+        }
+        Unadopted::OwnUuidUnknown => (
+            format!(
+                "{STUCK}, because the daemon cannot read /sys/fs/lustre/llite/*/uuid; if no other copytool is registered, \
+                 adopt all requests"
+            ),
+            Some(" --adopt all"),
+        ),
+        Unadopted::Undecided(count) => (
+            format!(
+                "{STUCK}, because an MDT could not be queried about {count} of them; check the MDTs and reconcile again"
+            ),
+            Some(""),
+        ),
+        Unadopted::OtherArchives(count) => (
+            format!(
+                "the previous daemon has requests for archives that this daemon does not serve ({count} in all); add their \
+                 `archive_id` and restart, or cancel them with `lfs hsm_cancel`"
+            ),
+            None,
+        ),
+        Unadopted::Departing(uuid) => (
+            format!(
+                "the copytool on client {uuid} has active requests but is not registered; they are adopted if a \
+                 reconciliation at least 5 s later confirms that"
+            ),
+            Some(""),
+        ),
+        Unadopted::UnknownClient { host, count } => (
+            format!(
+                "other Lustre clients have active requests ({count} in all) that may belong to the previous daemon on \
+                 {host}, whose client UUID is unknown; if no other copytool is running, adopt all requests"
+            ),
+            Some(" --adopt all"),
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::reconcile::predecessors::Predecessors;
+
+    #[test]
+    fn a_takeover_is_an_alert_only_if_no_listing_will_recover_it() {
+        let predecessors = Predecessors::default();
+        predecessors.add("a", "hsm1");
+        let condition = |has_source, failure: Option<&str>| Condition {
+            has_source,
+            failure: failure.map(str::to_owned),
+            predecessors: predecessors.list(),
+            ..Condition::default()
+        };
+        for (condition, expected) in [
+            (Condition::default(), &[][..]),
+            (condition(true, None), &[]),
+            (condition(false, None), &["takeover_unreconciled"]),
+            (Condition { lacks_request_list: true, ..condition(true, None) }, &["takeover_unreconciled"]),
+            (condition(true, Some("no route")), &["takeover_unreconciled", "reconcile_failed"]),
+        ] {
+            let kinds: Vec<String> =
+                reconcile_alerts(&condition, "lus").into_iter().map(|alert| alert.kind).collect();
+            assert_eq!(kinds, expected);
+        }
+    }
+}

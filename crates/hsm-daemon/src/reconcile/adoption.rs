@@ -1,0 +1,273 @@
+//! Decides which listed requests this daemon may adopt. This module does no I/O.
+//!
+//! The core adopts an unknown request if its record names this daemon's mount or no copytool
+//! ([`Adopt::Agent`]). [`Rule`] rewrites the copytool of each record accordingly. It allows a request that the MDT sent to:
+//!
+//! - this daemon's mount,
+//! - the mount of a [predecessor](super::predecessors), or
+//! - a copytool that has *departed*: it was missing from `hsm.agents` in an earlier listing, and is missing from this one.
+//!
+//! One listing does not prove a departure. Its parts are read at different times, and a live copytool is briefly
+//! unregistered while it renews its registration.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use coordinatool_hsm_protocol::action::Action;
+use coordinatool_hsm_protocol::reconcile::{Adopt, Listed, ListedStatus};
+use coordinatool_lustre::copytools::{Copytools, MAX_UUID_BYTES};
+
+use super::Whose;
+
+/// Minimum time between the two listings that prove a departure.
+pub(super) const DEPARTURE_DELAY: Duration = Duration::from_secs(5);
+/// The copytool of a record that must not be adopted. It is not a valid UUID.
+const WITHHELD: &str = "(withheld)";
+/// Maximum number of other copytools that are tracked per listing.
+const MAX_OTHER_COPYTOOLS: usize = 1024;
+
+/// The copytools that have active requests but are not registered, and when that was first seen.
+#[derive(Debug, Default)]
+pub(super) struct Departures(BTreeMap<Box<str>, Instant>);
+
+impl Departures {
+    /// Returns the copytools that count as departed in a listing that begins now.
+    pub(super) fn departed(&self, now: Instant) -> BTreeSet<Box<str>> {
+        let old =
+            self.0.iter().filter(|(_, since)| now.saturating_duration_since(**since) >= DEPARTURE_DELAY);
+        old.map(|(uuid, _)| uuid.clone()).collect()
+    }
+
+    /// Applies a listing that has ended now. Returns the unregistered copytools whose requests it did not yet adopt.
+    pub(super) fn update(&mut self, rule: &Rule, copytools: &Copytools, now: Instant) -> Vec<Box<str>> {
+        let absent = rule.seen.others.iter().filter(|uuid| copytools.is_absent(uuid));
+        self.0 = absent.map(|uuid| (uuid.clone(), self.0.get(uuid).copied().unwrap_or(now))).collect();
+        self.0.keys().filter(|uuid| !rule.departed.contains(*uuid)).cloned().collect()
+    }
+}
+
+/// The adoption rule for one listing.
+#[derive(Debug)]
+pub(super) struct Rule {
+    pub whose: Whose,
+    /// `None` if it cannot be read, or if the daemon runs without Lustre.
+    pub own_uuid: Option<Box<str>>,
+    /// The archives that this daemon serves. Empty means all.
+    pub archive_ids: Vec<u32>,
+    /// The UUIDs of the predecessors, each with whether it shared this daemon's store.
+    pub predecessors: BTreeMap<Box<str>, bool>,
+    pub departed: BTreeSet<Box<str>>,
+    /// Whether the movers have had `settle_ms` to claim the requests that they are running.
+    pub is_settled: bool,
+    /// The listing has `active_requests` of every listed MDT, so the started records in `actions` are duplicates.
+    pub has_active_requests: bool,
+    pub seen: Seen,
+}
+
+/// The records that a [`Rule`] has processed.
+#[derive(Debug, Default)]
+pub(super) struct Seen {
+    /// The number of requests of predecessors and departed copytools, for archives that this daemon serves.
+    pub orphans: u64,
+    /// The number of requests of predecessors, for other archives.
+    pub unserved: u64,
+    /// The copytools with requests for this daemon's archives, other than this mount and the predecessors.
+    others: BTreeSet<Box<str>>,
+    /// A record without a copytool was allowed, because no other copytool had been listed.
+    assumed_no_other_copytool: bool,
+}
+
+impl Rule {
+    /// Returns the rule for the core. `has_mount` is false if the daemon runs without Lustre.
+    pub(super) fn for_core(&self, has_mount: bool) -> Adopt {
+        match (self.whose, &self.own_uuid) {
+            (Whose::All, _) if has_mount && self.is_settled => Adopt::All,
+            (Whose::None, _) | (_, None) => Adopt::Nothing,
+            (Whose::Own | Whose::All, Some(uuid)) => Adopt::Agent(uuid.clone()),
+        }
+    }
+
+    /// Rewrites the next records. `copytools` are those that the listing has shown so far.
+    pub(super) fn apply(&mut self, records: &mut Vec<Listed>, copytools: &Copytools) {
+        let is_active =
+            |record: &Listed| matches!(record.status, ListedStatus::Started | ListedStatus::Cancelling);
+        if self.has_active_requests {
+            records.retain(|record| !(is_active(record) && record.agent.is_empty()));
+        }
+        let has_foreign = self.has_foreign_copytool(copytools);
+        for record in
+            records.iter_mut().filter(|record| is_active(record) && record.item.action != Action::Cancel)
+        {
+            let is_allowed = self.allows(record, has_foreign);
+            record.agent = if is_allowed { Box::default() } else { WITHHELD.into() };
+        }
+    }
+
+    fn allows(&mut self, record: &Listed, has_foreign: bool) -> bool {
+        let agent = &record.agent;
+        if agent.is_empty() {
+            let is_allowed = self.is_settled && !has_foreign;
+            self.seen.assumed_no_other_copytool |= is_allowed;
+            return is_allowed;
+        }
+        let predecessor = self.predecessors.get(agent).copied();
+        // Running a remove twice can destroy data, so it waits for the movers' claims even with a shared store.
+        let is_unclaimed =
+            self.is_settled || (predecessor == Some(true) && record.item.action != Action::Remove);
+        if self.own_uuid.as_ref() == Some(agent) {
+            return is_unclaimed;
+        }
+        if !self.serves(record.item.archive_id) {
+            self.seen.unserved += u64::from(predecessor.is_some());
+            return false;
+        }
+        if predecessor.is_none() {
+            if self.seen.others.len() < MAX_OTHER_COPYTOOLS
+                && agent.len() <= MAX_UUID_BYTES
+                && !self.seen.others.contains(agent)
+            {
+                self.seen.others.insert(agent.clone());
+            }
+            if !self.departed.contains(agent) || !self.seen.others.contains(agent) {
+                return false;
+            }
+        }
+        self.seen.orphans += 1;
+        is_unclaimed
+    }
+
+    fn serves(&self, archive_id: u32) -> bool {
+        self.archive_ids.is_empty() || self.archive_ids.contains(&archive_id)
+    }
+
+    fn has_foreign_copytool(&self, copytools: &Copytools) -> bool {
+        let is_foreign =
+            |uuid: &str| self.own_uuid.as_deref() != Some(uuid) && !self.predecessors.contains_key(uuid);
+        !self.seen.others.is_empty() || copytools.uuids().any(is_foreign)
+    }
+
+    /// Checks the assumptions of [`Self::apply`] against the complete listing. After an error, the listing must be aborted.
+    pub(super) fn verify(&self, copytools: &Copytools) -> Result<(), String> {
+        if self.whose != Whose::Own || self.own_uuid.is_none() {
+            return Ok(());
+        }
+        if let Some(uuid) =
+            self.departed.intersection(&self.seen.others).find(|uuid| !copytools.is_absent(uuid))
+        {
+            return Err(format!(
+                "the copytool on client {uuid} was unregistered in an earlier listing, but may be registered now; repeat \
+                 the reconciliation"
+            ));
+        }
+        if self.seen.assumed_no_other_copytool && self.has_foreign_copytool(copytools) {
+            return Err("another copytool is registered, and hsm.actions does not show which requests belong to it; list \
+                        hsm.agents before hsm.actions, or list only hsm.active_requests"
+                .to_owned());
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use coordinatool_hsm_protocol::action::ActionItem;
+    use lustreapi_sys::Fid;
+
+    use super::*;
+
+    /// Returns a listing of one MDT with these registered copytools.
+    pub fn copytools(uuids: &[&str]) -> Copytools {
+        let mut copytools = Copytools::default();
+        copytools.line("mdt.lus-MDT0000.hsm.agents=", "lus");
+        for uuid in uuids {
+            copytools.line(&format!("uuid={uuid} archive_id=ANY requests=[current:1 ok:0 errors:0]"), "lus");
+        }
+        copytools
+    }
+
+    fn rule() -> Rule {
+        Rule {
+            whose: Whose::Own,
+            own_uuid: Some("own".into()),
+            archive_ids: vec![1],
+            predecessors: [("peer".into(), true), ("claim".into(), false)].into(),
+            departed: ["departed".into()].into(),
+            is_settled: true,
+            has_active_requests: false,
+            seen: Seen::default(),
+        }
+    }
+
+    fn is_adopted(
+        rule: &mut Rule,
+        agent: &str,
+        action: Action,
+        archive_id: u32,
+        registered: &[&str],
+    ) -> bool {
+        let item = ActionItem::new(action, Fid::new(0x400, 1, 0), 7, archive_id);
+        let mut records =
+            vec![Listed { item, truncated: false, status: ListedStatus::Started, agent: agent.into() }];
+        rule.apply(&mut records, &copytools(registered));
+        records.iter().any(|record| record.agent.is_empty())
+    }
+
+    #[test]
+    fn only_requests_that_no_live_copytool_has_are_adopted() {
+        use Action::{Archive, Remove};
+        // Columns: copytool, action, archive, and whether it is adopted before and after `settle_ms`.
+        for (agent, action, archive_id, early, settled) in [
+            ("own", Archive, 1, false, true),
+            ("peer", Archive, 1, true, true),
+            ("peer", Remove, 1, false, true),
+            ("peer", Archive, 2, false, false),
+            ("claim", Archive, 1, false, true),
+            ("departed", Archive, 1, false, true),
+            ("departed", Archive, 2, false, false),
+            ("foreign", Archive, 1, false, false),
+            ("", Archive, 1, false, true),
+        ] {
+            for (is_settled, expected) in [(false, early), (true, settled)] {
+                let mut rule = Rule { is_settled, ..rule() };
+                let adopted = is_adopted(&mut rule, agent, action, archive_id, &["own", "peer"]);
+                assert_eq!(adopted, expected, "{agent} {action} {archive_id} settled={is_settled}");
+            }
+        }
+        assert_eq!(
+            Rule { whose: Whose::All, is_settled: false, ..rule() }.for_core(true),
+            Adopt::Agent("own".into())
+        );
+    }
+
+    #[test]
+    fn records_without_a_copytool_are_not_adopted_next_to_a_foreign_copytool() {
+        assert!(!is_adopted(&mut rule(), "", Action::Archive, 1, &["foreign"]));
+        assert!(!is_adopted(&mut Rule { has_active_requests: true, ..rule() }, "", Action::Archive, 1, &[]));
+        let mut listed_later = rule();
+        assert!(is_adopted(&mut listed_later, "", Action::Archive, 1, &[]));
+        assert!(listed_later.verify(&copytools(&["own"])).is_ok());
+        assert!(listed_later.verify(&copytools(&["own", "foreign"])).is_err());
+    }
+
+    #[test]
+    fn a_departure_needs_two_listings_that_lack_the_copytool() {
+        let start = Instant::now();
+        let mut departures = Departures::default();
+        // Columns: seconds, the registered copytools, whether the request is adopted, and whether the listing is valid.
+        for (seconds, registered, adopted, is_valid) in [
+            (0, &["x"][..], false, true),
+            (10, &[], false, true),
+            (14, &[], false, true),
+            (15, &[], true, true),
+            (16, &["x"], true, false),
+            (30, &[], false, true),
+        ] {
+            let now = start + Duration::from_secs(seconds);
+            let mut rule = Rule { departed: departures.departed(now), ..rule() };
+            assert_eq!(is_adopted(&mut rule, "x", Action::Restore, 1, &[]), adopted, "at {seconds} s");
+            assert_eq!(rule.verify(&copytools(registered)).is_ok(), is_valid, "at {seconds} s");
+            let unconfirmed = departures.update(&rule, &copytools(registered), now);
+            assert_eq!(!unconfirmed.is_empty(), registered.is_empty() && !adopted, "at {seconds} s");
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! The state of reconciliation from which the API derives its alerts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use super::predecessors::Predecessor;
+
+/// How long an MDT that was served may be missing before it is reported. One failed query is not worth an alert.
+const UNSERVED_GRACE: Duration = Duration::from_secs(15);
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Condition {
+    /// Whether `observers` or `reconcile_command` is set.
+    pub has_source: bool,
+    /// The error of the latest reconciliation from the configured source.
+    pub failure: Option<String>,
+    /// The latest listing had only settings, so it could not recover any request.
+    pub lacks_request_list: bool,
+    pub predecessors: Vec<Predecessor>,
+    pub unadopted: Option<Unadopted>,
+    /// The indexes of the MDTs that no observer serves, each with the observer that served it last.
+    pub unserved_mdts: Vec<(u32, Option<String>)>,
+    /// The errors of the latest queries to the observers.
+    pub observer_errors: Vec<String>,
+}
+
+/// Why the latest reconciliation did not adopt requests that have no live copytool.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Unadopted {
+    AdoptionOff,
+    OwnUuidUnknown,
+    /// The MDT could not be queried about this many requests.
+    Undecided(u64),
+    /// This many requests of a predecessor are for archives that this daemon does not serve.
+    OtherArchives(u64),
+    /// The copytool with this UUID is not registered, but a second listing must confirm that.
+    Departing(Box<str>),
+    /// `count` requests belong to other clients, and the UUID of the predecessor on `host` is unknown.
+    UnknownClient {
+        host: String,
+        count: u64,
+    },
+}
+
+/// Tracks which observer serves each MDT.
+#[derive(Debug, Default)]
+pub(super) struct Coverage {
+    /// For each MDT, the observer that served it last, and when.
+    last_served: BTreeMap<u32, (String, Instant)>,
+    /// When the observers were last queried.
+    surveyed_at: Option<Instant>,
+    pub errors: Vec<String>,
+}
+
+impl Coverage {
+    /// Applies a query of all observers. Returns whether an MDT has appeared, moved or returned.
+    pub(super) fn update(
+        &mut self,
+        served: BTreeMap<u32, String>,
+        errors: Vec<String>,
+        now: Instant,
+    ) -> bool {
+        let mut has_changed = false;
+        for (index, observer) in served {
+            let before = self.last_served.insert(index, (observer.clone(), now));
+            if let Some((before, _)) = before.as_ref().filter(|(before, _)| *before != observer) {
+                tracing::info!("MDT {index} has moved from {before} to {observer}");
+            }
+            has_changed |=
+                before.is_none_or(|(before, at)| before != observer || Some(at) != self.surveyed_at);
+        }
+        self.surveyed_at = Some(now);
+        self.errors = errors;
+        has_changed
+    }
+
+    /// Returns the MDTs to report. `mdts` are those of the file system, or empty if they are not known.
+    pub(super) fn unserved(&self, mdts: &BTreeSet<u32>) -> Vec<(u32, Option<String>)> {
+        let Some(surveyed_at) = self.surveyed_at else { return Vec::new() };
+        // Every file system has MDT 0.
+        let expected: BTreeSet<u32> = if mdts.is_empty() {
+            self.last_served.keys().copied().chain([0]).collect()
+        } else {
+            mdts.clone()
+        };
+        let unserved = |index: u32| match self.last_served.get(&index) {
+            Some((_, at)) if surveyed_at.saturating_duration_since(*at) < UNSERVED_GRACE => None,
+            last => Some((index, last.map(|(observer, _)| observer.clone()))),
+        };
+        expected.into_iter().filter_map(unserved).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn moves_are_noticed_and_lasting_gaps_are_reported() {
+        let start = Instant::now();
+        let mut coverage = Coverage::default();
+        assert_eq!(coverage.unserved(&[0, 1].into()), []);
+        // Columns: seconds, the observers of MDT 0 and 1, whether that is a change, and the MDTs to report.
+        for (seconds, observers, has_changed, unserved) in [
+            (0, ["a", ""], true, &[1][..]),
+            (10, ["a", "b"], true, &[]),
+            (20, ["a", "b"], false, &[]),
+            (30, ["", "b"], false, &[]),
+            (40, ["", "b"], false, &[0]),
+            (50, ["a", "b"], true, &[]),
+            (60, ["b", "b"], true, &[]),
+        ] {
+            let served = (0..)
+                .zip(observers.map(str::to_owned))
+                .filter(|(_, observer)| !observer.is_empty())
+                .collect();
+            let now = start + Duration::from_secs(seconds);
+            assert_eq!(coverage.update(served, Vec::new(), now), has_changed, "at {seconds} s");
+            let reported: Vec<u32> =
+                coverage.unserved(&[0, 1].into()).iter().map(|(index, _)| *index).collect();
+            assert_eq!(reported, unserved, "at {seconds} s");
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! The earlier daemons of this file system that did not stop cleanly.
+//!
+//! An MDT keeps their active requests under the UUID of their client mount, and sends new requests to that mount for as
+//! long as it is registered. `docs/hsm/reconciliation.md` has the details and cites Lustre's source.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use coordinatool_lustre::copytools::Copytools;
+use coordinatool_lustre::guard::Claim;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+/// When the list is full, the oldest predecessor is dropped.
+const MAX_PREDECESSORS: usize = 64;
+/// How long a predecessor is assumed to be registered if no listing shows whether it is. An MDT evicts a silent client
+/// after about 150 s (`PING_EVICT_TIMEOUT`).
+const ASSUMED_REGISTRATION: Duration = Duration::from_secs(300);
+/// How long a predecessor is remembered after its registration has gone, or if its UUID is unknown.
+const RETENTION: Duration = Duration::from_secs(3600);
+
+/// The predecessors whose requests this daemon adopts. Clones share one list, and any thread may use them.
+#[derive(Debug, Clone, Default)]
+pub struct Predecessors(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    list: Mutex<Vec<Predecessor>>,
+    added: Notify,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Predecessor {
+    /// `None` if its claim file has no UUID.
+    pub uuid: Option<Box<str>>,
+    pub host: String,
+    pub registration: Registration,
+    /// Whether a reconciliation has been able to adopt its requests.
+    pub is_reconciled: bool,
+    /// It stored every request in this daemon's store before dispatching it, so no mover has one that is unknown here.
+    shares_store: bool,
+    /// When it was added, or when its registration was found to be gone.
+    since: Instant,
+}
+
+/// The state of a predecessor's copytool registration, according to the latest listing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Registration {
+    Unknown,
+    Present,
+    /// One listing of all MDTs lacked it. A request may have arrived while that listing was read.
+    Ending,
+    /// Two listings in a row lacked it. From now on, a copytool on that mount is foreign.
+    Gone,
+    /// The mount has registered again. That can be the hung daemon after an eviction, or another copytool.
+    Returned,
+}
+
+/// How closely the listings must follow the predecessors.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Watch {
+    None,
+    /// No listing has shown whether a predecessor is still registered.
+    Slow,
+    /// New requests may be going to a predecessor.
+    Fast,
+}
+
+/// The result of a reconciliation, as far as it concerns the predecessors.
+#[derive(Debug)]
+pub(super) struct Evidence<'a> {
+    pub copytools: &'a Copytools,
+    pub own_uuid: Option<&'a str>,
+    /// The listing has the copytools of every MDT.
+    pub covers_all_mdts: bool,
+    /// The listing has the requests, and none of them was held back or left undecided.
+    pub is_conclusive: bool,
+    /// When the listing began. It proves nothing about a predecessor that was added later.
+    pub began: Instant,
+}
+
+impl Predecessors {
+    /// Reports an earlier leader that used the same store as this daemon and may not have deregistered. Its archive and
+    /// restore requests are adopted at once, and its remove requests after `settle_ms`.
+    ///
+    /// `client_uuid` is that daemon's [`super::Intake::client_uuid`]. It may be this daemon's own.
+    pub fn add(&self, client_uuid: &str, host: &str) {
+        self.insert(Some(client_uuid).filter(|uuid| !uuid.is_empty()), host, true);
+    }
+
+    /// Like [`Self::add`], if the store may have lost that daemon's latest writes. A mover may then be running a request
+    /// that is unknown here, so all requests are adopted only after `settle_ms`.
+    pub fn add_with_lost_writes(&self, client_uuid: &str, host: &str) {
+        self.insert(Some(client_uuid).filter(|uuid| !uuid.is_empty()), host, false);
+    }
+
+    /// Reports a daemon that left a claim file. Its store is unknown, unless it has also been reported with [`Self::add`].
+    pub(super) fn add_claim(&self, claim: &Claim) {
+        let is_known = self.0.list.lock().iter().any(|known| known.is(claim.client(), claim.host()));
+        if !is_known {
+            self.insert(claim.client(), claim.host(), false);
+        }
+    }
+
+    fn insert(&self, uuid: Option<&str>, host: &str, shares_store: bool) {
+        let mut list = self.0.list.lock();
+        list.retain(|known| !known.is(uuid, host));
+        if list.len() >= MAX_PREDECESSORS {
+            list.remove(0);
+        }
+        list.push(Predecessor {
+            uuid: uuid.map(Into::into),
+            host: host.to_owned(),
+            registration: Registration::Unknown,
+            is_reconciled: false,
+            shares_store,
+            since: Instant::now(),
+        });
+        self.0.added.notify_one();
+    }
+
+    /// Completes when a predecessor has been added since the previous call.
+    pub(super) async fn added(&self) {
+        self.0.added.notified().await;
+    }
+
+    pub(crate) fn list(&self) -> Vec<Predecessor> {
+        self.0.list.lock().clone()
+    }
+
+    /// Returns the UUIDs whose requests may be adopted, each with whether that daemon shared this daemon's store.
+    pub(super) fn adoptable(&self) -> BTreeMap<Box<str>, bool> {
+        let list = self.0.list.lock();
+        let current = list.iter().filter(|known| !known.is_retired());
+        current.filter_map(|known| Some((known.uuid.clone()?, known.shares_store))).collect()
+    }
+
+    pub(super) fn watch(&self, now: Instant) -> Watch {
+        let watch = |known: &Predecessor| match known.registration {
+            _ if known.uuid.is_none() => Watch::None,
+            Registration::Present | Registration::Ending => Watch::Fast,
+            Registration::Unknown if now.saturating_duration_since(known.since) < ASSUMED_REGISTRATION => {
+                Watch::Fast
+            }
+            Registration::Unknown => Watch::Slow,
+            Registration::Gone | Registration::Returned => Watch::None,
+        };
+        self.0.list.lock().iter().map(watch).max().unwrap_or(Watch::None)
+    }
+
+    /// Returns how many requests each predecessor has got, or `None` unless all of them are still registered.
+    pub(super) fn sent_counts(&self, copytools: &Copytools) -> Option<Vec<u64>> {
+        self.adoptable().keys().map(|uuid| copytools.sent_to(uuid)).collect()
+    }
+
+    pub(super) fn update(&self, evidence: &Evidence<'_>, now: Instant) {
+        self.0.list.lock().retain_mut(|known| known.since > evidence.began || known.update(evidence, now));
+    }
+
+    /// Follows the registrations of retired predecessors between reconciliations.
+    pub(super) fn update_retired(&self, copytools: &Copytools, now: Instant) {
+        self.0.list.lock().retain_mut(|known| !known.is_retired() || known.update_retired(copytools, now));
+    }
+}
+
+impl Predecessor {
+    fn is(&self, uuid: Option<&str>, host: &str) -> bool {
+        self.uuid.as_deref() == uuid && (uuid.is_some() || self.host == host)
+    }
+
+    fn is_retired(&self) -> bool {
+        matches!(self.registration, Registration::Gone | Registration::Returned)
+    }
+
+    fn has_expired(&self, now: Instant) -> bool {
+        now.saturating_duration_since(self.since) >= RETENTION
+    }
+
+    /// Applies a reconciliation. Returns whether the predecessor must still be remembered.
+    fn update(&mut self, evidence: &Evidence<'_>, now: Instant) -> bool {
+        self.is_reconciled |= evidence.is_conclusive;
+        if self.is_retired() {
+            return self.update_retired(evidence.copytools, now);
+        }
+        let Some(uuid) = self.uuid.as_deref() else { return !(self.is_reconciled && self.has_expired(now)) };
+        if evidence.own_uuid == Some(uuid) {
+            // This daemon has replaced that registration.
+            return !self.is_reconciled;
+        }
+        if evidence.copytools.sent_to(uuid).is_some() {
+            self.registration = Registration::Present;
+        } else if evidence.copytools.is_absent(uuid) {
+            self.registration = match self.registration {
+                _ if !evidence.covers_all_mdts || !evidence.is_conclusive => Registration::Unknown,
+                Registration::Ending => {
+                    self.since = now;
+                    Registration::Gone
+                }
+                _ => Registration::Ending,
+            };
+        }
+        true
+    }
+
+    fn update_retired(&mut self, copytools: &Copytools, now: Instant) -> bool {
+        let Some(uuid) = self.uuid.as_deref() else { return false };
+        if copytools.sent_to(uuid).is_some() {
+            self.registration = Registration::Returned;
+        } else if copytools.is_absent(uuid) {
+            self.registration = Registration::Gone;
+        }
+        self.registration == Registration::Returned || !self.has_expired(now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use Registration::{Ending, Gone, Present, Returned, Unknown};
+
+    use super::*;
+    use crate::reconcile::adoption::tests::copytools;
+
+    fn update(predecessors: &Predecessors, registered: &[&str], covers_all_mdts: bool, is_conclusive: bool) {
+        let now = Instant::now();
+        let copytools = &copytools(registered);
+        predecessors.update(
+            &Evidence { copytools, own_uuid: Some("own"), covers_all_mdts, is_conclusive, began: now },
+            now,
+        );
+    }
+
+    #[test]
+    fn a_mount_stops_being_a_predecessor_once_its_registration_has_gone() {
+        let predecessors = Predecessors::default();
+        predecessors.add("a", "hsm1");
+        // Columns: registered copytools, all MDTs listed, conclusive, and the expected state.
+        for (registered, all_mdts, conclusive, registration, watch) in [
+            (&["a"][..], true, true, Present, Watch::Fast),
+            (&[], false, true, Unknown, Watch::Fast),
+            (&[], true, false, Unknown, Watch::Fast),
+            (&[], true, true, Ending, Watch::Fast),
+            (&["a"], true, true, Present, Watch::Fast),
+            (&[], true, true, Ending, Watch::Fast),
+            (&[], true, true, Gone, Watch::None),
+            (&["a"], true, true, Returned, Watch::None),
+        ] {
+            update(&predecessors, registered, all_mdts, conclusive);
+            assert_eq!(
+                (predecessors.list()[0].registration, predecessors.watch(Instant::now())),
+                (registration, watch)
+            );
+            assert_eq!(predecessors.adoptable().is_empty(), watch == Watch::None);
+        }
+        predecessors.add("a", "hsm1");
+        assert_eq!((predecessors.list().len(), predecessors.adoptable().len()), (1, 1));
+        assert_eq!(predecessors.watch(Instant::now() + ASSUMED_REGISTRATION), Watch::Slow);
+    }
+
+    #[test]
+    fn a_claim_does_not_downgrade_a_reported_leader() {
+        let predecessors = Predecessors::default();
+        predecessors.add("a", "hsm1");
+        for name in ["host=hsm1,pid=1,client=a", "host=hsm2,pid=1,client=b", "host=hsm3,pid=1"] {
+            predecessors.add_claim(&Claim::parse(name).unwrap());
+        }
+        assert_eq!(predecessors.adoptable(), [("a".into(), true), ("b".into(), false)].into());
+        assert_eq!(predecessors.list().len(), 3);
+    }
+
+    #[test]
+    fn an_earlier_leader_on_this_mount_needs_one_reconciliation() {
+        let predecessors = Predecessors::default();
+        predecessors.add("own", "hsm1");
+        update(&predecessors, &["own"], true, false);
+        assert_eq!(predecessors.list()[0].registration, Unknown);
+        update(&predecessors, &["own"], true, true);
+        assert_eq!(predecessors.list(), []);
+    }
+}

@@ -1,0 +1,151 @@
+//! One reconciliation: converts the bytes of a listing into steps under the adoption rule, and records the result.
+
+use std::time::Instant;
+
+use coordinatool_hsm_protocol::reconcile::{Listing, Reconcile, Reconciled};
+use coordinatool_lustre::feed::Feed;
+use coordinatool_lustre::tunables::Tunables;
+
+use super::adoption::{Rule, Seen};
+use super::condition::Unadopted;
+use super::predecessors::Evidence;
+use super::{Intake, Whose};
+
+/// Describes a listing before it is read.
+#[derive(Debug, Clone)]
+pub(crate) struct Plan {
+    /// The origin of the listing, for the report.
+    pub source: String,
+    pub all_mdts: bool,
+    /// Overrides `reconcile_adopt`.
+    pub whose: Option<Whose>,
+    /// See [`Rule::is_settled`].
+    pub is_settled: bool,
+    /// See [`Rule::has_active_requests`].
+    pub has_active_requests: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Session {
+    intake: Intake,
+    feed: Feed,
+    rule: Rule,
+    began: Instant,
+    /// The unregistered copytools whose requests the next listing can adopt.
+    departing: Vec<Box<str>>,
+}
+
+impl Session {
+    /// Does the same I/O as [`Intake::begin`].
+    pub(crate) fn begin(intake: &Intake, plan: Plan) -> (Listing, Self) {
+        let began = Instant::now();
+        let whose = plan.whose.unwrap_or_else(|| intake.settings.borrow().adopt);
+        let own_uuid = intake.client_uuid().map(Into::into);
+        let state = intake.state.lock();
+        let rule = Rule {
+            whose,
+            own_uuid,
+            archive_ids: state.archive_ids.clone(),
+            predecessors: intake.predecessors.adoptable(),
+            departed: state.departures.departed(began),
+            is_settled: plan.is_settled,
+            has_active_requests: plan.has_active_requests,
+            seen: Seen::default(),
+        };
+        let adopt = rule.for_core(intake.mount.is_some());
+        let session = Self {
+            intake: intake.clone(),
+            feed: Feed::new(&intake.fsname),
+            rule,
+            began,
+            departing: Vec::new(),
+        };
+        (Listing { source: plan.source, all_mdts: plan.all_mdts, adopt }, session)
+    }
+
+    /// Parses the next bytes, and returns the steps that are now complete.
+    pub(crate) fn push(&mut self, bytes: &[u8]) -> Vec<Reconcile> {
+        let mut steps = self.feed.push(bytes);
+        self.apply_rule(&mut steps);
+        steps
+    }
+
+    /// Ends the input. Returns the last steps and the MDTs' settings.
+    pub(crate) fn end(&mut self) -> (Vec<Reconcile>, Tunables) {
+        let (mut steps, summary) = self.feed.end();
+        self.apply_rule(&mut steps);
+        let contents = self.feed.contents();
+        if let Some(last) = steps.last_mut().filter(|last| **last == Reconcile::End) {
+            if let Err(reason) = self.rule.verify(&contents.copytools) {
+                *last = Reconcile::Abort(reason);
+            }
+            if contents.has_request_list {
+                let departures = &mut self.intake.state.lock().departures;
+                self.departing = departures.update(&self.rule, &contents.copytools, Instant::now());
+            }
+        }
+        (steps, summary.tunables)
+    }
+
+    /// Returns whether the listing has the lists of this MDT.
+    pub(super) fn has_mdt(&self, index: u32) -> bool {
+        self.feed.contents().copytools.mdts().contains(&index)
+    }
+
+    fn apply_rule(&mut self, steps: &mut [Reconcile]) {
+        for step in steps {
+            if let Reconcile::Part(records) = step {
+                self.rule.apply(records, &self.feed.contents().copytools);
+            }
+        }
+    }
+
+    /// Records the core's report. Returns whether another listing is needed soon.
+    pub(crate) fn conclude(self, report: &Reconciled) -> bool {
+        let contents = self.feed.contents();
+        let can_adopt =
+            self.rule.whose != Whose::None && (self.rule.own_uuid.is_some() || self.rule.whose == Whose::All);
+        let is_unfinished = report.undecided > 0 || (can_adopt && report.left > 0);
+        let is_conclusive = contents.has_request_list && self.rule.is_settled && !is_unfinished;
+        let evidence = Evidence {
+            copytools: &contents.copytools,
+            own_uuid: self.rule.own_uuid.as_deref(),
+            covers_all_mdts: self.intake.covers_all_mdts(contents.copytools.mdts()),
+            is_conclusive,
+            began: self.began,
+        };
+        self.intake.predecessors.update(&evidence, Instant::now());
+        self.intake.state.lock().lacks_request_list = !contents.has_request_list;
+        if contents.has_request_list && self.rule.is_settled {
+            let unadopted = self.unadopted(report, can_adopt);
+            self.intake.state.lock().unadopted = unadopted;
+        }
+        is_unfinished || (can_adopt && !self.departing.is_empty())
+    }
+
+    /// Returns why requests without a live copytool were not adopted, if there are any.
+    fn unadopted(&self, report: &Reconciled, can_adopt: bool) -> Option<Unadopted> {
+        let Seen { orphans, unserved, .. } = self.rule.seen;
+        if !can_adopt && report.left > 0 && (orphans > 0 || !self.departing.is_empty()) {
+            return Some(if self.rule.whose == Whose::None {
+                Unadopted::AdoptionOff
+            } else {
+                Unadopted::OwnUuidUnknown
+            });
+        }
+        if orphans > 0 && report.undecided > 0 {
+            return Some(Unadopted::Undecided(report.undecided));
+        }
+        if report.elsewhere == 0 {
+            return None;
+        }
+        if unserved > 0 {
+            return Some(Unadopted::OtherArchives(unserved));
+        }
+        if let Some(uuid) = self.departing.first() {
+            return Some(Unadopted::Departing(uuid.clone()));
+        }
+        let anonymous = self.intake.predecessors.list().into_iter().find(|known| known.uuid.is_none())?;
+        Some(Unadopted::UnknownClient { host: anonymous.host, count: report.elsewhere })
+    }
+}

@@ -1,0 +1,140 @@
+//! Parses the MDT parameter `hsm/agents`, which lists the registered copytools by the UUID of their client mount.
+//!
+//! Each line is `uuid=UUID archive_id=ANY requests=[current:1 ok:2 errors:0]` (Lustre mdt_hsm_cdt_agent.c
+//! `mdt_hsm_agent_debugfs_show`). The daemon adopts the requests of a copytool that is not listed, so a line that is not
+//! understood must never make a copytool look absent.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::lctl_prefix::Line;
+use super::tunables::{index_of, is_mdt_of};
+
+/// Maximum number of copytools per listing, to bound memory use.
+const MAX_COPYTOOLS: usize = 16_384;
+/// `UUID_MAX` in lustre_user.h, without the NUL.
+pub const MAX_UUID_BYTES: usize = 39;
+
+/// The registered copytools that a listing shows.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Copytools {
+    mdts: BTreeSet<u32>,
+    /// The number of requests that the MDTs have sent to each copytool since it registered.
+    sent: BTreeMap<Box<str>, u64>,
+    /// A copytool may be missing from `sent`.
+    is_incomplete: bool,
+    /// The latest heading belongs to another file system.
+    is_elsewhere: bool,
+}
+
+impl Copytools {
+    /// Parses a line of a listing that is not a request.
+    pub fn line(&mut self, line: &str, fsname: &str) {
+        let Line { parameter, text, .. } = Line::split(line);
+        if let Some(parameter) = parameter {
+            self.is_elsewhere = !is_mdt_of(parameter.mdt, fsname);
+            if !self.is_elsewhere && matches!(parameter.name, "hsm.agents" | "hsm/agents") {
+                self.mdts.extend(index_of(parameter.mdt));
+            }
+        }
+        let Some((prefix, entry)) = text.split_once("uuid=") else { return };
+        // A prefix such as `mds1: ` means that several hosts' lines are mixed, so the latest heading may not apply.
+        if self.is_elsewhere && prefix.is_empty() {
+            return;
+        }
+        match parse_entry(entry) {
+            Some((uuid, sent)) => self.add(uuid, sent),
+            None => self.is_incomplete = true,
+        }
+    }
+
+    /// Records that a line of the listing was invalid. It may have named a copytool.
+    pub(super) fn note_invalid_line(&mut self) {
+        self.is_incomplete = true;
+    }
+
+    fn add(&mut self, uuid: &str, sent: u64) {
+        if self.sent.len() >= MAX_COPYTOOLS && !self.sent.contains_key(uuid) {
+            self.is_incomplete = true;
+            return;
+        }
+        let total = self.sent.entry(uuid.into()).or_insert(0);
+        *total = total.wrapping_add(sent);
+    }
+
+    /// Adds the copytools of a listing from other MDTs.
+    pub fn merge(&mut self, other: &Self) {
+        self.mdts.extend(&other.mdts);
+        self.is_incomplete |= other.is_incomplete;
+        other.sent.iter().for_each(|(uuid, sent)| self.add(uuid, *sent));
+    }
+
+    /// Returns the indexes of the MDTs whose `hsm/agents` is in the listing.
+    pub fn mdts(&self) -> &BTreeSet<u32> {
+        &self.mdts
+    }
+
+    /// Returns the UUIDs of the registered copytools.
+    pub fn uuids(&self) -> impl Iterator<Item = &str> {
+        self.sent.keys().map(|uuid| &**uuid)
+    }
+
+    /// Returns how many requests the MDTs have sent to a copytool, or `None` if it is not listed.
+    pub fn sent_to(&self, uuid: &str) -> Option<u64> {
+        self.sent.get(uuid).copied()
+    }
+
+    /// Returns whether the listing proves that this client has no copytool on any of [`Self::mdts`].
+    pub fn is_absent(&self, uuid: &str) -> bool {
+        !self.mdts.is_empty() && !self.is_incomplete && !self.sent.contains_key(uuid)
+    }
+}
+
+/// Parses the text after `uuid=`. Returns the UUID and the sum of the request counts.
+fn parse_entry(entry: &str) -> Option<(&str, u64)> {
+    let (uuid, rest) = entry.split_once(" archive_id=")?;
+    let (counts, _) = rest.split_once("requests=[")?.1.split_once(']')?;
+    let mut sent: i64 = 0;
+    for count in counts.split_whitespace() {
+        // `current` is negative if requests of an earlier registration have completed.
+        sent = sent.wrapping_add(count.split_once(':')?.1.parse().ok()?);
+    }
+    (1..=MAX_UUID_BYTES).contains(&uuid.len()).then_some((uuid, sent.unsigned_abs()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const A: &str = "uuid=a archive_id=1,2 requests=[current:-1 ok:4 errors:2]";
+
+    fn read(text: &str) -> Copytools {
+        let mut copytools = Copytools::default();
+        text.lines().for_each(|line| copytools.line(line, "lus"));
+        copytools
+    }
+
+    #[test]
+    fn requests_are_summed_over_the_mdts() {
+        let mut both = read(&format!("mdt.lus-MDT0000.hsm.agents={A}"));
+        both.merge(&read(&format!("mdt.lus-MDT001a.hsm.agents=\n{A}")));
+        assert_eq!((both.sent_to("a"), both.mdts()), (Some(10), &[0, 26].into()));
+    }
+
+    #[test]
+    fn a_copytool_is_absent_only_from_a_list_that_was_understood() {
+        let ours = "mdt.lus-MDT0000.hsm.agents=";
+        let other = "mdt.old-MDT0000.hsm.agents=";
+        for (text, is_absent) in [
+            (ours.to_owned(), true),
+            (format!("{ours}\n{other}\n{A}"), true),
+            (format!("{ours}\n{A}"), false),
+            (format!("/sys/kernel/debug/lustre/mdt/lus-MDT0000/hsm/agents:{A}"), false),
+            (format!("mds1: {ours}\nmds2: {other}\nmds1: {A}"), false),
+            (format!("{ours}\nuuid=b archive_id=ANY requests=[cur"), false),
+            (other.to_owned(), false),
+            ("mdt.lus-MDT0000.hsm.max_requests=3".to_owned(), false),
+        ] {
+            assert_eq!(read(&text).is_absent("a"), is_absent, "{text}");
+        }
+    }
+}
