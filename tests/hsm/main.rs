@@ -1,6 +1,7 @@
 //! The whole HSM system as real processes: the embedded Lustre, the daemon, movers and the command line.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod adoption;
 mod alerts;
 mod api;
 mod captured;
@@ -21,7 +22,6 @@ mod registration;
 mod restore_ahead;
 mod rows;
 mod rows_redis;
-mod takeover;
 mod tape;
 mod tls;
 mod users;

@@ -12,7 +12,7 @@ use coordinatool_tls::pki::{Authority, Role};
 use harness::{FSNAME, FileSet, MoverSettings, Process, Request, Settings, Testbed};
 use serde_json::Value;
 
-use crate::takeover::{alerts, start_archives, start_predecessor, start_successor};
+use crate::adoption::{alerts, start_archives, start_predecessor, start_successor};
 
 const FILES: [&str; 6] = [
     "hsm_control",
