@@ -5,18 +5,16 @@ use coordinatool_hsm_core::ops::{Alert, Severity};
 use crate::reconcile::condition::{Condition, Unadopted};
 use crate::reconcile::predecessors::{Predecessor, Registration};
 
+const RECONCILE: &str = "ctool hsm reconcile";
 const LIST: &str = "ssh MDS lctl get_param 'mdt.*.hsm.agents' 'mdt.*.hsm.active_requests'";
 /// Maximum number of observers whose errors one alert quotes.
 const MAX_QUOTED_ERRORS: usize = 3;
 
 pub(super) fn reconcile_alerts(condition: &Condition, fsname: &str) -> Vec<Alert> {
-    // Appends options to the command that reconciles.
+    // Returns the command that reconciles with these options.
     let reconcile = |options: &str| {
-        Some(if condition.has_source && options.is_empty() {
-            "ctool hsm reconcile".to_owned()
-        } else {
-            format!("{LIST} | ctool hsm reconcile{options}")
-        })
+        let command = [RECONCILE, options].concat();
+        Some(if condition.has_source && options.is_empty() { command } else { format!("{LIST} | {command}") })
     };
     let mut alerts = Vec::new();
     let mut add = |kind: &str, about: &str, text, command| {
@@ -41,7 +39,7 @@ pub(super) fn reconcile_alerts(condition: &Condition, fsname: &str) -> Vec<Alert
             let text = format!(
                 "the previous daemon on {host} did not stop cleanly, and requests that the MDTs sent to it may be stuck. {fix}"
             );
-            add("takeover_unreconciled", host, text, Some(format!("{LIST} | ctool hsm reconcile")));
+            add("takeover_unreconciled", host, text, Some(format!("{LIST} | {RECONCILE}")));
         }
         if let Some(text) = registration_text(predecessor, condition.has_source, fsname) {
             add("predecessor_registered", host, text, None);
