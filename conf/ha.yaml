@@ -38,6 +38,8 @@ cluster:
   # For several managers, which share their state in etcd:
   #etcd: [https://mgmt1:2379, https://mgmt2:2379, https://mgmt3:2379]
   #etcd_certificate: /etc/coordinatool/etcd/manager.crt
+  #etcd_user: coordinatool
+  #etcd_password_file: /etc/coordinatool/etcd/password
   #etcd_lease: 5s
 
 hosts:

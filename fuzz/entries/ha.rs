@@ -4,7 +4,8 @@ use std::path::Path;
 
 use coordinatool_cli_ha::draft::{Draft, Host, render};
 use coordinatool_cli_ha::import::{openmosix, translate_pacemaker};
-use coordinatool_ha_core::election::gateway;
+use coordinatool_ha_core::election::readiness::Published;
+use coordinatool_ha_core::election::{authentication, gateway};
 use coordinatool_ha_model::config::{check_host, check_mode, difference, halo_state, load};
 use coordinatool_ha_model::file_system::draft::append;
 use coordinatool_ha_model::ocf::environment;
@@ -107,6 +108,10 @@ pub fn records(data: &[u8]) {
 pub fn etcd(data: &[u8]) {
     if let Ok(answer) = gateway::decode("", data) {
         assert!(answer.values.values().map(Vec::len).sum::<usize>() <= data.len());
+        assert!(Published::decode(&answer).standbys.len() <= answer.values.len());
+    }
+    if let Ok(token) = authentication::decode(data) {
+        assert!(token.len() <= data.len() && !token.contains(['\r', '\n']));
     }
     gateway::quota_used(&String::from_utf8_lossy(data));
 }

@@ -115,6 +115,22 @@ fn ha_state_shared_through_etcd() {
 }
 
 #[test]
+fn state_with_an_absent_host_and_ordered_decisions() {
+    let found = log::recover(&fs::read(sample("ha-state-absent-hosts")).unwrap()).unwrap();
+    let state = found.state;
+    assert_eq!((found.damage, state.absent_hosts.len()), (None, 1));
+    let absent = &state.absent_hosts["h1"];
+    assert_eq!(
+        (absent.shutdown.as_ref().unwrap().len(), absent.replaced_managers[0].takeover_epoch.0),
+        (1, 2)
+    );
+    let mut other = coordinatool_ha_model::state::State::default();
+    other.adopt_later_decisions(&state);
+    assert!(other.groups["ost1"].stopped && other.hosts["h1"].deactivated);
+    assert_eq!(log::recover(&log::file(&state).unwrap()).unwrap().state, state);
+}
+
+#[test]
 fn state_with_jobs() {
     let found = log::recover(&fs::read(sample("ha-state-jobs")).unwrap()).unwrap();
     let state = found.state;

@@ -16,8 +16,8 @@ struct Run {
 /// Few enough seeds for the unoptimized build.
 const SHORT_RUNS: [Run; 3] = [
     Run { simulator: "hsm", seeds: 30, fingerprint: "0xbf91963c22c8160e" },
-    Run { simulator: "ha", seeds: 30, fingerprint: "0x75a863910b06672" },
-    Run { simulator: "jobs", seeds: 30, fingerprint: "0x9cfadea9530f6ad0" },
+    Run { simulator: "ha", seeds: 30, fingerprint: "0xf51b16ed60451db7" },
+    Run { simulator: "jobs", seeds: 30, fingerprint: "0xfce889ffae5c6341" },
 ];
 
 const FULL_RUNS: [Run; 3] = [

@@ -45,10 +45,11 @@ fn cluster(status: &Status, options: &StatusOptions, out: &mut String) {
         let _ = writeln!(out, "Cluster {}: {mode} (epoch {})", status.cluster, status.epoch);
     }
     if !options.abnormal && !status.managers.is_empty() {
-        let shown = status
-            .managers
-            .iter()
-            .map(|one| format!("{} ({})", one_line(&one.host), if one.leads { "leader" } else { "standby" }));
+        let shown = status.managers.iter().map(|one| {
+            let standby =
+                if one.is_unready_standby(&status.alerts) { "standby, not ready" } else { "standby" };
+            format!("{} ({})", one_line(&one.host), if one.leads { "leader" } else { standby })
+        });
         let _ = writeln!(out, "Managers: {}", shown.collect::<Vec<_>>().join(", "));
     }
     if let Some(until) = status.maintenance_until {

@@ -9,7 +9,9 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use coordinatool_ha_core::election::etcd;
+use coordinatool_ha_core::election::readiness::Readiness;
 use coordinatool_ha_core::engine::LostState;
+use coordinatool_ha_model::ids::ManagerRun;
 use coordinatool_ha_model::state::{Record, State, log};
 use coordinatool_system::files::{lock_directory, read_up_to};
 use coordinatool_system::records_file::RecordsFile;
@@ -49,6 +51,8 @@ pub enum Report {
     Answered(Result<etcd::Answer, etcd::Error>),
     /// The current warnings about etcd members.
     Warnings(Vec<String>),
+    /// The results of the standbys' checks.
+    Standbys(std::collections::BTreeMap<ManagerRun, Readiness>),
     /// This manager has lost the leadership, for this reason.
     Deposed(String),
 }

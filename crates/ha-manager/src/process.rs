@@ -25,6 +25,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::LocalSet;
 
 use super::etcd::leader::EtcdStore;
+use super::etcd::self_check::SelfCheck;
 use super::etcd::{Client, CopyFile};
 use super::handle::{Manager, Order};
 use super::journal::{Journal, Report};
@@ -117,8 +118,12 @@ impl Process<'_> {
             None => config,
             Some(_) if self.switch.is_detached() => self.active_config(&state, None)?,
             Some(etcd) => {
-                let summary =
-                    StandbySummary { cluster: config.settings.cluster, etcd, copy: LocalCopy::of(&state) };
+                let summary = StandbySummary {
+                    cluster: config.settings.cluster,
+                    etcd,
+                    etcd_user: config.settings.etcd_user,
+                    copy: LocalCopy::of(&state),
+                };
                 return Ok(End::Restart(Some(summary)));
             }
         };
@@ -137,9 +142,9 @@ impl Process<'_> {
     /// Runs as a standby until elected, and then as the leader until the leadership in etcd is lost.
     async fn with_etcd(
         &self,
-        StandbySummary { cluster, etcd, copy }: StandbySummary,
+        StandbySummary { cluster, etcd, etcd_user, copy }: StandbySummary,
     ) -> Result<End, Failure> {
-        let mut client = Client::new(&cluster, &etcd)?;
+        let mut client = Client::new(&cluster, &etcd)?.with_user(etcd_user)?;
         let mut file = CopyFile::open(&self.options.state_dir).map_err(failed)?;
         let endpoint = endpoint(self.options)?;
         let listeners = Listeners::bind(self.options)?;
@@ -154,7 +159,22 @@ impl Process<'_> {
                         listeners.sockets()?.serve_standby(leadership, endpoint.clone(), self.switch.clone());
                         tokio::task::spawn_local(ignore_hangup(signal(SignalKind::hangup())?));
                         supervisor::ready("standing by");
-                        etcd::standby::wait(&mut standby, self.clock, &mut client, &mut file, seen).await
+                        let check = SelfCheck {
+                            client: client.with_new_connection(),
+                            cluster: cluster.clone(),
+                            run: self.run,
+                            endpoint: endpoint.clone(),
+                            pause: lease,
+                        };
+                        etcd::standby::wait(
+                            &mut standby,
+                            self.clock,
+                            &mut client,
+                            &mut file,
+                            seen,
+                            check.start(),
+                        )
+                        .await
                     })
                     .await
                     .map_err(failed)?;

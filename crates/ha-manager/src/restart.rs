@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_ha_core::election::LocalCopy;
-use coordinatool_ha_model::config::Etcd;
+use coordinatool_ha_model::config::{Etcd, EtcdUser};
 use coordinatool_system::logging;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -29,6 +29,7 @@ const RESTART_DELAY: Duration = Duration::from_millis(200);
 pub(super) struct StandbySummary {
     pub cluster: String,
     pub etcd: Etcd,
+    pub etcd_user: Option<EtcdUser>,
     pub copy: LocalCopy,
 }
 

@@ -172,6 +172,9 @@ impl Shell {
                 etcd.leader.disconnected(*link);
             }
         }
+        if let (Event::Received { .. }, Store::Etcd(etcd)) = (&event, &mut self.store) {
+            etcd.standbys.monitor.postpone_handover(self.clock.now().mono);
+        }
         if let Event::Fenced { call, .. } = &event {
             self.calls.remove(call);
         }
@@ -213,12 +216,15 @@ impl Shell {
             (Report::Durable(commit), _) => self.gate.stored(now, commit),
             (Report::Failing(why), _) => self.gate.failed(now, why),
             (Report::Deposed(why), _) => return Some(why),
-            (Report::Answered(Ok(_)), Store::Etcd(etcd))
-                if etcd.leader.has_standby() && self.engine.is_cut_off(now) =>
-            {
-                return Some("it cannot reach any host".to_owned());
+            (Report::Standbys(results), Store::Etcd(etcd)) => {
+                etcd.standbys.reported(now, results, &self.engine)
             }
             (Report::Answered(answer), Store::Etcd(etcd)) => {
+                if self.gate.holds_connections() {
+                    etcd.standbys.monitor.postpone_handover(now.mono);
+                } else if answer.is_ok() && etcd.should_hand_over(now, &self.engine) {
+                    return Some("it cannot reach any host, so a standby takes over".to_owned());
+                }
                 etcd.answered(now.mono, answer).into_iter().for_each(|effect| self.execute(effect))
             }
             (Report::Warnings(warnings), Store::Etcd(etcd)) => etcd.warned(now, warnings),
@@ -227,7 +233,10 @@ impl Shell {
                     let _ = journal.send(Job::Compact(whole));
                 }
             }
-            (Report::Answered(_) | Report::Warnings(_) | Report::NeedsCompaction, _) => {}
+            (
+                Report::Answered(_) | Report::Warnings(_) | Report::Standbys(_) | Report::NeedsCompaction,
+                _,
+            ) => {}
         }
         while let Some(step) = self.gate.release(self.clock.now()) {
             step.into_iter().for_each(|released| self.release(released));
@@ -379,6 +388,7 @@ impl Shell {
         let mut stalled = self.gate.alert(self.clock.now());
         if let Store::Etcd(etcd) = &self.store {
             etcd.add_to(&mut status);
+            status.alerts.extend(etcd.standby_alerts(self.clock.now().mono, &self.engine));
             stalled =
                 stalled.map(|alert| Alert { command: Some("ctool ha etcd detach".to_owned()), ..alert });
         }

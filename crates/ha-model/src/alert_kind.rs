@@ -54,6 +54,8 @@ alert_kinds! {
     EtcdWarning = "etcd_warning", Warning;
     /// No standby manager is running.
     NoStandby = "no_standby", Warning;
+    /// A standby manager lacks a fence agent or a secret, or cannot reach a host that the leader reaches.
+    StandbyNotReady = "standby_not_ready", Warning;
     /// Part of the stored state could not be read.
     StateDamaged = "state_damaged", Warning;
     /// The state cannot be written, so the manager does not act.

@@ -47,6 +47,16 @@ pub struct ManagerStatus {
     pub leads: bool,
 }
 
+impl ManagerStatus {
+    /// Returns true if this is a standby, and `alerts` reports that it is not ready to lead.
+    pub fn is_unready_standby(&self, alerts: &[Alert]) -> bool {
+        !self.leads
+            && alerts
+                .iter()
+                .any(|alert| alert.kind == AlertKind::StandbyNotReady && alert.object == self.host)
+    }
+}
+
 /// The status of a host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostStatus {

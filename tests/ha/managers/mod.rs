@@ -2,6 +2,7 @@
 
 mod etcd_faults;
 mod paused;
+mod standbys;
 mod takeovers;
 
 use harness::ha::{Cluster, Etcd, GroupShape, Shape};

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
-use coordinatool_ha_model::ids::LinkId;
+use coordinatool_ha_model::ids::{LinkId, ManagerRun};
 use coordinatool_ha_model::protocol::ToAgent;
 use coordinatool_ha_model::state::{Position, Record, State, log};
 use coordinatool_ha_model::status::ManagerStatus;
@@ -160,7 +160,24 @@ impl Leader {
 
     /// Returns true if another manager is registered and could take over.
     pub fn has_standby(&self) -> bool {
-        self.members.iter().any(|member| member.run != self.last.run)
+        self.standbys().next().is_some()
+    }
+
+    /// Returns the other managers that hold a lease.
+    pub fn standbys(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| member.run != self.last.run)
+    }
+
+    pub fn lease_length(&self) -> Duration {
+        self.lease.length()
+    }
+
+    pub(super) fn run(&self) -> ManagerRun {
+        self.last.run
+    }
+
+    pub(super) fn reign(&self) -> &[u8] {
+        &self.reign
     }
 
     /// Lists all managers that hold a lease, with this one first.

@@ -14,7 +14,7 @@ pub fn resign(run: ManagerRun) -> Request {
 }
 
 /// Derives the lease id, which must be a positive `int64`.
-fn id(run: ManagerRun) -> u64 {
+pub(super) fn id(run: ManagerRun) -> u64 {
     (run.0 >> 1).max(1)
 }
 

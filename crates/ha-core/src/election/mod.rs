@@ -6,19 +6,23 @@
 //! manager, only registered epochs and proofs decide whether a resource may start, so a lease that expires
 //! early or late costs time but never safety. `docs/ha/multiple-managers.md` lists the keys.
 
+pub mod authentication;
 pub mod etcd;
 pub mod gateway;
 mod keys;
 mod leader;
 mod lease;
+pub mod readiness;
 mod restore;
 mod standby;
+mod standby_monitor;
 
 pub use keys::Member;
 pub use leader::Leader;
 pub use lease::resign;
 pub use restore::restore;
 pub use standby::{LocalCopy, Standby};
+pub use standby_monitor::StandbyMonitor;
 
 use super::engine::Effect;
 

@@ -1,7 +1,7 @@
 //! Builds the initial state of a new leader. This is the state from etcd, unless the local copy has records
 //! that etcd lacks.
 
-use coordinatool_ha_model::state::{Record, State, log};
+use coordinatool_ha_model::state::{Position, Record, State, log};
 
 use super::LocalCopy;
 
@@ -30,7 +30,8 @@ pub fn restore(stored: &[u8], copy: State, host: &str) -> Result<State, String> 
     let is_import = copy.detached || (local == LocalCopy::Unshared && state.seen.is_empty());
     let ours = copy.lineage.highest();
     let theirs = state.lineage.highest();
-    let mut state = if is_import || ours > theirs { join(copy, state) } else { join(state, copy) };
+    let is_newer = ours > theirs || only_observed_since(&state, &copy);
+    let mut state = if is_import || is_newer { join(copy, state) } else { join(state, copy) };
     if !is_import {
         let why = format!(
             "the manager on {host} has records that etcd lacks (batch {ours} on that host, batch \
@@ -41,8 +42,25 @@ pub fn restore(stored: &[u8], copy: State, host: &str) -> Result<State, String> 
     Ok(state)
 }
 
-/// Merges two states. Decisions come from the newer state, and candidate hosts from both.
+/// Returns true if `copy` has later batches of a leader that `stored` knows, and the leaders of `stored` have
+/// only observed since then. Their higher batch numbers then do not make `stored` the newer state.
+fn only_observed_since(stored: &State, copy: &State) -> bool {
+    let continues =
+        copy.lineage.last().is_some_and(|last| stored.lineage.contains(Position { batch: 0, ..last }));
+    continues
+        && stored.went_back.is_some()
+        && copy.went_back.is_none()
+        && stored.last_fence <= copy.last_fence
+}
+
+/// Merges two states. Candidate hosts come from both, each decision of an operator from the state that has it
+/// later, and everything else from the newer state.
 fn join(mut newer: State, older: State) -> State {
+    // Epochs order decisions only within one cluster's history.
+    if newer.lineage.shares_a_leader_with(&older.lineage) {
+        newer.adopt_later_decisions(&older);
+    }
+    newer.last_command = newer.last_command.max(older.last_command);
     for (identity, hosts) in older.candidates {
         let known = newer.candidates.entry(identity).or_default();
         for (host, candidate) in hosts {
@@ -54,4 +72,54 @@ fn join(mut newer: State, older: State) -> State {
     newer.lineage.join(&older.lineage);
     newer.epoch = newer.epoch.max(older.epoch);
     newer
+}
+
+#[cfg(test)]
+mod tests {
+    use coordinatool_ha_model::ids::{Epoch, ManagerId, ManagerRun};
+
+    use super::*;
+
+    /// Returns the state after the leader of `epoch` has stored `records` in the batch with this number.
+    fn after(state: &State, epoch: u64, batch: u64, records: &[Record]) -> State {
+        let mut state = state.clone();
+        state.apply(&Record::Reign { manager: ManagerId(1), epoch: Epoch(epoch) });
+        records.iter().for_each(|record| state.apply(record));
+        state.apply(&Record::Batch { position: Position { batch, run: ManagerRun(epoch) }, detached: false });
+        state
+    }
+
+    fn stop(resource: &str) -> Record {
+        Record::ResourceStopped { resource: resource.into(), stopped: true }
+    }
+
+    fn restored(stored: &State, copy: State) -> State {
+        restore(&log::file(stored).unwrap(), copy, "mgmt1").unwrap()
+    }
+
+    #[test]
+    fn a_leader_that_only_observed_does_not_hide_a_newer_copy() {
+        let common = after(&State::default(), 1, 10, &[]);
+        let mut copy = after(&common, 1, 11, &[stop("ost0")]);
+        copy.retired.insert("scratch-OST0007".to_owned());
+        let went_back = Record::WentBack { why: "restored".to_owned(), missing: None };
+        let state = restored(&after(&common, 2, 30, &[went_back, stop("ost1")]), copy);
+        assert_eq!(state.stopped, ["ost0".into(), "ost1".into()].into());
+        assert!(state.retired.contains("scratch-OST0007") && state.went_back.is_some(), "{state:?}");
+    }
+
+    #[test]
+    fn a_stop_survives_a_leader_that_has_acted_without_it() {
+        let common = after(&State::default(), 1, 10, &[]);
+        let state = restored(&after(&common, 2, 30, &[]), after(&common, 1, 11, &[stop("ost0")]));
+        assert!(state.stopped.contains("ost0"));
+    }
+
+    #[test]
+    fn attaching_keeps_a_stop_that_the_detached_copy_lacked() {
+        let common = after(&State::default(), 1, 10, &[]);
+        let copy = State { detached: true, ..after(&common, 2, 11, &[stop("ost1")]) };
+        let state = restored(&after(&common, 1, 12, &[stop("ost0")]), copy);
+        assert_eq!((state.stopped.len(), state.went_back), (2, None));
+    }
 }

@@ -77,8 +77,9 @@ pub struct Standby {
     /// This process wrote the local copy, so the copy cannot end in a partial batch.
     copied: bool,
     view: View,
-    /// When the current leader was first seen.
+    /// When the current leader, or the absence of one, was first seen.
     led_since: Mono,
+    is_outranked: bool,
     step: Step,
     due: Mono,
     /// The latest request was a lease grant or renewal.
@@ -97,6 +98,7 @@ impl Standby {
             copied: false,
             view: View::default(),
             led_since: Mono(0),
+            is_outranked: false,
             step: Step::Poll,
             due: Mono(0),
             renews: false,
@@ -113,6 +115,12 @@ impl Standby {
     /// Returns the problem that currently prevents this standby from taking over, if any.
     pub fn trouble(&self) -> Option<&str> {
         self.trouble.as_deref()
+    }
+
+    /// Sets whether another standby would be a better leader. If so, this one claims a vacant leadership only
+    /// after half a lease.
+    pub fn set_outranked(&mut self, is_outranked: bool) {
+        self.is_outranked = is_outranked;
     }
 
     /// Returns the time by which [`Self::request`] must be called again.
@@ -227,7 +235,9 @@ impl Standby {
         }
         // A leader that is also restoring its own copy gets one lease duration to store it.
         let yields = |reign: &Reign| !reign.restores || now.since(self.led_since) > self.lease.length();
-        if !self.lease.holds(now) {
+        let defers =
+            reign.is_none() && self.is_outranked && now.since(self.led_since) < self.lease.length() / 2;
+        if !self.lease.holds(now) || defers {
             Step::Poll
         } else if reign.as_ref().is_none_or(|reign| is_ahead && yields(reign)) {
             Step::Claim

@@ -65,6 +65,7 @@ impl Engine {
     pub(super) fn host_left(&mut self, now: Now, id: &HostId) {
         let Some(since) = self.hosts.complete_departure(id) else { return };
         self.resources.host_left(id, since);
+        self.store_shutdown(id);
         let comment = "the host has shut down after its managed resources were stopped".to_owned();
         self.record_event(now, "left", id.as_str(), None, Some(comment));
         self.lose_link(now, id, "the host was shut down");
@@ -73,7 +74,8 @@ impl Engine {
 
     /// Clears the shutdown state of a host that responds again.
     pub(super) fn host_returns(&mut self, id: &HostId) {
-        if self.hosts.end_departure(id) {
+        let was_stored = self.delete_stored_shutdown(id);
+        if self.hosts.end_departure(id) || was_stored {
             self.resources.host_returned(id);
             self.groups.touch_host(id);
         }
@@ -85,6 +87,7 @@ impl Engine {
         if self.hosts.departed_kernel_answered(id, now.mono) {
             self.host_returns(id);
         }
+        self.end_stored_shutdown(now, id);
     }
 
     /// Returns true while a group waits for its previous host to return from a shutdown (`shutdown_wait`).

@@ -42,6 +42,7 @@ impl Engine {
     /// confirmed earlier.
     pub(super) fn superseded_by(&mut self, now: Now, host: &HostId, epoch: Epoch) {
         if self.leadership.supersede(epoch) {
+            self.absent_hosts_taken_over();
             let text = format!(
                 "the agent on {host} is registered with another manager at epoch {epoch}; this manager \
                  has epoch {}",
@@ -58,6 +59,9 @@ impl Engine {
         let unsealed = self.hosts.iter().filter(|(_, host)| !host.is_up());
         let unsealed: BTreeSet<HostId> = unsealed.map(|(id, _)| id.clone()).collect();
         self.leadership.begin_takeover(unsealed.clone());
+        if let Some(replaced) = self.leadership.detached_from() {
+            self.store_replaced_manager(replaced);
+        }
         self.timers.set(Timer::Takeover, now.mono + 2 * self.config.settings.detection_time);
         for host in &unsealed {
             self.lose_link(now, host, "reconnecting for the takeover");

@@ -114,7 +114,8 @@ impl Engine {
                 self.notice_reboot(now, id);
             }
             ConnectError::TimedOut | ConnectError::Unreachable(_) => {
-                self.hosts.departed_kernel_fell_silent(id)
+                self.hosts.departed_kernel_fell_silent(id);
+                self.resume_stored_shutdown(id);
             }
             ConnectError::Local(_) => {}
         }
@@ -232,6 +233,11 @@ impl Engine {
         {
             return;
         }
+        if let Some(replaced) = welcome.obeys.filter(|_| other && self.leadership.is_taking_over(id)) {
+            self.store_replaced_manager(replaced);
+        }
+        let takeover = self.leadership.is_taking_over(id) || self.missed_takeover(id, &welcome);
+        self.doubt_shutdowns_after_reboot(id, &welcome);
         self.handle_reported_boot(now, id, &welcome);
         self.host_returns(id);
         let lease = self.view().lease(id);
@@ -242,7 +248,7 @@ impl Engine {
         if self.state.watchdogs.get(id) != self.view().watchdog(id).as_ref() {
             self.record_watchdog(id, None);
         }
-        let seal = Seal { epoch: self.state.epoch, takeover: self.leadership.is_taking_over(id) };
+        let seal = Seal { epoch: self.state.epoch, takeover };
         self.effect(Effect::Send { link, message: ToAgent::Seal(seal) });
     }
 
@@ -266,6 +272,7 @@ impl Engine {
         if !self.state.seen.contains(id) {
             self.state.record(Record::HostSeen { host: id.clone() });
         }
+        self.delete_replaced_managers(id);
         self.host_joined(now, id);
         self.cancel_fence_retry(now, id);
         self.forget_knowledge(now, id);

@@ -58,6 +58,7 @@ impl Engine {
         engine.groups.configure(&engine.config, now);
         engine.identify_candidates();
         engine.apply_configuration(now);
+        engine.load_absent_hosts();
         engine.begin_succession(now);
         engine.recover_intents(now);
         engine.end_interrupted_commands();
@@ -144,6 +145,12 @@ impl Engine {
     /// Returns the active configuration.
     pub fn config(&self) -> &Config {
         &self.config
+    }
+
+    /// Returns how long a host has been connected, or `None` if it is not.
+    pub fn connected_for(&self, host: &HostId, now: Mono) -> Option<std::time::Duration> {
+        let since = self.hosts.get(host).filter(|host| host.is_up())?.connected_since?;
+        Some(now.since(since))
     }
 
     fn timer_fired(&mut self, now: Now, timer: Timer) {

@@ -15,6 +15,7 @@
 //! To audit safety, read `view/proofs.rs` and `view/fence_policy.rs`, then the transitions that feed them:
 //! `parts/resources/observations.rs` and `parts/hosts/power.rs`.
 
+mod absent_hosts;
 mod candidates;
 mod check;
 mod clock;

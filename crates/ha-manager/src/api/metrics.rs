@@ -56,6 +56,13 @@ fn render(snapshot: &Snapshot) -> String {
         "Number of standby managers that can take over.",
         standbys as f64,
     );
+    let unready = status.managers.iter().filter(|manager| manager.is_unready_standby(&status.alerts)).count();
+    page.single(
+        "lustre_ha_standbys_not_ready",
+        Kind::Gauge,
+        "Number of standby managers that lack a fence agent or a secret, or cannot reach a connected host.",
+        unready as f64,
+    );
     hosts(&mut page, status);
     groups(&mut page, status);
     page.family(

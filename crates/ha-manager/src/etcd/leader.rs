@@ -5,11 +5,12 @@ use std::time::Duration;
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_core::election::etcd::{Answer, Error, Request};
 use coordinatool_ha_core::election::{Leader, Output};
-use coordinatool_ha_core::engine::Effect;
+use coordinatool_ha_core::engine::{Effect, Engine};
 use coordinatool_ha_model::state::State;
 use coordinatool_ha_model::status::{Alert, AlertKind, Status};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
+use super::standbys::Standbys;
 use super::{Client, CopyFile};
 use crate::journal::Report;
 
@@ -22,6 +23,7 @@ enum Job {
 /// The store of the leader when etcd is used.
 pub struct EtcdStore {
     pub leader: Leader,
+    pub standbys: Standbys,
     jobs: UnboundedSender<Job>,
     /// The current warnings, and the wall-clock time in nanoseconds at which the first one appeared.
     warnings: (Vec<String>, i64),
@@ -44,8 +46,9 @@ impl EtcdStore {
                 tokio::time::sleep(interval).await;
             }
         });
+        let standbys = Standbys::start(&leader, client.with_new_connection(), reports.clone());
         tokio::task::spawn_local(work(received, client, copy, reports));
-        Self { leader, jobs, warnings: Default::default() }
+        Self { leader, standbys, jobs, warnings: Default::default() }
     }
 
     /// Sends the next request to etcd if one is due. Returns the time at which to call this again.
@@ -74,6 +77,19 @@ impl EtcdStore {
         let was_healthy = self.warnings.0.is_empty() && !self.is_alone();
         self.warnings =
             (warnings, if was_healthy || self.warnings.1 == 0 { now.wall.0 } else { self.warnings.1 });
+    }
+
+    /// Returns true if this manager reaches no agent, and a standby would do better.
+    pub fn should_hand_over(&mut self, now: Now, engine: &Engine) -> bool {
+        let detection_time = engine.config().settings.detection_time;
+        let standbys = self.leader.standbys();
+        self.standbys.monitor.should_hand_over(now.mono, standbys, detection_time, || engine.is_cut_off(now))
+    }
+
+    /// Returns an alert for each standby that is not ready to lead.
+    pub fn standby_alerts(&self, now: Mono, engine: &Engine) -> Vec<Alert> {
+        let alert = |standby| self.standbys.monitor.alert(standby, |host| engine.connected_for(host, now));
+        self.leader.standbys().filter_map(alert).collect()
     }
 
     fn is_alone(&self) -> bool {

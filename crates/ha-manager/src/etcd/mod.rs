@@ -3,7 +3,10 @@
 
 mod client;
 pub(super) mod leader;
+mod login;
+pub(super) mod self_check;
 pub(super) mod standby;
+mod standbys;
 
 use std::fs::File;
 use std::io;

@@ -18,11 +18,13 @@ pub async fn wait(
     client: &mut Client,
     copy: &mut CopyFile,
     seen: watch::Sender<Leadership>,
+    is_outranked: watch::Receiver<bool>,
 ) -> io::Result<Vec<u8>> {
     loop {
         clock.sleep_until(standby.next_deadline()).await;
         let Some(request) = standby.request(clock.now().mono) else { continue };
         let answer = client.ask(&request).await;
+        standby.set_outranked(*is_outranked.borrow());
         match standby.answered(clock.now().mono, answer) {
             Some(Output::Elected(stored)) => return Ok(stored),
             Some(output) => copy.write(output).await?,

@@ -95,6 +95,7 @@ fn settings(old: &Settings, new: &Settings) -> Vec<String> {
         web,
         barred,
         etcd,
+        etcd_user,
     } = old;
     let mut all = Vec::new();
     let manages =
@@ -147,6 +148,9 @@ fn settings(old: &Settings, new: &Settings) -> Vec<String> {
     change(&mut all, "barred", list(barred), list(&new.barred));
     if *etcd != new.etcd {
         all.push("etcd settings changed".to_owned());
+    }
+    if *etcd_user != new.etcd_user {
+        all.push("etcd user changed; each manager reads it from its own file when it starts".to_owned());
     }
     all
 }

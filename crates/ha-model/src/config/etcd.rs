@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::check::Locations;
 use super::fencing::is_secret;
-use super::model::{Config, Etcd};
+use super::model::{Config, Etcd, EtcdUser};
 use super::read::{Field, Location, Reader, format_duration};
 use super::yaml::{Key, Node, Value};
 
@@ -21,6 +21,9 @@ pub(super) fn read(reader: &mut Reader, cluster: &Field<'_>) -> Option<Etcd> {
     let urls = reader.names(&etcd);
     if urls.is_empty() {
         reader.error(&etcd.at, "at least one etcd member is required");
+    } else if certificate.is_none() && cluster.has("etcd_user") {
+        let message = "etcd is used without certificates, so its password crosses the network in plain text";
+        reader.warn(&etcd.at, message, "set `etcd_certificate`".to_owned());
     } else if certificate.is_none() {
         let message = "etcd is used without certificates, so anyone who can reach it can run commands as root on \
              the servers";
@@ -31,6 +34,24 @@ pub(super) fn read(reader: &mut Reader, cluster: &Field<'_>) -> Option<Etcd> {
         .filter_map(|(at, url)| member(url, certificate.is_some()).map_err(|why| reader.error(at, why)).ok());
     let lease = lease.map_or(DEFAULT_LEASE, |lease| Duration::from_secs(lease.as_secs()));
     Some(Etcd { members: members.collect(), certificate: certificate.map(str::to_owned), lease })
+}
+
+/// Parses `etcd_user` and `etcd_password_file`.
+pub(super) fn read_user(reader: &mut Reader, cluster: &Field<'_>) -> Option<EtcdUser> {
+    let user = cluster.get("etcd_user");
+    let file = cluster.get("etcd_password_file");
+    let (at, message) = match (reader.text(&user), reader.text(&file)) {
+        (None, None) => return None,
+        (Some(name), Some(path)) if path.starts_with('/') => {
+            return Some(EtcdUser { name: name.to_owned(), password_file: path.to_owned() });
+        }
+        // The value is not quoted, because it may be the password itself.
+        (Some(_), Some(_)) => (&file.at, "expected the absolute path of a file that contains the password"),
+        (Some(_), None) => (&user.at, "`etcd_user` requires `etcd_password_file`"),
+        (None, Some(_)) => (&file.at, "`etcd_password_file` requires `etcd_user`"),
+    };
+    reader.error(at, message);
+    None
 }
 
 /// Parses the URL of an etcd member into host and port. The error does not quote the URL, which may contain a
@@ -139,6 +160,31 @@ mod tests {
             ("m1:2379,m2:2379", false, None),
         ] {
             assert_eq!(member(url, tls).ok(), expected.map(|(host, port)| (host.to_owned(), port)), "{url}");
+        }
+    }
+
+    #[test]
+    fn an_etcd_user_needs_a_password_file() {
+        let user = |keys: &str| {
+            let text = format!(
+                "cluster: {{etcd: [m1], {keys}}}
+hosts: [{{hostname: a}}]
+resources: [{{name: r, kind: exec, parameters: {{command: x}}}}]
+resource_groups: [{{root: r, home_host: a}}]"
+            );
+            load(&text, "file")
+                .map(|loaded| loaded.config.settings.etcd_user)
+                .map_err(|all| all[0].to_string())
+        };
+        let expected = EtcdUser { name: "ha".to_owned(), password_file: "/etc/p".to_owned() };
+        assert_eq!(user("etcd_user: ha, etcd_password_file: /etc/p"), Ok(Some(expected)));
+        for (keys, error) in [
+            ("etcd_user: ha", "requires `etcd_password_file`"),
+            ("etcd_password_file: /etc/p", "requires `etcd_user`"),
+            ("etcd_user: ha, etcd_password_file: hunter2", "absolute path"),
+        ] {
+            let message = user(keys).unwrap_err();
+            assert!(message.contains(error) && !message.contains("hunter2"), "{message}");
         }
     }
 

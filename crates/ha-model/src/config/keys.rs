@@ -140,6 +140,8 @@ pub const CLUSTER: Section = Section {
             "etcd_certificate",
             "Path of the managers' NAME.crt for etcd. NAME.key and ca.crt must be in the same directory.",
         ),
+        ("etcd_user", "The managers' user name, if etcd has authentication enabled."),
+        ("etcd_password_file", "Path of the file with the password of `etcd_user`. Only root may read it."),
         ("etcd_lease", "Time after which a standby takes over from an unresponsive leader. Default: 5s."),
     ],
 };

@@ -144,6 +144,16 @@ pub struct Settings {
     /// The etcd cluster in which several managers share their state. With `None`, a single manager stores it
     /// in a file.
     pub etcd: Option<Etcd>,
+    /// The user for an etcd that has authentication enabled. A manager reads it at startup only.
+    pub etcd_user: Option<EtcdUser>,
+}
+
+/// A user of etcd.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct EtcdUser {
+    pub name: String,
+    /// The path of a file that only its owner can read. Its first line is the password.
+    pub password_file: String,
 }
 
 /// How managers reach etcd.
@@ -183,6 +193,7 @@ impl Default for Settings {
             web: Permission::Read,
             barred: Vec::new(),
             etcd: None,
+            etcd_user: None,
         }
     }
 }

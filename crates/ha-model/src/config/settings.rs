@@ -54,6 +54,7 @@ pub(super) fn read(reader: &mut Reader, cluster: Field<'_>) -> Settings {
     let barred = reader.names(&fields.get("barred"));
     settings.barred = barred.into_iter().map(|(_, name)| name.to_ascii_lowercase()).collect();
     settings.etcd = super::etcd::read(reader, &fields);
+    settings.etcd_user = super::etcd::read_user(reader, &fields);
     contradictions(reader, &settings, &fields);
     settings
 }

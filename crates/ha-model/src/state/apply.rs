@@ -3,13 +3,14 @@
 use super::record::{
     ATTEMPTS, COMMANDS, CandidateHost, CommandRecord, EVENTS, FAILURES, FenceAttempt, GroupFlags, HostFlags,
 };
-use super::{Record, State};
+use super::{Record, State, absent_hosts};
 use crate::command::Progress;
 use crate::ocf::Recovery;
 
 impl State {
     /// Applies one record.
     pub fn apply(&mut self, record: &Record) {
+        self.stamp_decisions(record);
         match record {
             Record::Reign { manager, epoch } => {
                 self.manager = Some(*manager);
@@ -128,6 +129,7 @@ impl State {
             Record::HostSeen { host } => {
                 self.seen.insert(host.clone());
             }
+            Record::AbsentHost { host, facts } => absent_hosts::apply(&mut self.absent_hosts, host, facts),
             Record::Alive { host } => {
                 if let Some(attempts) = self.fences.get_mut(host) {
                     attempts.retain(|attempt| attempt.action != "confirm");

@@ -42,6 +42,11 @@ impl Lineage {
         forgotten || self.0.iter().any(|last| last.run == position.run && last.batch >= position.batch)
     }
 
+    /// Returns true if both lineages have batches of the same leader, and therefore a common history.
+    pub fn shares_a_leader_with(&self, other: &Self) -> bool {
+        self.0.iter().any(|ours| other.0.iter().any(|theirs| ours.run == theirs.run))
+    }
+
     /// Returns the newest batch.
     pub fn last(&self) -> Option<Position> {
         self.0.last().copied()

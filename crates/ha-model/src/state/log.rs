@@ -23,7 +23,26 @@ enum Line<'a> {
     /// A snapshot of all earlier records.
     State { state: Box<Cow<'a, State>> },
     /// A change after the snapshot.
-    Record { change: Cow<'a, Record> },
+    Record {
+        change: Cow<'a, Record>,
+        /// If set, this record replaces `change`, which then has no effect. Earlier versions would report a
+        /// record type that they lack as damage, but they ignore this field.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        newer: Option<Box<Record>>,
+    },
+}
+
+impl<'a> Line<'a> {
+    fn of(record: &'a Record) -> Self {
+        match record {
+            Record::AbsentHost { .. } => {
+                // This record changes nothing, because no host has an empty name.
+                let change = Record::Alive { host: "".into() };
+                Self::Record { change: Cow::Owned(change), newer: Some(Box::new(record.clone())) }
+            }
+            _ => Self::Record { change: Cow::Borrowed(record), newer: None },
+        }
+    }
 }
 
 /// The result of reading a state file.
@@ -53,7 +72,7 @@ pub fn file(state: &State) -> Result<Vec<u8>, serde_json::Error> {
 pub fn lines(changes: &[Record]) -> Result<Vec<u8>, serde_json::Error> {
     let mut bytes = Vec::new();
     for change in changes {
-        records::append(&mut bytes, &Line::Record { change: Cow::Borrowed(change) })?;
+        records::append(&mut bytes, &Line::of(change))?;
     }
     Ok(bytes)
 }
@@ -80,7 +99,7 @@ pub fn recover(bytes: &[u8]) -> Result<Recovered, String> {
                 state = snapshot.into_owned();
                 whole = true;
             }
-            Line::Record { change } => state.apply(&change),
+            Line::Record { change, newer } => state.apply(newer.as_deref().unwrap_or(&change)),
         }
     }
     if !whole {
@@ -151,6 +170,23 @@ mod tests {
             let found = recover(&flipped).unwrap();
             assert!(found.damage.is_some() || found.state == state, "byte {at}");
         }
+    }
+
+    #[test]
+    fn earlier_versions_read_the_facts_about_an_absent_host_as_no_change() {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "snake_case")]
+        enum EarlierLine {
+            Record { change: Record },
+        }
+        let facts = crate::state::AbsentHost { shutdown: Some(["disk".into()].into()), ..Default::default() };
+        let line = lines(&[Record::AbsentHost { host: "b".into(), facts: facts.clone() }]).unwrap();
+        let (state, bytes) = whole();
+        assert_eq!(recover(&[bytes, line.clone()].concat()).unwrap().state.absent_hosts["b"], facts);
+        let EarlierLine::Record { change } = records::read(&line).records.remove(0);
+        let mut earlier = state.clone();
+        earlier.apply(&change);
+        assert_eq!(earlier, state);
     }
 
     #[test]

@@ -1,11 +1,15 @@
 //! The manager's durable state: records, and the state that results from applying them.
 
+mod absent_hosts;
 mod apply;
+mod decisions;
 mod jobs;
 mod lineage;
 pub mod log;
 pub mod record;
 
+pub use absent_hosts::{AbsentHost, ReplacedManager};
+pub use decisions::DecisionStamps;
 pub use jobs::JobRecord;
 pub use lineage::{Lineage, Position};
 pub use record::{Event, Record, State};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{JobRecord, Lineage, Position};
+use super::{AbsentHost, DecisionStamps, JobRecord, Lineage, Position};
 use crate::command::{Goal, Progress};
 use crate::ids::{
     BootId, CommandId, Epoch, FenceId, GroupId, HostId, Identity, ManagerId, ResourceId, StorageName,
@@ -121,6 +121,8 @@ pub enum Record {
     },
     /// A host was seen alive by this manager.
     HostSeen { host: HostId },
+    /// Replaces the facts about a host that is not connected.
+    AbsentHost { host: HostId, facts: AbsentHost },
     /// A host that an operator had confirmed as off has responded again.
     Alive { host: HostId },
     /// The reports of a host's fence devices are not trusted until the host is reset.
@@ -312,6 +314,12 @@ pub struct State {
     pub maintenance_until: Option<i64>,
     /// Hosts that were seen alive by this manager, in any of its runs.
     pub seen: BTreeSet<HostId>,
+    /// Clean shutdowns, and takeovers that have not reached a host yet.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub absent_hosts: BTreeMap<HostId, AbsentHost>,
+    /// The order of the operators' decisions.
+    #[serde(skip_serializing_if = "DecisionStamps::is_empty")]
+    pub decisions: DecisionStamps,
     /// Commands, oldest first.
     pub commands: BTreeMap<CommandId, CommandRecord>,
     /// The highest command id used so far.

@@ -70,7 +70,9 @@ fn summary(view: &View<'_>, at: &str, status: &Status) -> Markup {
                 (status.groups.iter().filter(|group| is_away_from_home(group)).count()) " not on their home host. "
                 (connected) " of " (status.hosts.len()) " hosts are connected."
                 @for manager in &status.managers {
-                    " " (manager.host) @if manager.leads { " is the leader." } @else { " is on standby." }
+                    " " (manager.host) @if manager.leads { " is the leader." }
+                    @else if manager.is_unready_standby(&status.alerts) { " is on standby, but not ready to lead." }
+                    @else { " is on standby." }
                 }
             }
             p role="status" {

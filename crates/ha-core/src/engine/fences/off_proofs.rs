@@ -121,6 +121,7 @@ impl Engine {
     /// Revokes the off-proof of a host that its fence devices or its own kernel have shown to be on. `what`
     /// describes the evidence.
     pub(in crate::engine) fn seen_on(&mut self, now: Now, host: &HostId, what: &str) {
+        self.end_stored_shutdown(now, host);
         let Some(entry) = self.hosts.get(host) else { return };
         let Some(off) = &entry.off else { return };
         let text = format!("the host was considered off ({}), {what}", off.evidence);

@@ -26,6 +26,8 @@ enum Takeover {
 #[derive(Debug)]
 pub struct Leadership {
     manager: ManagerId,
+    /// The identity of the managers that use etcd, if this process has detached its copy from them.
+    detached_from: Option<ManagerId>,
     run: ManagerRun,
     manage: bool,
     manage_by_default: bool,
@@ -48,6 +50,10 @@ pub struct Leadership {
 impl Leadership {
     pub fn manager(&self) -> ManagerId {
         self.manager
+    }
+
+    pub fn detached_from(&self) -> Option<ManagerId> {
+        self.detached_from
     }
 
     pub fn run(&self) -> ManagerRun {
@@ -125,6 +131,7 @@ impl Leadership {
     pub fn new(now: Now, start: &Start) -> Self {
         Self {
             manager: start.state.manager.unwrap_or(start.new_manager),
+            detached_from: None,
             run: start.run,
             manage: start.config.settings.manage.unwrap_or(start.manage),
             manage_by_default: start.manage,
@@ -142,6 +149,7 @@ impl Leadership {
 
     /// Continues from a copy of etcd's state as a different manager.
     pub fn detach(&mut self, identity: ManagerId) {
+        self.detached_from = Some(self.manager);
         self.manager = identity;
         self.lost = LostState::Absent;
     }

@@ -1,5 +1,6 @@
 //! Tests of the engine with mock agents and fence devices.
 
+mod absent_hosts;
 mod advice;
 mod clocks;
 mod clones;

@@ -9,7 +9,7 @@ use coordinatool_ha_model::status::{HostState, Phase};
 use super::harness::{Harness, pair};
 
 /// Simulates an orderly shutdown: the agent exits once the manager allows it, and then the kernel stops.
-fn shut_down(harness: &mut Harness, host: &str) {
+pub(super) fn shut_down(harness: &mut Harness, host: &str) {
     harness.receive_from(host, FromAgent::Leaving);
     let id = host.to_owned();
     harness.until("the agent is allowed to exit", |harness| harness.hosts[&*id].refuses);

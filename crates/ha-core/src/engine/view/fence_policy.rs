@@ -318,9 +318,11 @@ impl View<'_> {
         let all: Vec<_> = self.hosts.values().filter(|host| host.config.is_some()).collect();
         // Watchdog resets do not count, because they also occur when this manager is cut off.
         let seen_off = |off: &OffProof| off.evidence != OffEvidence::Watchdog;
+        // Neither does a stored shutdown, because the host may have booted while no manager was running.
+        let seen_leaving = |host: &HostEntry| host.has_left() && host.seen;
         let visible = all
             .iter()
-            .filter(|host| host.is_up() || host.off.as_ref().is_some_and(seen_off) || host.has_left())
+            .filter(|host| host.is_up() || host.off.as_ref().is_some_and(seen_off) || seen_leaving(host))
             .count();
         if visible * 2 < all.len() {
             return Some(format!(

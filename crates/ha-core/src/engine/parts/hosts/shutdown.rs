@@ -38,6 +38,13 @@ impl Hosts {
         self.departing.insert(id.clone());
     }
 
+    /// Continues a shutdown that an earlier manager process has observed, for a host that is silent.
+    pub fn resume_departure(&mut self, id: &HostId, since: Mono) {
+        let Some(host) = self.entries.get_mut(id).filter(|host| host.departure.is_none()) else { return };
+        host.departure = Some(Departure { since, stage: DepartureStage::Silent });
+        self.departing.insert(id.clone());
+    }
+
     pub fn release(&mut self, id: &HostId) {
         self.advance_departure(id, DepartureStage::Leaving, DepartureStage::Released);
     }

@@ -55,6 +55,9 @@ pub struct StateOnHost {
     /// The resource was seen stopped during the host's shutdown. It cannot start there before the host
     /// responds again.
     pub left_stopped: bool,
+    /// An earlier manager process saw the resource stopped during the host's shutdown. This sets
+    /// `left_stopped` once the resource is seen running on another host ([`crate::engine::absent_hosts`]).
+    pub left_stopped_earlier: bool,
     /// The resource was active according to the latest information. This is kept when the host is lost.
     pub last_active: bool,
     /// The resource was started or seen running, and no stop has succeeded since. A "not running" result is

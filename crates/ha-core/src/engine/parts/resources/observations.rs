@@ -1,14 +1,15 @@
 //! Transitions of the known state of a definition on a host. Stopped-proofs are derived from this state.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now, Wall};
-use coordinatool_ha_model::ids::{HostId, OrderId};
+use coordinatool_ha_model::ids::{HostId, Identity, OrderId};
 use coordinatool_ha_model::protocol::{Action, Finished};
 
 use super::knowledge::RefusedStop;
-use super::{DefinitionId, KnownState, Resources, StateOnHost};
+use super::{Definition, DefinitionId, KnownState, Resources, StateOnHost};
 use crate::engine::parts::operations::PendingOperation;
 
 /// The state that a probe, a monitor or a successful start has shown.
@@ -94,6 +95,7 @@ impl Resources {
                 known.unstopped = true;
                 known.not_running_reports = 0;
                 known.failed_monitors = 0;
+                self.confirm_earlier_shutdowns(definition);
             }
             KnownState::Stopped | KnownState::NotInstalled => {
                 known.not_running_reports += 1;
@@ -293,12 +295,45 @@ impl Resources {
     }
 
     pub fn host_returned(&mut self, host: &HostId) {
-        self.all_on(host).for_each(|known| known.left_stopped = false);
+        for known in self.all_on(host) {
+            known.left_stopped = false;
+            known.left_stopped_earlier = false;
+        }
     }
 
     fn all_on(&mut self, host: &HostId) -> impl Iterator<Item = &mut StateOnHost> {
         self.definitions
             .values_mut()
             .filter_map(move |definition| definition.on.get_mut(host).map(Box::as_mut))
+    }
+}
+
+/// Transitions for shutdowns that an earlier manager process has observed.
+impl Resources {
+    /// The resources in `stopped` were seen stopped during the host's shutdown. That is not a proof yet.
+    pub fn host_left_earlier(&mut self, host: &HostId, stopped: &BTreeSet<Identity>) {
+        for definition in self.definitions.values_mut() {
+            if let Some(known) = definition.on.get_mut(host) {
+                known.left_stopped_earlier = stopped.contains(&definition.identity);
+            }
+        }
+    }
+
+    /// The definition is running on a connected host, so it is not active on the hosts that have shut down.
+    fn confirm_earlier_shutdowns(&mut self, definition: DefinitionId) {
+        let Some(definition) = self.definitions.get_mut(&definition) else { return };
+        for known in definition.on.values_mut() {
+            known.left_stopped |= known.left_stopped_earlier;
+        }
+    }
+
+    /// Another manager may have started resources on the hosts that had shut down. The definitions that
+    /// `affects` selects must be seen running again.
+    pub fn withdraw_earlier_shutdowns(&mut self, affects: impl Fn(&Definition) -> bool) {
+        for definition in self.definitions.values_mut().filter(|definition| affects(definition)) {
+            for known in definition.on.values_mut().filter(|known| known.left_stopped_earlier) {
+                known.left_stopped = false;
+            }
+        }
     }
 }

@@ -1,0 +1,179 @@
+//! The leader's view of its standbys: which of them could not lead, and when to hand over to one.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::ids::{HostId, ManagerRun};
+use coordinatool_ha_model::status::{Alert, AlertKind};
+
+use super::Member;
+use super::readiness::Readiness;
+
+/// The shortest wait in each of the two stages before a handover. It exceeds the engine's longest reconnect
+/// delay plus its connect timeout, so that the leader tries every host within it.
+const MIN_HANDOVER_WAIT: Duration = Duration::from_secs(6);
+/// The maximum number of problems, and of hosts, that an alert names.
+const MAX_LISTED: usize = 3;
+
+/// Compares the standbys' results with the leader's own reach.
+#[derive(Debug, Default)]
+pub struct StandbyMonitor {
+    /// The latest result of each standby, and the wall-clock time at which it first appeared.
+    results: BTreeMap<ManagerRun, (Readiness, i64)>,
+    /// When the leader last received a message from any agent, or began to try.
+    last_contact: Option<Mono>,
+    /// Since when a standby has been reaching an agent while the leader reaches none.
+    outreached_since: Option<Mono>,
+}
+
+impl StandbyMonitor {
+    /// Replaces the standbys' results with those that were read from etcd.
+    pub fn update(&mut self, now: Now, results: BTreeMap<ManagerRun, Readiness>) {
+        let dated = results.into_iter().map(|(run, result)| {
+            let unchanged = self.results.get(&run).filter(|(before, _)| {
+                before.problems == result.problems && before.unreached.keys().eq(result.unreached.keys())
+            });
+            (run, (result, unchanged.map_or(now.wall.0, |(_, since)| *since)))
+        });
+        self.results = dated.collect();
+    }
+
+    /// Restarts the wait for a handover, because an agent has sent a message, or because the leader is not
+    /// trying to connect at present.
+    pub fn postpone_handover(&mut self, now: Mono) {
+        self.last_contact = Some(now);
+        self.outreached_since = None;
+    }
+
+    /// Returns true if the leader should give up the leadership.
+    ///
+    /// It does so if no agent has responded for `detection_time`, and a standby then reaches an agent for the
+    /// same time again. Any message counts for the leader, but only a handshake for a standby, so a new leader
+    /// never hands back for the same reason.
+    ///
+    /// A standby of an older version publishes no result. It gets one chance if `has_lost_all_hosts`, which is
+    /// never true for a leader that has not reached any host.
+    pub fn should_hand_over<'a>(
+        &mut self,
+        now: Mono,
+        standbys: impl Iterator<Item = &'a Member>,
+        detection_time: Duration,
+        has_lost_all_hosts: impl Fn() -> bool,
+    ) -> bool {
+        let wait = detection_time.max(MIN_HANDOVER_WAIT);
+        let silence = now.since(*self.last_contact.get_or_insert(now));
+        let mut is_outreached = false;
+        for standby in standbys {
+            match self.results.get(&standby.run) {
+                Some((result, _)) => is_outreached |= result.reached > 0,
+                None if has_lost_all_hosts() => return true,
+                None => {}
+            }
+        }
+        if !is_outreached || silence < wait {
+            self.outreached_since = None;
+            return false;
+        }
+        now.since(*self.outreached_since.get_or_insert(now)) >= wait
+    }
+
+    /// Returns the alert for a standby that could not lead. `connected_for` returns how long the leader has
+    /// been connected to a host.
+    pub fn alert(
+        &self,
+        standby: &Member,
+        connected_for: impl Fn(&HostId) -> Option<Duration>,
+    ) -> Option<Alert> {
+        let (result, since) = self.results.get(&standby.run)?;
+        let mut problems: Vec<String> = result.problems.iter().take(MAX_LISTED).cloned().collect();
+        if result.problems.len() > MAX_LISTED {
+            problems.push(format!("{} more files are unusable", result.problems.len() - MAX_LISTED));
+        }
+        // A host that is down, or that came up after the standby's check, is not the standby's problem.
+        let is_standby_fault =
+            |host: &HostId| connected_for(host).is_some_and(|time| time > result.period.saturating_mul(2));
+        let unreached: Vec<_> = result.unreached.iter().filter(|(host, _)| is_standby_fault(host)).collect();
+        if !unreached.is_empty() {
+            let listed: Vec<String> =
+                unreached.iter().take(MAX_LISTED).map(|(host, why)| format!("{host} ({why})")).collect();
+            let more = match unreached.len() - listed.len() {
+                0 => String::new(),
+                more => format!(" and {more} more hosts"),
+            };
+            problems.push(format!("it cannot reach {}{more}", listed.join(", ")));
+        }
+        if problems.is_empty() {
+            return None;
+        }
+        let text = format!("this standby manager is not ready to lead: {}", problems.join("; "));
+        Some(Alert::new(AlertKind::StandbyNotReady, &standby.host, text, *since))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coordinatool_base::time::Wall;
+
+    use super::*;
+
+    fn at(seconds: u64) -> Now {
+        Now { mono: Mono(0) + Duration::from_secs(seconds), wall: Wall(0) }
+    }
+
+    fn standby() -> Member {
+        Member { run: ManagerRun(2), host: "mgmt2".to_owned(), address: None }
+    }
+
+    fn reaching(reached: usize) -> BTreeMap<ManagerRun, Readiness> {
+        let unreached =
+            (reached..2).map(|host| (format!("h{host}").into(), "timed out".to_owned())).collect();
+        [(standby().run, Readiness { reached, unreached, period: Duration::from_secs(5), problems: vec![] })]
+            .into()
+    }
+
+    /// Calls `step` once per second, and returns the second in which the leader hands over.
+    fn handover_time(has_lost_all_hosts: bool, step: impl Fn(&mut StandbyMonitor, u64)) -> Option<u64> {
+        let mut monitor = StandbyMonitor::default();
+        (0..300).find(|&second| {
+            step(&mut monitor, second);
+            let detection_time = Duration::from_secs(8);
+            monitor
+                .should_hand_over(at(second).mono, [standby()].iter(), detection_time, || has_lost_all_hosts)
+        })
+    }
+
+    #[test]
+    fn a_leader_without_agents_hands_over_to_a_standby_with_one() {
+        assert_eq!(handover_time(false, |monitor, second| monitor.update(at(second), reaching(1))), Some(16));
+    }
+
+    #[test]
+    fn the_leader_stays_when_all_hosts_fail_and_when_they_return() {
+        let handover = handover_time(true, |monitor, second| {
+            // The standby's result lags behind the failure, and is ahead of the leader's reconnect.
+            monitor.update(at(second), reaching(if (12..100).contains(&second) { 0 } else { 2 }));
+            if second >= 105 {
+                monitor.postpone_handover(at(second).mono);
+            }
+        });
+        assert_eq!(handover, None);
+    }
+
+    #[test]
+    fn a_standby_without_a_result_takes_over_only_from_a_leader_that_has_lost_its_hosts() {
+        assert_eq!(handover_time(true, |_, _| {}), Some(0));
+        assert_eq!(handover_time(false, |_, _| {}), None);
+    }
+
+    #[test]
+    fn only_hosts_that_the_leader_has_long_reached_count_against_a_standby() {
+        let mut monitor = StandbyMonitor::default();
+        monitor.update(at(0), reaching(1));
+        let text = |seconds: Option<u64>| {
+            monitor.alert(&standby(), |_| seconds.map(Duration::from_secs)).map(|alert| alert.text)
+        };
+        assert_eq!((text(None), text(Some(10))), (None, None));
+        assert!(text(Some(11)).unwrap().ends_with("it cannot reach h1 (timed out)"));
+    }
+}

@@ -1,0 +1,131 @@
+//! Stores and uses the facts about absent hosts that must outlive this manager process: a clean shutdown, and
+//! a takeover that has not reached the host yet.
+//!
+//! A stored shutdown is weaker than one that this process has observed. The state may be outdated, for
+//! example after it was restored from a backup, and the host may have run resources since. A stored shutdown
+//! therefore counts as a proof for a resource only after this process has seen the resource running on
+//! another host: by the start rule, the resource was not active on the absent host at that moment.
+
+use std::collections::BTreeSet;
+
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::ids::{HostId, ManagerId};
+use coordinatool_ha_model::protocol::Welcome;
+use coordinatool_ha_model::state::{AbsentHost, Record, ReplacedManager};
+
+use super::machine::Engine;
+
+impl Engine {
+    fn change_absent_host(&mut self, host: &HostId, change: impl FnOnce(&mut AbsentHost)) {
+        let before = self.state.absent_hosts.get(host).cloned().unwrap_or_default();
+        let mut facts = before.clone();
+        change(&mut facts);
+        if facts != before {
+            self.state.record(Record::AbsentHost { host: host.clone(), facts });
+        }
+    }
+
+    /// Loads the stored shutdowns, and deletes the facts about hosts that no longer exist.
+    pub(super) fn load_absent_hosts(&mut self) {
+        for (host, facts) in self.state.absent_hosts.clone() {
+            if !self.hosts.contains_key(&host) {
+                self.change_absent_host(&host, |facts| *facts = AbsentHost::default());
+            } else if let Some(stopped) = &facts.shutdown {
+                self.resources.host_left_earlier(&host, stopped);
+            }
+        }
+    }
+}
+
+/// Clean shutdowns.
+impl Engine {
+    pub(super) fn store_shutdown(&mut self, host: &HostId) {
+        let mut stopped = BTreeSet::new();
+        let mut unproven = BTreeSet::new();
+        for definition in self.resources.values() {
+            let Some(known) = definition.on.get(host) else { continue };
+            let set = if known.left_stopped { &mut stopped } else { &mut unproven };
+            set.insert(definition.identity.clone());
+        }
+        self.change_absent_host(host, |facts| facts.shutdown = Some(&stopped - &unproven));
+    }
+
+    /// Handles a connection attempt that got no response. If an earlier manager process has stored the host's
+    /// shutdown, the host now counts as shut down.
+    pub(super) fn resume_stored_shutdown(&mut self, host: &HostId) {
+        if self.has_stored_shutdown(host) {
+            self.hosts.resume_departure(host, self.leadership.begun());
+        }
+    }
+
+    /// Handles evidence that a host is powered on. This ends a shutdown that this process has not observed
+    /// itself, because the host may have booted at any time since.
+    pub(super) fn end_stored_shutdown(&mut self, now: Now, host: &HostId) {
+        let is_observed = self.hosts.get(host).is_some_and(|entry| entry.seen);
+        if !is_observed && self.has_stored_shutdown(host) {
+            self.host_returns(host);
+            self.assess_host(now, host);
+        }
+    }
+
+    /// Deletes the stored shutdown of a host. Returns false if there was none.
+    pub(super) fn delete_stored_shutdown(&mut self, host: &HostId) -> bool {
+        let existed = self.has_stored_shutdown(host);
+        self.change_absent_host(host, |facts| facts.shutdown = None);
+        existed
+    }
+
+    fn has_stored_shutdown(&self, host: &HostId) -> bool {
+        self.state.absent_hosts.get(host).is_some_and(|facts| facts.shutdown.is_some())
+    }
+}
+
+/// Takeovers.
+impl Engine {
+    /// Stores that the current takeover replaces `manager`, for each host that the takeover has not reached.
+    pub(super) fn store_replaced_manager(&mut self, manager: ManagerId) {
+        let replaced = ReplacedManager { manager, takeover_epoch: self.state.epoch };
+        let is_stored = |host: &HostId| {
+            self.state.absent_hosts.get(host).is_some_and(|facts| facts.replaced_managers.contains(&replaced))
+        };
+        let pending =
+            self.hosts.keys().filter(|host| self.leadership.is_taking_over(host) && !is_stored(host));
+        for host in pending.cloned().collect::<Vec<_>>() {
+            self.change_absent_host(&host, |facts| {
+                facts.replaced_managers.retain(|old| old.manager != manager);
+                facts.replaced_managers.push(replaced);
+            });
+        }
+    }
+
+    /// Returns true if an agent is registered with a manager that was replaced while its host was absent.
+    pub(super) fn missed_takeover(&self, host: &HostId, welcome: &Welcome) -> bool {
+        let facts = self.state.absent_hosts.get(host);
+        facts.zip(welcome.obeys).is_some_and(|(facts, manager)| facts.has_replaced(manager, welcome.sealed))
+    }
+
+    pub(super) fn delete_replaced_managers(&mut self, host: &HostId) {
+        self.change_absent_host(host, |facts| facts.replaced_managers.clear());
+    }
+
+    /// Handles a takeover by another manager. It cancels this manager's own takeovers, and the other manager
+    /// may start resources on the absent hosts.
+    pub(super) fn absent_hosts_taken_over(&mut self) {
+        for host in self.state.absent_hosts.keys().cloned().collect::<Vec<_>>() {
+            self.delete_replaced_managers(&host);
+        }
+        self.resources.withdraw_earlier_shutdowns(|_| true);
+    }
+
+    /// Handles the handshake of a host that may have rebooted. While this manager is detached, a leader that
+    /// still uses etcd can have fenced that host and moved its resources to an absent host.
+    pub(super) fn doubt_shutdowns_after_reboot(&mut self, host: &HostId, welcome: &Welcome) {
+        let has_rebooted = self
+            .hosts
+            .get(host)
+            .is_some_and(|entry| entry.agent.is_some() && !entry.is_in_boot(&welcome.boot));
+        if has_rebooted && self.state.detached && !self.view().uses_etcd() {
+            self.resources.withdraw_earlier_shutdowns(|definition| definition.on.contains_key(host));
+        }
+    }
+}

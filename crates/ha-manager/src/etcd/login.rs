@@ -1,0 +1,72 @@
+//! The etcd user of a manager, and its current token.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use coordinatool_ha_core::election::authentication;
+use coordinatool_ha_core::election::etcd::Error;
+use coordinatool_ha_model::config::EtcdUser;
+use hyper::http::HeaderValue;
+use parking_lot::Mutex;
+
+use crate::fence_agent::input::read_secret;
+
+/// The time after a failed authentication before the next attempt. Each attempt costs etcd a bcrypt hash.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Shared by all connections of a manager, so that a standby that becomes the leader already has a token.
+#[derive(Debug)]
+pub(super) struct Login {
+    user: EtcdUser,
+    /// Marked as sensitive, which hides it from `Debug` output.
+    token: Mutex<Option<HeaderValue>>,
+    last_failure: Mutex<Option<(Instant, Error)>>,
+}
+
+impl Login {
+    /// Fails if the password file is unusable.
+    pub fn new(user: EtcdUser) -> Result<Self, String> {
+        password(&user)?;
+        Ok(Self { user, token: Mutex::default(), last_failure: Mutex::default() })
+    }
+
+    pub fn token(&self) -> Option<HeaderValue> {
+        self.token.lock().clone()
+    }
+
+    /// Discards the token, and returns the URL path and the body of the request for a new one. The password
+    /// file is read each time, so that a changed password needs no restart.
+    pub async fn request(&self) -> Result<(&'static str, String), Error> {
+        *self.token.lock() = None;
+        let recent_failure = self.last_failure.lock().clone().filter(|(at, _)| at.elapsed() < RETRY_DELAY);
+        if let Some((_, error)) = recent_failure {
+            return Err(error);
+        }
+        let user = self.user.clone();
+        let read = tokio::task::spawn_blocking(move || password(&user)).await;
+        let password = read.unwrap_or_else(|error| Err(error.to_string())).map_err(Error::Unavailable)?;
+        Ok(authentication::encode(&self.user.name, &password))
+    }
+
+    /// Handles etcd's response to [`Self::request`].
+    pub fn answered(&self, response: &[u8]) -> Result<(), Error> {
+        if authentication::is_disabled(response) {
+            // The request is repeated without a token.
+            return Ok(());
+        }
+        let token = authentication::decode(response).and_then(|token| {
+            HeaderValue::try_from(token).map_err(|error| Error::Unavailable(error.to_string()))
+        });
+        let mut token =
+            token.inspect_err(|error| *self.last_failure.lock() = Some((Instant::now(), error.clone())))?;
+        token.set_sensitive(true);
+        *self.token.lock() = Some(token);
+        Ok(())
+    }
+}
+
+fn password(user: &EtcdUser) -> Result<String, String> {
+    let file = &user.password_file;
+    read_secret(Path::new(file))
+        .map_err(|why| format!("cannot read {file}: {why} (cluster.etcd_password_file)"))
+}

@@ -1,0 +1,195 @@
+//! A standby's check of its own fence agents, secret files and connections to the agents. See
+//! [`coordinatool_ha_core::election::readiness`].
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use coordinatool_ha_core::election::readiness::{Checklist, Published, Readiness, publish_readiness};
+use coordinatool_ha_core::engine::{ConnectError, Event};
+use coordinatool_ha_model::ids::{HostId, LinkId, ManagerId, ManagerRun};
+use coordinatool_ha_model::protocol::{FromAgent, Hello, Rejected, ToAgent, VERSION, frame};
+use coordinatool_system::fence_path::AgentPath;
+use coordinatool_tls::pki::Endpoint;
+use tokio::sync::{mpsc, watch};
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::{Instant, timeout};
+
+use super::Client;
+use crate::fence_agent::input::read_secret;
+use crate::links::{Call, Link};
+
+/// The timeout for connecting to an agent, and again for its response.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+const MAX_CONCURRENT_PROBES: usize = 16;
+/// Lengthens the pause between checks in a large cluster, which limits the rate of TLS handshakes.
+const PAUSE_PER_HOST: Duration = Duration::from_millis(50);
+const FILES_TIMEOUT: Duration = Duration::from_secs(5);
+/// The length to which errors are truncated, so that the result for thousands of hosts fits in one etcd value.
+const MAX_ERROR_CHARS: usize = 200;
+const MAX_PROBLEMS: usize = 100;
+
+/// The context of the checks.
+pub struct SelfCheck {
+    pub client: Client,
+    pub cluster: String,
+    pub run: ManagerRun,
+    pub endpoint: Option<Endpoint>,
+    /// The shortest pause between two checks.
+    pub pause: Duration,
+}
+
+impl SelfCheck {
+    /// Starts the task that checks and publishes the result. The returned value is true while another standby
+    /// would be a better leader.
+    pub fn start(self) -> watch::Receiver<bool> {
+        let (outranked, is_outranked) = watch::channel(false);
+        tokio::task::spawn_local(self.repeat(outranked));
+        is_outranked
+    }
+
+    async fn repeat(mut self, outranked: watch::Sender<bool>) {
+        let mut file_check = None;
+        let mut logged = Readiness::default();
+        loop {
+            // The election's own requests report an etcd that is unavailable.
+            let published = self.client.ask(&Published::read()).await;
+            let published = published.map(|answer| Published::decode(&answer)).unwrap_or_default();
+            let Some(checklist) = &published.checklist else {
+                tokio::time::sleep(self.pause / 2).await;
+                continue;
+            };
+            let began = Instant::now();
+            let problems = check_files(checklist, &mut file_check).await;
+            let unreached = self.probe_all(checklist).await;
+            let hosts = u32::try_from(checklist.hosts.len()).unwrap_or(u32::MAX);
+            let pause = self.pause.max(PAUSE_PER_HOST * hosts);
+            let result = Readiness {
+                problems,
+                reached: checklist.hosts.len() - unreached.len(),
+                unreached,
+                // Whole seconds, so that an unchanged result is not written again.
+                period: Duration::from_secs((pause + began.elapsed()).as_secs() + 1),
+            };
+            log_changes(&logged, &result);
+            let mut others = published.standbys.iter().filter(|(run, _)| **run != self.run);
+            outranked.send_replace(others.any(|(_, other)| other.outranks(&result)));
+            let is_published = published.standbys.get(&self.run) == Some(&result)
+                || self.client.ask(&publish_readiness(self.run, &result)).await.is_ok();
+            logged = result;
+            tokio::time::sleep(if is_published { pause } else { self.pause / 2 }).await;
+        }
+    }
+
+    /// Returns the hosts whose agents do not complete a handshake, each with the error.
+    async fn probe_all(&self, checklist: &Checklist) -> BTreeMap<HostId, String> {
+        let mut waiting = checklist.hosts.iter();
+        let mut probes = JoinSet::new();
+        let mut unreached = BTreeMap::new();
+        loop {
+            for (host, (address, port)) in waiting.by_ref().take(MAX_CONCURRENT_PROBES - probes.len()) {
+                let address = address.clone();
+                let call = Call {
+                    link: LinkId(0),
+                    host: host.clone(),
+                    address,
+                    port: *port,
+                    timeout: PROBE_TIMEOUT,
+                };
+                let probe = probe(call, self.hello(host), self.endpoint.clone());
+                let host = host.clone();
+                probes.spawn_local(async move {
+                    let result = timeout(PROBE_TIMEOUT * 2, probe).await;
+                    (host, result.unwrap_or_else(|_| Err("the agent does not respond".to_owned())))
+                });
+            }
+            match probes.join_next().await {
+                Some(Ok((host, Err(why)))) => {
+                    unreached.insert(host, why.chars().take(MAX_ERROR_CHARS).collect());
+                }
+                Some(_) => {}
+                None => return unreached,
+            }
+        }
+    }
+
+    /// An agent uses the manager id and the intervals only after an epoch registration, which a standby never
+    /// sends.
+    fn hello(&self, host: &HostId) -> Hello {
+        Hello {
+            version: VERSION,
+            cluster: self.cluster.clone(),
+            host: host.clone(),
+            manager: ManagerId(0),
+            run: self.run,
+            heartbeat_ms: 0,
+            fresh_ms: 0,
+            lease_ms: None,
+        }
+    }
+}
+
+/// Connects to an agent and waits for its response to `hello`. With TLS 1.3, only the response shows that the
+/// agent has accepted this manager's certificate.
+async fn probe(call: Call, hello: Hello, endpoint: Option<Endpoint>) -> Result<(), String> {
+    let (events, mut received) = mpsc::channel(1);
+    let link = Link::open(call, endpoint, events);
+    link.send(frame::encode(&ToAgent::Hello(hello)).map_err(|error| error.to_string())?);
+    while let Some(event) = received.recv().await {
+        return match event {
+            Event::Received { message: FromAgent::Welcome(_), .. } => Ok(()),
+            Event::Received { message: FromAgent::Rejected(why), .. } => Err(match why {
+                Rejected::Cluster { cluster } => format!("the agent belongs to the cluster {cluster:?}"),
+                Rejected::Host { host } => format!("the agent at this address belongs to the host {host}"),
+                Rejected::Version { agent } => format!("the agent uses protocol version {agent}"),
+                _ => "the agent rejects this manager".to_owned(),
+            }),
+            Event::ConnectFailed { error, .. } | Event::Disconnected { error, .. } => Err(match error {
+                ConnectError::TimedOut => "the connection timed out".to_owned(),
+                ConnectError::Refused(why)
+                | ConnectError::Unreachable(why)
+                | ConnectError::Untrusted(why)
+                | ConnectError::Local(why) => why,
+            }),
+            _ => continue,
+        };
+    }
+    Err("the connection was closed".to_owned())
+}
+
+/// Describes the unusable fence agents and secret files. `running` keeps a check that hangs, so that a hung
+/// file system blocks only one thread.
+async fn check_files(checklist: &Checklist, running: &mut Option<JoinHandle<Vec<String>>>) -> Vec<String> {
+    let check = running.get_or_insert_with(|| {
+        let agents = checklist.fence_agents.clone();
+        let secrets = checklist.secret_files.clone();
+        tokio::task::spawn_blocking(move || {
+            let path = AgentPath::from_environment();
+            let agents = agents.iter().filter_map(|agent| path.find(agent).err());
+            let secrets = secrets.iter().filter_map(|file| {
+                let why = read_secret(Path::new(file)).err()?;
+                Some(format!("cannot read the secret file {file}: {why}"))
+            });
+            agents.chain(secrets).take(MAX_PROBLEMS).collect()
+        })
+    });
+    let Ok(result) = timeout(FILES_TIMEOUT, check).await else {
+        return vec!["access to the fence agents or the secret files hangs".to_owned()];
+    };
+    *running = None;
+    result.unwrap_or_else(|error| vec![error.to_string()])
+}
+
+fn log_changes(before: &Readiness, now: &Readiness) {
+    for problem in now.problems.iter().filter(|problem| !before.problems.contains(problem)) {
+        tracing::warn!("this standby is not ready to lead: {problem}");
+    }
+    let mut new = now.unreached.iter().filter(|(host, _)| !before.unreached.contains_key(*host));
+    if let Some((host, why)) = new.next() {
+        let count = now.unreached.len();
+        let all = count + now.reached;
+        tracing::warn!(
+            "this standby cannot reach {count} of {all} agents, including the one on {host}: {why}"
+        );
+    }
+}
