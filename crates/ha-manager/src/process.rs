@@ -27,6 +27,7 @@ use tokio::task::LocalSet;
 
 use super::configuration::{Keeper, WorkingCopy};
 use super::etcd::leader::EtcdStore;
+use super::etcd::self_check::SelfCheck;
 use super::etcd::{Client, CopyFile};
 use super::handle::{Manager, Order};
 use super::journal::{Journal, Report};
@@ -126,8 +127,12 @@ impl Process<'_> {
                 self.active_config(&state, None)?
             }
             Some(etcd) => {
-                let summary =
-                    StandbySummary { cluster: config.settings.cluster, etcd, copy: LocalCopy::of(&state) };
+                let summary = StandbySummary {
+                    cluster: config.settings.cluster,
+                    etcd,
+                    etcd_user: config.settings.etcd_user,
+                    copy: LocalCopy::of(&state),
+                };
                 return Ok(End::Restart(Some(summary)));
             }
         };
@@ -146,9 +151,9 @@ impl Process<'_> {
     /// Runs as a standby until elected, and then as the leader until the leadership in etcd is lost.
     async fn with_etcd(
         &self,
-        StandbySummary { cluster, etcd, copy }: StandbySummary,
+        StandbySummary { cluster, etcd, etcd_user, copy }: StandbySummary,
     ) -> Result<End, Failure> {
-        let mut client = Client::new(&cluster, &etcd)?;
+        let mut client = Client::new(&cluster, &etcd)?.with_user(etcd_user)?;
         let mut file = CopyFile::open(&self.options.state_dir).map_err(failed)?;
         self.files.follow();
         let endpoint = endpoint(self.options)?;
@@ -172,7 +177,22 @@ impl Process<'_> {
                             self.options.socket.clone(),
                         ));
                         supervisor::ready("standing by");
-                        etcd::standby::wait(&mut standby, self.clock, &mut client, &mut file, seen).await
+                        let check = SelfCheck {
+                            client: client.with_new_connection(),
+                            cluster: cluster.clone(),
+                            run: self.run,
+                            endpoint: endpoint.clone(),
+                            pause: lease,
+                        };
+                        etcd::standby::wait(
+                            &mut standby,
+                            self.clock,
+                            &mut client,
+                            &mut file,
+                            seen,
+                            check.start(),
+                        )
+                        .await
                     })
                     .await
                     .map_err(failed)?;

@@ -3,6 +3,7 @@
 mod configuration;
 mod etcd_faults;
 mod paused;
+mod standbys;
 mod takeovers;
 
 use harness::ha::{Cluster, Etcd, GroupShape, Shape};

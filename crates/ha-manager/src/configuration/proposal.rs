@@ -105,6 +105,7 @@ impl Proposal {
         let content = sent.content()?;
         let mut config = sent.config()?;
         config.settings.etcd.clone_from(&active.settings.etcd);
+        config.settings.etcd_user.clone_from(&active.settings.etcd_user);
         Ok(Self {
             config,
             warnings: content.warnings.clone(),
